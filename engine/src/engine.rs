@@ -6,7 +6,7 @@ use crate::parts::events::{EventLog, Follower, Notice};
 use crate::parts::gossip::GossipSlot;
 use crate::parts::held_ports::HeldPorts;
 use crate::parts::intent::Intents;
-use crate::parts::lan_questions::Probes;
+use crate::parts::lans::Lans;
 use crate::parts::locks::Locks;
 use crate::parts::peer_queries::PeerQueries;
 use crate::parts::reachability::Shared;
@@ -48,7 +48,7 @@ pub struct Engine {
     pub(crate) gossip: GossipSlot,
     pub(crate) egress_look: Mutex<EgressLook>,
     pub(crate) counts: Counts,
-    pub(crate) probes: Arc<Probes>,
+    pub(crate) lans: Arc<Lans>,
     pub(crate) held_ports: HeldPorts,
     pub(crate) intents: Intents,
     pub(crate) locks: Locks,
@@ -91,7 +91,7 @@ impl Engine {
             gossip: GossipSlot::default(),
             egress_look: Mutex::default(),
             counts: Counts::default(),
-            probes: Arc::default(),
+            lans: Arc::default(),
             held_ports: HeldPorts::default(),
             locks: Locks::default(),
             events: EventLog::default(),
@@ -105,7 +105,7 @@ impl Engine {
     pub fn stop(&self) {
         self.threads.stop();
         self.peer_queries.close();
-        self.probes.close();
+        self.lans.stop();
         self.shared.iter().for_each(|shared| shared.close());
         self.events.close();
         self.name_followers.changed.notify_all();

@@ -39,7 +39,7 @@ impl Engine {
             let known = |n: &&model::Network| !state.sync.shared || state.sync.followed.covers_network(&n.id);
             state.ready_networks().filter(known).cloned().collect()
         };
-        networks.iter().for_each(|network| engine.probe_soon(network, true));
+        networks.iter().for_each(|network| engine.probe_soon(network));
         engine.threads.keep(vec![
             watch::start(&engine, heard, audit_every)?,
             lan_probe::start(&engine)?,

@@ -19,6 +19,9 @@ pub(crate) struct Args {
     /// How often each attaches and detaches
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
+    /// Milliseconds of quiet before each round: most attaches come alone
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    pause: u64,
     /// JSON instead of a table
     #[arg(long)]
     json: bool,
@@ -88,7 +91,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         Box::new(InTurn { plugin: Reference::new(files.path(), "cni")?, turn: 0 }),
         Box::new(InTurn { plugin: Netavark::new(files.path(), "netavark")?, turn: 0 }),
     ];
-    let times = interleaved(&mut contenders, args.count.into())?;
+    let times = interleaved(&mut contenders, args.count.into(), Duration::from_millis(args.pause))?;
     drop(contenders);
     daemon.stop()?;
     let figures = figures(times);
@@ -106,10 +109,11 @@ struct Times {
 }
 
 /// All take turns, each time in a fresh namespace.
-fn interleaved(contenders: &mut [Box<dyn Contender>], count: usize) -> Result<Vec<Times>, Error> {
+fn interleaved(contenders: &mut [Box<dyn Contender>], count: usize, pause: Duration) -> Result<Vec<Times>, Error> {
     let empty = |name| Times { name, attach: Vec::new(), detach: Vec::new() };
     let mut times: Vec<Times> = contenders.iter().map(|c| empty(c.title())).collect();
     for _ in 0..count {
+        std::thread::sleep(pause);
         for (contender, times) in contenders.iter_mut().zip(&mut times) {
             let sandbox = lab::Sandbox::new()?;
             let path = sandbox.path();

@@ -73,6 +73,13 @@ impl Engine {
         drop(self.local.submit(txn.put(VIEW_REVISION, batch.revision.to_string())));
     }
 
+    /// Adds a network that this host has just made, because the store may go away before its watch tells of it.
+    pub(crate) fn keep_network(&self, network: &Network) {
+        let key = format!("{VIEW}{}", records::network_key(&network.id));
+        // Not waited for: the host's own store commits in order, and an attach waits for its own record there.
+        drop(self.local.submit(Txn::new().put(key, records::network_json(network))));
+    }
+
     /// A network's record, to be written again where the shared store lost it: with the fields of a later version, if
     /// it had any when it was last seen.
     pub(crate) fn network_record(&self, network: &Network) -> Vec<u8> {

@@ -7,15 +7,19 @@ use crate::driver::dhcp::not_by_plan;
 use crate::state::reserved_addresses::{ReservedAddress, Wanted, owner};
 use crate::system::now;
 use crate::{Engine, Error, records};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::Finding;
 use model::{EngineKind, Network, NetworkId, Timestamp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 use store::Txn;
 
 /// How often a dynamic address that another host was quicker with is asked for.
 const TRIES: usize = 64;
+
+/// How long the last probe for an address waits: Docker asks for the address alone, so no link is made meanwhile.
+const LAST_PROBE: Duration = Duration::from_millis(2);
 
 impl Engine {
     /// Claims an address of a network for an endpoint to come; with its subnet's prefix length.
@@ -39,14 +43,33 @@ impl Engine {
             self.detach_ended(holders)?;
         }
         for _ in 0..TRIES {
-            if let Some(claimed) = self.try_claim(engine, network, wanted)? {
-                return Ok(claimed);
+            match self.try_claim(engine, network, wanted) {
+                Ok(Some(claimed)) => return Ok(claimed),
+                Err(error) if !self.has_room_again(network.as_str(), &error) => return Err(error),
+                Ok(None) | Err(_) => {}
             }
         }
         Err(Error::Conflict(format!("other hosts were quicker with {TRIES} addresses: try again")))
     }
 
-    /// None: another host was quicker.
+    /// Probes the addresses of an endpoint that were not claimed beforehand: Docker's own address plan chose them, or
+    /// with `--ipam-driver null` ours is about to.
+    pub(crate) fn probe_for_handoff(
+        &self,
+        network: &Network,
+        v4: Option<Ipv4Net>,
+        v6: Option<Ipv6Net>,
+    ) -> Result<(), Error> {
+        let given: Vec<IpAddr> = v4.map(|a| a.addr().into()).into_iter().chain(v6.map(|a| a.addr().into())).collect();
+        if given.is_empty() {
+            self.probe_next_anew(network);
+        }
+        self.refuse_taken(network, &given).map_err(|error| {
+            Error::Conflict(format!("{error}; give another --ip, or make the network with --ipam-driver trunkline"))
+        })
+    }
+
+    /// None: another host, or a machine on the LAN, was quicker.
     fn try_claim(&self, engine: EngineKind, network: &NetworkId, wanted: Wanted) -> Result<Option<IpNet>, Error> {
         if let Wanted::Address(address) = wanted
             && let Some(again) = self.asked_again(network, address)
@@ -56,7 +79,7 @@ impl Engine {
         let known = self.state().network(network.as_str())?.clone();
         match wanted {
             Wanted::Address(address) => self.refuse_taken(&known, &[address])?,
-            Wanted::In(_) => self.await_answers(&known),
+            Wanted::In(_) => self.probe_next(&known),
         }
         let (network, claimed) = {
             let mut state = self.state();
@@ -70,6 +93,13 @@ impl Engine {
             };
             (network, claimed?)
         };
+        if let Wanted::In(_) = wanted
+            && let Some(probe) = self.probe_last(&network, [claimed.address])
+            && self.refuse_answered(&network, &probe, None, LAST_PROBE).is_err()
+        {
+            let _ = self.state().addresses.plan.release(&network.name, claimed.address);
+            return Ok(None);
+        }
         let (key, since) = (records::claim_key(&network, claimed.address), now());
         let txn = Txn::new().exists(records::network_key(&network.id)).absent(key.clone());
         let committed = self.store.commit(txn.put(key.clone(), owner(engine, &self.this_host.id, since)));

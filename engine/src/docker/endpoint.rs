@@ -103,6 +103,7 @@ impl Engine {
         let on = self.bound_network(engine, network)?;
         self.begin_use(&on)?;
         wish.mac.map_or(Ok(()), |mac| self.refuse_mac_of_host(&on, mac))?;
+        self.probe_for_handoff(&on, wish.addr, wish.addrv6)?;
         let id = EndpointId::from_entropy(entropy()?);
         let _mine = self.locks.endpoint(&id);
         let (asked, lease) = self.lease_handoff(&on, &id, owner, wish)?;

@@ -112,6 +112,7 @@ impl Engine {
             let failed = || Error::store("record the host's address on network", &name);
             let network_key = records::network_key(&network.id);
             let Some(stored) = self.store.get(&network_key).map_err(failed())? else { continue };
+            self.probe_next_anew(&network);
             {
                 let mut state = self.state();
                 // The link may still have them: to the plan they are this host's own.
@@ -194,12 +195,13 @@ impl Engine {
             return Ok(());
         }
         for _ in 0..TRIES {
-            let (addresses, endpoint) = {
-                let mut state = self.state();
-                let has = state.addresses.shims.contains_key(&network.id);
-                let Some(endpoint) = self.recorded_endpoint(&state, network).filter(|_| !has) else { return Ok(()) };
-                (choose(&mut state, network)?, endpoint)
+            let endpoint = {
+                let state = self.state();
+                self.recorded_endpoint(&state, network).filter(|_| !state.addresses.shims.contains_key(&network.id))
             };
+            let Some(endpoint) = endpoint else { return Ok(()) };
+            self.probe_next_anew(network);
+            let addresses = choose(&mut self.state(), network)?;
             let committed = self.store.commit(put(network, &self.this_host.id, &addresses, &endpoint));
             let Err(error) = committed else {
                 // Before the link: by this record it is found again.

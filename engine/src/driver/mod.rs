@@ -10,6 +10,8 @@ pub(crate) mod dhcp_subnet;
 pub(crate) mod drift;
 pub(crate) mod egress;
 pub(crate) mod host_access;
+pub(crate) mod lan_findings;
+pub(crate) mod lan_listen;
 pub(crate) mod lan_probe;
 pub(crate) mod links;
 pub(crate) mod mtu;

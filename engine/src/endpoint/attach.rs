@@ -14,8 +14,9 @@ use crate::system::{entropy, now};
 use crate::{Caller, Engine, Error, records};
 use kernel::{Announcement, Made, Place};
 use model::request::{ConnectRequest, EndpointSpec};
-use model::view::{EndpointView, Reason};
+use model::view::EndpointView;
 use model::{Attachment, Endpoint, EndpointId, EndpointRoute, EngineKind, Network, NetworkId};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// How often a link is tried whose address another one has, which may be of a namespace that is closing.
@@ -38,7 +39,7 @@ enum Retry {
     Rank(u32),
     /// Another look at the address plan: another host was quicker.
     Race,
-    /// Another address: somebody has a link with this one's MAC address on the parent.
+    /// Another address: somebody answered its last probe, or has a link with its MAC address on the parent.
     Taken,
 }
 
@@ -57,6 +58,8 @@ impl From<Error> for Failed {
 struct Reserved<'a> {
     network: Network,
     endpoint: Endpoint,
+    /// Those of its addresses that the plan chose. The others were probed a moment ago.
+    chosen: Vec<IpAddr>,
     /// The network's record as it was seen on a shared store.
     seen: Option<u64>,
     /// How often the kernel is asked for a link whose address another one has.
@@ -114,8 +117,7 @@ impl Engine {
                 Err(Failed { error: Error::AwayAddress { .. }, .. }) if tries == 0 && self.await_late_store() => {
                     tries += 1
                 }
-                // The LAN is asked anew: who had the last address may have left.
-                Err(Failed { error, .. }) if tries == 0 && error.reason() == Some(Reason::PoolExhausted) => tries += 1,
+                Err(Failed { error, .. }) if tries < TRIES && self.has_room_again(network, &error) => tries += 1,
                 done => return done.map_err(|failed| self.in_words(network, failed.error)),
             }
         }
@@ -142,8 +144,6 @@ impl Engine {
         let reserved = self.reserve_endpoint(id.clone(), network, wish, at, rank).inspect_err(|_| {
             let known = self.state().network(network).cloned();
             if let Ok(network) = known {
-                // If none was free, somebody may have left the LAN since he was asked.
-                self.probe_soon(&network, true);
                 self.return_lease(&network, &id);
             }
         })?;
@@ -164,7 +164,7 @@ impl Engine {
                 }
                 let lost =
                     || self.is_anothers(network, endpoint, &error) || self.is_former_taken(network, endpoint, &error);
-                if chosen && lost() {
+                if chosen && lost() || !self.heard_among(network, &reserved.chosen).is_empty() {
                     return Err(Failed { error, retry: Retry::Taken });
                 }
                 Err(self.lost_race(network, endpoint, error, fixed))
@@ -177,8 +177,8 @@ impl Engine {
     fn look_for_owners(&self, reference: &str, wish: &EndpointRequest) -> Result<(), Error> {
         let network = self.state().network(reference)?.clone();
         wish.mac.map_or(Ok(()), |mac| self.refuse_mac_of_host(&network, mac))?;
-        self.await_answers(&network);
-        let wanted: Vec<_> = wish.ip.map(Into::into).into_iter().chain(wish.ip6.map(Into::into)).collect();
+        self.probe_next(&network);
+        let wanted = wish.addresses();
         if self.away().is_some() {
             self.look_at_vacant(&network, &wanted)?;
         }
@@ -216,8 +216,7 @@ impl Engine {
                     || wish.mac.is_some() && wish.mac == e.ep_iface.mac
             };
             let mut found: Vec<Endpoint> = state.endpoints.on(&network.id).into_iter().filter(same).cloned().collect();
-            let wanted = wish.ip.map(Into::into).into_iter().chain(wish.ip6.map(Into::into));
-            found.extend(wanted.flat_map(|address| state.holders(network, address)));
+            found.extend(wish.addresses().into_iter().flat_map(|address| state.holders(network, address)));
             (found, inside)
         };
         // The kernel gives the inode of a namespace that ended to the next one: then these look as if they were here.
@@ -313,7 +312,8 @@ impl Engine {
         rank: u32,
     ) -> Result<Reserved<'_>, Error> {
         let random: [u8; 6] = entropy()?;
-        let by_name = wish.ip.is_some() || wish.ip6.is_some();
+        let wanted = wish.addresses();
+        let by_name = !wanted.is_empty();
         let mut patience = if by_name || wish.mac.is_some() { PATIENCE } else { SHORT_PATIENCE };
         let mut state = self.state();
         let network = state.network(reference)?.clone();
@@ -380,26 +380,35 @@ impl Engine {
         }
         state.add_endpoint(&endpoint, Phase::Creating);
         let seen = state.networks.revision(&network.id);
-        Ok(Reserved { network, endpoint, seen, reused, patience, _outbox_lock: lock })
+        let addresses = endpoint.ep_iface.addresses().map(|address| address.addr());
+        let chosen = addresses.filter(|address| reused.is_none() && !wanted.contains(address)).collect();
+        Ok(Reserved { network, endpoint, chosen, seen, reused, patience, _outbox_lock: lock })
     }
 
     /// The order of an attach. After an error the caller undoes what the intent names.
     fn carry_out(&self, reserved: &Reserved<'_>) -> Result<Option<Made>, Error> {
-        let Reserved { network, endpoint, seen, reused, patience, .. } = reserved;
+        let Reserved { network, endpoint, chosen, seen, reused, patience, .. } = reserved;
         self.hold_ports(endpoint)?;
         // Before the first change: after a crash it tells what is to be undone.
         self.intents.write(&Intent::endpoint(network, endpoint))?;
         // On its way while the kernel works.
         let mut record = self.add_endpoint_record(network, endpoint, *seen, reused.as_ref())?;
+        // The LAN answers meanwhile, too. A probe has no sender address, so it needs no claim.
+        let probe = self.probe_last(network, chosen.iter().copied());
         // The last step before something may be sent is to wait for the claims: whoever loses them has sent nothing.
         let link = self.make_endpoint_links(network, endpoint, *patience, || record.wait_claimed());
-        if let Ok(Some(link)) = &link {
-            self.watch_and_announce(network, endpoint, link);
+        if let Ok(Some(_)) = &link {
+            self.watch_sandbox_of(endpoint);
         }
         // Before anybody is told, and before anything is undone.
         let durable = record.wait_durable();
         let link = link?;
         durable?;
+        // Before the announcement, which would take the address from its owner.
+        if let Some(probe) = probe {
+            self.refuse_answered(network, &probe, endpoint.ep_iface.mac, Duration::ZERO)?;
+        }
+        link.iter().for_each(|link| self.announce(network, endpoint, link));
         if network.settings.host_access {
             self.refresh_shim(network)?;
         }
@@ -417,7 +426,7 @@ impl Engine {
             state.endpoints.enter(&endpoint.id, Phase::Ready);
             link.into_iter().for_each(|link| state.endpoints.set_link(&endpoint.id, link.clone()));
         }
-        self.probe_if_few(network);
+        self.probe_soon(network);
         self.tell_gossip(network, endpoint, "join");
         let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|a| a.to_string()).collect();
         let attributes = [("network", network.name.to_string()), ("addresses", addresses.join(" "))];
@@ -426,10 +435,19 @@ impl Engine {
 
     /// After a link was made: hears of its namespace's end, and lets neighbours forget an older MAC.
     pub(crate) fn watch_and_announce(&self, network: &Network, endpoint: &Endpoint, link: &Made) {
+        self.watch_sandbox_of(endpoint);
+        self.announce(network, endpoint, link);
+    }
+
+    fn watch_sandbox_of(&self, endpoint: &Endpoint) {
         let Place::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
         if let Err(error) = self.kernel.watch_sandbox(&sandbox) {
             tracing::warn!(endpoint = %endpoint.name, %error, "its namespace's end will be seen by the audit only");
         }
+    }
+
+    fn announce(&self, network: &Network, endpoint: &Endpoint, link: &Made) {
+        let Place::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
         let advertise = network.settings.advertise;
         // Routed links answer no ARP: nobody remembers a MAC for them.
         let silent = network.settings.driver.is_routed();

@@ -30,7 +30,7 @@ impl Engine {
             let free = had.addresses.iter().filter(wanted).filter(free);
             (network.clone(), free.copied().collect::<Vec<_>>())
         };
-        self.pass_over_taken(&network, &addresses);
+        self.pass_over_taken(&network, &self.unprobed(&network, addresses));
         Ok(())
     }
 

@@ -79,10 +79,7 @@ impl Engine {
         self.forget_own_records(network, parents)?;
         self.forget_network(network, parents, removed);
         self.forget_former_of(&network.id);
-        if let Some(parent) = crate::state::outsiders::lan(network) {
-            // Whatever comes to the parent next finds it as if nothing of ours had been there.
-            self.kernel.await_own_links(parent);
-        }
+        self.leave_parent(network);
         self.intents.settle(Subject::Network(network.id.clone()))
     }
 
@@ -91,7 +88,17 @@ impl Engine {
         self.remove_links(network, parents)?;
         self.forget_own_records(network, parents)?;
         self.forget_network(network, parents, 0);
+        self.leave_parent(network);
         Ok(())
+    }
+
+    /// After a parent's last network: whatever comes to the parent next finds no link of ours there.
+    fn leave_parent(&self, network: &Network) {
+        if let Some(parent) = crate::state::outsiders::lan(network)
+            && self.close_unused_lan(parent)
+        {
+            self.kernel.await_own_links(parent);
+        }
     }
 
     fn forget_network(&self, network: &Network, parents: &[ProvisionedLink], removed: u64) {

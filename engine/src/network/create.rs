@@ -71,10 +71,10 @@ impl Engine {
         }
         let id = NetworkId::from_entropy(entropy()?);
         let _mine = self.locks.take(self.parent_locks(&resolved.parent).into_iter().chain([Lock::Network(id.clone())]));
-        let draft = self.draft(id, spec, resolved, |state, draft| {
+        let mut draft = self.draft(id, spec, resolved, |state, draft| {
             state.parents.extend(draft.make.iter().map(|l| (l.name.clone(), l.clone())));
         })?;
-        if let Err(error) = self.carry_out_creation(&draft) {
+        if let Err(error) = self.carry_out_creation(&mut draft) {
             if let Err(undo) = self.withdraw_network(&draft.network, &draft.make) {
                 tracing::error!(network = %draft.network.name, error = %undo, "a failed creation is still to be \
                     undone");
@@ -86,7 +86,7 @@ impl Engine {
         let attributes =
             [("driver", network.settings.driver.kind().to_string()), ("parent", words(network.parent.as_ref()))];
         self.emit(Notice::NetworkCreate, network.id.as_str(), network.name.as_str(), &attributes);
-        self.probe_soon(network, true);
+        self.probe_soon(network);
         let warnings = [draft.warnings.clone(), self.mtu_warnings(network)].concat();
         Ok(NetworkCreated { id: network.id.clone(), warnings })
     }
@@ -114,7 +114,10 @@ impl Engine {
         }
         let looked = self.look(NetworkId::from_entropy(entropy()?), spec, &resolved)?;
         let mut rehearsal = self.state().clone();
-        let draft = settle_on(&mut rehearsal, looked, resolved, spec)?;
+        let mut draft = settle_on(&mut rehearsal, looked, resolved, spec)?;
+        if self.has_shim_at_once(&draft.network) {
+            rehearsal.claim_shim(&mut draft.network)?;
+        }
         let show = |plan: LinkPlan| plan::commands(&plan::delta(&plan, None), &plan.link, None);
         let mut commands: Vec<String> = draft.make.iter().map(plan::provisioned).flat_map(show).collect();
         commands.extend(self.shim_plan(&draft.network).into_iter().flat_map(show));
@@ -141,11 +144,25 @@ impl Engine {
         Ok(draft)
     }
 
-    fn carry_out_creation(&self, draft: &Draft) -> Result<(), Error> {
+    /// Whether the network's record has the host's own addresses. Hosts that share a store get theirs later, each with
+    /// its first endpoint.
+    fn has_shim_at_once(&self, network: &Network) -> bool {
+        network.settings.host_access && !self.is_shared()
+    }
+
+    fn carry_out_creation(&self, draft: &mut Draft) -> Result<(), Error> {
         self.intents.write(&Intent::network(&draft.network, &draft.make))?;
+        let has_shim = self.has_shim_at_once(&draft.network);
+        if has_shim {
+            // The parents come before the record, because the host's addresses are probed there.
+            self.provide_parents(draft)?;
+            self.probe_next_anew(&draft.network);
+            self.state().claim_shim(&mut draft.network)?;
+            self.intents.write(&Intent::network(&draft.network, &draft.make))?;
+        }
         let failed = || Error::store("record network", &draft.network.name);
         let pending = self.add_network_record(&draft.network, &draft.make, draft.space)?;
-        let made = self.make_host_links(draft);
+        let made = if has_shim { self.make_shim(draft) } else { self.provide_parents(draft) };
         let committed = pending.wait();
         if let Err(error) = &committed {
             self.store_failed(error);
@@ -153,6 +170,7 @@ impl Engine {
         made?;
         let revision = committed.map_err(failed())?.revision;
         if self.is_shared() {
+            self.keep_network(&draft.network);
             // Before the network is settled: a list of the store that is older than this does not count.
             let mut state = self.state();
             let known = state.networks.revision(&draft.network.id).unwrap_or_default();
@@ -161,9 +179,12 @@ impl Engine {
         self.intents.settle(Subject::Network(draft.network.id.clone()))
     }
 
-    fn make_host_links(&self, draft: &Draft) -> Result<(), Error> {
+    fn provide_parents(&self, draft: &Draft) -> Result<(), Error> {
         self.make_parents(&draft.network, &draft.make)?;
-        self.widen_parents(&draft.network)?;
+        self.widen_parents(&draft.network)
+    }
+
+    fn make_shim(&self, draft: &Draft) -> Result<(), Error> {
         if let Some(plan) = self.shim_plan(&draft.network) {
             self.remove_lost_shims(&plan)?;
             let made = self.apply_beside(&Place::Host, plan.link.tag, plan::delta(&plan, None));

@@ -113,7 +113,7 @@ pub(crate) fn settle_on(
     };
     crate::state::address_plan::choose(state, &newcomer, &mut subnets)?;
     let requires = settings.dhcp.then(|| Network::DHCP.to_owned()).into_iter().collect();
-    let mut network = Network {
+    let network = Network {
         schema: Network::SCHEMA,
         id: looked.id,
         name,
@@ -129,14 +129,6 @@ pub(crate) fn settle_on(
         created: now(),
     };
     state.add_network(&network, Phase::Creating)?;
-    // Hosts that share a store have an address each, with their first endpoint.
-    if network.settings.host_access && !state.sync.shared {
-        if let Err(error) = state.claim_shim(&mut network) {
-            state.forget_network(&network);
-            return Err(error);
-        }
-        state.networks.get_mut(&network.id).into_iter().for_each(|known| known.shim.clone_from(&network.shim));
-    }
     Ok(Draft { network, make: looked.choice.make, warnings, space })
 }
 

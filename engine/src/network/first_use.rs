@@ -56,7 +56,10 @@ impl Engine {
         if claims_of_others && network.settings.host_access {
             // The host sends to the network's addresses by another link from now on: none may be a neighbour's.
             self.look_at_own_addresses()?;
-            self.ask_ahead(&network.id);
+            // Whatever the record says, because a stranger may have written it.
+            let mut probing = network.clone();
+            probing.settings.probe = true;
+            self.probe_next_anew(&probing);
         }
         Ok(())
     }

@@ -179,7 +179,7 @@ impl Intents {
             let slot = Slot::open(entry.map_err(failed("read", &dir.intents))?.path())?;
             let text = slot.read()?;
             match serde_json::from_slice::<Intent<'_>>(&text) {
-                // Two of one object: it was being written again, and both say the same.
+                // Two of one object: it was being written again, and either names all that was done so far.
                 Ok(intent) => {
                     let earlier = slots.open.insert(intent.subject(), slot);
                     earlier.iter().try_for_each(Slot::remove)?;

@@ -94,6 +94,7 @@ impl Engine {
             KernelEvent::RulesChanged => self.rules_changed(),
             KernelEvent::Overrun => {
                 tracing::warn!("notifications of the kernel were lost: comparing everything");
+                self.lans.close(|_| true);
                 self.audit();
                 // The end of a namespace may be among them, and its number given to another.
                 self.watch_sandboxes();
@@ -103,6 +104,7 @@ impl Engine {
 
     /// A link that some degraded network waits for, or one that went down or lost its carrier under a network.
     fn link_changed(&self, link: &plan::LinkInfo) {
+        self.lans.close(|lan| lan.is_outdated_by(link));
         if link.group != 0 && (!link.up || link.master.is_none()) {
             self.own_link_is_less(link);
         }
@@ -144,6 +146,7 @@ impl Engine {
     }
 
     fn link_gone(&self, name: &str) {
+        self.lans.close(|lan| lan.place.parent.as_str() == name);
         self.link_left_host(name);
         if name == plan::overlay::GATEWAY_BRIDGE {
             self.egress_bridge_gone();

@@ -95,6 +95,7 @@ impl State {
             if wanted {
                 let claimed = self.addresses.plan.claim_dynamic(&network.name, family);
                 network.shim.push(claimed.map_err(Error::ipam(&network.name))?.address);
+                self.networks.get_mut(&network.id).into_iter().for_each(|known| known.shim.clone_from(&network.shim));
             }
         }
         Ok(())

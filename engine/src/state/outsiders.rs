@@ -1,7 +1,7 @@
 //! Who has addresses without asking the plan: this host itself, other hosts, the services that they need, and machines
 //! on a LAN that answered when they were asked ([`crate::driver::lan_probe`]). No endpoint is given such an address.
 
-use model::{LinkName, Network};
+use model::{LinkName, MacAddr, Network};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -40,4 +40,14 @@ impl Outsiders {
 pub(crate) fn lan(network: &Network) -> Option<&LinkName> {
     let driver = network.settings.driver;
     network.parent.as_ref().filter(|_| !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy())
+}
+
+/// The same, if the network probes its addresses there.
+pub(crate) fn probed_lan(network: &Network) -> Option<&LinkName> {
+    lan(network).filter(|_| network.settings.probe)
+}
+
+/// Who has an address on a LAN, for messages.
+pub(crate) fn answered(parent: &LinkName, mac: MacAddr) -> String {
+    format!("{mac} answers for it on {parent}")
 }

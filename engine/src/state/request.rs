@@ -29,6 +29,11 @@ pub(crate) struct EndpointRequest {
 }
 
 impl EndpointRequest {
+    /// The addresses that are asked for by name.
+    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
+        self.ip.map(Into::into).into_iter().chain(self.ip6.map(Into::into)).collect()
+    }
+
     pub(crate) fn read(spec: &EndpointSpec) -> Result<Self, Error> {
         let syntax = |what, text: &String, expected| model::Error::Syntax { what, text: text.clone(), expected };
         let ip = |text: &String| {

@@ -49,7 +49,6 @@ fn after_a_boot_an_attach_waits_for_the_store() {
     cluster.overlay("n", NET, &[]);
     let on = EngineNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
     a.engine().bind_network(model::EngineKind::Docker, &on).unwrap();
-    until("the view is kept", || !a.local.list("view/network/").unwrap().0.is_empty());
     a.stop();
     a.line.set(Condition::Cut);
     *a.late_store.lock().unwrap() = Duration::from_secs(60);
@@ -302,7 +301,6 @@ fn a_leased_address_is_the_containers_own_while_the_store_is_away() {
     let had = a.engine().create_endpoint(Docker, &network, "c", &wish).unwrap();
     let any = EngineEndpoint::default();
     let other = a.engine().create_endpoint(Docker, &network, "d", &any).unwrap();
-    until("the view is kept", || !a.local.list("view/network/").unwrap().0.is_empty());
     a.cut();
     for restart in [false, true] {
         a.engine().delete_endpoint(Docker, "c").unwrap();
@@ -342,7 +340,6 @@ fn an_address_that_was_asked_for_by_name_waits_for_its_container() {
         for ip in fixed {
             start(ip, Some(ip)).unwrap();
         }
-        until("the view is kept", || !a.local.list("view/network/").unwrap().0.is_empty());
         a.cut();
         for (container, ip) in fixed.iter().zip(fixed).chain([(&"any", had.as_str())]) {
             a.engine().delete_endpoint(Docker, container).unwrap();

@@ -13,6 +13,9 @@ use std::time::Duration;
 fn one_macvlan_attach_makes_these_calls() {
     let rig = Rig::new();
     rig.create(&spec("macvlan", "n", &["192.168.1.0/24"], &[("parent", "eth0")])).unwrap();
+    // The first one may be quicker than the thread that begins to listen to the LAN.
+    rig.sandbox("first");
+    rig.connect("n", "first", EndpointSpec::default()).unwrap();
     rig.sandbox("a");
     let commits = rig.process.store.steps();
     rig.process.take_calls();

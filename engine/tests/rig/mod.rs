@@ -195,8 +195,8 @@ impl<K: Kernel> Kernel for ItsKernel<K> {
     fn probe(&self, address: IpAddr, timeout: Duration) -> Answer<bool> {
         self.0.kernel("probe", |k| k.probe(address, timeout))
     }
-    fn ask_lan(&self, question: &kernel::LanQuestion) -> Answer<BTreeSet<(IpAddr, MacAddr)>> {
-        self.0.kernel("ask_lan", |k| k.ask_lan(question))
+    fn probe_lan(&self, place: &kernel::LanPlace) -> Answer<Box<dyn kernel::LanProber>> {
+        self.0.kernel("probe_lan", |k| k.probe_lan(place))
     }
     fn join_lan(&self, place: &kernel::LanPlace) -> Answer<Box<dyn kernel::LanSocket>> {
         self.0.kernel("join_lan", |k| k.join_lan(place))

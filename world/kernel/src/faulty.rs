@@ -6,7 +6,7 @@
 //! nothing is from then on, until [`FaultyKernel::revive`].
 
 use crate::{
-    Announcement, Error, Events, HeldPort, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanQuestion,
+    Announcement, Error, Events, HeldPort, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanProber,
     LanSocket, Made, Place, RouteTo, SandboxPath, WayOut, describe,
 };
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
@@ -283,9 +283,9 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.probe(address, timeout)
     }
 
-    fn ask_lan(&self, question: &LanQuestion) -> Result<BTreeSet<(IpAddr, MacAddr)>, Error> {
+    fn probe_lan(&self, place: &LanPlace) -> Result<Box<dyn LanProber>, Error> {
         self.alive()?;
-        self.inner.ask_lan(question)
+        self.inner.probe_lan(place)
     }
 
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error> {

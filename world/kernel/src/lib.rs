@@ -31,7 +31,8 @@ pub use rtnl::Rtnl;
 pub use rtnl::fuzzing;
 pub use stream::{Ender, Events};
 pub use traits::{
-    Announcement, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanQuestion, LanSocket, Made, RouteTo, WayOut,
+    AddressOwner, Announcement, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanProber, LanSocket, Made,
+    RouteTo, WayOut,
 };
 
 /// rtnetlink as it is, for test networks and for measuring the kernel alone.

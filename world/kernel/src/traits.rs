@@ -91,15 +91,27 @@ pub trait LanSocket: Send {
     fn receive(&self, patience: Duration) -> Result<Option<Vec<u8>>, Error>;
 }
 
-/// Who has these addresses on a LAN?
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LanQuestion {
-    /// Where to ask.
-    pub place: LanPlace,
-    /// The addresses.
-    pub addresses: Vec<IpAddr>,
-    /// How long answers are waited for.
-    pub patience: Duration,
+/// Somebody on a LAN who says that he has an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AddressOwner {
+    /// The address.
+    pub address: IpAddr,
+    /// His MAC address.
+    pub mac: MacAddr,
+    /// Whether he said so in an ARP reply. Other frames may have been sent unasked.
+    pub arp_reply: bool,
+}
+
+/// A way to learn who has addresses on a LAN. Dropped, it leaves nothing there.
+pub trait LanProber: Send + Sync {
+    /// Asks who has an address, and does not wait. Nobody's neighbour table changes by it.
+    fn probe(&self, address: IpAddr);
+
+    /// Gives the LAN this much time to answer. A LAN in memory needs none.
+    fn wait(&self, time: Duration);
+
+    /// Who has answered a probe, or has sent other ARP or a neighbour advertisement, since the last call.
+    fn heard(&self) -> Vec<AddressOwner>;
 }
 
 /// How the host would send a packet to an address.
@@ -245,14 +257,14 @@ pub trait Kernel: Send + Sync {
     /// Whether an address answers an ICMP echo request from the host within `timeout`. Several are sent.
     fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error>;
 
-    /// Who has an address: every answer, by address and MAC address. Nobody's neighbour table changes by it.
-    fn ask_lan(&self, question: &LanQuestion) -> Result<BTreeSet<(IpAddr, MacAddr)>, Error>;
+    /// Begins to listen for the owners of addresses on a LAN.
+    fn probe_lan(&self, place: &LanPlace) -> Result<Box<dyn LanProber>, Error>;
 
     /// Begins to talk to the DHCP servers of a LAN.
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error>;
 
-    /// Waits until nothing is left on a link of what [`Kernel::ask_lan`] and [`Kernel::join_lan`] make there for a
-    /// moment: it would keep ipvlan and passthru off.
+    /// Waits until the links are gone that [`Kernel::probe_lan`] and [`Kernel::join_lan`] made on a parent: they would
+    /// keep ipvlan and passthru off. The caller has dropped what those returned.
     fn await_own_links(&self, parent: &LinkName);
 
     /// Keeps a port of the host from its other programs; an error if one of them has it.

@@ -9,7 +9,7 @@ use plan::{LinkKind, LinkTag, LinkTitle, Op, Route, SeenKind, Sysctl, SysctlFami
 use stage::{Sandbox, attachment, capture, ip, link, on_a_host};
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 use trunkline_kernel::{
-    Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanPlace, LanQuestion, Place, Rtnl, SandboxPath,
+    Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanPlace, Place, Rtnl, SandboxPath,
 };
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
@@ -118,14 +118,20 @@ fn asks_a_lan_who_has_an_address() {
         ip(&format!("link set eth9p address 02:00:00:00:00:03 netns {thread}"));
         machine.ip("link set eth9p up");
         machine.ip("address add 10.0.0.3/24 dev eth9p");
+        let open = |beside: bool| {
+            let place = LanPlace { parent: "eth9".parse().unwrap(), beside, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
+            kernel.probe_lan(&place).unwrap()
+        };
         let ask = |beside: bool| {
-            let question = LanQuestion {
-                place: LanPlace { parent: "eth9".parse().unwrap(), beside, mac: MacAddr([2, 0, 0, 0, 0, 9]) },
-                addresses: ["10.0.0.2", "10.0.0.3", "10.0.0.4", "fd00::2"].map(|a| a.parse().unwrap()).to_vec(),
-                patience: Duration::from_millis(500),
-            };
-            let answers = kernel.ask_lan(&question).unwrap();
-            answers.into_iter().map(|(address, mac)| format!("{address} {mac}")).collect::<Vec<_>>()
+            // Two at once share the link, because the parent takes their MAC address once.
+            let (_first, prober) = (open(beside), open(beside));
+            for address in ["10.0.0.2", "10.0.0.3", "10.0.0.4", "fd00::2"] {
+                prober.probe(address.parse().unwrap());
+            }
+            prober.wait(Duration::from_millis(500));
+            let mut heard: Vec<_> = prober.heard().iter().map(|by| format!("{} {}", by.address, by.mac)).collect();
+            heard.sort();
+            heard
         };
         let wire = "10.0.0.3 02:00:00:00:00:03";
         assert_eq!(ask(true), ["10.0.0.2 02:42:0a:00:00:02", wire, "fd00::2 02:42:0a:00:00:02"]);

@@ -64,16 +64,6 @@ impl FakeKernel {
         self.state().alternative_names.insert(name.to_owned(), link.clone());
     }
 
-    /// A machine on the LAN of a host's link.
-    pub fn add_neighbour(&self, parent: &LinkName, address: IpAddr, mac: MacAddr) {
-        self.state().neighbours.entry(parent.clone()).or_default().insert((address, mac));
-    }
-
-    /// A machine on the LAN gives an address up.
-    pub fn remove_neighbour(&self, parent: &LinkName, address: IpAddr) {
-        self.state().neighbours.entry(parent.clone()).or_default().retain(|(known, _)| *known != address);
-    }
-
     /// Removes all addresses of a link of the host, as a network manager may.
     pub fn flush_host_addresses(&self, name: &str) {
         let mut state = self.state();

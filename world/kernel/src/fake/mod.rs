@@ -2,6 +2,7 @@
 
 mod furnish;
 mod lan;
+mod neighbours;
 mod network;
 mod overlay;
 mod rules;
@@ -10,7 +11,7 @@ mod tests;
 
 use crate::{
     Announcement, Error, Events, HeldPort, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent, LanPlace,
-    LanQuestion, LanSocket, Made, Place, RouteTo, SandboxPath, WayOut, stream::Publisher,
+    LanProber, LanSocket, Made, Place, RouteTo, SandboxPath, WayOut, stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
@@ -42,7 +43,7 @@ struct State {
     alternative_names: BTreeMap<String, LinkName>,
     masquerades: BTreeMap<LinkName, EgressRules>,
     /// The machines on the LANs of the host's links.
-    neighbours: BTreeMap<LinkName, BTreeSet<(IpAddr, MacAddr)>>,
+    neighbours: neighbours::Neighbours,
     machines: lan::Machines,
     refused: Vec<String>,
     in_use: BTreeSet<MacAddr>,
@@ -343,10 +344,8 @@ impl Kernel for FakeKernel {
         Ok(self.state().answering.contains(&address))
     }
 
-    fn ask_lan(&self, question: &LanQuestion) -> Result<BTreeSet<(IpAddr, MacAddr)>, Error> {
-        let state = self.state();
-        let on_lan = state.neighbours.get(&question.place.parent).into_iter().flatten();
-        Ok(on_lan.filter(|(address, _)| question.addresses.contains(address)).copied().collect())
+    fn probe_lan(&self, place: &LanPlace) -> Result<Box<dyn LanProber>, Error> {
+        Ok(self.state().neighbours.prober(&place.parent))
     }
 
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error> {

@@ -1,65 +1,35 @@
-//! A socket that talks on a LAN by frames, for a moment.
-//!
-//! What a link itself sends reaches no macvlan link on it (drivers/net/macvlan.c bridges only between those). So the
-//! frames go out by a macvlan link of our own, in a namespace that ends with the conversation. Where none can be made
-//! (the parent carries ipvlan, or passthru) the parent itself talks.
+//! Sockets that talk on a LAN by frames: by a macvlan link of our own ([`super::own_link`]), or by the parent itself
+//! where that carries ipvlan or passthru.
 
-use super::{Ground, host, links, observe::index, visit::make};
-use crate::{Error, LanPlace, LanSocket};
-use model::{LinkName, MacAddr, MacvlanMode};
-use plan::{Link, LinkKind, LinkTag, LinkTitle};
+use super::{
+    Ground,
+    own_link::{OwnLink, OwnLinks},
+};
+use crate::{Error, LanPlace, LanSocket, namespace::Namespace};
+use model::MacAddr;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socket_with},
-    thread::{UnshareFlags, unshare_unsafe},
 };
 use std::{
-    collections::BTreeMap,
     io, mem,
-    os::fd::{AsFd, AsRawFd, OwnedFd},
-    sync::{Arc, Condvar, Mutex, PoisonError, mpsc},
+    os::fd::{AsRawFd, OwnedFd},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
 
-const NAME: &str = "ask0";
-
 /// Room for a frame: DHCP's and neighbour discovery's are shorter than Ethernet's MTU.
 const FRAME: usize = 2048;
 
-/// The parents on which a link of ours stands, and how many.
-#[derive(Default)]
-pub(super) struct OwnLinks {
-    busy: Mutex<BTreeMap<LinkName, usize>>,
-    done: Condvar,
-}
-
-impl OwnLinks {
-    fn begin(&self, parent: &LinkName) {
-        *self.busy.lock().unwrap_or_else(PoisonError::into_inner).entry(parent.clone()).or_default() += 1;
-    }
-
-    fn end(&self, parent: &LinkName) {
-        let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
-        match busy.get_mut(parent) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(busy.remove(parent)),
-        }
-        self.done.notify_all();
-    }
-
-    /// Waits until no link of ours is on a parent.
-    pub(super) fn wait(&self, parent: &LinkName) {
-        let busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.done.wait_while(busy, |busy| busy.contains_key(parent)));
-    }
-}
+/// How long the link of a daemon that just ended may keep its MAC address: the kernel removes it in the background.
+const EARLIER_LINK: Duration = Duration::from_secs(1);
 
 /// What a socket hears.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hearing {
-    /// All that the link receives.
-    Everything,
+    /// ARP and neighbour advertisements that the link receives.
+    AddressOwners,
     /// What is sent to DHCP's clients, and by way of the parent also to those that have a link already: some servers
     /// (Kea) put a broadcast into a frame for the client alone. What a server beside the client sends out counts, too.
     DhcpClients,
@@ -67,14 +37,26 @@ pub(super) enum Hearing {
 
 /// Packet sockets on a LAN.
 pub(super) struct PacketSockets {
-    // Closed before `_stay`: then the thread that made the link closes the sockets, which takes a grace period.
     /// The first sends.
-    sockets: Vec<Arc<OwnedFd>>,
+    sockets: Vec<OwnedFd>,
     link: u32,
     /// The MAC address of the link that it talks by.
     pub(super) mac: MacAddr,
-    /// While this is there, so is the link of our own.
-    _stay: Option<mpsc::Sender<()>>,
+    own_link: Option<Arc<OwnLink>>,
+}
+
+impl Drop for PacketSockets {
+    /// Other threads do the work, because closing a packet socket takes a grace period (af_packet.c, `packet_release`),
+    /// and so does deleting a link.
+    fn drop(&mut self) {
+        self.own_link.take().into_iter().for_each(drop_in_background);
+        drop_in_background(mem::take(&mut self.sockets));
+    }
+}
+
+/// If no thread can be started, the value is dropped here.
+fn drop_in_background(value: impl Send + 'static) {
+    let _ = thread::Builder::new().name("kernel-close".into()).spawn(move || drop(value));
 }
 
 impl LanSocket for PacketSockets {
@@ -106,9 +88,9 @@ impl LanSocket for PacketSockets {
     }
 }
 
-/// Opens a socket. Its link is deleted after its end, in the background.
+/// Opens a socket. Its link is deleted after the last socket on it, in the background.
 pub(super) fn join(
-    ground: &Arc<Ground>,
+    ground: &Ground,
     own_links: &Arc<OwnLinks>,
     place: &LanPlace,
     hearing: Hearing,
@@ -116,83 +98,38 @@ pub(super) fn join(
     let op = || format!("talk on the LAN of {}", place.parent);
     let parent = ground.sockets.with(|socket| super::observe::named(socket, place.parent.as_str()))?;
     let parent = parent.ok_or_else(|| Error::refused(op(), libc::ENODEV))?;
-    let on_parent = || -> Result<OwnedFd, Error> {
-        let _inside = ground.host.enter()?;
-        open(parent.index, hearing)
+    let own = |patience| own_links.get(ground, place, parent.index, patience);
+    let own_link = match hearing {
+        _ if !place.beside => None,
+        Hearing::AddressOwners => Some(own(EARLIER_LINK)?),
+        // The client's endpoint may have a link with this MAC address already.
+        Hearing::DhcpClients => {
+            own(Duration::ZERO).inspect_err(|error| tracing::debug!(%error, "the parent talks itself")).ok()
+        }
     };
-    if place.beside {
-        let besides = if hearing == Hearing::DhcpClients { vec![Arc::new(on_parent()?)] } else { Vec::new() };
-        let (tell, told) = mpsc::channel();
-        let (ground, place, busy) = (Arc::clone(ground), place.clone(), Arc::clone(own_links));
-        own_links.begin(&place.parent);
-        let name = place.parent.clone();
-        let started = thread::Builder::new().name("kernel-ask".into()).spawn(move || {
-            if let Err(error) = join_by_own_link(&ground, parent.index, &place, besides, hearing, &tell) {
-                let _ = tell.send(Err(error));
-            }
-            busy.end(&place.parent);
-        });
-        if let Err(error) = started {
-            own_links.end(&name);
-            return Err(Error::io(op(), &error));
-        }
-        match told.recv() {
-            Ok(Ok(sockets)) => return Ok(sockets),
-            Ok(Err(error)) => tracing::debug!(%error, "no link of our own: the parent talks itself"),
-            Err(_) => return Err(Error::refused(op(), libc::EIO)),
-        }
+    let on_parent = || open(&ground.host, parent.index, hearing);
+    let Some(own) = &own_link else {
+        let mac = parent.mac.ok_or_else(|| Error::refused(op(), libc::EOPNOTSUPP))?;
+        return Ok(PacketSockets { sockets: vec![on_parent()?], link: parent.index, mac, own_link });
+    };
+    let mut sockets = vec![open(&own.namespace, own.index, hearing)?];
+    if hearing == Hearing::DhcpClients {
+        sockets.push(on_parent()?);
     }
-    let mac = parent.mac.ok_or_else(|| Error::refused(op(), libc::EOPNOTSUPP))?;
-    Ok(PacketSockets { sockets: vec![Arc::new(on_parent()?)], link: parent.index, mac, _stay: None })
+    Ok(PacketSockets { sockets, link: own.index, mac: place.mac, own_link })
 }
 
-/// Makes a macvlan link in a namespace that ends with this thread, and keeps it for as long as the socket is used.
-fn join_by_own_link(
-    ground: &Ground,
-    parent: u32,
-    place: &LanPlace,
-    besides: Vec<Arc<OwnedFd>>,
-    hearing: Hearing,
-    tell: &mpsc::Sender<Result<PacketSockets, Error>>,
-) -> Result<(), Error> {
-    let op = || format!("make a link on {} to talk by", place.parent);
-    // SAFETY: a new network namespace for this thread alone; no memory or descriptor table is taken apart, which is
-    // what makes other flags unsafe.
-    unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.map_err(|errno| Error::io(op(), &errno.into()))?;
-    // It is to say nothing of its own accord. A kernel without IPv6 has no such file.
-    let _ = std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
-    let here = crate::namespace::Namespace::current()?;
-    let link = Link {
-        title: LinkTitle::Exact(NAME.parse().map_err(|_| Error::refused(op(), libc::EINVAL))?),
-        kind: LinkKind::Macvlan(MacvlanMode::Bridge),
-        lower: Some(place.parent.clone()),
-        mac: Some(place.mac),
-        mtu: None,
-        tag: LinkTag(1),
-        alias: String::new(),
-    };
-    let message = links::create(&link, NAME, Some(parent), Some(here.as_fd()));
-    ground.sockets.with(|socket| make(socket, message).map_err(|refusal| refusal.named(op())))?;
-    let mut rtnl = host::open_socket()?;
-    let own = index(&rtnl, NAME).map_err(|refusal| refusal.named(op()))?;
-    rtnl.ask(links::set_up(own), 0).map_err(|refusal| refusal.named(op()))?;
-    let sockets: Vec<_> = std::iter::once(Arc::new(open(own, hearing)?)).chain(besides).collect();
-    let (stay, gone) = mpsc::channel();
-    let _ = tell.send(Ok(PacketSockets { sockets: sockets.clone(), link: own, mac: place.mac, _stay: Some(stay) }));
-    // Nothing is ever sent: it returns when the other end is dropped.
-    let _ = gone.recv();
-    // Now, not with the namespace: that takes its time, and who waits for the parent must not.
-    rtnl.ask(links::delete(own), 0).map_err(|refusal| refusal.named(op()))
-}
-
-/// A packet socket in the calling thread's namespace that hears a link.
-fn open(link: u32, hearing: Hearing) -> Result<OwnedFd, Error> {
+/// A packet socket that hears a link of a namespace.
+fn open(namespace: &Namespace, link: u32, hearing: Hearing) -> Result<OwnedFd, Error> {
+    let _inside = namespace.enter()?;
     let failed = |error: io::Error| Error::io("open packet socket", &error);
     // Protocol 0: it hears nothing before it is bound to its link.
     let opened = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None);
     let socket = opened.map_err(|errno| failed(errno.into()))?;
     match hearing {
-        Hearing::Everything => ignore_outgoing(&socket).map_err(failed)?,
+        Hearing::AddressOwners => {
+            ignore_outgoing(&socket).and_then(|()| hear_address_owners(&socket)).map_err(failed)?
+        }
         Hearing::DhcpClients => hear_dhcp_clients(&socket).map_err(failed)?,
     }
     // SAFETY: plain structs of integers, for which all zeroes is a value.
@@ -230,17 +167,40 @@ fn set_option<T>(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, valu
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Has the kernel drop all but UDP datagrams for port 68 by IPv4 and port 546 by IPv6: a parent may receive millions of
-/// frames a second.
+// Classic BPF (linux/bpf_common.h), as `tcpdump -d` has it.
+const LOAD_HALF: u16 = 0x28;
+const LOAD_BYTE: u16 = 0x30;
+const LOAD_HALF_INDEXED: u16 = 0x48;
+const LOAD_HEADER_LENGTH: u16 = 0xb1;
+const JUMP_EQUAL: u16 = 0x15;
+const JUMP_SET: u16 = 0x45;
+const RETURN: u16 = 0x06;
+
+/// Has the kernel drop all but ARP and neighbour advertisements, and all of other VLANs: on a trunk the socket would get
+/// those without their tags.
+fn hear_address_owners(socket: &OwnedFd) -> io::Result<()> {
+    const VLAN_PRESENT: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG_PRESENT) as u32;
+    const VLAN_TAG: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG) as u32;
+    let program = [
+        (LOAD_BYTE, 0, 0, VLAN_PRESENT),
+        (JUMP_EQUAL, 2, 0, 0),
+        (LOAD_HALF, 0, 0, VLAN_TAG),
+        (JUMP_SET, 8, 0, 0x0fff),
+        (LOAD_HALF, 0, 0, 12),
+        (JUMP_EQUAL, 5, 0, 0x0806),
+        (JUMP_EQUAL, 0, 5, 0x86dd),
+        (LOAD_BYTE, 0, 0, 20),
+        (JUMP_EQUAL, 0, 3, 58),
+        (LOAD_BYTE, 0, 0, 54),
+        (JUMP_EQUAL, 0, 1, 136),
+        (RETURN, 0, 0, FRAME as u32),
+        (RETURN, 0, 0, 0),
+    ];
+    attach_filter(socket, program)
+}
+
+/// Has the kernel drop all but UDP datagrams for port 68 by IPv4 and port 546 by IPv6.
 fn hear_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
-    // Classic BPF (linux/bpf_common.h), as `tcpdump -d` has it.
-    const LOAD_HALF: u16 = 0x28;
-    const LOAD_BYTE: u16 = 0x30;
-    const LOAD_HALF_INDEXED: u16 = 0x48;
-    const LOAD_HEADER_LENGTH: u16 = 0xb1;
-    const JUMP_EQUAL: u16 = 0x15;
-    const JUMP_SET: u16 = 0x45;
-    const RETURN: u16 = 0x06;
     let program = [
         (LOAD_HALF, 0, 0, 12),
         (JUMP_EQUAL, 0, 7, 0x0800),
@@ -259,6 +219,11 @@ fn hear_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
         (RETURN, 0, 0, FRAME as u32),
         (RETURN, 0, 0, 0),
     ];
+    attach_filter(socket, program)
+}
+
+/// Filters in the kernel, because a parent may receive millions of frames a second.
+fn attach_filter<const N: usize>(socket: &OwnedFd, program: [(u16, u8, u8, u32); N]) -> io::Result<()> {
     let mut program = program.map(|(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k });
     let filter = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
     // The program that it points to outlives the call, too.

@@ -13,7 +13,7 @@ mod delete;
 pub mod fuzzing;
 mod host;
 mod kinds;
-mod lan_question;
+mod lan_prober;
 mod lan_socket;
 pub(crate) mod links;
 pub(crate) mod neighbours;
@@ -21,6 +21,7 @@ mod nft;
 mod notifications;
 mod observe;
 mod overlays;
+mod own_link;
 mod peers;
 mod ports;
 mod reach;
@@ -37,7 +38,7 @@ mod watch_rules;
 mod watched;
 
 use crate::{
-    Announcement, Error, Events, HeldPort, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanQuestion,
+    Announcement, Error, Events, HeldPort, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanProber,
     LanSocket, Made, Place, RouteTo, SandboxPath, WayOut, hardware,
     namespace::{self, Namespace},
     nat,
@@ -70,7 +71,7 @@ pub struct Rtnl {
     turn: Turn,
     overlays: OverlaySockets,
     announcer: Announcer,
-    own_links: Arc<lan_socket::OwnLinks>,
+    own_links: Arc<own_link::OwnLinks>,
     watcher: Mutex<Option<Arc<Watcher>>>,
 }
 
@@ -294,8 +295,8 @@ impl Kernel for Rtnl {
         reach::probe(&socket, address, timeout)
     }
 
-    fn ask_lan(&self, question: &LanQuestion) -> Result<BTreeSet<(IpAddr, MacAddr)>, Error> {
-        lan_question::ask(&self.ground, &self.own_links, question)
+    fn probe_lan(&self, place: &LanPlace) -> Result<Box<dyn LanProber>, Error> {
+        Ok(Box::new(lan_socket::join(&self.ground, &self.own_links, place, lan_socket::Hearing::AddressOwners)?))
     }
 
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error> {

@@ -1,0 +1,297 @@
+//! One LAN that this host listens to: the probes that are under way, and what is known of free addresses there.
+
+use ipnet::IpNet;
+use kernel::{AddressOwner, LanPlace, LanProber};
+use model::{MacAddr, Network};
+use plan::LinkInfo;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// How long a probe waits for an answer: on a wire that takes less than a millisecond.
+pub(crate) const MOMENT: Duration = Duration::from_millis(15);
+
+/// How long it waits for an owner who was heard before: a Wi-Fi station gets broadcasts with every third beacon or so.
+const PATIENCE: Duration = Duration::from_millis(450);
+
+/// How long an address that an endpoint of this host had is nobody else's: what is left of its namespace may answer.
+const LEFT: Duration = Duration::from_secs(1);
+
+/// How long a LAN stays open after its last use, if no endpoint is on it.
+const LINGER: Duration = Duration::from_secs(30);
+
+/// When the first silence is forgotten: a switch port that just came up drops frames for up to 50 s (IEEE 802.1D).
+const FORWARDING: Duration = Duration::from_secs(60);
+
+/// How many addresses are remembered. Those that other hosts give out would add up for ever.
+const REMEMBERED: usize = 4096;
+
+/// After so many probes the answers are read, because the socket holds only some 200 frames.
+const BATCH: usize = 32;
+
+/// A device that answers for so many addresses all over a subnet answers for everybody (proxy ARP, RFC 1027).
+const SAMPLES: u128 = 8;
+
+/// Who answered, by address and MAC address.
+pub(crate) type Answers = BTreeSet<(IpAddr, MacAddr)>;
+
+/// What is known of an address that the plan has free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Status {
+    /// Nobody answered its probe, and nobody has used it since.
+    Silent,
+    /// Somebody answered, perhaps late, or used it after its probe.
+    Heard,
+    /// An endpoint of this host had it until then.
+    Left(Instant),
+}
+
+/// The LAN of one parent.
+pub(crate) struct Lan {
+    pub(crate) place: LanPlace,
+    /// The parent when the LAN was opened.
+    parent: LinkInfo,
+    prober: Box<dyn LanProber>,
+    known: Mutex<Known>,
+    ahead: Mutex<()>,
+}
+
+struct Known {
+    addresses: BTreeMap<IpAddr, Status>,
+    /// The addresses and the answers of each [`Probe`], by its number.
+    probes: BTreeMap<u64, (BTreeSet<IpAddr>, BTreeSet<AddressOwner>)>,
+    /// Who answers for every address, and whether by IPv6.
+    proxies: BTreeSet<(MacAddr, bool)>,
+    used: Instant,
+    forget_at: Option<Instant>,
+}
+
+/// Probes that were sent. Answers are collected until this is dropped.
+pub(crate) struct Probe {
+    pub(crate) lan: Arc<Lan>,
+    number: u64,
+}
+
+impl Lan {
+    pub(crate) fn new(place: LanPlace, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
+        let (addresses, probes, proxies) = Default::default();
+        let now = Instant::now();
+        let known = Known { addresses, probes, proxies, used: now, forget_at: Some(now + FORWARDING) };
+        Self { place, parent, prober, known: Mutex::new(known), ahead: Mutex::default() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What is known, with all that has arrived by now.
+    fn read(&self) -> MutexGuard<'_, Known> {
+        let mut known = self.known();
+        self.prober.heard().into_iter().for_each(|owner| known.hear(owner));
+        known
+    }
+
+    /// The right to probe ahead: attaches that come at once need the same answers.
+    pub(crate) fn lock_ahead(&self) -> MutexGuard<'_, ()> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a link is the parent, and has changed so that what was heard does not count any more.
+    pub(crate) fn is_outdated_by(&self, link: &LinkInfo) -> bool {
+        let identity = |link: &LinkInfo| (link.index, link.name.clone(), link.mac, link.up, link.carrier);
+        (link.index == self.parent.index || link.name == self.parent.name) && identity(link) != identity(&self.parent)
+    }
+
+    /// Those of these addresses that need a probe before an endpoint gets them.
+    pub(crate) fn unprobed(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+        let mut known = self.read();
+        known.used = Instant::now();
+        addresses.retain(|a| known.addresses.get(a) != Some(&Status::Silent) && !known.has_just_left(*a));
+        addresses
+    }
+
+    /// Notes that an endpoint had an address until now, and so nobody else.
+    pub(crate) fn note_left(&self, address: IpAddr) {
+        self.known().addresses.insert(address, Status::Left(Instant::now()));
+    }
+
+    /// The addresses that somebody was heard to have.
+    pub(crate) fn heard(&self) -> Vec<IpAddr> {
+        self.known().addresses.iter().filter(|(_, status)| **status == Status::Heard).map(|(a, _)| *a).collect()
+    }
+
+    /// Forgets what is known of these addresses.
+    pub(crate) fn forget(&self, addresses: &[IpAddr]) {
+        self.known().addresses.retain(|address, _| !addresses.contains(address));
+    }
+
+    /// Has every address probed anew.
+    pub(crate) fn forget_silence(&self) {
+        self.known().forget_silence();
+    }
+
+    /// Reads what has arrived and forgets what is too old. Returns whether nobody has used the LAN for a while.
+    pub(crate) fn review(&self, now: Instant) -> bool {
+        let mut known = self.read();
+        if known.forget_at.take_if(|at| *at <= now).is_some() {
+            known.forget_silence();
+        }
+        known.addresses.retain(|_, status| !matches!(status, Status::Left(at) if *at + LEFT <= now));
+        if known.addresses.len() > REMEMBERED {
+            known.addresses.clear();
+        }
+        known.used + LINGER <= now
+    }
+
+    /// Sends probes, and does not wait.
+    pub(crate) fn probe(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
+        let mut known = self.read();
+        let number = known.probes.last_key_value().map_or(0, |(last, _)| last + 1);
+        known.probes.insert(number, (addresses.iter().copied().collect(), BTreeSet::new()));
+        drop(known);
+        for batch in addresses.chunks(BATCH) {
+            batch.iter().for_each(|address| self.prober.probe(*address));
+            if batch.len() == BATCH {
+                drop(self.read());
+            }
+        }
+        Probe { lan: Arc::clone(self), number }
+    }
+
+    /// The same for addresses that an endpoint is given now: their silence ends.
+    pub(crate) fn probe_last(self: &Arc<Self>, mut addresses: Vec<IpAddr>) -> Probe {
+        let mut known = self.known();
+        addresses.retain(|address| {
+            let left = known.has_just_left(*address);
+            known.addresses.remove(address);
+            !left
+        });
+        drop(known);
+        self.probe(&addresses)
+    }
+
+    /// Who has these addresses of a network, proxies left out. It waits longer for the `expected` ones, and for
+    /// those that were heard before. An address without an answer is silent from now on.
+    pub(crate) fn ask(self: &Arc<Self>, network: &Network, addresses: &[IpAddr], expected: &[IpAddr]) -> Answers {
+        let probe = self.probe(addresses);
+        let awaited: Vec<IpAddr> = {
+            let known = self.known();
+            let was_heard = |a: &IpAddr| expected.contains(a) || known.addresses.get(a) == Some(&Status::Heard);
+            addresses.iter().copied().filter(was_heard).collect()
+        };
+        let (mut answers, mut waited) = (probe.answers(MOMENT), MOMENT);
+        while waited < PATIENCE && awaited.iter().any(|address| !is_answered(&answers, *address)) {
+            (answers, waited) = (probe.answers(MOMENT), waited + MOMENT);
+        }
+        if addresses != expected {
+            self.find_proxies(network, addresses, &answers, 2 * waited);
+        }
+        let mut known = self.read();
+        let taken: Answers = known.owners(probe.number).map(|owner| (owner.address, owner.mac)).collect();
+        for address in addresses {
+            let status = if is_answered(&taken, *address) { Status::Heard } else { Status::Silent };
+            known.addresses.insert(*address, status);
+        }
+        taken
+    }
+
+    /// Learns from the `answers` for the `asked` addresses who is a proxy. Who answered for all of them is asked for
+    /// samples of the whole subnet, because a machine may really have a row of addresses: an ipvlan host does.
+    pub(crate) fn find_proxies(
+        self: &Arc<Self>,
+        network: &Network,
+        asked: &[IpAddr],
+        answers: &Answers,
+        wait: Duration,
+    ) {
+        for subnet in network.subnets.iter().map(|subnet| &subnet.prefix) {
+            let asked: Vec<IpAddr> = asked.iter().copied().filter(|address| subnet.contains(address)).collect();
+            let of_subnet = answers.iter().filter(|(address, _)| subnet.contains(address));
+            for mac in of_subnet.map(|(_, mac)| *mac).collect::<BTreeSet<_>>() {
+                let has_all = |all: &[IpAddr], answers: &Answers| all.iter().all(|a| answers.contains(&(*a, mac)));
+                let key = (mac, subnet.addr().is_ipv6());
+                if has_all(&asked, answers) == self.known().proxies.contains(&key) {
+                    continue;
+                }
+                let Some(samples) = samples(subnet) else { continue };
+                let sampled = self.probe(&samples).answers(wait);
+                // Some proxies keep silent for the machines that they know to be on the LAN.
+                let is_proxy = samples.iter().all(|sample| is_answered(&sampled, *sample))
+                    && 2 * sampled.iter().filter(|(_, by)| *by == mac).count() >= samples.len();
+                if !is_proxy {
+                    self.known().proxies.remove(&key);
+                } else if self.known().proxies.insert(key) {
+                    let parent = &self.place.parent;
+                    tracing::warn!(%parent, %mac, "answers for every address (proxy ARP): it is not believed");
+                }
+            }
+        }
+    }
+}
+
+impl Known {
+    fn hear(&mut self, owner: AddressOwner) {
+        for (_, answers) in self.probes.values_mut().filter(|(asked, _)| asked.contains(&owner.address)) {
+            answers.insert(owner);
+        }
+        if self.addresses.get(&owner.address) == Some(&Status::Silent) && !self.is_proxy(&owner) {
+            self.addresses.insert(owner.address, Status::Heard);
+        }
+    }
+
+    fn is_proxy(&self, owner: &AddressOwner) -> bool {
+        self.proxies.contains(&(owner.mac, owner.address.is_ipv6()))
+    }
+
+    fn answers(&self, probe: u64) -> impl Iterator<Item = AddressOwner> {
+        self.probes.get(&probe).into_iter().flat_map(|(_, answers)| answers).copied()
+    }
+
+    fn owners(&self, probe: u64) -> impl Iterator<Item = AddressOwner> {
+        self.answers(probe).filter(|owner| !self.is_proxy(owner))
+    }
+
+    fn has_just_left(&self, address: IpAddr) -> bool {
+        matches!(self.addresses.get(&address), Some(Status::Left(at)) if at.elapsed() < LEFT)
+    }
+
+    fn forget_silence(&mut self) {
+        self.addresses.retain(|_, status| *status != Status::Silent);
+    }
+}
+
+impl Probe {
+    /// Waits so long, and returns all answers so far.
+    pub(crate) fn answers(&self, wait: Duration) -> Answers {
+        self.lan.prober.wait(wait);
+        self.lan.read().answers(self.number).map(|owner| (owner.address, owner.mac)).collect()
+    }
+
+    /// The same without those of known proxies.
+    pub(crate) fn owners(&self, wait: Duration) -> Vec<AddressOwner> {
+        self.lan.prober.wait(wait);
+        self.lan.read().owners(self.number).collect()
+    }
+}
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        self.lan.known().probes.remove(&self.number);
+    }
+}
+
+pub(crate) fn is_answered(answers: &Answers, address: IpAddr) -> bool {
+    answers.iter().any(|(answered, _)| *answered == address)
+}
+
+/// Host addresses at even distances over a subnet; none if it is too small to tell a proxy by them.
+fn samples(subnet: &IpNet) -> Option<Vec<IpAddr>> {
+    let last = u128::MAX.checked_shr(128 - u32::from(subnet.max_prefix_len() - subnet.prefix_len()))?;
+    let step = Some(last.checked_sub(2)? / (SAMPLES - 1)).filter(|step| *step > 0)?;
+    let at = |offset: u128| match subnet.network() {
+        IpAddr::V4(first) => IpAddr::from(Ipv4Addr::from_bits(first.to_bits() + offset as u32)),
+        IpAddr::V6(first) => IpAddr::from(Ipv6Addr::from_bits(first.to_bits() + offset)),
+    };
+    Some((0..SAMPLES).map(|n| at(last - 1 - n * step)).collect())
+}

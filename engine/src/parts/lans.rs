@@ -1,0 +1,90 @@
+//! The LANs that this host listens to, and the networks whose next addresses are to be probed.
+
+use crate::parts::lan::Lan;
+use model::{LinkName, NetworkId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// The open LANs, and the work of the thread that probes ahead of time.
+#[derive(Default)]
+pub(crate) struct Lans {
+    inner: Mutex<Inner>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Inner {
+    open: BTreeMap<LinkName, Arc<Lan>>,
+    due: VecDeque<NetworkId>,
+    stopped: bool,
+}
+
+/// What that thread is to do.
+pub(crate) enum Task {
+    /// Probe the addresses that this network gives out next.
+    Probe(NetworkId),
+    /// Read what the open LANs have heard, and close the idle ones.
+    Review,
+}
+
+impl Lans {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The LAN of a parent, if it is open.
+    pub(crate) fn get(&self, parent: &LinkName) -> Option<Arc<Lan>> {
+        self.lock().open.get(parent).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Lan>> {
+        self.lock().open.values().cloned().collect()
+    }
+
+    /// Keeps a LAN open. If another thread was quicker, returns that thread's.
+    pub(crate) fn keep(&self, lan: Lan) -> Arc<Lan> {
+        let kept = Arc::clone(self.lock().open.entry(lan.place.parent.clone()).or_insert_with(|| Arc::new(lan)));
+        self.changed.notify_all();
+        kept
+    }
+
+    /// Closes these LANs, and forgets what was heard there.
+    pub(crate) fn close(&self, which: impl Fn(&Lan) -> bool) {
+        self.lock().open.retain(|_, lan| !which(lan));
+    }
+
+    /// Has the thread probe a network's next addresses.
+    pub(crate) fn queue(&self, network: &NetworkId) {
+        let mut inner = self.lock();
+        if !inner.due.contains(network) {
+            inner.due.push_back(network.clone());
+            self.changed.notify_all();
+        }
+    }
+
+    /// Ends the thread.
+    pub(crate) fn stop(&self) {
+        *self.lock() = Inner { stopped: true, ..Inner::default() };
+        self.changed.notify_all();
+    }
+
+    /// Waits for the thread's next task; none at the end. Without an open LAN there is no review.
+    pub(crate) fn next(&self, review_at: Instant) -> Option<Task> {
+        let mut inner = self.lock();
+        while !inner.stopped {
+            let left = review_at.saturating_duration_since(Instant::now());
+            if left.is_zero() && !inner.open.is_empty() {
+                return Some(Task::Review);
+            }
+            if let Some(network) = inner.due.pop_front() {
+                return Some(Task::Probe(network));
+            }
+            inner = match inner.open.is_empty() {
+                true => self.changed.wait(inner).unwrap_or_else(PoisonError::into_inner),
+                false => self.changed.wait_timeout(inner, left).unwrap_or_else(PoisonError::into_inner).0,
+            };
+        }
+        None
+    }
+}

@@ -1,0 +1,65 @@
+//! Machines on a LAN, and others' containers on the same card, keep their addresses whenever they take them.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test stops at what it did not expect")]
+
+mod site;
+
+use lab::{Host, Port};
+use site::{Site, ip, lan};
+
+const NETWORK: &str = "-o parent=eth0 --subnet 192.168.1.0/24 --subnet fd00:1::/64 mcv";
+
+/// Attaches a sandbox, which must get the addresses that end in these numbers.
+#[track_caller]
+fn attach(site: &Site<'_>, v4: u8, v6: u8) -> Host {
+    let sandbox = site.attach("mcv", "");
+    let shown = ip(&sandbox, "-br address show eth0");
+    assert!(shown.contains(&format!("192.168.1.{v4}/24")) && shown.contains(&format!("fd00:1::{v6}/64")), "{shown}");
+    sandbox
+}
+
+/// Each attach that meets an owner gives up both of its addresses.
+#[test]
+fn addresses_that_are_taken_without_a_word_are_passed_over() {
+    let (_switch, host, neighbour) = lan();
+    let site = Site::start(&host);
+    site.create(NETWORK);
+    let first = attach(&site, 2, 2);
+    ip(&neighbour, "address add 192.168.1.3/24 dev eth0");
+    let _second = attach(&site, 4, 4);
+    ip(&neighbour, "address add fd00:1::5/64 dev eth0 nodad");
+    site::ping(&neighbour, "fd00:1::5");
+    let _third = attach(&site, 6, 6);
+    // The parent's own frames would not reach this one.
+    ip(&first, "address add 192.168.1.7/24 dev eth0");
+    let _fourth = attach(&site, 8, 8);
+    site.check();
+}
+
+#[test]
+fn a_parent_that_was_made_anew_is_probed_anew() {
+    let (switch, host, neighbour) = lan();
+    let site = Site::start(&host);
+    site.create(NETWORK);
+    let _first = attach(&site, 2, 2);
+    ip(&host, "link del eth0");
+    lab::until!(!site.degraded().is_empty());
+    ip(&neighbour, "address add 192.168.1.3/24 dev eth0");
+    host.plug(&switch, "eth0", &Port::Plain).unwrap();
+    lab::until!(site.degraded().is_empty());
+    attach(&site, 4, 3);
+}
+
+#[test]
+fn the_host_takes_a_free_address_and_leaves_the_parent_free() {
+    let (_switch, host, neighbour) = lan();
+    ip(&neighbour, "address add 192.168.1.2/24 dev eth0");
+    let site = Site::start(&host);
+    site.create(&format!("-o host_access=true {NETWORK}"));
+    let own = ip(&host, "-br -4 address");
+    assert!(own.contains("192.168.1.3/") && !own.contains("192.168.1.2/"), "{own}");
+    site.remove("mcv");
+    // A bridge takes no port that has a macvlan link.
+    ip(&host, "link add br0 type bridge");
+    ip(&host, "link set eth0 master br0");
+}
