@@ -9,6 +9,7 @@ use crate::system::now;
 use crate::{Engine, Error, records};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::Finding;
+use model::view::Reason;
 use model::{EngineKind, Network, NetworkId, Timestamp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,11 +43,14 @@ impl Engine {
             let holders = self.state().holders(&known, address);
             self.detach_ended(holders)?;
         }
-        for _ in 0..TRIES {
+        for tries in 0..TRIES {
             match self.try_claim(engine, network, wanted) {
                 Ok(Some(claimed)) => return Ok(claimed),
-                Err(error) if !self.has_room_again(network.as_str(), &error) => return Err(error),
-                Ok(None) | Err(_) => {}
+                Ok(None) => {}
+                Err(error) if tries == 0 && error.reason() == Some(Reason::PoolExhausted) => {
+                    self.free_abandoned(network.as_str())
+                }
+                Err(error) => return Err(error),
             }
         }
         Err(Error::Conflict(format!("other hosts were quicker with {TRIES} addresses: try again")))
@@ -67,6 +71,11 @@ impl Engine {
         self.refuse_taken(network, &given).map_err(|error| {
             Error::Conflict(format!("{error}; give another --ip, or make the network with --ipam-driver trunkline"))
         })
+    }
+
+    fn await_last_probe(&self, network: &Network, address: IpAddr) -> Result<(), Error> {
+        let probe = self.probe_last(network, &[address])?;
+        probe.map_or(Ok(()), |probe| self.refuse_answered(network, &probe, None, LAST_PROBE))
     }
 
     /// None: another host, or a machine on the LAN, was quicker.
@@ -93,10 +102,7 @@ impl Engine {
             };
             (network, claimed?)
         };
-        if let Wanted::In(_) = wanted
-            && let Some(probe) = self.probe_last(&network, [claimed.address])
-            && self.refuse_answered(&network, &probe, None, LAST_PROBE).is_err()
-        {
+        if matches!(wanted, Wanted::In(_)) && self.await_last_probe(&network, claimed.address).is_err() {
             let _ = self.state().addresses.plan.release(&network.name, claimed.address);
             return Ok(None);
         }

@@ -15,9 +15,8 @@ use crate::parts::threads;
 use crate::state::outsiders::{answered, probed_lan};
 use crate::{Engine, Error};
 use kernel::{AddressOwner, HostAddress};
-use model::view::Reason;
 use model::{Driver, Endpoint, MacAddr, MacvlanMode, Network, NetworkId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -29,6 +28,10 @@ const LEAST: usize = 24;
 
 /// How often in a row the next addresses are probed when machines have some of them.
 const ROUNDS: usize = 32;
+
+/// How many addresses a LAN remembers besides the next ones. After so many owners the thread stops probing a network,
+/// because a device may answer for a whole IPv6 range.
+const MANY: usize = 1024;
 
 /// How often the thread reads what the open LANs have heard, so that their sockets do not overflow.
 const REVIEW: Duration = Duration::from_secs(1);
@@ -67,34 +70,44 @@ impl Engine {
 
     /// The same for an address that gets no last probe: earlier silence does not count.
     pub(crate) fn probe_next_anew(&self, network: &Network) {
-        self.lan_if_open(network).inspect(|lan| lan.forget_silence());
+        let next = self.upcoming(network, AHEAD);
+        self.lan_if_open(network).inspect(|lan| lan.expire(|address| next.contains(address)));
         self.probe_next(network);
     }
 
     fn probe_in_background(&self, network: &NetworkId) {
         let Ok(network) = self.state().network(network.as_str()).cloned() else { return };
         let earlier = self.state().addresses.outsiders.on(&network);
-        self.probe_ahead(&network, LEAST);
-        self.pass_over_taken(&network, &earlier);
+        if earlier.len() < MANY {
+            self.probe_ahead(&network, LEAST);
+            self.pass_over_taken(&network, &earlier);
+        }
     }
 
     /// Closes the LANs that are idle, and probes ahead on the others: other hosts use up addresses, too.
     fn review_lans(&self, now: Instant) {
         for lan in self.lans.all() {
             let is_idle = lan.review(now);
-            let mut claimed = lan.heard();
-            let in_use: Vec<Network> = {
-                let state = self.state();
-                let here = || state.ready_networks().filter(|network| probed_lan(network) == Some(&lan.place.parent));
-                claimed.retain(|address| here().any(|network| state.addresses.has_claim(network, *address)));
-                here().filter(|network| !state.endpoints.on(&network.id).is_empty()).cloned().collect()
-            };
-            // Endpoints were heard there. When they have left, no probe needs to wait for them.
-            lan.forget(&claimed);
+            let is_here = |network: &&Network| probed_lan(network) == Some(&lan.place.parent);
+            let mut in_use: Vec<Network> = self.state().ready_networks().filter(is_here).cloned().collect();
+            self.forget_given_out(&lan, &in_use);
+            in_use.retain(|network| !self.state().endpoints.on(&network.id).is_empty());
             in_use.iter().for_each(|network| self.probe_soon(network));
             if is_idle && in_use.is_empty() {
                 self.lans.close(|open| open.place == lan.place);
             }
+        }
+    }
+
+    /// Has a LAN forget the addresses that endpoints of these networks have or had, on any host. Otherwise a later
+    /// probe would wait for an endpoint that has left, and the LAN's table would grow for ever.
+    fn forget_given_out(&self, lan: &Lan, networks: &[Network]) {
+        let is_claimed = |a: &IpAddr| networks.iter().any(|network| self.state().addresses.has_claim(network, *a));
+        let claimed: BTreeSet<IpAddr> = lan.heard().into_iter().filter(is_claimed).collect();
+        lan.forget(|address| claimed.contains(address));
+        if lan.remembered() > MANY {
+            let next: BTreeSet<IpAddr> = networks.iter().flat_map(|network| self.upcoming(network, AHEAD)).collect();
+            lan.forget(|address| !next.contains(address));
         }
     }
 
@@ -135,10 +148,16 @@ impl Engine {
         }
     }
 
-    /// Sends the last probe for addresses that the plan has just chosen, and does not wait.
-    pub(crate) fn probe_last(&self, network: &Network, chosen: impl IntoIterator<Item = IpAddr>) -> Option<Probe> {
-        let lan = self.lan_if_open(network)?;
-        Some(lan.probe_last(chosen.into_iter().filter(|address| is_given_out(network, *address)).collect()))
+    /// Sends the last probe for addresses that the plan has just chosen. It waits only for one that was not probed
+    /// ahead, as happens when attaches come at once, and fails if somebody has that.
+    pub(crate) fn probe_last(&self, network: &Network, chosen: &[IpAddr]) -> Result<Option<Probe>, Error> {
+        let Some(lan) = self.lan_if_open(network) else { return Ok(None) };
+        let chosen: Vec<IpAddr> = chosen.iter().copied().filter(|address| is_given_out(network, *address)).collect();
+        let unprobed = lan.unprobed(chosen.clone());
+        if !unprobed.is_empty() {
+            self.refuse_owners(network, &lan, &lan.ask(network, &unprobed, &[]))?;
+        }
+        Ok(Some(lan.probe_last(chosen)))
     }
 
     /// Waits so long, and fails if somebody has answered the last probe: his address is passed over from now on. `own`
@@ -156,11 +175,14 @@ impl Engine {
         let is_stranger = |by: &AddressOwner| Some(by.mac) != own || by.arp_reply && !reflected;
         let answers: Answers =
             probe.owners(wait).into_iter().filter(is_stranger).map(|by| (by.address, by.mac)).collect();
-        let Some((address, mac)) = answers.first() else { return Ok(()) };
-        self.note_answers(network, &[], &answers);
         // He may have taken more addresses, or be a new proxy.
-        probe.lan.forget_silence();
-        Err(in_use(network, &probe.lan, *address, *mac))
+        self.refuse_owners(network, &probe.lan, &answers).inspect_err(|_| probe.lan.expire(|_| true))
+    }
+
+    fn refuse_owners(&self, network: &Network, lan: &Lan, answers: &Answers) -> Result<(), Error> {
+        let Some((address, mac)) = answers.first() else { return Ok(()) };
+        self.note_answers(network, &[], answers);
+        Err(in_use(network, lan, *address, *mac))
     }
 
     /// Keeps from endpoints what somebody answered for. Of the addresses that were asked for `again`, frees the others.
@@ -184,16 +206,11 @@ impl Engine {
         self.note_answers(network, &again, &lan.ask(network, addresses, &again));
     }
 
-    /// After an error that says that a pool is full: frees the addresses of machines that have left the LAN. Returns
-    /// whether there were any.
-    pub(crate) fn has_room_again(&self, reference: &str, error: &Error) -> bool {
-        if error.reason() != Some(Reason::PoolExhausted) {
-            return false;
-        }
-        let Ok(network) = self.state().network(reference).cloned() else { return false };
+    /// For a pool that is full: frees the addresses of machines that have left the LAN.
+    pub(crate) fn free_abandoned(&self, reference: &str) {
+        let Ok(network) = self.state().network(reference).cloned() else { return };
         let heard = self.state().addresses.outsiders.on(&network);
         self.pass_over_taken(&network, &heard);
-        self.heard_among(&network, &heard) != heard
     }
 
     /// Refuses addresses that somebody on the LAN answers for. They were asked for by name, and are nobody's in the
@@ -203,13 +220,15 @@ impl Engine {
         let free: Vec<IpAddr> = wanted.iter().copied().filter(is_free).collect();
         let Some(lan) = free.first().and_then(|_| self.open_lan(network)) else { return Ok(()) };
         let again = self.heard_among(network, &free);
-        let mut found = lan.ask(network, &free, &again);
+        let expected = [lan.heard(), again.clone()].concat();
+        let mut found = lan.ask(network, &free, &expected);
         // What is left of an earlier endpoint with the address answers until the kernel has taken its namespace apart.
         for _ in 0..2 {
             let taken: Vec<IpAddr> = found.iter().map(|(address, _)| *address).collect();
             if !taken.is_empty() {
                 std::thread::sleep(MOMENT);
-                found = lan.ask(network, &taken, &taken);
+                lan.forget(|address| taken.contains(address));
+                found = lan.ask(network, &taken, &expected);
             }
         }
         if let Some((address, mac)) = found.first() {
@@ -284,6 +303,19 @@ fn in_use(network: &Network, lan: &Lan, address: IpAddr, mac: MacAddr) -> Error 
 mod tests {
     use crate::test_host::TestHost;
     use std::time::{Duration, Instant};
+
+    /// Of two attaches at once, both have looked at the next address alone, and one gets the address after it.
+    #[test]
+    fn the_last_probe_waits_for_a_machine_that_was_heard() {
+        let host = TestHost::new();
+        let network = host.network("macvlan", "n", &[("parent", "eth0")]);
+        host.engine.probe_next(&network);
+        let (second, mac) = (host.engine.upcoming(&network, 2)[1], "02:00:00:00:00:03".parse().unwrap());
+        host.kernel.add_slow_neighbour(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
+        // What is heard of an address counts also when its silence has expired.
+        host.engine.lan_if_open(&network).unwrap().expire(|_| true);
+        assert!(host.engine.probe_last(&network, &[second]).is_err());
+    }
 
     #[test]
     fn a_lan_stays_open_while_it_has_endpoints_and_a_little_longer() {

@@ -14,7 +14,7 @@ use crate::system::{entropy, now};
 use crate::{Caller, Engine, Error, records};
 use kernel::{Announcement, Made, Place};
 use model::request::{ConnectRequest, EndpointSpec};
-use model::view::EndpointView;
+use model::view::{EndpointView, Reason};
 use model::{Attachment, Endpoint, EndpointId, EndpointRoute, EngineKind, Network, NetworkId};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -117,7 +117,10 @@ impl Engine {
                 Err(Failed { error: Error::AwayAddress { .. }, .. }) if tries == 0 && self.await_late_store() => {
                     tries += 1
                 }
-                Err(Failed { error, .. }) if tries < TRIES && self.has_room_again(network, &error) => tries += 1,
+                Err(Failed { error, .. }) if tries == 0 && error.reason() == Some(Reason::PoolExhausted) => {
+                    self.free_abandoned(network);
+                    tries += 1;
+                }
                 done => return done.map_err(|failed| self.in_words(network, failed.error)),
             }
         }
@@ -137,7 +140,7 @@ impl Engine {
         let id = EndpointId::from_entropy(entropy()?);
         let _mine = self.locks.endpoint(&id);
         let fixed = wish.ip.is_some() || wish.ip6.is_some();
-        let chosen = wish.ip.is_none() && wish.mac.is_none();
+        let any_will_do = wish.ip.is_none() && wish.mac.is_none();
         self.look_for_owners(network, &wish)?;
         self.look_for_new_owners(network, &id, &wish, &at)?;
         let lease = self.obtain_lease(network, &id, &mut wish, &at)?;
@@ -164,7 +167,7 @@ impl Engine {
                 }
                 let lost =
                     || self.is_anothers(network, endpoint, &error) || self.is_former_taken(network, endpoint, &error);
-                if chosen && lost() || !self.heard_among(network, &reserved.chosen).is_empty() {
+                if any_will_do && lost() || !self.heard_among(network, &reserved.chosen).is_empty() {
                     return Err(Failed { error, retry: Retry::Taken });
                 }
                 Err(self.lost_race(network, endpoint, error, fixed))
@@ -177,7 +180,9 @@ impl Engine {
     fn look_for_owners(&self, reference: &str, wish: &EndpointRequest) -> Result<(), Error> {
         let network = self.state().network(reference)?.clone();
         wish.mac.map_or(Ok(()), |mac| self.refuse_mac_of_host(&network, mac))?;
-        self.probe_next(&network);
+        if network.ipv4() && wish.ip.is_none() || network.ipv6() && wish.ip6.is_none() {
+            self.probe_next(&network);
+        }
         let wanted = wish.addresses();
         if self.away().is_some() {
             self.look_at_vacant(&network, &wanted)?;
@@ -394,15 +399,17 @@ impl Engine {
         // On its way while the kernel works.
         let mut record = self.add_endpoint_record(network, endpoint, *seen, reused.as_ref())?;
         // The LAN answers meanwhile, too. A probe has no sender address, so it needs no claim.
-        let probe = self.probe_last(network, chosen.iter().copied());
+        let probe = self.probe_last(network, chosen);
         // The last step before something may be sent is to wait for the claims: whoever loses them has sent nothing.
-        let link = self.make_endpoint_links(network, endpoint, *patience, || record.wait_claimed());
-        if let Ok(Some(_)) = &link {
+        let link = probe.and_then(|probe| {
+            Ok((self.make_endpoint_links(network, endpoint, *patience, || record.wait_claimed())?, probe))
+        });
+        if let Ok((Some(_), _)) = &link {
             self.watch_sandbox_of(endpoint);
         }
         // Before anybody is told, and before anything is undone.
         let durable = record.wait_durable();
-        let link = link?;
+        let (link, probe) = link?;
         durable?;
         // Before the announcement, which would take the address from its owner.
         if let Some(probe) = probe {

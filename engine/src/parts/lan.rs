@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 /// How long a probe waits for an answer: on a wire that takes less than a millisecond.
 pub(crate) const MOMENT: Duration = Duration::from_millis(15);
 
-/// How long it waits for an owner who was heard before: a Wi-Fi station gets broadcasts with every third beacon or so.
-const PATIENCE: Duration = Duration::from_millis(450);
+/// How many moments it waits for an owner who was heard before, and after how many it asks him again. A Wi-Fi station
+/// gets broadcasts only with every third beacon or so, and a lost one is not repeated.
+const PATIENCE: u32 = 30;
+const RESEND: u32 = 8;
 
 /// How long an address that an endpoint of this host had is nobody else's: what is left of its namespace may answer.
 const LEFT: Duration = Duration::from_secs(1);
@@ -21,11 +23,9 @@ const LEFT: Duration = Duration::from_secs(1);
 /// How long a LAN stays open after its last use, if no endpoint is on it.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// When the first silence is forgotten: a switch port that just came up drops frames for up to 50 s (IEEE 802.1D).
+/// So long after a LAN was opened its addresses are probed once more, because a switch port that just came up drops
+/// frames for up to 50 s (IEEE 802.1D).
 const FORWARDING: Duration = Duration::from_secs(60);
-
-/// How many addresses are remembered. Those that other hosts give out would add up for ever.
-const REMEMBERED: usize = 4096;
 
 /// After so many probes the answers are read, because the socket holds only some 200 frames.
 const BATCH: usize = 32;
@@ -41,6 +41,8 @@ pub(crate) type Answers = BTreeSet<(IpAddr, MacAddr)>;
 enum Status {
     /// Nobody answered its probe, and nobody has used it since.
     Silent,
+    /// It was silent, but needs another probe.
+    Stale,
     /// Somebody answered, perhaps late, or used it after its probe.
     Heard,
     /// An endpoint of this host had it until then.
@@ -64,7 +66,7 @@ struct Known {
     /// Who answers for every address, and whether by IPv6.
     proxies: BTreeSet<(MacAddr, bool)>,
     used: Instant,
-    forget_at: Option<Instant>,
+    expire_at: Option<Instant>,
 }
 
 /// Probes that were sent. Answers are collected until this is dropped.
@@ -77,7 +79,7 @@ impl Lan {
     pub(crate) fn new(place: LanPlace, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
         let (addresses, probes, proxies) = Default::default();
         let now = Instant::now();
-        let known = Known { addresses, probes, proxies, used: now, forget_at: Some(now + FORWARDING) };
+        let known = Known { addresses, probes, proxies, used: now, expire_at: Some(now + FORWARDING) };
         Self { place, parent, prober, known: Mutex::new(known), ahead: Mutex::default() }
     }
 
@@ -121,26 +123,28 @@ impl Lan {
         self.known().addresses.iter().filter(|(_, status)| **status == Status::Heard).map(|(a, _)| *a).collect()
     }
 
-    /// Forgets what is known of these addresses.
-    pub(crate) fn forget(&self, addresses: &[IpAddr]) {
-        self.known().addresses.retain(|address, _| !addresses.contains(address));
+    /// Forgets what is known of these addresses, unless an endpoint has just left one.
+    pub(crate) fn forget(&self, which: impl Fn(&IpAddr) -> bool) {
+        self.known().addresses.retain(|address, status| matches!(status, Status::Left(_)) || !which(address));
     }
 
-    /// Has every address probed anew.
-    pub(crate) fn forget_silence(&self) {
-        self.known().forget_silence();
+    /// How many addresses something is known of.
+    pub(crate) fn remembered(&self) -> usize {
+        self.known().addresses.len()
+    }
+
+    /// Has these addresses probed anew.
+    pub(crate) fn expire(&self, which: impl Fn(&IpAddr) -> bool) {
+        self.known().expire(which);
     }
 
     /// Reads what has arrived and forgets what is too old. Returns whether nobody has used the LAN for a while.
     pub(crate) fn review(&self, now: Instant) -> bool {
         let mut known = self.read();
-        if known.forget_at.take_if(|at| *at <= now).is_some() {
-            known.forget_silence();
+        if known.expire_at.take_if(|at| *at <= now).is_some() {
+            known.expire(|_| true);
         }
         known.addresses.retain(|_, status| !matches!(status, Status::Left(at) if *at + LEFT <= now));
-        if known.addresses.len() > REMEMBERED {
-            known.addresses.clear();
-        }
         known.used + LINGER <= now
     }
 
@@ -180,12 +184,16 @@ impl Lan {
             let was_heard = |a: &IpAddr| expected.contains(a) || known.addresses.get(a) == Some(&Status::Heard);
             addresses.iter().copied().filter(was_heard).collect()
         };
-        let (mut answers, mut waited) = (probe.answers(MOMENT), MOMENT);
-        while waited < PATIENCE && awaited.iter().any(|address| !is_answered(&answers, *address)) {
-            (answers, waited) = (probe.answers(MOMENT), waited + MOMENT);
+        let (mut answers, mut moments) = (probe.answers(MOMENT), 1);
+        while moments < PATIENCE && awaited.iter().any(|address| !is_answered(&answers, *address)) {
+            if moments % RESEND == 0 {
+                awaited.iter().filter(|a| !is_answered(&answers, **a)).for_each(|address| self.prober.probe(*address));
+            }
+            (answers, moments) = (probe.answers(MOMENT), moments + 1);
         }
-        if addresses != expected {
-            self.find_proxies(network, addresses, &answers, 2 * waited);
+        // Expected owners were examined when they answered first.
+        if !addresses.iter().all(|address| expected.contains(address)) {
+            self.find_proxies(network, addresses, &answers, 2 * moments * MOMENT);
         }
         let mut known = self.read();
         let taken: Answers = known.owners(probe.number).map(|owner| (owner.address, owner.mac)).collect();
@@ -211,6 +219,7 @@ impl Lan {
             for mac in of_subnet.map(|(_, mac)| *mac).collect::<BTreeSet<_>>() {
                 let has_all = |all: &[IpAddr], answers: &Answers| all.iter().all(|a| answers.contains(&(*a, mac)));
                 let key = (mac, subnet.addr().is_ipv6());
+                // Samples are needed only if these answers contradict what he counts as.
                 if has_all(&asked, answers) == self.known().proxies.contains(&key) {
                     continue;
                 }
@@ -235,7 +244,8 @@ impl Known {
         for (_, answers) in self.probes.values_mut().filter(|(asked, _)| asked.contains(&owner.address)) {
             answers.insert(owner);
         }
-        if self.addresses.get(&owner.address) == Some(&Status::Silent) && !self.is_proxy(&owner) {
+        if matches!(self.addresses.get(&owner.address), Some(Status::Silent | Status::Stale)) && !self.is_proxy(&owner)
+        {
             self.addresses.insert(owner.address, Status::Heard);
         }
     }
@@ -256,8 +266,9 @@ impl Known {
         matches!(self.addresses.get(&address), Some(Status::Left(at)) if at.elapsed() < LEFT)
     }
 
-    fn forget_silence(&mut self) {
-        self.addresses.retain(|_, status| *status != Status::Silent);
+    fn expire(&mut self, which: impl Fn(&IpAddr) -> bool) {
+        let silent = self.addresses.iter_mut().filter(|(address, status)| **status == Status::Silent && which(address));
+        silent.for_each(|(_, status)| *status = Status::Stale);
     }
 }
 

@@ -178,6 +178,9 @@ impl Engine {
         self.reconcile_host();
         for network in networks {
             self.reconcile_network(network);
+            if !self.state().endpoints.on(&network.id).is_empty() {
+                self.probe_soon(network);
+            }
         }
     }
 

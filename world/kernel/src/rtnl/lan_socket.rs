@@ -47,7 +47,7 @@ pub(super) struct PacketSockets {
 
 impl Drop for PacketSockets {
     /// Other threads do the work, because closing a packet socket takes a grace period (af_packet.c, `packet_release`),
-    /// and so does deleting a link.
+    /// and deleting a link waits for the RTNL.
     fn drop(&mut self) {
         self.own_link.take().into_iter().for_each(drop_in_background);
         drop_in_background(mem::take(&mut self.sockets));
@@ -90,7 +90,7 @@ impl LanSocket for PacketSockets {
 
 /// Opens a socket. Its link is deleted after the last socket on it, in the background.
 pub(super) fn join(
-    ground: &Ground,
+    ground: &Arc<Ground>,
     own_links: &Arc<OwnLinks>,
     place: &LanPlace,
     hearing: Hearing,
@@ -98,15 +98,11 @@ pub(super) fn join(
     let op = || format!("talk on the LAN of {}", place.parent);
     let parent = ground.sockets.with(|socket| super::observe::named(socket, place.parent.as_str()))?;
     let parent = parent.ok_or_else(|| Error::refused(op(), libc::ENODEV))?;
-    let own = |patience| own_links.get(ground, place, parent.index, patience);
-    let own_link = match hearing {
-        _ if !place.beside => None,
-        Hearing::AddressOwners => Some(own(EARLIER_LINK)?),
-        // The client's endpoint may have a link with this MAC address already.
-        Hearing::DhcpClients => {
-            own(Duration::ZERO).inspect_err(|error| tracing::debug!(%error, "the parent talks itself")).ok()
-        }
-    };
+    // A DHCP client's MAC address may be in use for good, by its endpoint's link.
+    let patience = if hearing == Hearing::DhcpClients { Duration::ZERO } else { EARLIER_LINK };
+    let own_link = place.beside.then(|| own_links.get(ground, place, parent.index, patience)).and_then(|made| {
+        made.inspect_err(|error| tracing::debug!(%error, "no link of our own: the parent talks itself")).ok()
+    });
     let on_parent = || open(&ground.host, parent.index, hearing);
     let Some(own) = &own_link else {
         let mac = parent.mac.ok_or_else(|| Error::refused(op(), libc::EOPNOTSUPP))?;
@@ -176,8 +172,8 @@ const JUMP_EQUAL: u16 = 0x15;
 const JUMP_SET: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
-/// Has the kernel drop all but ARP and neighbour advertisements, and all of other VLANs: on a trunk the socket would get
-/// those without their tags.
+/// Has the kernel drop all but ARP and neighbour advertisements, and all of other VLANs: on a trunk the socket would
+/// get those without their tags.
 fn hear_address_owners(socket: &OwnedFd) -> io::Result<()> {
     const VLAN_PRESENT: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG_PRESENT) as u32;
     const VLAN_TAG: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG) as u32;

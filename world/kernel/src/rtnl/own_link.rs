@@ -4,7 +4,7 @@
 //! needs such a link to reach the containers on its own card. Each link is in a namespace that only this process holds,
 //! so that a crash leaves nothing. Users of one MAC address share a link, because a parent takes each address once.
 
-use super::{Ground, host, links, observe::index, visit::make};
+use super::{Ground, delete, host, links, observe::index, visit::make};
 use crate::{Error, LanPlace, namespace::Namespace};
 use model::{LinkName, MacAddr, MacvlanMode};
 use plan::{Link, LinkKind, LinkTag, LinkTitle};
@@ -35,10 +35,11 @@ pub(super) struct OwnLinks {
     changed: Condvar,
 }
 
-/// One link. Dropping it deletes the link, which takes a grace period.
+/// One link. Dropping it deletes the link.
 pub(super) struct OwnLink {
     pub(super) namespace: Namespace,
     pub(super) index: u32,
+    ground: Arc<Ground>,
     _entry: Entry,
 }
 
@@ -57,7 +58,7 @@ impl OwnLinks {
     /// long to wait for the end of another link with this MAC address.
     pub(super) fn get(
         self: &Arc<Self>,
-        ground: &Ground,
+        ground: &Arc<Ground>,
         place: &LanPlace,
         parent: u32,
         patience: Duration,
@@ -86,7 +87,7 @@ impl OwnLinks {
 }
 
 impl OwnLink {
-    fn make(ground: &Ground, entry: Entry, patience: Duration) -> Result<Self, Error> {
+    fn make(ground: &Arc<Ground>, entry: Entry, patience: Duration) -> Result<Self, Error> {
         let (parent, parent_index, mac) = entry.key.clone();
         let op = || format!("make a link on {parent} to talk by");
         let (namespace, mut rtnl) = {
@@ -115,7 +116,7 @@ impl OwnLink {
         loop {
             match rtnl.ask(links::set_up(index), 0).map_err(|refusal| refusal.named(op())) {
                 Err(error) if error.errno() == Some(libc::EADDRINUSE) && Instant::now() < end => thread::sleep(RETRY),
-                up => return up.map(|()| Self { namespace, index, _entry: entry }),
+                up => return up.map(|()| Self { namespace, index, ground: Arc::clone(ground), _entry: entry }),
             }
         }
     }
@@ -124,8 +125,9 @@ impl OwnLink {
 impl Drop for OwnLink {
     /// The link would go with its namespace, too, but nobody could wait for that. It is gone already if its parent is.
     fn drop(&mut self) {
-        if let Ok(mut rtnl) = self.namespace.enter().and_then(|_inside| host::open_socket()) {
-            let _ = rtnl.ask(links::delete(self.index), 0);
+        let sockets = self.namespace.enter().and_then(|_inside| Ok((host::open_socket()?, delete::listen()?)));
+        if let Ok((request, listener)) = sockets {
+            let _ = delete::delete(&self.ground.deleters, request, &listener, self.index);
         }
     }
 }
