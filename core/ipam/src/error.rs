@@ -112,8 +112,8 @@ pub enum Error {
     },
     /// Every address that dynamic claims may take is in use.
     #[error(
-        "no available {family} addresses on this network's address pools: {network} ({}); add a subnet, widen the \
-         ip-range or detach an endpoint",
+        "no available {family} addresses on this network's address pools: {network} ({}); endpoints or machines on \
+         the LAN have them all: detach an endpoint, or make a network with another --ip-range",
         list(ranges)
     )]
     Exhausted {

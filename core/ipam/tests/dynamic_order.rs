@@ -96,7 +96,7 @@ fn pools_of_the_family_are_tried_in_order() {
     assert_eq!(
         next4(&mut space, "n"),
         "no available IPv4 addresses on this network's address pools: n (10.0.1.0/30, 10.0.0.0/30); \
-         add a subnet, widen the ip-range or detach an endpoint"
+         endpoints or machines on the LAN have them all: detach an endpoint, or make a network with another --ip-range"
     );
     assert_eq!(next6(&mut space, "n"), "2001:db8::1");
     // A freed address of the first pool goes before the second pool's.

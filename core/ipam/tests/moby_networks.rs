@@ -114,7 +114,7 @@ fn range_with_auxiliary_addresses_as_docker_gives_it_out() {
     assert_eq!(
         next4(&mut space, "n"),
         "no available IPv4 addresses on this network's address pools: n (10.53.0.128/29); \
-         add a subnet, widen the ip-range or detach an endpoint"
+         endpoints or machines on the LAN have them all: detach an endpoint, or make a network with another --ip-range"
     );
     space.claim(&"n", ip("10.53.0.20")).unwrap();
     for (address, by) in [

@@ -1,7 +1,8 @@
-//! What `check` learns by probing a LAN: addresses with two owners, and gateways that nobody has.
+//! What is wrong on a LAN: addresses with two owners, and gateways that nobody has.
 
 use crate::Engine;
-use crate::parts::lan::{Answers, MOMENT};
+use crate::parts::events::Notice;
+use crate::parts::lan::{Answers, Lan, MOMENT, Review};
 use crate::state::outsiders::answered;
 use kernel::LanPlace;
 use model::view::Finding;
@@ -15,6 +16,33 @@ use std::time::Duration;
 const GATEWAY: Duration = Duration::from_millis(100);
 
 impl Engine {
+    /// Tells in the events and the log of endpoints whose address somebody else was heard with, once for each sender.
+    pub(crate) fn tell_conflicts(&self, lan: &Arc<Lan>, network: &Network, review: &Review) {
+        let addresses = |e: &Endpoint| e.ep_iface.addresses().map(|address| address.addr()).collect::<Vec<_>>();
+        if review.repeat {
+            let all: Vec<IpAddr> = self.state().endpoints.on(&network.id).into_iter().flat_map(addresses).collect();
+            // The next review has the answers.
+            lan.probe(&all);
+        }
+        let senders = |e: &Endpoint| {
+            let with = |address| review.senders.range((address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6])));
+            addresses(e).into_iter().flat_map(with).copied().collect::<Vec<_>>()
+        };
+        let mut heard: Vec<Endpoint> = {
+            let state = self.state();
+            let all = state.endpoints.on(&network.id).into_iter();
+            all.filter(|e| !senders(e).is_empty() && !state.endpoints.is_changing(&e.id)).cloned().collect()
+        };
+        heard.retain(|endpoint| {
+            let own = self.macs_of(endpoint);
+            senders(endpoint).into_iter().any(|(address, mac)| !own.contains(&mac) && lan.note_suspect((address, mac)))
+        });
+        for Finding { name, problem, .. } in self.conflicts(network, &heard) {
+            let Some(endpoint) = heard.iter().find(|endpoint| endpoint.name.as_str() == name) else { continue };
+            self.emit(Notice::EndpointConflict, endpoint.id.as_str(), &name, &[("reason", problem)]);
+        }
+    }
+
     /// Endpoints whose addresses somebody else on the LAN has, too.
     pub(crate) fn conflicts(&self, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
         let Some(lan) = endpoints.first().and_then(|_| self.open_lan(network)) else { return Vec::new() };
@@ -30,13 +58,19 @@ impl Engine {
         let mut others: Answers = probe.owners(Duration::ZERO).iter().map(|by| (by.address, by.mac)).collect();
         others.retain(|answer| !is_own(answer));
         others.extend(self.ask_the_wire(network, &addresses).into_iter().filter(is_own));
-        let finding = |answer @ (address, mac): (IpAddr, MacAddr)| {
+        let on_lan = others.into_iter().map(|answer @ (address, mac)| {
             let both = if is_own(&answer) { ", its own MAC address, from elsewhere" } else { "" };
-            let who = answered(&lan.place.parent, mac);
-            let problem = format!("address {address} has two owners: {who}{both}: change one of them");
+            (address, format!("{}{both}", answered(&lan.place.parent, mac)))
+        });
+        // No probe reaches the host itself.
+        let state = self.state();
+        let on_host =
+            state.own_addresses_on(network).map(|(link, address)| (*address, format!("this host has it on {link}")));
+        let finding = |(address, who): (IpAddr, String)| {
+            let problem = format!("address {address} has two owners: {who}: change one of them");
             Some(Finding::new("endpoint", &owners.get(&address)?.0.name, problem))
         };
-        others.into_iter().filter_map(finding).collect()
+        on_lan.chain(on_host).filter_map(finding).collect()
     }
 
     /// The MAC addresses by which an endpoint may answer. The kernel answers by each link of a namespace for the

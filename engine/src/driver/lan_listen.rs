@@ -18,7 +18,7 @@ impl Engine {
     /// The same on a parent that a network with this driver is to have.
     pub(crate) fn place_on(&self, parent: LinkName, driver: Driver) -> LanPlace {
         let beside = matches!(driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);
-        LanPlace { parent, beside, mac: own_mac(&self.this_host.id) }
+        LanPlace { mac: own_mac(&self.this_host.id, &parent), parent, beside }
     }
 
     /// A network's LAN, if the network probes and the LAN is open. This does not call the kernel.
@@ -59,9 +59,12 @@ impl Engine {
     }
 }
 
-/// The MAC address that this host asks by. It never changes, because some switch ports allow only a few.
-fn own_mac(me: &HostId) -> MacAddr {
+/// The MAC address that this host asks by. It never changes, because some switch ports allow only a few. Each
+/// parent has its own, because two cards may be on one LAN: macvlan takes a broadcast from the address of one of its
+/// links for an echo, and keeps it from the others (drivers/net/macvlan.c, `macvlan_multicast_rx`).
+fn own_mac(me: &HostId, parent: &LinkName) -> MacAddr {
     let digits = me.as_str().get(..12).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or_default();
-    let [_, _, a, b, c, d, e, f] = digits.to_be_bytes();
+    let mixed = parent.as_str().bytes().fold(digits, |sum, byte| sum.wrapping_mul(257).wrapping_add(byte.into()));
+    let [_, _, a, b, c, d, e, f] = mixed.to_be_bytes();
     MacAddr::from_entropy([a, b, c, d, e, f])
 }

@@ -75,6 +75,14 @@ impl Engine {
         self.probe_next(network);
     }
 
+    /// After a parent or its carrier came back: listens again, and probes what was given out meanwhile.
+    pub(crate) fn probe_after_outage(&self, network: &Network) {
+        if !self.state().endpoints.on(&network.id).is_empty() {
+            // Not at once: the switch's end of the cable may come up a little later.
+            self.open_lan(network).inspect(|lan| lan.repeat_after(REVIEW));
+        }
+    }
+
     fn probe_in_background(&self, network: &NetworkId) {
         let Ok(network) = self.state().network(network.as_str()).cloned() else { return };
         let earlier = self.state().addresses.outsiders.on(&network);
@@ -87,13 +95,16 @@ impl Engine {
     /// Closes the LANs that are idle, and probes ahead on the others: other hosts use up addresses, too.
     fn review_lans(&self, now: Instant) {
         for lan in self.lans.all() {
-            let is_idle = lan.review(now);
+            let review = lan.review(now);
             let is_here = |network: &&Network| probed_lan(network) == Some(&lan.place.parent);
             let mut in_use: Vec<Network> = self.state().ready_networks().filter(is_here).cloned().collect();
             self.forget_given_out(&lan, &in_use);
             in_use.retain(|network| !self.state().endpoints.on(&network.id).is_empty());
-            in_use.iter().for_each(|network| self.probe_soon(network));
-            if is_idle && in_use.is_empty() {
+            for network in &in_use {
+                self.tell_conflicts(&lan, network, &review);
+                self.probe_soon(network);
+            }
+            if review.idle && in_use.is_empty() {
                 self.lans.close(|open| open.place == lan.place);
             }
         }
@@ -144,7 +155,7 @@ impl Engine {
             let mut answers = lan.ask(network, &lan.unprobed(self.upcoming(network, AHEAD)), &[]);
             // An endpoint may have been given one meanwhile.
             answers.retain(|(address, _)| !self.state().addresses.has_claim(network, *address));
-            self.note_answers(network, &[], &answers);
+            self.note_answers(network, &lan, &[], &answers);
         }
     }
 
@@ -157,7 +168,7 @@ impl Engine {
         if !unprobed.is_empty() {
             self.refuse_owners(network, &lan, &lan.ask(network, &unprobed, &[]))?;
         }
-        Ok(Some(lan.probe_last(chosen)))
+        Ok(Some(lan.probe_last(&chosen)))
     }
 
     /// Waits so long, and fails if somebody has answered the last probe: his address is passed over from now on. `own`
@@ -181,15 +192,16 @@ impl Engine {
 
     fn refuse_owners(&self, network: &Network, lan: &Lan, answers: &Answers) -> Result<(), Error> {
         let Some((address, mac)) = answers.first() else { return Ok(()) };
-        self.note_answers(network, &[], answers);
+        self.note_answers(network, lan, &[], answers);
         Err(in_use(network, lan, *address, *mac))
     }
 
     /// Keeps from endpoints what somebody answered for. Of the addresses that were asked for `again`, frees the others.
-    fn note_answers(&self, network: &Network, again: &[IpAddr], answers: &Answers) {
-        let Some(parent) = probed_lan(network) else { return };
+    fn note_answers(&self, network: &Network, lan: &Lan, again: &[IpAddr], answers: &Answers) {
+        let parent = &lan.place.parent;
         let mut state = self.state();
-        for address in again.iter().filter(|again| !is_answered(answers, **again)) {
+        // Without a carrier nobody can answer.
+        for address in again.iter().filter(|again| lan.has_carrier() && !is_answered(answers, **again)) {
             state.forget_outsider(network, *address);
         }
         for (address, mac) in answers.iter().filter(|(address, _)| !again.contains(address)) {
@@ -203,7 +215,7 @@ impl Engine {
     pub(crate) fn pass_over_taken(&self, network: &Network, addresses: &[IpAddr]) {
         let Some(lan) = addresses.first().and_then(|_| self.open_lan(network)) else { return };
         let again = self.heard_among(network, addresses);
-        self.note_answers(network, &again, &lan.ask(network, addresses, &again));
+        self.note_answers(network, &lan, &again, &lan.ask(network, addresses, &again));
     }
 
     /// For a pool that is full: frees the addresses of machines that have left the LAN.
@@ -234,7 +246,7 @@ impl Engine {
         if let Some((address, mac)) = found.first() {
             return Err(in_use(network, &lan, *address, *mac));
         }
-        self.note_answers(network, &again, &found);
+        self.note_answers(network, &lan, &again, &found);
         Ok(())
     }
 
@@ -254,7 +266,7 @@ impl Engine {
         let mut answers = lan.ask(network, &addresses, &again);
         // What is left of an endpoint's own namespace may answer, too.
         answers.retain(|(address, mac)| !vacant.contains(&(*address, Some(*mac))));
-        self.note_answers(network, &again, &answers);
+        self.note_answers(network, &lan, &again, &answers);
         let state = self.state();
         let taken = wanted.iter().find_map(|a| Some((a, state.addresses.outsiders.has(network, *a)?)));
         taken.map_or(Ok(()), |(address, who)| {
@@ -265,7 +277,7 @@ impl Engine {
     /// Notes that an endpoint had its addresses until now, and so nobody else.
     pub(crate) fn note_left(&self, network: &Network, endpoint: &Endpoint) {
         let Some(lan) = self.lan_if_open(network) else { return };
-        endpoint.ep_iface.addresses().for_each(|address| lan.note_left(address.addr()));
+        endpoint.ep_iface.addresses().for_each(|address| lan.note_left(address.addr(), endpoint.ep_iface.mac));
     }
 
     /// Looks which addresses this host has now, and which routers.

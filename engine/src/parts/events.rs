@@ -18,6 +18,8 @@ pub(crate) enum Notice {
     EndpointDisconnect,
     /// Its DHCP server gave it another address.
     EndpointRenumber,
+    /// Somebody else on the LAN has its address, too.
+    EndpointConflict,
     EndpointRepaired,
     EndpointDegraded,
     EndpointReady,
@@ -50,6 +52,7 @@ impl Notice {
             Self::EndpointConnect => ("endpoint", "connect"),
             Self::EndpointDisconnect => ("endpoint", "disconnect"),
             Self::EndpointRenumber => ("endpoint", "renumber"),
+            Self::EndpointConflict => ("endpoint", "conflict"),
             Self::EndpointRepaired => ("endpoint", "repaired"),
             Self::EndpointDegraded => ("endpoint", "degraded"),
             Self::EndpointReady => ("endpoint", "ready"),
@@ -75,7 +78,14 @@ impl Notice {
 
     /// Whether somebody must do something about it.
     pub(crate) fn is_trouble(self) -> bool {
-        matches!(self, Self::EndpointDegraded | Self::NetworkDegraded | Self::HostFailed | Self::StoreUnreachable)
+        matches!(
+            self,
+            Self::EndpointConflict
+                | Self::EndpointDegraded
+                | Self::NetworkDegraded
+                | Self::HostFailed
+                | Self::StoreUnreachable
+        )
     }
 }
 

@@ -17,7 +17,7 @@ pub(crate) const MOMENT: Duration = Duration::from_millis(15);
 const PATIENCE: u32 = 30;
 const RESEND: u32 = 8;
 
-/// How long an address that an endpoint of this host had is nobody else's: what is left of its namespace may answer.
+/// How long an address counts as probed after its endpoint left, and what is left of that namespace may still answer.
 const LEFT: Duration = Duration::from_secs(1);
 
 /// How long a LAN stays open after its last use, if no endpoint is on it.
@@ -26,6 +26,9 @@ const LINGER: Duration = Duration::from_secs(30);
 /// So long after a LAN was opened its addresses are probed once more, because a switch port that just came up drops
 /// frames for up to 50 s (IEEE 802.1D).
 const FORWARDING: Duration = Duration::from_secs(60);
+
+/// How many senders are kept at most: anybody on the LAN can invent more.
+const SENDERS: usize = 4096;
 
 /// After so many probes the answers are read, because the socket holds only some 200 frames.
 const BATCH: usize = 32;
@@ -45,8 +48,8 @@ enum Status {
     Stale,
     /// Somebody answered, perhaps late, or used it after its probe.
     Heard,
-    /// An endpoint of this host had it until then.
-    Left(Instant),
+    /// An endpoint of this host had it until then, with this MAC address.
+    Left(Instant, Option<MacAddr>),
 }
 
 /// The LAN of one parent.
@@ -66,7 +69,22 @@ struct Known {
     /// Who answers for every address, and whether by IPv6.
     proxies: BTreeSet<(MacAddr, bool)>,
     used: Instant,
-    expire_at: Option<Instant>,
+    /// When all is to be probed once more.
+    repeat_at: Vec<Instant>,
+    /// Who was heard since the last review.
+    senders: Answers,
+    /// Who was heard with an endpoint's address.
+    suspects: Answers,
+}
+
+/// What [`Lan::review`] found.
+pub(crate) struct Review {
+    /// Nobody has used the LAN for a while.
+    pub(crate) idle: bool,
+    /// Earlier probes may have been lost, and are to be repeated.
+    pub(crate) repeat: bool,
+    /// Who was heard since the last review, proxies left out.
+    pub(crate) senders: Answers,
 }
 
 /// Probes that were sent. Answers are collected until this is dropped.
@@ -77,9 +95,10 @@ pub(crate) struct Probe {
 
 impl Lan {
     pub(crate) fn new(place: LanPlace, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
-        let (addresses, probes, proxies) = Default::default();
+        let (addresses, probes, proxies, senders, suspects) = Default::default();
         let now = Instant::now();
-        let known = Known { addresses, probes, proxies, used: now, expire_at: Some(now + FORWARDING) };
+        let known =
+            Known { addresses, probes, proxies, used: now, repeat_at: vec![now + FORWARDING], senders, suspects };
         Self { place, parent, prober, known: Mutex::new(known), ahead: Mutex::default() }
     }
 
@@ -114,18 +133,18 @@ impl Lan {
     }
 
     /// Notes that an endpoint had an address until now, and so nobody else.
-    pub(crate) fn note_left(&self, address: IpAddr) {
-        self.known().addresses.insert(address, Status::Left(Instant::now()));
+    pub(crate) fn note_left(&self, address: IpAddr, mac: Option<MacAddr>) {
+        self.known().addresses.insert(address, Status::Left(Instant::now(), mac));
     }
 
     /// The addresses that somebody was heard to have.
     pub(crate) fn heard(&self) -> Vec<IpAddr> {
-        self.known().addresses.iter().filter(|(_, status)| **status == Status::Heard).map(|(a, _)| *a).collect()
+        self.read().addresses.iter().filter(|(_, status)| **status == Status::Heard).map(|(a, _)| *a).collect()
     }
 
     /// Forgets what is known of these addresses, unless an endpoint has just left one.
     pub(crate) fn forget(&self, which: impl Fn(&IpAddr) -> bool) {
-        self.known().addresses.retain(|address, status| matches!(status, Status::Left(_)) || !which(address));
+        self.known().addresses.retain(|address, status| matches!(status, Status::Left(..)) || !which(address));
     }
 
     /// How many addresses something is known of.
@@ -138,14 +157,31 @@ impl Lan {
         self.known().expire(which);
     }
 
-    /// Reads what has arrived and forgets what is too old. Returns whether nobody has used the LAN for a while.
-    pub(crate) fn review(&self, now: Instant) -> bool {
+    /// Whether probes leave the parent at all.
+    pub(crate) fn has_carrier(&self) -> bool {
+        self.parent.carrier
+    }
+
+    /// Has all probed once more after this time.
+    pub(crate) fn repeat_after(&self, time: Duration) {
+        self.known().repeat_at.push(Instant::now() + time);
+    }
+
+    /// Notes who was heard with an endpoint's address. Returns whether that is news.
+    pub(crate) fn note_suspect(&self, sender: (IpAddr, MacAddr)) -> bool {
+        let mut known = self.known();
+        known.suspects.len() < SENDERS && known.suspects.insert(sender)
+    }
+
+    /// Reads what has arrived, and forgets what is too old.
+    pub(crate) fn review(&self, now: Instant) -> Review {
         let mut known = self.read();
-        if known.expire_at.take_if(|at| *at <= now).is_some() {
+        let repeat = known.repeat_at.extract_if(.., |at| *at <= now).count() > 0;
+        if repeat {
             known.expire(|_| true);
         }
-        known.addresses.retain(|_, status| !matches!(status, Status::Left(at) if *at + LEFT <= now));
-        known.used + LINGER <= now
+        known.addresses.retain(|_, status| !matches!(status, Status::Left(at, _) if *at + LEFT <= now));
+        Review { idle: known.used + LINGER <= now, repeat, senders: std::mem::take(&mut known.senders) }
     }
 
     /// Sends probes, and does not wait.
@@ -164,15 +200,15 @@ impl Lan {
     }
 
     /// The same for addresses that an endpoint is given now: their silence ends.
-    pub(crate) fn probe_last(self: &Arc<Self>, mut addresses: Vec<IpAddr>) -> Probe {
+    pub(crate) fn probe_last(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
         let mut known = self.known();
-        addresses.retain(|address| {
-            let left = known.has_just_left(*address);
-            known.addresses.remove(address);
-            !left
-        });
+        for address in addresses {
+            if !known.has_just_left(*address) {
+                known.addresses.remove(address);
+            }
+        }
         drop(known);
-        self.probe(&addresses)
+        self.probe(addresses)
     }
 
     /// Who has these addresses of a network, proxies left out. It waits longer for the `expected` ones, and for
@@ -241,6 +277,12 @@ impl Lan {
 
 impl Known {
     fn hear(&mut self, owner: AddressOwner) {
+        if matches!(self.addresses.get(&owner.address), Some(Status::Left(_, mac)) if *mac == Some(owner.mac)) {
+            return;
+        }
+        if self.senders.len() < SENDERS && !self.is_proxy(&owner) {
+            self.senders.insert((owner.address, owner.mac));
+        }
         for (_, answers) in self.probes.values_mut().filter(|(asked, _)| asked.contains(&owner.address)) {
             answers.insert(owner);
         }
@@ -263,7 +305,7 @@ impl Known {
     }
 
     fn has_just_left(&self, address: IpAddr) -> bool {
-        matches!(self.addresses.get(&address), Some(Status::Left(at)) if at.elapsed() < LEFT)
+        matches!(self.addresses.get(&address), Some(Status::Left(at, _)) if at.elapsed() < LEFT)
     }
 
     fn expire(&mut self, which: impl Fn(&IpAddr) -> bool) {

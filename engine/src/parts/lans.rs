@@ -49,9 +49,12 @@ impl Lans {
         kept
     }
 
-    /// Closes these LANs, and forgets what was heard there.
-    pub(crate) fn close(&self, which: impl Fn(&Lan) -> bool) {
-        self.lock().open.retain(|_, lan| !which(lan));
+    /// Closes these LANs, and forgets what was heard there. Returns whether there were any.
+    pub(crate) fn close(&self, which: impl Fn(&Lan) -> bool) -> bool {
+        let mut inner = self.lock();
+        let before = inner.open.len();
+        inner.open.retain(|_, lan| !which(lan));
+        inner.open.len() < before
     }
 
     /// Has the thread probe a network's next addresses.

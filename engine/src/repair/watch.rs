@@ -104,7 +104,8 @@ impl Engine {
 
     /// A link that some degraded network waits for, or one that went down or lost its carrier under a network.
     fn link_changed(&self, link: &plan::LinkInfo) {
-        self.lans.close(|lan| lan.is_outdated_by(link));
+        // Of a short loss of the carrier the kernel may tell only the end (net/core/link_watch.c).
+        let lan_closed = self.lans.close(|lan| lan.is_outdated_by(link));
         if link.group != 0 && (!link.up || link.master.is_none()) {
             self.own_link_is_less(link);
         }
@@ -113,7 +114,7 @@ impl Engine {
             let waits = |n: &&Network| state.networks.fault(&n.id).is_some();
             state
                 .ready_networks()
-                .filter(|n| rests_on(&state, n, &link.name) && (waits(n) || !link.up || !link.carrier))
+                .filter(|n| rests_on(&state, n, &link.name) && (waits(n) || lan_closed || !link.up || !link.carrier))
                 .cloned()
                 .collect()
         };
@@ -178,9 +179,7 @@ impl Engine {
         self.reconcile_host();
         for network in networks {
             self.reconcile_network(network);
-            if !self.state().endpoints.on(&network.id).is_empty() {
-                self.probe_soon(network);
-            }
+            self.probe_after_outage(network);
         }
     }
 

@@ -1,6 +1,7 @@
 //! The addresses that outsiders have are kept free in the address plan.
 
 use crate::state::State;
+use crate::state::outsiders::probed_lan;
 use ipam::Outsider;
 use model::Network;
 use std::net::IpAddr;
@@ -18,8 +19,8 @@ impl State {
         self.hosts.values().for_each(|host| keep(host.host.vtep, "another host's own address"));
         known.routers.iter().for_each(|address| keep(*address, "a router of this host's"));
         known.own.iter().for_each(|(_, address)| keep(*address, "this host's own address"));
-        for (link, address) in &known.own {
-            for network in self.networks.values().filter(|n| n.parent.as_ref().is_some_and(|p| p.as_str() == link)) {
+        for network in self.networks.values() {
+            for (link, address) in self.own_addresses_on(network) {
                 if let Some(subnet) = network.subnet_of(*address).filter(|_| !network.settings.driver.is_overlay()) {
                     let who = format!("this host's own address on {link}");
                     all.insert((Some(subnet.plan.number), *address), Outsider { who, strict: true });
@@ -38,6 +39,17 @@ impl State {
             all.insert((Some(*plan), *address), Outsider { who: who.clone(), strict: true });
         }
         self.addresses.plan.set_outsiders(all);
+    }
+
+    /// This host's addresses that count on a network's LAN, with their links. Linux answers ARP on each link for the
+    /// addresses of all links (ip-sysctl: arp_ignore), such as a service address on `lo`. The links of other networks
+    /// may be on other LANs with the same subnet.
+    pub(crate) fn own_addresses_on(&self, network: &Network) -> impl Iterator<Item = &(String, IpAddr)> {
+        let is_parent = |of: &Network, link: &str| of.parent.as_ref().is_some_and(|parent| parent.as_str() == link);
+        let is_anothers =
+            move |link: &str| self.networks.values().any(|n| is_parent(n, link) || plan::shim_name(n) == link);
+        let inside = self.addresses.outsiders.own.iter().filter(|(_, address)| network.subnet_of(*address).is_some());
+        inside.filter(move |(link, _)| is_parent(network, link) || probed_lan(network).is_some() && !is_anothers(link))
     }
 
     /// Notes who has an address on the LAN of a network's parent.

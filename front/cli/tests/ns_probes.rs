@@ -63,3 +63,54 @@ fn the_host_takes_a_free_address_and_leaves_the_parent_free() {
     ip(&host, "link add br0 type bridge");
     ip(&host, "link set eth0 master br0");
 }
+
+#[test]
+fn a_container_that_returns_at_once_takes_no_machines_address() {
+    let (_switch, host, neighbour) = lan();
+    let site = Site::start(&host);
+    site.create(NETWORK);
+    let run = || site.ok("run --rm --net mcv --name web ip -br -4 address show eth0");
+    assert!(run().contains("192.168.1.2/") && run().contains("192.168.1.2/"));
+    ip(&neighbour, "address add 192.168.1.2/24 dev eth0");
+    assert!(run().contains("192.168.1.3/"));
+}
+
+#[test]
+fn the_hosts_service_addresses_count_on_the_lan() {
+    let (_switch, host, _neighbour) = lan();
+    ip(&host, "address add 192.168.1.201/32 dev lo");
+    let site = Site::start(&host);
+    site.create(NETWORK);
+    site.refuse("run --rm --net mcv --ip 192.168.1.201 true", &["this host's own address on lo"]);
+    let _sandbox = attach(&site, 2, 2);
+    ip(&host, "address add 192.168.1.2/32 dev lo");
+    lab::until!(site.cli("check").stdout.contains("192.168.1.2 has two owners: this host has it on lo"));
+}
+
+#[test]
+fn without_a_carrier_owners_are_remembered_and_conflicts_are_told_afterwards() {
+    let host = Host::new("host").unwrap();
+    // The cable's other end is in reach here. The LAN's machine is a sandbox on that end.
+    for line in ["link add eth0 type veth peer name far", "link set eth0 up", "link set far up"] {
+        ip(&host, line);
+    }
+    let site = Site::start(&host);
+    site.create_warned("-o parent=far machines");
+    let machine = site.attach("machines", "");
+    ip(&machine, "address add 192.168.1.2/24 dev eth0");
+    ip(&machine, "address add 192.168.1.200/24 dev eth0");
+    site.create(NETWORK);
+    let _first = attach(&site, 3, 2);
+    ip(&host, "link set far down");
+    lab::until!(site.degraded().iter().any(|finding| finding.contains("mcv")));
+    site.refuse("run --rm --net mcv --ip 192.168.1.2 true", &["answers for it on eth0"]);
+    let _unknown = site.attach("mcv", "--ip 192.168.1.200");
+    ip(&host, "link set far up");
+    let events = || site.ok("events --since 1h --until 0s");
+    lab::until!(events().contains("192.168.1.200 has two owners"));
+    // A machine that comes later is told of when it speaks.
+    ip(&machine, "address add 192.168.1.3/24 dev eth0");
+    let _unanswered = machine.run("ping", ["-c1", "-W1", "-I", "192.168.1.3", "192.168.1.99"]);
+    lab::until!(events().contains("192.168.1.3 has two owners"));
+    assert_eq!(events().matches("two owners").count(), 2);
+}
