@@ -22,9 +22,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How many addresses are probed ahead, and how few of them may be left before the next are.
-const AHEAD: usize = 32;
-const LEAST: usize = 24;
+/// How many addresses are probed ahead, and how few of them may be left before the next are: so many
+/// attaches can come at once without waiting.
+const AHEAD: usize = 48;
+const LEAST: usize = 32;
 
 /// How often in a row the next addresses are probed when machines have some of them.
 const ROUNDS: usize = 32;
@@ -164,6 +165,7 @@ impl Engine {
     pub(crate) fn probe_last(&self, network: &Network, chosen: &[IpAddr]) -> Result<Option<Probe>, Error> {
         let Some(lan) = self.lan_if_open(network) else { return Ok(None) };
         let chosen: Vec<IpAddr> = chosen.iter().copied().filter(|address| is_given_out(network, *address)).collect();
+        lan.listen();
         let unprobed = lan.unprobed(chosen.clone());
         if !unprobed.is_empty() {
             self.refuse_owners(network, &lan, &lan.ask(network, &unprobed, &[]))?;

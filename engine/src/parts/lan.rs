@@ -124,9 +124,14 @@ impl Lan {
         (link.index == self.parent.index || link.name == self.parent.name) && identity(link) != identity(&self.parent)
     }
 
-    /// Those of these addresses that need a probe before an endpoint gets them.
+    /// Reads what has arrived.
+    pub(crate) fn listen(&self) {
+        drop(self.read());
+    }
+
+    /// Those of these addresses that need a probe before an endpoint gets them, by what was read so far.
     pub(crate) fn unprobed(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
-        let mut known = self.read();
+        let mut known = self.known();
         known.used = Instant::now();
         addresses.retain(|a| known.addresses.get(a) != Some(&Status::Silent) && !known.has_just_left(*a));
         addresses
@@ -186,20 +191,23 @@ impl Lan {
 
     /// Sends probes, and does not wait.
     pub(crate) fn probe(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
-        let mut known = self.read();
+        self.send(self.read(), addresses)
+    }
+
+    fn send(self: &Arc<Self>, mut known: MutexGuard<'_, Known>, addresses: &[IpAddr]) -> Probe {
         let number = known.probes.last_key_value().map_or(0, |(last, _)| last + 1);
         known.probes.insert(number, (addresses.iter().copied().collect(), BTreeSet::new()));
         drop(known);
         for batch in addresses.chunks(BATCH) {
             batch.iter().for_each(|address| self.prober.probe(*address));
             if batch.len() == BATCH {
-                drop(self.read());
+                self.listen();
             }
         }
         Probe { lan: Arc::clone(self), number }
     }
 
-    /// The same for addresses that an endpoint is given now: their silence ends.
+    /// Sends probes for addresses that an endpoint is given now, which are not silent any more.
     pub(crate) fn probe_last(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
         let mut known = self.known();
         for address in addresses {
@@ -207,8 +215,7 @@ impl Lan {
                 known.addresses.remove(address);
             }
         }
-        drop(known);
-        self.probe(addresses)
+        self.send(known, addresses)
     }
 
     /// Who has these addresses of a network, proxies left out. It waits longer for the `expected` ones, and for
