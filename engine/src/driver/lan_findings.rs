@@ -16,30 +16,32 @@ use std::time::Duration;
 const GATEWAY: Duration = Duration::from_millis(100);
 
 impl Engine {
-    /// Tells in the events and the log of endpoints whose address somebody else was heard with, once for each sender.
+    /// Tells in the events and the log of second owners, once each. It examines the endpoints whose address somebody
+    /// else was heard with, or all if earlier probes may have been lost.
     pub(crate) fn tell_conflicts(&self, lan: &Arc<Lan>, network: &Network, review: &Review) {
-        let addresses = |e: &Endpoint| e.ep_iface.addresses().map(|address| address.addr()).collect::<Vec<_>>();
-        if review.repeat {
-            let all: Vec<IpAddr> = self.state().endpoints.on(&network.id).into_iter().flat_map(addresses).collect();
-            // The next review has the answers.
-            lan.probe(&all);
-        }
         let senders = |e: &Endpoint| {
             let with = |address| review.senders.range((address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6])));
-            addresses(e).into_iter().flat_map(with).copied().collect::<Vec<_>>()
+            e.ep_iface.addresses().map(|address| address.addr()).flat_map(with).copied().collect::<Vec<_>>()
         };
-        let mut heard: Vec<Endpoint> = {
+        let mut examined: Vec<Endpoint> = {
             let state = self.state();
             let all = state.endpoints.on(&network.id).into_iter();
-            all.filter(|e| !senders(e).is_empty() && !state.endpoints.is_changing(&e.id)).cloned().collect()
+            all.filter(|e| (review.repeat || !senders(e).is_empty()) && !state.endpoints.is_changing(&e.id))
+                .cloned()
+                .collect()
         };
-        heard.retain(|endpoint| {
+        examined.retain(|endpoint| {
             let own = self.macs_of(endpoint);
-            senders(endpoint).into_iter().any(|(address, mac)| !own.contains(&mac) && lan.note_suspect((address, mac)))
+            review.repeat
+                || senders(endpoint)
+                    .into_iter()
+                    .any(|(address, mac)| !own.contains(&mac) && lan.note_suspect((address, mac)))
         });
-        for Finding { name, problem, .. } in self.conflicts(network, &heard) {
-            let Some(endpoint) = heard.iter().find(|endpoint| endpoint.name.as_str() == name) else { continue };
-            self.emit(Notice::EndpointConflict, endpoint.id.as_str(), &name, &[("reason", problem)]);
+        for Finding { name, problem, .. } in self.conflicts(network, &examined) {
+            let Some(endpoint) = examined.iter().find(|endpoint| endpoint.name.as_str() == name) else { continue };
+            if lan.note_told(&problem) {
+                self.emit(Notice::EndpointConflict, endpoint.id.as_str(), &name, &[("reason", problem)]);
+            }
         }
     }
 

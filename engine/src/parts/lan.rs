@@ -75,6 +75,8 @@ struct Known {
     senders: Answers,
     /// Who was heard with an endpoint's address.
     suspects: Answers,
+    /// The conflicts that were told.
+    told: BTreeSet<String>,
 }
 
 /// What [`Lan::review`] found.
@@ -95,10 +97,10 @@ pub(crate) struct Probe {
 
 impl Lan {
     pub(crate) fn new(place: LanPlace, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
-        let (addresses, probes, proxies, senders, suspects) = Default::default();
+        let (addresses, probes, proxies, senders, suspects, told) = Default::default();
         let now = Instant::now();
         let known =
-            Known { addresses, probes, proxies, used: now, repeat_at: vec![now + FORWARDING], senders, suspects };
+            Known { addresses, probes, proxies, used: now, repeat_at: vec![now + FORWARDING], senders, suspects, told };
         Self { place, parent, prober, known: Mutex::new(known), ahead: Mutex::default() }
     }
 
@@ -176,6 +178,11 @@ impl Lan {
     pub(crate) fn note_suspect(&self, sender: (IpAddr, MacAddr)) -> bool {
         let mut known = self.known();
         known.suspects.len() < SENDERS && known.suspects.insert(sender)
+    }
+
+    /// Notes that a conflict is told. Returns whether it is the first time.
+    pub(crate) fn note_told(&self, conflict: &str) -> bool {
+        self.known().told.insert(conflict.to_owned())
     }
 
     /// Reads what has arrived, and forgets what is too old.

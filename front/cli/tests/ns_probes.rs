@@ -97,6 +97,9 @@ fn without_a_carrier_owners_are_remembered_and_conflicts_are_told_afterwards() {
     let site = Site::start(&host);
     site.create_warned("-o parent=far machines");
     let machine = site.attach("machines", "");
+    // Another host's container, whose MAC address follows from its address as ours does.
+    let twin = site.attach("machines", "--mac-address 02:42:c0:a8:01:c9");
+    ip(&twin, "address add 192.168.1.201/24 dev eth0");
     ip(&machine, "address add 192.168.1.2/24 dev eth0");
     ip(&machine, "address add 192.168.1.200/24 dev eth0");
     site.create(NETWORK);
@@ -104,13 +107,14 @@ fn without_a_carrier_owners_are_remembered_and_conflicts_are_told_afterwards() {
     ip(&host, "link set far down");
     lab::until!(site.degraded().iter().any(|finding| finding.contains("mcv")));
     site.refuse("run --rm --net mcv --ip 192.168.1.2 true", &["answers for it on eth0"]);
-    let _unknown = site.attach("mcv", "--ip 192.168.1.200");
+    let _unknown = ["--ip 192.168.1.200", "--ip 192.168.1.201"].map(|flags| site.attach("mcv", flags));
     ip(&host, "link set far up");
     let events = || site.ok("events --since 1h --until 0s");
     lab::until!(events().contains("192.168.1.200 has two owners"));
+    lab::until!(events().contains("192.168.1.201 has two owners"));
     // A machine that comes later is told of when it speaks.
     ip(&machine, "address add 192.168.1.3/24 dev eth0");
     let _unanswered = machine.run("ping", ["-c1", "-W1", "-I", "192.168.1.3", "192.168.1.99"]);
     lab::until!(events().contains("192.168.1.3 has two owners"));
-    assert_eq!(events().matches("two owners").count(), 2);
+    assert_eq!(events().matches("two owners").count(), 3);
 }
