@@ -201,7 +201,8 @@ fn kea_gives_an_address_and_takes_it_back() {
     for name in ["web", "db"] {
         site.ok(&format!("run -d --net lan --name {name} sleep 600"));
         assert_eq!(endpoint(&site, name)["addresses"], json!(["192.168.1.200/24"]));
-        ping(&router, "192.168.1.200");
+        // The router has the first container's MAC address until the second one's announcement, 20 ms after the attach.
+        until("the router reaches it", || router.output("ping", ["-c1", "-W1", "192.168.1.200"]).unwrap().success());
         site.ok(&format!("rm -f {name}"));
     }
     // Kea answers to the container's own MAC address, which has its link by now.
