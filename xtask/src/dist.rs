@@ -150,6 +150,10 @@ pub(crate) fn for_tests(trunkline: &Path, cni: &Path) -> Result<PathBuf, Error> 
     fs::create_dir_all(&directory).map_err(Error::file("make", &directory))?;
     for program in programs(&metadata) {
         let built = if program.name == CNI.name { cni.to_owned() } else { trunkline.with_file_name(program.name) };
+        if !built.exists() {
+            // With `--only`, cargo has built the programs of the chosen packages alone.
+            process::run(cargo::command().args(["build", "--locked", "--package", program.package]))?;
+        }
         let (bytes, placed) = (fs::read(&built).map_err(Error::file("read", &built))?, directory.join(program.name));
         fs::write(&placed, bytes).map_err(Error::file("write", &placed))?;
         let executable = fs::Permissions::from_mode(0o755);

@@ -103,7 +103,12 @@ fn it_is_installed_upgraded_and_removed() {
     assert!(rig.ok("trunkline ps").contains("web"));
     rig.ok("trunkline rm -f web");
     rig.ok("systemctl enable trunkline-dns.service");
-    rig.ok("dpkg -P trunkline");
+    rig.ok("trunkline network create -o parent=eth0 -o host_access=true --subnet 10.7.0.0/24 near");
+    // A link that stays is named, with a command that removes it.
+    let said = rig.ok("dpkg -P trunkline 2>&1");
+    assert!(said.contains("host access to network near"), "{said}");
+    rig.ok(said.lines().find_map(|line| line.split_once("To remove it: ")).unwrap().1);
+    assert!(!rig.ok("ip link").contains("trunkline"));
     rig.ok("test ! -e /var/lib/trunkline && test ! -e /etc/trunkline && test ! -e /usr/lib/trunkline");
     assert_eq!(rig.ok("find /etc/systemd /var/lib/systemd/deb-systemd-helper-enabled -name 'trunkline*'"), "");
 }
