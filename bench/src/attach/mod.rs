@@ -19,7 +19,7 @@ pub(crate) struct Args {
     /// How often each attaches and detaches
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
-    /// Milliseconds of quiet before each round: most attaches come alone
+    /// Milliseconds to wait before each round, to measure an attach on an idle daemon
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pause: u64,
     /// JSON instead of a table

@@ -76,7 +76,7 @@ impl Engine {
     /// Adds a network that this host has just made, because the store may go away before its watch tells of it.
     pub(crate) fn keep_network(&self, network: &Network) {
         let key = format!("{VIEW}{}", records::network_key(&network.id));
-        // Not waited for: the host's own store commits in order, and an attach waits for its own record there.
+        // No wait is needed, because this store commits in order and an attach waits for its own, later record.
         drop(self.local.submit(Txn::new().put(key, records::network_json(network))));
     }
 

@@ -30,8 +30,8 @@ const LEAST: usize = 32;
 /// How often in a row the next addresses are probed when machines have some of them.
 const ROUNDS: usize = 32;
 
-/// How many addresses a LAN remembers besides the next ones. After so many owners the thread stops probing a network,
-/// because a device may answer for a whole IPv6 range.
+/// A LAN that remembers more addresses keeps only the next ones. After so many owners the thread stops probing a
+/// network, because a device may answer for a whole IPv6 range.
 const MANY: usize = 1024;
 
 /// How often the thread reads what the open LANs have heard, so that their sockets do not overflow.

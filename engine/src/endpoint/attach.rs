@@ -398,7 +398,7 @@ impl Engine {
         self.intents.write(&Intent::endpoint(network, endpoint))?;
         // On its way while the kernel works.
         let mut record = self.add_endpoint_record(network, endpoint, *seen, reused.as_ref())?;
-        // The LAN answers meanwhile, too. A probe has no sender address, so it needs no claim.
+        // Answers arrive while the link is made. A probe may precede the claim, because it has no sender address.
         let probe = self.probe_last(network, chosen);
         // The last step before something may be sent is to wait for the claims: whoever loses them has sent nothing.
         let link = probe.and_then(|probe| {

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 /// How long a probe waits for an answer: on a wire that takes less than a millisecond.
 pub(crate) const MOMENT: Duration = Duration::from_millis(15);
 
-/// How many moments it waits for an owner who was heard before, and after how many it asks him again. A Wi-Fi station
-/// gets broadcasts only with every third beacon or so, and a lost one is not repeated.
+/// How long a probe waits for a known owner, and how often it is sent again, both in units of [`MOMENT`]. A Wi-Fi
+/// station gets broadcasts only with every third beacon or so, and the access point does not repeat a lost one.
 const PATIENCE: u32 = 30;
 const RESEND: u32 = 8;
 
@@ -131,7 +131,7 @@ impl Lan {
         drop(self.read());
     }
 
-    /// Those of these addresses that need a probe before an endpoint gets them, by what was read so far.
+    /// Those of these addresses that need a probe before an endpoint gets them. This does not read the socket.
     pub(crate) fn unprobed(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
         let mut known = self.known();
         known.used = Instant::now();
