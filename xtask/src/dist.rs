@@ -72,7 +72,7 @@ pub(crate) fn build(args: &DistArgs) -> Result<PathBuf, Error> {
         // In place of a program that may be running.
         let _ = fs::remove_file(&shipped);
         fs::copy(&built, &shipped).map_err(Error::file("write", &shipped))?;
-        println!("{} ({:.1} MB)", shipped.display(), bytes.len() as f64 / 1e6);
+        eprintln!("{} ({:.1} MB)", shipped.display(), bytes.len() as f64 / 1e6);
     }
     Ok(directory)
 }
