@@ -135,6 +135,8 @@ impl Ruleset<'_> {
         let mut forward = vec![
             format!("iifname {name} tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu"),
             format!("oifname {name} tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu"),
+            // The host's own traffic is never forwarded. This ends flows that older rules translated for others.
+            format!("oifname {name} ct original ip daddr 127.0.0.0/8 drop"),
             format!("iifname {name} jump outward"),
             format!("oifname {name} ct state established,related accept"),
             format!("oifname {name} ct status dnat accept"),
@@ -186,12 +188,14 @@ impl Ruleset<'_> {
             Chain { name: "postrouting", hook: Some("nat hook postrouting priority 100"), rules: self.masquerade() },
         ];
         if !self.rules.published.is_empty() {
-            let jump =
-                |name, hook| Chain { name, hook: Some(hook), rules: texts(&["fib daddr type local jump published"]) };
+            let jump = "fib daddr type local jump published";
+            // DNAT runs before the kernel rejects loopback destinations (net/ipv4/route.c, `ip_route_input_slow`).
+            // Leave such packets untranslated instead of dropping them: other software may use `route_localnet`.
+            let from_others = texts(&["ip daddr 127.0.0.0/8 return", "ip6 daddr ::1 return", jump]);
             chains.extend([
                 Chain { name: "published", hook: None, rules: self.published() },
-                jump("from_others", "nat hook prerouting priority -100"),
-                jump("from_host", "nat hook output priority -100"),
+                Chain { name: "from_others", hook: Some("nat hook prerouting priority -100"), rules: from_others },
+                Chain { name: "from_host", hook: Some("nat hook output priority -100"), rules: texts(&[jump]) },
             ]);
         }
         chains
@@ -257,6 +261,10 @@ impl Ruleset<'_> {
     /// bridge's ports see to.
     fn sender(&self) -> Vec<String> {
         let mut rules = vec![
+            // `route_localnet` disables these two kernel checks on the bridge. Replies to the host's loopback clients
+            // pass, because they are still addressed to the bridge at this point.
+            "ip saddr 127.0.0.0/8 drop".to_owned(),
+            "ip daddr 127.0.0.0/8 drop".to_owned(),
             "meta nfproto ipv4 fib saddr . iif oif missing drop".to_owned(),
             // Who has no address yet looks whether one is free (RFC 4862 section 5.4.2).
             "ip6 saddr != :: fib saddr . iif oif missing drop".to_owned(),
