@@ -39,6 +39,8 @@ pub struct Engine {
     pub(crate) store: Arc<dyn Store>,
     /// This host's own: sandboxes, provisioned parents, the outbox, the last view of the shared store.
     pub(crate) local: Arc<dyn Store>,
+    /// The same store without validation, for finding the invalid records that `local` omits.
+    pub(crate) raw_local: Arc<dyn Store>,
     pub(crate) shared: Option<Shared>,
     pub(crate) this_host: ThisHost,
     /// What lazy overlays have in the kernel's tables. Held while tables are decided on and programmed: two threads
@@ -66,6 +68,7 @@ impl Engine {
         this_host: ThisHost,
         kernel: Arc<dyn Kernel>,
         local: Arc<dyn Store>,
+        raw_local: Arc<dyn Store>,
         hearing: Ender,
     ) -> Result<Self, Error> {
         let stores = config.store_servers.iter().map(|server| (server.ip(), "this host's store".to_owned()));
@@ -84,6 +87,7 @@ impl Engine {
             shared: config.shared.is_some().then(Shared::new),
             store: config.shared.unwrap_or_else(|| Arc::clone(&local)),
             local,
+            raw_local,
             kernel,
             this_host,
             peer_tables: Mutex::default(),

@@ -2,6 +2,7 @@
 
 use crate::cluster::{copied_state, follow, hints, hosts};
 use crate::driver::{dhcp_renewal, lan_probe};
+use crate::integrity::{guard, scan};
 use crate::parts::this_host::{self, ThisHost};
 use crate::repair::watch;
 use crate::{Engine, EngineConfig, Error};
@@ -24,14 +25,18 @@ impl Engine {
             .map_err(Error::kernel("look at", "the host's namespace"))?;
         // Before anything is looked at: what changes meanwhile is heard afterwards.
         let heard = kernel.events().map_err(Error::kernel("watch", "the host's links"))?;
+        scan::restore_host_id(local.as_ref())?;
         if let Some(shared) = &config.shared {
             copied_state::look(shared.as_ref(), local.as_ref(), &host, config.lease_ttl)?;
         }
         let me = this_host::identity(local.as_ref())?;
         let audit_every = config.audit_every;
         let this_host = ThisHost::new(me, host, &config);
-        let engine = Arc::new(Self::new(config, this_host, kernel, local, heard.ender())?);
+        let config = EngineConfig { shared: config.shared.map(guard::wrap), ..config };
+        let guarded = guard::wrap(Arc::clone(&local));
+        let engine = Arc::new(Self::new(config, this_host, kernel, guarded, local, heard.ender())?);
         engine.look_at_own_addresses()?;
+        scan::quarantine(&engine)?;
         engine.recover()?;
         let networks: Vec<_> = {
             let state = engine.state();

@@ -200,6 +200,10 @@ impl Conversation for Exchange {
 
     fn hear(&mut self, now: Duration, frame: &[u8]) {
         let Some(reply) = Reply::read(frame).filter(|r| r.xid == self.xid && r.mac == self.client.mac) else { return };
+        if reply.kind == ReplyKind::Offer && self.within.is_some_and(|subnet| subnet.contains(&reply.address)) {
+            // The subnet is still served, so the LAN was not renumbered, even if this offer is never confirmed.
+            (self.may_move, self.elsewhere) = (false, None);
+        }
         match (&self.phase, reply.kind) {
             (Phase::Discovering, ReplyKind::Offer) => {
                 let Some(offer) = self.usable(reply) else { return };

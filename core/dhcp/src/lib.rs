@@ -17,7 +17,7 @@ pub mod v6;
 
 pub use client::stable_mac;
 pub use exchange::{Conversation, Exchange, Goal, Outcome, Turn};
-pub use offer::{Reply, ReplyKind, Unusable};
+pub use offer::{Reply, ReplyKind, Unusable, is_host};
 pub use request::{decline, release};
 
 /// The port that clients listen on.

@@ -7,6 +7,9 @@ use ipnet::Ipv4Net;
 use model::{Lease, LeaseClient, LeaseRoute, MacAddr, Timestamp};
 use std::net::Ipv4Addr;
 
+/// The prefix length of the largest private range, 10.0.0.0/8.
+const MIN_PREFIX_LENGTH: u8 = 8;
+
 /// The kinds of answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyKind {
@@ -84,6 +87,24 @@ pub enum Unusable {
         /// The network's.
         subnet: Ipv4Net,
     },
+    /// The router is the client itself, or has an address that no host can have.
+    #[error("DHCP server {server} offered {address} with invalid router {router}")]
+    InvalidRouter {
+        /// The server.
+        server: Ipv4Addr,
+        /// The offered address with its prefix length.
+        address: Ipv4Net,
+        /// The router.
+        router: Ipv4Addr,
+    },
+    /// The subnet is larger than any LAN.
+    #[error("DHCP server {server} offered {address}, whose subnet is larger than a /{MIN_PREFIX_LENGTH}")]
+    SubnetTooLarge {
+        /// The server.
+        server: Ipv4Addr,
+        /// The offered address with its prefix length.
+        address: Ipv4Net,
+    },
     /// Nobody could reach the router.
     #[error("DHCP server {server} names router {router}, which is not in its subnet {subnet}")]
     RouterOutside {
@@ -153,7 +174,7 @@ impl Reply {
     ///
     /// # Errors
     /// An endpoint could not live on it.
-    pub fn lease(self, client: &LeaseClient, since: Timestamp, within: Option<Ipv4Net>) -> Result<Lease, Unusable> {
+    pub fn lease(mut self, client: &LeaseClient, since: Timestamp, within: Option<Ipv4Net>) -> Result<Lease, Unusable> {
         let (server, address) = (self.server.unwrap_or(Ipv4Addr::UNSPECIFIED), self.address);
         let missing = |missing| Unusable::Missing { server, address, missing };
         let mask = self.mask.ok_or_else(|| missing("subnet mask"))?;
@@ -169,15 +190,29 @@ impl Reply {
         if let Some(subnet) = within.filter(|subnet| !subnet.contains(&address)) {
             return Err(Unusable::OtherSubnet { server, address: own, subnet });
         }
+        if length < MIN_PREFIX_LENGTH {
+            return Err(Unusable::SubnetTooLarge { server, address: own });
+        }
+        // Some servers mark an on-link route by naming the client as its next hop.
+        for route in &mut self.routes {
+            route.gateway = route.gateway.filter(|gateway| *gateway != address);
+        }
         let gateway = self.router.filter(|_| self.routes.is_empty());
         let on_link = |router: &Ipv4Addr| {
             let by_link = |route: &LeaseRoute| route.gateway.is_none() && route.destination.contains(router);
             // Where there is no room for a router, it is outside (RFC 3442 has an example).
             own.contains(router) || own.prefix_len() >= 31 || self.routes.iter().any(by_link)
         };
-        let next_hops = self.routes.iter().filter_map(|route| route.gateway).chain(gateway);
-        if let Some(router) = next_hops.into_iter().find(|router| !on_link(router)) {
+        let mut next_hops = self.routes.iter().filter_map(|route| route.gateway).chain(gateway);
+        if let Some(router) = next_hops.clone().find(|router| !on_link(router)) {
             return Err(Unusable::RouterOutside { server, router, subnet: own.trunc() });
+        }
+        let is_router = |router: Ipv4Addr| {
+            let length = if own.contains(&router) { length } else { 32 };
+            router != address && Ipv4Net::new(router, length).is_ok_and(is_host)
+        };
+        if let Some(router) = next_hops.find(|router| !is_router(*router)) {
+            return Err(Unusable::InvalidRouter { server, address: own, router });
         }
         Ok(Lease {
             client: client.clone(),
@@ -227,7 +262,8 @@ fn is_domain(name: &str) -> bool {
     letters && name.len() <= 253 && name.split('.').all(label)
 }
 
-fn is_host(address: Ipv4Net) -> bool {
+/// Returns whether a host can have this IP address in its subnet.
+pub fn is_host(address: Ipv4Net) -> bool {
     let own = address.addr();
     let outer = address.prefix_len() < 31 && (own == address.network() || own == address.broadcast());
     // 0.0.0.0/8, and classes D and E (RFC 6890).

@@ -131,6 +131,29 @@ fn another_subnet_is_taken_where_nobody_knows_the_one_of_before() {
 }
 
 #[test]
+fn an_unconfirmed_offer_does_not_move_the_client_to_another_subnet() {
+    let mut rogue = Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
+    let mut exchange = exchange(client(1), Goal::Obtain(None)).preferring("10.0.0.0/24".parse().ok());
+    let Turn::Send(discover) = exchange.turn(Duration::ZERO) else { panic!("no DISCOVER was sent") };
+    exchange.hear(Duration::ZERO, &rogue.answer(&discover).unwrap());
+    exchange.hear(Duration::ZERO, &server(2).answer(&discover).unwrap());
+    let (outcome, _) = play(&mut [rogue, server(1)], exchange);
+    assert_eq!(leased(outcome).address.to_string(), "10.0.0.10/24");
+}
+
+#[test]
+fn implausible_offers_are_rejected() {
+    let outcome = |server| play(&mut [server], exchange(client(1), Goal::Obtain(None))).0;
+    for last in [0, 10, 255] {
+        let mut server = server(1);
+        server.options = vec![DhcpOption::Router(vec![[10, 0, 0, last].into()])];
+        assert!(matches!(outcome(server), Outcome::Unanswered(Some(Unusable::InvalidRouter { .. }))), "{last}");
+    }
+    let huge = Server::new("10.0.0.1/1".parse().unwrap(), [[10, 0, 0, 5].into()]);
+    assert!(matches!(outcome(huge), Outcome::Unanswered(Some(Unusable::SubnetTooLarge { .. }))));
+}
+
+#[test]
 fn an_end_comes_in_time_whatever_the_servers_do() {
     let mut silent = server(1);
     silent.silent = true;

@@ -59,7 +59,7 @@ impl Engine {
         let (mut entries, _) = self.store.list("").map_err(failed())?;
         entries.retain(|entry| is_shared_record(&entry.key));
         if !self.is_shared() {
-            share(&mut entries, &self.this_host.id)?;
+            share(&mut entries, &self.this_host.id);
         }
         store::transfer::write(entries.into_iter(), to).map_err(failed())
     }
@@ -67,10 +67,11 @@ impl Engine {
 
 /// Gives the records of a host with a store of its own the form that they have where hosts share one: networks tell who
 /// made them, and the host's own addresses on them are in records apart, where it has endpoints.
-fn share(entries: &mut Vec<Entry>, me: &HostId) -> Result<(), Error> {
+fn share(entries: &mut Vec<Entry>, me: &HostId) {
     let mut changed: BTreeMap<String, Option<Vec<u8>>> = BTreeMap::new();
     for entry in entries.iter().filter(|entry| entry.key.starts_with(records::NETWORKS)) {
-        let mut network: Network = records::read(&entry.key, &entry.value)?;
+        // An invalid record is exported unchanged, so that the operator can repair it.
+        let Ok(mut network) = records::read::<Network>(&entry.key, &entry.value) else { continue };
         network.subnets.iter_mut().for_each(|subnet| subnet.plan.host = Some(me.clone()));
         let own = std::mem::take(&mut network.shim);
         let below = format!("{}{}/", records::ENDPOINTS, network.id);
@@ -87,7 +88,6 @@ fn share(entries: &mut Vec<Entry>, me: &HostId) -> Result<(), Error> {
     entries.retain(|entry| !changed.contains_key(&entry.key));
     let changed = changed.into_iter().filter_map(|(key, value)| Some(Entry { key, value: value?, revision: 0 }));
     entries.extend(changed);
-    Ok(())
 }
 
 #[cfg(test)]

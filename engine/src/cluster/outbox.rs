@@ -17,7 +17,7 @@ use crate::{Engine, Error, records};
 use model::{Endpoint, EndpointId, Name, Network, NetworkId};
 use store::{Entry, Txn};
 
-const PREFIX: &str = "outbox/";
+pub(crate) const PREFIX: &str = "outbox/";
 
 /// How often an entry is sent while others change the names that it needs.
 const TRIES: usize = 16;

@@ -83,7 +83,7 @@ impl Engine {
             if let Some((network, _)) =
                 host_addresses::parse_key(&entry.key).filter(|(_, host)| *host == self.this_host.id)
             {
-                own.shims.insert(network, host_addresses::addresses(&entry.key, &entry.value)?);
+                own.shims.extend(host_addresses::addresses(&entry.key, &entry.value).ok().map(|all| (network, all)));
             }
         }
         own.endpoints = self.endpoints_among(view);
@@ -91,12 +91,15 @@ impl Engine {
         if !complete {
             self.take_earlier_records(&mut own)?;
         }
+        own.endpoints.retain(|id, _| !self.state().quarantine.has_handoff(id));
         Ok(own)
     }
 
     fn endpoints_among(&self, entries: &[Entry]) -> BTreeMap<EndpointId, Endpoint> {
         let read = |entry: &Entry| records::read::<Endpoint>(&entry.key, &entry.value).ok();
-        let endpoints = entries.iter().filter(|e| e.key.starts_with(records::ENDPOINTS)).filter_map(read);
+        let is_valid = |entry: &&Entry| records::believed::endpoint(&entry.key, &entry.value).is_ok();
+        let endpoints =
+            entries.iter().filter(|e| e.key.starts_with(records::ENDPOINTS)).filter(is_valid).filter_map(read);
         endpoints.filter(|e| e.host == self.this_host.id).map(|e| (e.id.clone(), e)).collect()
     }
 
@@ -110,8 +113,8 @@ impl Engine {
             own.endpoints.entry(id).or_insert(endpoint);
         }
         // On a store of its own its addresses stand in the networks' records.
-        for network in records::list::<Network>(self.local.as_ref(), records::NETWORKS)? {
-            let Network { id, shim, .. } = network;
+        for entry in self.local.list(records::NETWORKS).map_err(Error::store("list", records::NETWORKS))?.0 {
+            let Ok(Network { id, shim, .. }) = records::read(&entry.key, &entry.value) else { continue };
             if !shim.is_empty() && !own.shims.contains_key(&id) {
                 self.keep_own_shim(&id, Some(&shim))?;
                 own.shims.insert(id, shim);
@@ -179,7 +182,8 @@ impl Engine {
         for endpoint in attached.values() {
             let key = records::endpoint_key(endpoint);
             let Some(carried) = self.local.get(&key).map_err(Error::store("get", &key))? else { continue };
-            if records::read::<Endpoint>(&key, &carried.value)?.attachment == Attachment::elsewhere() {
+            let carried = records::read::<Endpoint>(&key, &carried.value).ok();
+            if carried.is_none_or(|carried| carried.attachment == Attachment::elsewhere()) {
                 let txn = Txn::new().put(key.clone(), self.own_record(&key, endpoint));
                 self.commit_local("keep endpoint", &endpoint.name, txn)?;
             }

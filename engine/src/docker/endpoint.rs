@@ -28,7 +28,7 @@ use std::path::Path;
 use store::Txn;
 
 /// Where they are kept.
-const PREFIX: &str = "handed/";
+const PREFIX: &str = records::HANDOFFS;
 
 /// What an engine says of an endpoint to come. Addresses that it gives were asked for beforehand, or chosen by itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use model::view::{Finding, NetworkCreated};
 use model::{EndpointId, EngineKind, Network, NetworkSpec};
 use store::Txn;
 
-const PREFIX: &str = "engine-network/";
+pub(crate) const PREFIX: &str = "engine-network/";
 
 /// What an engine says of a network of its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

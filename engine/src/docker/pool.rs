@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use store::Txn;
 
-const PREFIX: &str = "engine-pool/";
+pub(crate) const PREFIX: &str = "engine-pool/";
 
 /// What an engine asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use std::net::Ipv6Addr;
 use std::time::Duration;
 use store::Txn;
 
-const LEASES: &str = "lease6/";
+pub(crate) const LEASES: &str = "lease6/";
 
 /// How long a server may take. An endpoint can't be detached meanwhile.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -171,6 +171,9 @@ impl Engine {
             let mut state = self.state();
             if state.endpoints.contains_key(&endpoint) {
                 state.endpoints.set_lease6(&endpoint, HeldLease6::new(lease, None));
+                continue;
+            }
+            if state.may_be_skipped(&network, &endpoint) {
                 continue;
             }
             let network = state.networks.get(&network).cloned();

@@ -64,6 +64,9 @@ impl Engine {
                     state.endpoints.set_lease(&endpoint, held);
                     continue;
                 }
+                if state.may_be_skipped(&network, &endpoint) {
+                    continue;
+                }
                 state.networks.get(&network).cloned()
             };
             match network {

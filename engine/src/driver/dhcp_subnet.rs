@@ -27,6 +27,15 @@ impl Engine {
             let Some(stored) = stored else { break };
             let mut subnet = [Subnet { prefix: new_part(&changed, lease).into(), ..learnt(lease) }];
             choose(&self.state(), &Newcomer::from(&changed), &mut subnet)?;
+            // The store validates the record in isolation. This also catches conflicts with other networks.
+            let mut trial = self.state().addresses.plan.clone();
+            for pool in crate::state::pools::pools(&Network { subnets: subnet.to_vec(), ..changed.clone() }) {
+                match trial.add_pool(changed.name.clone(), pool) {
+                    // A concurrent attach has just added the same subnet.
+                    Err(ipam::Error::Overlap { subnet, other, .. }) if subnet == other => {}
+                    added => added.map_err(Error::ipam(&changed.name))?,
+                }
+            }
             // The first is what the next endpoint is to be in.
             changed.subnets.splice(0..0, subnet);
             let record = records::rewritten(&stored.value, &changed);

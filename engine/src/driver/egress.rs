@@ -20,7 +20,7 @@ use std::sync::{MutexGuard, PoisonError};
 use store::Txn;
 
 /// Where the bridge's prefixes are kept, in the host's own store: they stay the same for good.
-const KEY: &str = "gateway/";
+pub(crate) const KEY: &str = "gateway/";
 
 /// The prefix length of what the bridge takes of a pool that was configured.
 const BLOCK: u8 = 16;
@@ -39,6 +39,20 @@ const TRIES: u32 = 5;
 struct Prefixes {
     v4: Option<IpNet>,
     v6: Option<IpNet>,
+}
+
+fn bridge_pool(prefix: IpNet) -> PoolSpec {
+    PoolSpec { gateway: plan::overlay::gateway_address(&prefix).map(|a| a.addr()), ..PoolSpec::new(prefix) }
+}
+
+/// Checks the record of the egress bridge's prefixes.
+pub(crate) fn validate_prefixes(value: &[u8]) -> Result<(), Error> {
+    let Prefixes { v4, v6 } = records::read(KEY, value)?;
+    let pools: Vec<_> = [v4, v6].into_iter().flatten().map(bridge_pool).collect();
+    if pools.is_empty() || matches!(v4, Some(IpNet::V6(_))) || matches!(v6, Some(IpNet::V4(_))) {
+        return Err(Error::record(KEY, "a prefix is missing or has the wrong address family"));
+    }
+    ipam::AddressSpace::default().add_network(owner()?, &pools).map_err(|error| Error::record(KEY, &error.to_string()))
 }
 
 /// Where the IPv4 prefix comes from: Docker's default pools from their end, for a Docker that starts later wants them
@@ -95,13 +109,9 @@ impl Engine {
     }
 
     fn adopt_egress_prefixes(&self, prefixes: &Prefixes) -> Result<(), Error> {
-        let pool = |prefix: IpNet| PoolSpec {
-            gateway: plan::overlay::gateway_address(&prefix).map(|a| a.addr()),
-            ..PoolSpec::new(prefix)
-        };
         // A host without IPv6 gives none away, either.
         let ipv6 = prefixes.v6.filter(|_| self.kernel.settings().is_ok_and(|settings| settings.ipv6));
-        let pools: Vec<_> = [prefixes.v4, ipv6].into_iter().flatten().map(pool).collect();
+        let pools: Vec<_> = [prefixes.v4, ipv6].into_iter().flatten().map(bridge_pool).collect();
         let owner = owner()?;
         let mut state = self.state();
         if state.addresses.egress.subnets(&owner).is_err() {

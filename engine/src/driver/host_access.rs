@@ -107,7 +107,7 @@ impl Engine {
         for mut network in lacking {
             let own = key(&network.id, &self.this_host.id);
             let had = records.iter().find(|entry| entry.key == own);
-            let had = had.map(|entry| addresses(&entry.key, &entry.value)).transpose()?.unwrap_or_default();
+            let had = had.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
             let name = network.name.clone();
             let failed = || Error::store("record the host's address on network", &name);
             let network_key = records::network_key(&network.id);

@@ -288,6 +288,11 @@ impl Engine {
 
     /// The same for a caller who has reserved the namespace. False: an endpoint needs it.
     fn remove_idle_namespace(&self, network: &Network) -> Result<bool, Error> {
+        // A container whose record was skipped would lose its interface along with the namespace.
+        let has_unknown = self.state().unknown_links.are_on(network.name.as_str());
+        if has_unknown && self.has_ports(&self.namespace_path(network)) {
+            return Ok(false);
+        }
         {
             // In one moment: an attach that comes after it finds no namespace, and waits for its turn to make one.
             let mut state = self.state();

@@ -45,6 +45,12 @@ impl Engine {
             if let Some(reason) = crate::state::in_use::reason(&state, &network) {
                 return Err(Error::Conflict(reason));
             }
+            if state.quarantine.contains(&format!("{}{}/", records::ENDPOINTS, network.id)) {
+                return Err(Error::Conflict(format!(
+                    "network {} has endpoints with invalid records; hint: stop their containers and run `trunkline gc`",
+                    network.name
+                )));
+            }
             let view = self.network_view(&state, &network);
             let mut parents = state.unneeded_parents(&network);
             parents.reverse();
@@ -82,7 +88,11 @@ impl Engine {
             }
         };
         let key = records::network_key(&network.id);
-        let Some(entry) = self.store.get(&key).map_err(failed())? else { return Ok(()) };
+        let Some(mut entry) = self.store.get(&key).map_err(failed())? else { return Ok(()) };
+        if crate::state::network_record::validate(&key, &entry.value).is_err() {
+            // An invalid record could not be written back if the removal is refused.
+            entry.value = records::rewritten(&entry.value, network);
+        }
         let marked = self.store.commit(records::mark_network(network, &entry)).map_err(failed())?;
         let joined = self.store.list(&format!("{}{}/", records::ENDPOINTS, network.id)).map_err(failed())?.0;
         if joined.is_empty() {

@@ -176,8 +176,14 @@ impl Intents {
         }
         let mut slots = dir.slots();
         for entry in fs::read_dir(&dir.intents).map_err(failed("read", &dir.intents))? {
-            let slot = Slot::open(entry.map_err(failed("read", &dir.intents))?.path())?;
-            let text = slot.read()?;
+            let slot = Slot::open(entry.map_err(failed("read", &dir.intents))?.path());
+            let (text, slot) = match slot.and_then(|slot| Ok((slot.read()?, slot))) {
+                Ok(read) => read,
+                Err(error) => {
+                    tracing::error!(%error, "skipping unreadable intent file");
+                    continue;
+                }
+            };
             match serde_json::from_slice::<Intent<'_>>(&text) {
                 // Two of one object: it was being written again, and either names all that was done so far.
                 Ok(intent) => {

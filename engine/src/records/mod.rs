@@ -42,6 +42,7 @@ pub(crate) const GOSSIP_KEY: &str = "gossip-key/";
 /// The shims of [`crate::driver::host_access`].
 pub(crate) const SHIMS: &str = "shim/";
 pub(crate) const PARENTS: &str = "parent/";
+pub(crate) const HANDOFFS: &str = "handed/";
 pub(crate) const SANDBOXES: &str = "sandbox/";
 
 pub(crate) fn network_key(network: &NetworkId) -> String {

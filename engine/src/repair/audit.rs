@@ -1,5 +1,6 @@
 //! Comparing everything with everything: `check` tells, `gc` takes away what nobody owns.
 
+use crate::integrity::{cleanup, scan};
 use crate::parts::intent::Intent;
 use crate::parts::locks::Lock;
 use crate::place::place;
@@ -24,6 +25,7 @@ impl Engine {
 
     fn check_all(&self) -> Result<Vec<Finding>, Error> {
         let mut found = self.check_host()?;
+        found.extend(scan::findings(self)?);
         found.extend(self.check_orphans()?);
         found.extend(self.check_names()?);
         Ok(found)
@@ -132,7 +134,7 @@ impl Engine {
     }
 
     /// Takes away what nobody owns any more: endpoints of sandboxes that are gone, and what unfinished
-    /// operations left. With `dry_run` only tells.
+    /// operations left. Also repairs or removes invalid records. With `dry_run` only tells.
     ///
     /// # Errors
     /// Something cannot be removed; the rest is.
@@ -140,7 +142,8 @@ impl Engine {
         // First what is left of unfinished operations: claims go after their links.
         let own = self.collect_own(dry_run);
         let orphans = self.collect_orphans(dry_run)?;
-        own.map(|own| own.into_iter().chain(orphans).collect())
+        let invalid = cleanup::collect(self, dry_run)?;
+        own.map(|own| own.into_iter().chain(orphans).chain(invalid).collect())
     }
 
     /// The same as far as it is this host's own: what it costs does not grow with the cluster.
@@ -219,6 +222,9 @@ impl Engine {
         loop {
             let unneeded = {
                 let state = self.state();
+                if state.quarantine.may_need_parents(&state.networks) {
+                    return Ok(done);
+                }
                 let needed = |name: &LinkName| {
                     let stands = |upper: &ProvisionedLink| upper.lower() == Some(name) && !told.contains(&upper.name);
                     state.networks.values().any(|n| n.parent.as_ref() == Some(name))
@@ -242,7 +248,10 @@ impl Engine {
 
     /// What the watch does now and then: settle, collect, mend.
     pub(crate) fn audit(&self) {
-        let collected = if self.tidies_store() { self.gc(false) } else { self.collect_own(false) };
+        let mut collected = self.collect_own(false);
+        if self.tidies_store() {
+            collected = self.collect_orphans(false).and(collected);
+        }
         if let Err(error) = collected {
             tracing::warn!(%error, "the audit could not take everything away that nobody owns");
         }

@@ -1,6 +1,7 @@
 //! What `check` looks at where hosts share a store or an overlay stands: claims and records of this host, the
 //! overlays' namespaces with what belongs in them, and the way out.
 
+use crate::integrity::validate::validate_record;
 use crate::place::place;
 use crate::records::host_addresses;
 use crate::repair::audit::{changes, changes_here};
@@ -102,7 +103,9 @@ impl Engine {
             })
         };
         let owned = |claim: &Entry| owners.contains(&*String::from_utf8_lossy(&claim.value)) || alone(claim);
-        for claim in below(records::CLAIMS).filter(|e| !owned(e)) {
+        // An invalid record may belong to a running container. `integrity::cleanup` handles those.
+        let is_valid = |entry: &Entry| validate_record(&entry.key, &entry.value).is_ok();
+        for claim in below(records::CLAIMS).filter(|e| !owned(e) && is_valid(e)) {
             found.push(Orphan {
                 found: Finding::new("claim", &claim.key, "nobody owns this claim"),
                 remove: Txn::new().unchanged(claim.key.clone(), claim.revision).delete(claim.key.clone()),
@@ -113,9 +116,11 @@ impl Engine {
             let network = {
                 let state = self.state();
                 let known = state.outbox.has_departed(&endpoint.id) || state.endpoints.contains_key(&endpoint.id);
+                let running = endpoint.ep_iface.addresses().any(|a| state.unknown_links.use_address(a.addr()));
+                let known = known || running || state.quarantine.contains(&entry.key);
                 state.networks.get(&endpoint.network).filter(|_| !known && endpoint.host == self.this_host.id).cloned()
             };
-            let Some(network) = network else { continue };
+            let Some(network) = network.filter(|_| is_valid(entry)) else { continue };
             // It may have been detached since the list.
             if self.store.get(&entry.key).map_err(Error::store("get", &entry.key))?.is_some() {
                 found.push(Orphan {

@@ -2,16 +2,18 @@
 
 use crate::records::former::FORMER;
 use crate::state::phase::Phase;
-use crate::state::reserved_addresses;
+use crate::state::{State, network_record, reserved_addresses};
 use crate::{Engine, Error, records};
 use model::{Endpoint, Network, ProvisionedLink, Sandbox};
-use store::Txn;
+use store::{Entry, Txn};
 
 impl Engine {
     pub(crate) fn recover(&self) -> Result<(), Error> {
         self.load()?;
         if !self.is_shared() {
-            self.take_shims_home()?;
+            if let Err(error) = self.take_shims_home() {
+                tracing::error!(%error, "failed to restore the host's IP addresses on networks with host access");
+            }
             // On a shared store the claims are other hosts' too.
             self.release_strays()?;
         }
@@ -53,12 +55,13 @@ impl Engine {
     fn load_links(&self) -> Result<(), Error> {
         let parents: Vec<ProvisionedLink> = records::list(self.local.as_ref(), records::PARENTS)?;
         let sandboxes: Vec<Sandbox> = records::list(self.local.as_ref(), records::SANDBOXES)?;
-        let state = self.state();
-        if let Some(link) = parents.iter().find(|link| lies_on_itself(link, &parents)) {
+        let (cyclic, parents): (Vec<_>, Vec<_>) =
+            parents.iter().cloned().partition(|link| lies_on_itself(link, &parents));
+        for link in cyclic {
             let reason = "its lower links lead back to it".to_owned();
-            return Err(Error::Record { key: format!("{}{}/", records::PARENTS, link.name), reason });
+            let key = format!("{}{}/", records::PARENTS, link.name);
+            self.state().quarantine.reject(&key, &Error::record(&key, &reason));
         }
-        drop(state);
         self.load_handoff()?;
         self.load_bindings()?;
         let mut state = self.state();
@@ -71,31 +74,25 @@ impl Engine {
     fn load_own(&self) -> Result<(), Error> {
         self.return_to_own_store()?;
         self.forget_view()?;
-        let store = self.store.as_ref();
-        let networks: Vec<Network> = records::list(store, records::NETWORKS)?;
-        let endpoints: Vec<Endpoint> = records::list(store, records::ENDPOINTS)?;
+        let list = |prefix: &'static str| self.store.list(prefix).map_err(Error::store("list", prefix));
+        let (mut networks, endpoints) = (list(records::NETWORKS)?.0, list(records::ENDPOINTS)?.0);
+        // If two networks conflict, the record that was written first wins.
+        networks.sort_by_key(|entry| entry.revision);
         let mut state = self.state();
-        for network in &networks {
-            state.add_network(network, Phase::Ready)?;
-            for address in &network.shim {
-                state.addresses.plan.replay(&network.name, *address).map_err(Error::ipam(&network.name))?;
-            }
+        for entry in &networks {
+            load_network(&mut state, entry).unwrap_or_else(|error| state.quarantine.reject(&entry.key, &error));
         }
-        for endpoint in &endpoints {
-            let Some(network) = state.networks.get(&endpoint.network).cloned() else {
-                tracing::error!(endpoint = %endpoint.id, "its network is not in the store; left alone");
-                continue;
-            };
-            for address in endpoint.ep_iface.addresses() {
-                state.addresses.plan.replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
-            }
-            endpoint.way_out.iter().for_each(|a| crate::state::egress::replay(&mut state.addresses.egress, *a));
-            state.add_endpoint(endpoint, Phase::Ready);
-            state.endpoints.set_written(&endpoint.id, 0);
+        for entry in &endpoints {
+            load_endpoint(&mut state, entry).unwrap_or_else(|error| state.quarantine.reject(&entry.key, &error));
         }
         for claim in self.store.list(records::CLAIMS).map_err(Error::store("list", "claims"))?.0 {
             if let Some((_, since)) = reserved_addresses::read_owner(&claim.value) {
                 state.load_claim(&claim.key, claim.revision, since);
+            } else if is_quarantined(&state, &claim)
+                && let Some((network, address)) = records::claimed(&claim.key, state.networks.values())
+            {
+                let name = network.name.clone();
+                state.addresses.note_others_claim(&claim.key, &name, address);
             }
         }
         let (former, _) = self.store.list(FORMER).map_err(Error::store("list", FORMER))?;
@@ -117,6 +114,10 @@ impl Engine {
             networks.chain(state.endpoints.values().flat_map(of_endpoint)).collect()
         };
         for key in self.stored_claims()?.into_iter().filter(|key| !known.contains(key)) {
+            let claim = self.store.get(&key).map_err(Error::store("get", &key))?;
+            if claim.is_some_and(|claim| is_quarantined(&self.state(), &claim)) {
+                continue;
+            }
             tracing::warn!(key, "a claim without an owner is released");
             self.commit("release claim", &key, Txn::new().delete(key.clone()))?;
         }
@@ -145,6 +146,43 @@ impl Engine {
                 tracing::warn!(path = %sandbox.path.display(), %error, "its end will be seen by the audit only");
             }
         }
+    }
+}
+
+fn load_network(state: &mut State, entry: &Entry) -> Result<(), Error> {
+    let Network { shim, .. } = records::read(&entry.key, &entry.value)?;
+    let network = Network { shim, ..network_record::load(&entry.key, &entry.value)? };
+    state.add_network(&network, Phase::Ready)?;
+    let claimed = network.shim.iter().try_for_each(|a| state.addresses.plan.replay(&network.name, *a).map(drop));
+    claimed.map_err(Error::ipam(&network.name)).inspect_err(|_| state.forget_network(&network))
+}
+
+fn load_endpoint(state: &mut State, entry: &Entry) -> Result<(), Error> {
+    let invalid = |reason| Error::record(&entry.key, reason);
+    let endpoint: Endpoint = records::read(&entry.key, &entry.value)?;
+    if state.quarantine.contains(&entry.key) || state.quarantine.has_handoff(&endpoint.id) {
+        return Err(invalid("the endpoint or its handoff record is invalid"));
+    }
+    let network = state.networks.get(&endpoint.network).ok_or_else(|| invalid("its network is missing or invalid"))?;
+    for address in endpoint.ep_iface.addresses() {
+        state.addresses.plan.replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
+    }
+    endpoint.way_out.iter().for_each(|a| crate::state::egress::replay(&mut state.addresses.egress, *a));
+    state.add_endpoint(&endpoint, Phase::Ready);
+    state.endpoints.set_written(&endpoint.id, 0);
+    Ok(())
+}
+
+/// Returns whether a claim belongs to a network or endpoint that was skipped.
+fn is_quarantined(state: &State, claim: &Entry) -> bool {
+    match String::from_utf8_lossy(&claim.value).split_once(' ') {
+        Some(("endpoint", id)) => {
+            state.quarantine.mentions(id) && id.parse().is_ok_and(|id| !state.endpoints.contains_key(&id))
+        }
+        Some(("host", id)) => {
+            state.quarantine.mentions(id) && id.parse().is_ok_and(|id| !state.networks.contains_key(&id))
+        }
+        _ => false,
     }
 }
 

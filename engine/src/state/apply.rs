@@ -8,7 +8,7 @@ use crate::state::followed::Listed;
 use crate::state::former::FormerEndpoints;
 use crate::state::hosts::{HostState, Removed};
 use crate::state::phase::Phase;
-use crate::state::{State, reserved_addresses};
+use crate::state::{State, network_record, reserved_addresses};
 use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId};
 use plan::{Peer, PeerOp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -211,7 +211,7 @@ fn unreadable(error: &crate::Error) {
 }
 
 fn network_put(state: &mut State, event: &Event, value: &[u8], changes: &mut Changes) {
-    let network = match believed::network(&event.key, value) {
+    let network = match network_record::load(&event.key, value) {
         Ok(network) => network,
         Err(error) => return unreadable(&error),
     };

@@ -18,12 +18,14 @@ pub(crate) mod kept_free;
 pub(crate) mod lazy_entries;
 pub(crate) mod leases;
 pub(crate) mod needed;
+pub(crate) mod network_record;
 pub(crate) mod networks;
 pub(crate) mod outbox;
 pub(crate) mod outsiders;
 pub(crate) mod overlay_namespaces;
 pub(crate) mod phase;
 pub(crate) mod pools;
+pub(crate) mod quarantine;
 pub(crate) mod remote;
 pub(crate) mod request;
 pub(crate) mod reserved_addresses;
@@ -42,6 +44,7 @@ use crate::state::networks::KnownNetworks;
 use crate::state::outbox::Outbox;
 use crate::state::overlay_namespaces::OverlayNamespaces;
 use crate::state::phase::Phase;
+use crate::state::quarantine::Quarantine;
 use crate::state::remote::RemoteEndpoints;
 use crate::state::reserved_addresses::ReservedAddress;
 use crate::state::sandboxes::Sandboxes;
@@ -49,7 +52,7 @@ use crate::state::sync::SyncState;
 use crate::state::unknown_links::UnknownLinks;
 use crate::{Error, reference};
 use ipam::Family;
-use model::{Endpoint, HostId, LinkName, Network, NetworkId, ProvisionedLink, Sandbox, Timestamp, Vni};
+use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, ProvisionedLink, Sandbox, Timestamp, Vni};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -75,9 +78,15 @@ pub(crate) struct State {
     pub(crate) sync: SyncState,
     pub(crate) engines: EngineObjects,
     pub(crate) unknown_links: UnknownLinks,
+    pub(crate) quarantine: Quarantine,
 }
 
 impl State {
+    /// Returns whether an endpoint that is not loaded may be missing only because a record is invalid.
+    pub(crate) fn may_be_skipped(&self, network: &NetworkId, endpoint: &EndpointId) -> bool {
+        self.quarantine.mentions(endpoint.as_str()) || self.quarantine.mentions(network.as_str())
+    }
+
     /// Adds a network and its pools. On an error nothing is added.
     pub(crate) fn add_network(&mut self, network: &Network, phase: Phase) -> Result<(), Error> {
         self.addresses
@@ -285,7 +294,7 @@ impl State {
     /// The provisioned links that nothing needs once `leaving` is gone, the topmost first.
     pub(crate) fn unneeded_parents(&self, leaving: &Network) -> Vec<ProvisionedLink> {
         let mut unneeded: Vec<ProvisionedLink> = Vec::new();
-        let mut next = leaving.parent.as_ref();
+        let mut next = leaving.parent.as_ref().filter(|_| !self.quarantine.may_need_parents(&self.networks));
         while let Some(record) = next.and_then(|name| self.parents.get(name)) {
             let used = self.networks.values().any(|n| n.id != leaving.id && n.parent.as_ref() == Some(&record.name));
             let gone = |r: &ProvisionedLink| unneeded.iter().any(|u| u.name == r.name);

@@ -43,6 +43,11 @@ pub(crate) struct UnknownLinks {
 }
 
 impl UnknownLinks {
+    /// Returns whether one of the interfaces has this IP address.
+    pub(crate) fn use_address(&self, address: IpAddr) -> bool {
+        self.links.iter().flat_map(|link| &link.addresses).any(|own| own.addr() == address)
+    }
+
     /// Whether one of them is on a network of this name.
     pub(crate) fn are_on(&self, network: &str) -> bool {
         self.links.iter().any(|link| link.network() == Some(network))

@@ -21,6 +21,7 @@ mod engines;
 mod faults;
 mod handoff;
 mod hostile_store;
+mod invalid_records;
 mod lasting;
 mod networks;
 mod orders;

@@ -123,10 +123,11 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
         ));
     }
     let imported = match args.file.as_deref().filter(|file| *file != Path::new("-")) {
-        None => transfer::import(store.as_ref(), into, io::stdin().lock()),
+        None => transfer::import_validated(store.as_ref(), into, io::stdin().lock(), ::daemon::validate_write),
         Some(path) => {
             let failed = |source| Error::File { operation: "read", path: path.into(), source };
-            transfer::import(store.as_ref(), into, BufReader::new(File::open(path).map_err(failed)?))
+            let file = BufReader::new(File::open(path).map_err(failed)?);
+            transfer::import_validated(store.as_ref(), into, file, ::daemon::validate_write)
         }
     };
     let imported = imported.map_err(|error| Error::Import { reason: error.to_string() })?;

@@ -42,7 +42,7 @@ mod vtep;
 
 pub use app::router;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};
-pub use engine::{is_in_use, is_shared_record, sole_owner};
+pub use engine::{is_in_use, is_shared_record, sole_owner, validate_write};
 pub use error::Error;
 pub use refusal::refuse;
 pub use serve::{Limits, Server};

@@ -145,7 +145,18 @@ pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result
 /// the store is not as `into` wants it; then the entries are set in as few transactions as their
 /// sizes allow, each on the condition that its keys are as they were found.
 pub fn import(store: &dyn Store, into: Into, from: impl BufRead) -> Result<Imported, Error> {
+    import_validated(store, into, from, |_, _| Ok(()))
+}
+
+/// Imports like [`import`], but changes nothing unless `validate` accepts every key and value.
+pub fn import_validated(
+    store: &dyn Store,
+    into: Into,
+    from: impl BufRead,
+    validate: impl Fn(&str, &[u8]) -> Result<(), Error>,
+) -> Result<Imported, Error> {
     let entries = read(from)?;
+    entries.iter().try_for_each(|(key, value)| validate(key, value))?;
     let (there, _) = store.list("")?;
     let there: BTreeMap<String, (Vec<u8>, u64)> =
         there.into_iter().map(|entry| (entry.key, (entry.value, entry.revision))).collect();

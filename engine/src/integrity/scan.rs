@@ -1,0 +1,85 @@
+//! Finds invalid records, at startup and for `check`.
+
+use crate::cluster::own_records::VIEW;
+use crate::integrity::validate::validate_record;
+use crate::parts::this_host::ID;
+use crate::state::quarantine::reason;
+use crate::{Engine, Error, records};
+use model::view::Finding;
+use model::{Attachment, Endpoint, HostId};
+use store::{Entry, Store, Txn};
+
+/// A record that failed validation or loading.
+pub(super) struct InvalidRecord {
+    pub(super) entry: Entry,
+    /// Whether it is in the shared store rather than the embedded one.
+    pub(super) shared: bool,
+    reason: String,
+}
+
+impl InvalidRecord {
+    /// Describes the record, followed by `suffix`.
+    pub(super) fn finding(&self, suffix: &str) -> Finding {
+        Finding::new("record", self.entry.key.escape_debug(), format!("invalid record ({}){suffix}", self.reason))
+    }
+}
+
+/// Lists all entries of a store.
+pub(super) fn entries(store: &dyn Store) -> Result<Vec<Entry>, Error> {
+    Ok(store.list("").map_err(Error::store("list", "records"))?.0)
+}
+
+fn problem(entry: &Entry) -> Option<String> {
+    validate_record(&entry.key, &entry.value).err().as_ref().map(reason)
+}
+
+/// Finds the invalid records in the embedded store and updates the quarantine.
+pub(super) fn embedded(engine: &Engine) -> Result<Vec<InvalidRecord>, Error> {
+    let invalid = |entry: Entry| {
+        let reason = problem(&entry).or_else(|| engine.state().quarantine.rejection(&entry.key))?;
+        Some(InvalidRecord { entry, shared: false, reason })
+    };
+    let found: Vec<_> = entries(engine.raw_local.as_ref())?.into_iter().filter_map(invalid).collect();
+    engine.state().quarantine.update(found.iter().map(|record| record.entry.key.clone()).collect());
+    Ok(found)
+}
+
+/// Finds the invalid records in the embedded store and, if it is reachable, the shared store.
+pub(super) fn all(engine: &Engine) -> Result<Vec<InvalidRecord>, Error> {
+    let mut found = embedded(engine)?;
+    if engine.is_shared() && engine.away().is_none() {
+        let invalid = |entry| Some(InvalidRecord { reason: problem(&entry)?, entry, shared: true });
+        found.extend(entries(engine.store.as_ref())?.into_iter().filter_map(invalid));
+    }
+    Ok(found)
+}
+
+/// Logs and quarantines the invalid records in the embedded store. Must run before anything is loaded.
+pub(crate) fn quarantine(engine: &Engine) -> Result<(), Error> {
+    for InvalidRecord { entry, reason, .. } in embedded(engine)? {
+        tracing::error!(key = ?entry.key, reason, "found invalid record; hint: run `trunkline check`");
+    }
+    Ok(())
+}
+
+/// Reports all invalid records.
+pub(crate) fn findings(engine: &Engine) -> Result<Vec<Finding>, Error> {
+    Ok(all(engine)?.iter().map(|record| record.finding("; hint: run `trunkline gc` to repair or remove it")).collect())
+}
+
+/// Restores an invalid host ID from this host's endpoints. Without endpoints, deletes it so that a new one is made.
+pub(crate) fn restore_host_id(local: &dyn Store) -> Result<(), Error> {
+    let stored = local.get(ID).map_err(Error::store("get", ID))?;
+    if stored.is_none_or(|entry| String::from_utf8_lossy(&entry.value).parse::<HostId>().is_ok()) {
+        return Ok(());
+    }
+    let host = entries(local)?
+        .iter()
+        .filter(|entry| entry.key.trim_start_matches(VIEW).starts_with(records::ENDPOINTS))
+        .filter_map(|entry| records::read::<Endpoint>(&entry.key, &entry.value).ok())
+        .find(|endpoint| endpoint.attachment != Attachment::elsewhere())
+        .map(|endpoint| endpoint.host);
+    tracing::error!(restored = host.is_some(), "replacing invalid host ID");
+    let txn = host.map_or_else(|| Txn::new().delete(ID), |host| Txn::new().put(ID, host.as_str()));
+    local.commit(txn).map(drop).map_err(Error::store("replace", ID))
+}

@@ -1,0 +1,210 @@
+//! An invalid record never prevents startup or harms running containers, and `gc` gets rid of it.
+
+use crate::rig::{Rig, spec};
+use dhcp::fake::Server;
+use kernel::{Kernel, Place, SandboxPath};
+use lab::until;
+use model::EngineKind::Docker;
+use model::request::{EndpointSpec, ExitReport, SandboxRequest};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use store::{Store, Txn};
+use trunkline_engine::{Caller, EngineEndpoint, EngineNetwork, PoolRequest, validate_write};
+
+/// Parseable but invalid values: part of a key, a JSON pointer, and the new string.
+const INVALID_FIELDS: &[(&str, &str, &str)] = &[
+    ("network/", "/subnets/0/prefix", "10.1.0.7/24"),
+    ("endpoint/", "/id", "1111111111111111111111111111111111111111111111111111111111111111"),
+    ("embedded endpoint/", "/ep_iface/addr", "203.0.113.5/24"),
+    ("parent/", "/kind/vlan/lower", "eth1.5.6"),
+    ("lease/", "/address", "192.0.2.255/24"),
+    ("gateway/", "/v4", "172.31.0.9/16"),
+];
+
+/// Records that may go unreported, because startup rewrites them or any value will do.
+const SELF_HEALING: &[&str] = &["host-id/", "host/", "runs-in/", "gateway/", "address-space/", " view", "made-here/"];
+
+/// A host with running containers and every kind of record.
+struct Host {
+    rig: Rig,
+    containers: Vec<SandboxPath>,
+    dhcp: Arc<Mutex<Server>>,
+}
+
+impl Host {
+    fn new(shared: bool) -> Self {
+        let rig = if shared { Rig::shared() } else { Rig::new() };
+        let pool = (100..104).map(|last| [192, 0, 2, last].into());
+        let dhcp = Arc::new(Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool)));
+        let server = Arc::clone(&dhcp);
+        rig.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().answer(frame));
+        let vlan = [("parent", "eth1.5.6"), ("host_access", "true"), ("probe", "false")];
+        rig.create(&spec("macvlan", "vlan", &["10.1.0.0/24"], &vlan)).unwrap();
+        rig.create(&spec("macvlan", "lan", &[], &[("parent", "eth0"), ("dhcp", "true"), ("probe", "false")])).unwrap();
+        rig.create(&spec("overlay", "overlay", &["10.2.0.0/24"], &[])).unwrap();
+        let named = |name: &str| EndpointSpec { name: name.into(), ..EndpointSpec::default() };
+        let mut containers = Vec::new();
+        for (network, name) in [("lan", "a"), ("overlay", "b"), ("overlay", "stopped")] {
+            containers.push(rig.sandbox(name));
+            rig.connect(network, name, named(name)).unwrap();
+        }
+        rig.disconnect("overlay", "stopped").unwrap();
+        let pid = std::process::id();
+        containers.push(rig.kernel().add_namespace(Path::new(&format!("/proc/{pid}/ns/net"))));
+        let endpoints = vec![EndpointSpec { network: "vlan".into(), ..named("c") }];
+        let request = SandboxRequest { name: "c".into(), pid, endpoints, ..SandboxRequest::default() };
+        rig.engine.create_sandbox(Caller::ROOT, &request).unwrap();
+        let docker =
+            EngineNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
+        rig.engine.bind_network(Docker, &docker).unwrap();
+        rig.engine.create_endpoint(Docker, &docker.id, &"e".repeat(64), &EngineEndpoint::default()).unwrap();
+        let pool = PoolRequest { subnet: Some("10.3.0.0/24".into()), ..PoolRequest::default() };
+        rig.engine.request_pool(&pool).unwrap();
+        let host = Self { rig, containers, dhcp };
+        until("the cached view is current", || {
+            !shared || host.records().keys().any(|k| k.contains("view/claim/10.1.0.0_24/10.1.0.4/"))
+        });
+        host.rig.engine.stop();
+        host
+    }
+
+    /// Lists each record's store and key under a label that has no random IDs.
+    fn records(&self) -> BTreeMap<String, (&dyn Store, String)> {
+        let Rig { engine, process, .. } = &self.rig;
+        let mut names: BTreeMap<_, _> = engine.networks().into_iter().map(|n| (n.id.to_string(), n.name)).collect();
+        names.extend(engine.endpoints().into_iter().map(|e| (e.id.to_string(), e.addresses[0].addr().to_string())));
+        let mut records = BTreeMap::new();
+        for (place, store) in process.shared.iter().map(|s| ("shared", s)).chain([("embedded", &process.store)]) {
+            let keys = store.list("").unwrap().0.into_iter().map(|entry| entry.key);
+            // These two exist only during an outage or on an IPv6 LAN.
+            let rare = ["outbox/x/", "lease6/x/y/"].map(String::from).into_iter().filter(|_| place == "embedded");
+            for key in keys.chain(rare) {
+                let stable = |part| names.get(part).map_or(if str::len(part) == 64 { "ID" } else { part }, |name| name);
+                let label = key.split('/').map(stable).collect::<Vec<_>>().join("/");
+                let label = if key.starts_with("vni/") { "vni/".into() } else { label };
+                records.insert(format!("{place} {label}"), (store as &dyn Store, key));
+            }
+        }
+        records
+    }
+
+    fn read(&self, label: &str) -> Option<Value> {
+        let (store, key) = &self.records()[label];
+        serde_json::from_slice(&store.get(key).unwrap()?.value).ok()
+    }
+
+    fn write(&self, label: &str, value: String) -> String {
+        let (store, key) = self.records().remove(label).unwrap();
+        store.commit(Txn::new().put(key.clone(), value)).unwrap();
+        key
+    }
+
+    /// Describes what the running containers have: interfaces, IP addresses, claims and leases.
+    fn resources(&self) -> String {
+        let observe = |at: &SandboxPath| self.rig.kernel().observe(&Place::Sandbox(at.clone()), None).unwrap();
+        let links: Vec<_> = self.containers.iter().flat_map(observe).map(|l| (l.info.index, l.addresses)).collect();
+        let mut claims = self.rig.process.claims();
+        claims.retain(|key| links.iter().flat_map(|l| &l.1).any(|a| key.ends_with(&format!("/{}/", a.addr()))));
+        format!("{links:?} {claims:?} {}", self.dhcp.lock().unwrap().leases.len())
+    }
+
+    fn reported(&self) -> Vec<String> {
+        self.rig.engine.check().unwrap().into_iter().filter(|f| f.object == "record").map(|f| f.name).collect()
+    }
+}
+
+fn survives(mut host: Host, label: &str, value: String) {
+    let (case, before) = (format!("{label} = {value}"), host.resources());
+    println!("corrupting {label}");
+    let key = host.write(label, value);
+    host.rig.reopen();
+    let reported = host.reported().contains(&key);
+    assert!(reported || SELF_HEALING.iter().any(|part| label.contains(part)), "not reported: {case}");
+    // The last loaded endpoint of an overlay must not take the overlay away from a skipped one.
+    host.rig.sandbox("visitor");
+    if host.rig.connect("overlay", "visitor", EndpointSpec::default()).is_ok() {
+        host.rig.disconnect("overlay", "visitor").unwrap();
+    } else {
+        assert!(label.contains("network/overlay"), "failed to attach: {case}");
+    }
+    for _ in 0..2 {
+        host.rig.engine.gc(false).unwrap();
+        assert_eq!(host.resources(), before, "{case}");
+    }
+    if !label.contains("sandbox/") {
+        host.rig.engine.sandbox_exited(Caller::ROOT, "c", &ExitReport { code: 0 }).unwrap();
+    }
+    host.containers.iter().for_each(|container| host.rig.kernel().end_namespace(&container.id));
+    host.rig.engine.delete_endpoint(Docker, &"e".repeat(64)).unwrap();
+    until(&format!("gc cleans up {case}"), || {
+        host.rig.engine.gc(false).unwrap();
+        host.reported().is_empty()
+    });
+    if host.rig.engine.network("overlay").is_err() {
+        host.rig.create(&spec("overlay", "overlay", &["10.2.0.0/24"], &[])).unwrap();
+    }
+}
+
+fn corrupt_each_record(shared: bool, place: &str) {
+    let template = Host::new(shared);
+    let labels: Vec<_> = template.records().into_keys().filter(|label| label.starts_with(place)).collect();
+    assert!(labels.len() > 15, "{labels:?}");
+    for label in &labels {
+        survives(Host::new(shared), label, "{broken".into());
+        for (_, pointer, value) in INVALID_FIELDS.iter().filter(|(part, ..)| label.contains(part)) {
+            if template.read(label).is_some_and(|record| record.pointer(pointer).is_some()) {
+                let host = Host::new(shared);
+                let mut record = host.read(label).unwrap();
+                *record.pointer_mut(pointer).unwrap() = json!(value);
+                survives(host, label, record.to_string());
+            }
+        }
+    }
+}
+
+#[test]
+fn each_record_of_a_single_host() {
+    corrupt_each_record(false, "embedded");
+}
+
+#[test]
+fn each_local_record_of_a_cluster_member() {
+    corrupt_each_record(true, "embedded");
+}
+
+#[test]
+fn each_record_of_a_shared_store() {
+    corrupt_each_record(true, "shared");
+}
+
+#[test]
+fn a_network_with_an_invalid_learned_subnet_stays_usable() {
+    for (shared, label) in [(false, "embedded network/lan/"), (true, "shared network/lan/")] {
+        let mut host = Host::new(shared);
+        let mut record = host.read(label).unwrap();
+        let mut subnet = record["subnets"][0].clone();
+        (subnet["prefix"], subnet["gateway"]) = (json!("10.7.0.0/24"), json!("10.7.0.255"));
+        record["subnets"].as_array_mut().unwrap().insert(0, subnet);
+        let key = host.write(label, record.to_string());
+        assert!(validate_write(&key, record.to_string().as_bytes()).is_err());
+        host.rig.reopen();
+        host.rig.sandbox("new");
+        host.rig.connect("lan", "new", EndpointSpec::default()).unwrap();
+        host.rig.engine.gc(true).unwrap();
+        assert_eq!(host.reported(), [key]);
+        host.rig.engine.gc(false).unwrap();
+        assert_eq!(host.rig.findings(), [""; 0]);
+    }
+}
+
+#[test]
+fn invalid_intent_files_are_skipped() {
+    let mut host = Host::new(false);
+    let (intents, before) = (host.rig.engine.run_dir().join("intents"), host.resources());
+    std::fs::write(intents.join("broken.json"), "{broken").unwrap();
+    std::fs::create_dir(intents.join("directory.json")).unwrap();
+    host.rig.reopen();
+    assert_eq!(host.resources(), before);
+}
