@@ -1,9 +1,6 @@
-//! The transcripts of the two founding documents, played for real: macvlan, ipvlan and trunks on one host, and overlays
-//! between two.
+//! Runs the `trunkline` binary named by `TRUNKLINE_BIN` on simulated networks and checks the results.
 //!
-//! In test networks of its own, on daemons of its own: nothing of this machine's network or of its daemon is touched,
-//! and nothing is left. Each command is printed as it is typed, then what it really printed, then what was expected of
-//! it. The program that is shown is the one that `TRUNKLINE_BIN` names.
+//! Each demo has private network namespaces and its own daemons, so it does not affect this machine's network.
 
 #![forbid(unsafe_code)]
 
@@ -17,23 +14,31 @@ mod player;
 mod routed;
 mod stage;
 mod survive;
+mod svg;
 mod tools;
+mod tour;
 mod trunk;
 
 use clap::Parser;
 use lab::TestDaemon;
 use player::Player;
 use stage::Stage;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// What can be shown.
 #[derive(Debug, Parser)]
-#[command(name = "trunkline-demo", version, about = "Shows Trunkline at work, and checks what it shows")]
+#[command(name = "trunkline-demo", version, about = "Run a Trunkline demo in private network namespaces")]
 enum Command {
-    /// macvlan, ipvlan and trunks in network namespaces; no root needed where user namespaces are allowed
+    /// A short tour of DHCP, DNS and a daemon crash
+    Tour {
+        /// Also save the output as an SVG image
+        #[arg(long, value_name = "FILE")]
+        svg: Option<PathBuf>,
+    },
+    /// macvlan, ipvlan and VLAN trunks in depth
     Lan,
-    /// Overlays between two hosts on etcd, heard by a serf agent
+    /// An overlay between two hosts on etcd, observed by a Serf agent
     Overlay,
 }
 
@@ -41,8 +46,9 @@ enum Command {
 /// process enters a user namespace, which the kernel refuses to one with several threads (unshare(2)).
 fn main() -> ExitCode {
     let played = match Command::parse() {
-        Command::Lan => lan(),
-        Command::Overlay => overlay::overlay(),
+        Command::Tour { svg } => tour::run(svg.as_deref()),
+        Command::Lan => lan().map_err(Into::into),
+        Command::Overlay => overlay::overlay().map_err(Into::into),
     };
     played.map_or_else(
         |error| {

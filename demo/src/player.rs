@@ -16,11 +16,32 @@ pub(super) struct Player<'l> {
     sections: usize,
     checks: usize,
     differences: Vec<String>,
+    transcript: Vec<String>,
 }
 
 impl<'l> Player<'l> {
     pub(super) fn new(daemons: Vec<TestDaemon<'l>>) -> Self {
-        Self { daemons, current: 0, sections: 0, checks: 0, differences: Vec::new() }
+        Self { daemons, current: 0, sections: 0, checks: 0, differences: Vec::new(), transcript: Vec::new() }
+    }
+
+    /// Prints a line and adds it to the transcript.
+    pub(super) fn print(&mut self, line: impl Display) {
+        say(&line);
+        self.transcript.push(line.to_string());
+    }
+
+    /// Returns the headings, commands, output and checks printed so far.
+    pub(super) fn transcript(&self) -> &[String] {
+        &self.transcript
+    }
+
+    fn print_output(&mut self, output: Output) -> Output {
+        let streams = [output.stderr.trim_end(), output.stdout.trim_end()];
+        streams.iter().flat_map(|text| text.lines()).for_each(|line| self.print(line));
+        if let Some(code) = output.code().filter(|code| *code != 0) {
+            self.print(format!("(exit code {code})"));
+        }
+        output
     }
 
     /// Goes to another host, by its name.
@@ -31,7 +52,7 @@ impl<'l> Player<'l> {
 
     /// The daemon that commands are typed for.
     pub(super) fn daemon(&mut self) -> Result<&mut TestDaemon<'l>, Error> {
-        let nobody = || Error::NoLink { host: "the play".to_owned(), link: "daemon".to_owned() };
+        let nobody = || Error::NoLink { host: "demo".to_owned(), link: "daemon".to_owned() };
         self.daemons.get_mut(self.current).ok_or_else(nobody)
     }
 
@@ -43,7 +64,8 @@ impl<'l> Player<'l> {
     /// Begins a part.
     pub(super) fn section(&mut self, title: &str) {
         self.sections += 1;
-        say(format_args!("\n=== {}. {title} ===", self.sections));
+        self.print("");
+        self.print(format!("=== {}. {title} ===", self.sections));
     }
 
     /// A line of explanation.
@@ -58,27 +80,26 @@ impl<'l> Player<'l> {
 
     /// Types a command on the docker host and prints what it prints.
     pub(super) fn run(&mut self, line: &str) -> Result<Output, Error> {
-        let several = self.daemons.len() > 1;
-        let daemon = self.daemon()?;
-        let host = if several { daemon.host().name() } else { "" };
-        say(format_args!("{host}$ {line}"));
-        Ok(shown(daemon.shell(line)?))
+        let host = self.daemon()?.host().name();
+        self.print(format!("{host}$ {line}"));
+        let output = self.daemon()?.shell(line)?;
+        Ok(self.print_output(output))
     }
 
     /// Types a command on another host.
     pub(super) fn run_on(&mut self, host: &Host, line: &str) -> Result<Output, Error> {
-        say(format_args!("{}$ {line}", host.name()));
-        Ok(shown(host.output("sh", ["-c", line])?))
+        self.print(format!("{}$ {line}", host.name()));
+        Ok(self.print_output(host.output("sh", ["-c", line])?))
     }
 
     /// Notes whether an expectation holds.
     pub(super) fn expect(&mut self, what: &str, holds: bool) {
         self.checks += 1;
         if holds {
-            say(format_args!("    ok: {what}"));
+            self.print(format!("    ok: {what}"));
         } else {
-            say(format_args!("    DIFFERS: expected: {what}"));
-            self.differences.push(format!("part {}: {what}", self.sections));
+            self.print(format!("    FAILED: {what}"));
+            self.differences.push(format!("step {}: {what}", self.sections));
         }
     }
 
@@ -120,7 +141,7 @@ impl<'l> Player<'l> {
 
     /// The play could not go on.
     pub(super) fn broke_off(&mut self, error: &Error) {
-        self.expect(&format!("to go on; {error}"), false);
+        self.expect(&format!("the demo runs to completion ({error})"), false);
     }
 
     /// Prints how it went; the exit code.
@@ -128,18 +149,14 @@ impl<'l> Player<'l> {
         let (held, all) = (self.checks - self.differences.len(), self.checks);
         say("");
         if !self.differences.is_empty() {
-            say("What differed:");
+            say("Failed checks:");
             self.differences.iter().for_each(|difference| say(format_args!("  {difference}")));
             for daemon in &self.daemons {
-                say(format_args!("The log of the daemon on {}:", daemon.host().name()));
+                say(format_args!("Daemon log on {}:", daemon.host().name()));
                 daemon.log().lines().for_each(|line| say(format_args!("  {line}")));
             }
         }
-        say(format_args!(
-            "{held} of {all} expectations held in {} parts, {:.1} s",
-            self.sections,
-            elapsed.as_secs_f64()
-        ));
+        say(format_args!("{held} of {all} checks passed in {:.1} s", elapsed.as_secs_f64()));
         u8::from(!self.differences.is_empty())
     }
 }
@@ -147,15 +164,6 @@ impl<'l> Player<'l> {
 /// Whether ping's last lines say that every request was answered.
 pub(super) fn nothing_lost(output: &str) -> bool {
     output.contains(" 0% packet loss")
-}
-
-fn shown(output: Output) -> Output {
-    let text = [output.stdout.trim_end(), output.stderr.trim_end()];
-    text.iter().flat_map(|text| text.lines()).for_each(say);
-    if let Some(code) = output.code().filter(|code| *code != 0) {
-        say(format_args!("(exit code {code})"));
-    }
-    output
 }
 
 /// Prints a line. If nobody reads any more, the play goes on for its exit code.

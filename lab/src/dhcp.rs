@@ -26,6 +26,15 @@ impl DhcpServer {
         })
     }
 
+    /// Starts dnsmasq with its default behavior, like a home router: it pings each address before offering it.
+    pub fn dnsmasq_with_defaults(host: &Host, range: &str) -> Result<Self, Error> {
+        Self::start(host, "dnsmasq", |directory| {
+            let leases = format!("--dhcp-leasefile={}", leases(directory).display());
+            let range = format!("--dhcp-range={range}");
+            Ok(["-k", "--conf-file=/dev/null", "--user=root", &leases, &range].map(str::to_owned).into())
+        })
+    }
+
     /// A relay (RFC 1542): dnsmasq, which passes what clients ask at this address of the host's to a server elsewhere.
     pub fn relay(host: &Host, from: &str, to: &str) -> Result<Self, Error> {
         Self::start(host, "dnsmasq", |_| {

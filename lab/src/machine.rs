@@ -11,13 +11,15 @@ use std::{
 use tempfile::TempDir;
 
 /// Makes the machine's root, a layer above a release's tree, starts systemd in it and tells its pid; at the end of the
-/// standard input all of it ends. $1: the tree, $2: an empty directory, $3: a name that no other machine has.
+/// standard input all of it ends. $1: the tree, $2: an empty directory, $3: a name that no other machine has,
+/// $4: the hostname. Any further arguments are directories to share, copy-on-write, at the same paths.
 ///
 /// systemd gets a branch of the control groups for itself, and neither the real devices nor what would set the kernel
 /// itself: settings, modules, consoles.
 const BOOT: &str = r#"
 set -e
-tree=$1 dir=$2 name=$3
+tree=$1 dir=$2 name=$3 hostname=$4
+shift 4
 mount -t tmpfs tmpfs "$dir"
 mkdir "$dir/upper" "$dir/work" "$dir/root" "$dir/groups"
 mount -t overlay -o "lowerdir=$tree,upperdir=$dir/upper,workdir=$dir/work" overlay "$dir/root"
@@ -26,6 +28,7 @@ mount -t sysfs sysfs "$root/sys"
 mount -t tmpfs tmpfs "$root/run"
 mount -t tmpfs tmpfs "$root/dev"
 mkdir "$root/dev/shm" "$root/dev/pts"
+ln -s pts/ptmx "$root/dev/ptmx"
 for device in null zero full random urandom tty; do
     touch "$root/dev/$device"
     mount --bind "/dev/$device" "$root/dev/$device"
@@ -35,14 +38,43 @@ for unit in systemd-sysctl.service systemd-modules-load.service systemd-binfmt.s
     sys-kernel-tracing.mount sys-fs-fuse-connections.mount; do
     ln -s /dev/null "$root/etc/systemd/system/$unit"
 done
+# Tests start Docker and etcd when they need them.
+for unit in docker.service docker.socket containerd.service etcd.service; do
+    rm -f "$root"/etc/systemd/system/*.wants/$unit
+done
+rm -rf "$root/etc/systemd/system/timers.target.wants" "$root/var/lib/dbus/machine-id"
+: > "$root/etc/machine-id"
+echo "$hostname" > "$root/etc/hostname"
+printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$hostname" > "$root/etc/hosts"
+# Image storage uses overlayfs, which cannot write to another overlay.
+for storage in docker containers; do
+    mkdir -p "$root/var/lib/$storage"
+    mount -t tmpfs tmpfs "$root/var/lib/$storage"
+done
+# The pids controller is unavailable if the real host uses cgroup v1.
+printf '[containers]\npids_limit = 0\n' > "$root/etc/containers/containers.conf"
+# A fresh or emptied /tmp would hide any shared directories in it.
+ln -s /dev/null "$root/etc/systemd/system/tmp.mount"
+ln -s /dev/null "$root/etc/tmpfiles.d/tmp.conf"
+for shared; do
+    layer=$(mktemp -d -p "$dir")
+    mkdir -p "$layer/upper" "$layer/work" "$root$shared"
+    mount -t overlay -o "lowerdir=$shared,upperdir=$layer/upper,workdir=$layer/work" overlay "$root$shared"
+done
 mount -t cgroup2 cgroup2 "$groups"
 mkdir "$groups/$name"
 sh -c '
     echo $$ > "$2/cgroup.procs"
-    exec unshare --cgroup --pid --fork --kill-child --mount --propagation unchanged sh -c '\''
+    exec unshare --cgroup --pid --uts --ipc --fork --kill-child --mount sh -ec '\''
         mount -t cgroup2 cgroup2 "$1/sys/fs/cgroup"
         mount -t proc proc "$1/proc"
-        exec env -i container=lab PATH=/usr/sbin:/usr/bin:/sbin:/bin chroot "$1" /lib/systemd/systemd
+        # Container runtimes and sandboxed units do not work in a chroot.
+        export PATH=/usr/sbin:/usr/bin:/sbin:/bin
+        cd "$1"
+        pivot_root . .
+        umount --lazy --no-canonicalize .
+        mount --make-rshared /
+        exec env -i container=lab PATH=$PATH /lib/systemd/systemd
     '\'' sh "$1"
 ' sh "$root" "$groups/$name" </dev/null >"$dir/console" 2>&1 &
 starter=$!
@@ -65,31 +97,43 @@ pub struct Machine<'h> {
     child: Child,
     /// systemd, as this process sees it.
     first: String,
-    directory: TempDir,
+    _directory: TempDir,
 }
 
 impl<'h> Machine<'h> {
     /// Starts it, and waits until it has started what is to run.
     pub fn boot(host: &'h Host) -> Result<Self, Error> {
+        Self::boot_sharing(host, &[])
+    }
+
+    /// Boots a machine that sees `shared` directories at their usual paths. Its changes to them are discarded.
+    pub fn boot_sharing(host: &'h Host, shared: &[PathBuf]) -> Result<Self, Error> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("trunkline-lab-{}-{}", getpid(), NEXT.fetch_add(1, Ordering::Relaxed));
         let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
         let words = [podman::tree().display().to_string(), directory.path().display().to_string(), name];
         let arguments = ["-c", BOOT, "sh"].into_iter().chain(words.iter().map(String::as_str));
         let mut command = host.command("sh", arguments);
+        command.arg(host.name()).args(shared);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().map_err(Error::io("start a machine"))?;
         let mut first = String::new();
         if let Some(output) = child.stdout.as_mut() {
             BufReader::new(output).read_line(&mut first).map_err(Error::io("start a machine"))?;
         }
-        let machine = Self { host, child, first: first.trim().to_owned(), directory };
+        let machine = Self { host, child, first: first.trim().to_owned(), _directory: directory };
         machine.wait_until_up()?;
         Ok(machine)
     }
 
     fn wait_until_up(&self) -> Result<(), Error> {
         loop {
+            // Until the root has been switched, systemctl would be the real host's.
+            let program = std::fs::read_to_string(format!("/proc/{}/comm", self.first));
+            if program.is_ok_and(|name| name.trim() != "systemd") {
+                std::thread::sleep(std::time::Duration::from_millis(20));
+                continue;
+            }
             // Before its bus is there the answer comes at once.
             let output = self.output(["systemctl", "is-system-running", "--wait"])?;
             match output.stdout.trim() {
@@ -104,7 +148,7 @@ impl<'h> Machine<'h> {
 
     /// Runs a program on it to its end, whatever its exit code.
     pub fn output<W: AsRef<str>>(&self, words: impl IntoIterator<Item = W>) -> Result<Output, Error> {
-        let enter = ["--target", &self.first, "--mount", "--pid", "--cgroup", "--root", "--"];
+        let enter = ["--target", &self.first, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--root", "--"];
         let words: Vec<String> =
             enter.map(str::to_owned).into_iter().chain(words.into_iter().map(|w| w.as_ref().to_owned())).collect();
         let mut command = self.host.command("nsenter", words);
@@ -119,6 +163,15 @@ impl<'h> Machine<'h> {
         self.succeeded(output).map(|output| output.stdout.trim_end().to_owned())
     }
 
+    /// Imports a local BusyBox image as `busybox` into `runtime`, which is `docker` or `podman`.
+    pub fn import_busybox(&self, runtime: &str) -> Result<(), Error> {
+        self.ok(&format!(
+            "cd $(mktemp -d) && chmod 755 . && mkdir bin tmp && cp /bin/busybox bin && bin/busybox --install bin && \
+             tar -c . | {runtime} import --change 'ENV PATH=/bin' - docker.io/library/busybox"
+        ))
+        .map(drop)
+    }
+
     /// Copies a file onto it.
     pub fn put(&self, file: &Path, path: &str) -> Result<(), Error> {
         self.host.run("cp", [file, &self.here(path)]).map(drop)
@@ -126,7 +179,7 @@ impl<'h> Machine<'h> {
 
     /// Where its host's programs find one of its files.
     pub fn here(&self, path: &str) -> PathBuf {
-        self.directory.path().join("root").join(path.trim_start_matches('/'))
+        Path::new("/proc").join(&self.first).join("root").join(path.trim_start_matches('/'))
     }
 
     fn succeeded(&self, output: Output) -> Result<Output, Error> {

@@ -6,26 +6,38 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::error::Error;
-use crate::process;
+use crate::{process, progress, setup};
 
 /// How often a fetch is tried; the package lists are renewed in between.
 const TRIES: u32 = 3;
 
-/// Installs the packages without what they merely recommend. Updates the package lists only when they are missing
-/// or turn out to be old.
+/// Installs packages without their recommendations.
 pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
     if packages.is_empty() {
         return Ok(());
     }
-    if !process::is_root() {
-        return Err(Error::NeedsRoot { packages: packages.iter().map(ToString::to_string).collect() });
-    }
+    // docker.io conflicts with docker-ce, for example, and must not replace it.
+    let protects_docker = packages.iter().any(|package| ["docker.io", "containerd", "runc"].contains(package));
+    let flags = if protects_docker { ["--no-remove"].as_slice() } else { &[] };
+    progress::phase("Installing Debian packages", || install_with(flags, packages))
+}
+
+/// Installs a package file, replacing any installed version but keeping edited configuration files.
+pub(crate) fn install_file(package: &Path) -> Result<(), Error> {
+    let flags = ["--reinstall", "--allow-downgrades", "--no-remove", "-o", "Dpkg::Options::=--force-confold"];
+    progress::phase("Installing the package", || install_with(&flags, &[&package.to_string_lossy()]))
+}
+
+/// Returns the numbers in a version or package name, for ordering.
+pub(crate) fn version_key(version: &str) -> Vec<u64> {
+    version.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
+}
+
+/// Runs `apt-get install`. Updates the package lists only if an attempt fails.
+fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
     eprintln!("+ apt-get install {}", packages.join(" "));
-    let mut arguments = vec!["install", "-y", "--no-install-recommends"];
-    arguments.extend(packages);
-    if !have_lists() {
-        get(&[], &["update"])?;
-    }
+    setup::require_root_on_debian("installs packages")?;
+    let arguments = [&["install", "-y", "--no-install-recommends"], flags, packages].concat();
     for attempt in 1.. {
         match get(&[], &arguments) {
             Err(_) if attempt < TRIES => {
@@ -54,6 +66,8 @@ fn apt_get(options: &[String]) -> Command {
     // The download's own user cannot write below root's home directory.
     let ours = ["Acquire::Retries=3", "DPkg::Lock::Timeout=300", "APT::Sandbox::User=root"];
     command.env("DEBIAN_FRONTEND", "noninteractive").env("LC_ALL", "C").arg("-q").stdin(Stdio::null());
+    // Keep needrestart from restarting unrelated services such as Docker.
+    command.env("NEEDRESTART_SUSPEND", "1");
     for option in ours.into_iter().chain(options.iter().map(String::as_str)) {
         command.args(["-o", option]);
     }
@@ -70,11 +84,6 @@ fn run(command: &mut Command, arguments: &[&str]) -> Result<(), Error> {
     let lines: Vec<&str> = text.lines().collect();
     let log = lines[lines.len().saturating_sub(15)..].join("\n");
     Err(Error::Apt { arguments: arguments.join(" "), log })
-}
-
-fn have_lists() -> bool {
-    let Ok(entries) = fs::read_dir("/var/lib/apt/lists") else { return false };
-    entries.flatten().any(|entry| entry.file_name().to_string_lossy().contains("_Packages"))
 }
 
 /// The packages whose name matches the regular expression.
@@ -117,7 +126,7 @@ pub(crate) fn cache() -> Result<PathBuf, Error> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
     let base = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
     let dir = base.unwrap_or_else(|| "/root/.cache".into()).join("trunkline");
-    fs::create_dir_all(&dir).map_err(Error::file("make", &dir))?;
+    fs::create_dir_all(&dir).map_err(Error::file("create", &dir))?;
     Ok(dir)
 }
 
@@ -126,7 +135,7 @@ pub(crate) fn private_lists(suite: &str, cache: &Path) -> Result<Vec<String>, Er
     let (main, security) = mirrors();
     let apt = cache.join(format!("apt-{suite}"));
     for dir in ["lists/partial", "archives/partial"] {
-        fs::create_dir_all(apt.join(dir)).map_err(Error::file("make", apt.join(dir)))?;
+        fs::create_dir_all(apt.join(dir)).map_err(Error::file("create", apt.join(dir)))?;
     }
     let by = "[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]";
     let sources = format!("deb {by} {main} {suite} main\ndeb {by} {security} {suite}-security main\n");

@@ -7,11 +7,11 @@ use std::process::Command;
 use serde::Deserialize;
 
 use crate::error::Error;
-use crate::process;
+use crate::{process, progress};
 
 /// The cargo that started xtask, in the workspace's root.
 pub(crate) fn command() -> Command {
-    let mut command = process::command(&env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
+    let mut command = process::command(env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
     command.current_dir(root());
     command
 }
@@ -63,24 +63,24 @@ pub(crate) struct Target {
 /// Asks cargo for the workspace's packages.
 pub(crate) fn metadata() -> Result<Metadata, Error> {
     let json = process::output(command().args(["metadata", "--format-version", "1", "--no-deps"]))?;
-    serde_json::from_str(&json).map_err(|e| Error::Answer { program: "cargo metadata", reason: e.to_string() })
+    serde_json::from_str(&json)
+        .map_err(|e| Error::UnexpectedOutput { program: "cargo metadata", reason: e.to_string() })
 }
 
 /// What this machine's compiler says of itself: a line of `rustc -vV` by its heading.
 pub(crate) fn rustc(heading: &str) -> Result<String, Error> {
     let told = process::output(process::command("rustc").arg("-vV"))?;
     let mut found = told.lines().filter_map(|line| line.strip_prefix(heading)?.strip_prefix(": "));
-    let missing = || Error::Answer { program: "rustc -vV", reason: format!("it has no line \"{heading}\"") };
+    let missing =
+        || Error::UnexpectedOutput { program: "rustc -vV", reason: format!("the \"{heading}\" line is missing") };
     found.next().map(str::to_owned).ok_or_else(missing)
 }
 
-/// Builds the packages' binaries for release and returns the directory that they are in.
-pub(crate) fn release(packages: &[&str]) -> Result<PathBuf, Error> {
+/// Builds the binaries of `packages` with a cargo profile and returns the directory that contains them.
+pub(crate) fn build(profile: &str, packages: &[&str]) -> Result<PathBuf, Error> {
     let mut command = command();
-    command.args(["build", "--release", "--locked", "--bins"]);
-    for package in packages {
-        command.args(["--package", package]);
-    }
-    process::run(&mut command)?;
-    Ok(metadata()?.target_directory.join("release"))
+    command.args(["build", "--locked", "--bins", "--profile", profile]);
+    command.args(packages.iter().map(|package| format!("--package={package}")));
+    progress::phase(&format!("Building {}", packages.join(" and ")), || process::run(&mut command))?;
+    Ok(metadata()?.target_directory.join(if profile == "dev" { "debug" } else { profile }))
 }

@@ -54,7 +54,7 @@ impl Layer {
             ("front", "cli") => Binary,
             ("front", _) => Front,
             ("lab", _) => Lab,
-            ("bench" | "demo" | "fuzz", _) => Bench,
+            ("bench" | "demo" | "fuzz" | "system-tests", _) => Bench,
             ("xtask", _) => Xtask,
             _ => return None,
         })
@@ -79,9 +79,7 @@ impl Layer {
 
     /// Test networks are for everyone's tests but the core's, which need none.
     fn tests_may_use(self, other: Layer) -> bool {
-        // What the relay says of the API for itself must be the API's.
-        let same = self == Relay && other == Api;
-        same || self.may_use(other) || (other == Lab && !matches!(self, Core | Xtask))
+        self.may_use(other) || (other == Lab && !matches!(self, Core | Xtask))
     }
 }
 
@@ -112,7 +110,7 @@ const PLUGIN_EXTERNAL: [&str; 5] = ["serde", "serde_json", "thiserror", "ipnet",
 const RELAY_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
 
 /// What the other crates' tests may use besides what some crate uses anyway.
-const TEST_EXTERNAL: [&str; 2] = ["proptest", "tempfile"];
+const TEST_EXTERNAL: [&str; 3] = ["proptest", "pulldown-cmark", "tempfile"];
 
 /// The programs and libraries that may hold `unsafe`: those that speak to the kernel, the one that starts without libc,
 /// and the one that libFuzzer calls. Every other forbids it.
@@ -133,10 +131,7 @@ pub(crate) fn run() -> Result<(), Error> {
     if !violations.is_empty() {
         return Err(Error::Rules { violations });
     }
-    eprintln!(
-        "deps: {} crates, every dependency points downwards, and no imports of the engine lead in a circle",
-        metadata.packages.len()
-    );
+    eprintln!("deps: {} crates, no layering violations and no import cycles in the engine", metadata.packages.len());
     Ok(())
 }
 

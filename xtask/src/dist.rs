@@ -1,131 +1,94 @@
-//! `cargo xtask dist`: the programs as they are shipped, linked statically, so that they run on any Linux of their
-//! processor, whatever C library it has or has not.
+//! `cargo xtask dist`: builds the shipped binaries. They are linked statically, so they run on any distribution.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::cargo::{self, Metadata};
 use crate::error::Error;
-use crate::{process, train};
+use crate::setup::packages;
+use crate::{cargo, process, progress};
 
-/// A program that is shipped.
+/// A shipped binary.
 pub(crate) struct Program {
-    /// Its file.
     pub(crate) name: &'static str,
     package: &'static str,
-    /// The profile in the root manifest.
     profile: &'static str,
-    /// Whether it is linked without libc, where that is known to work: it starts in half the time (front/relay).
+    /// Whether to link without libc where that is supported, which halves the startup time.
     freestanding: bool,
-    /// Whether it may be built by a profile of its work.
-    trainable: bool,
 }
 
-/// How what is shipped is built, by `dist`, `deb` and `bench`.
+const CNI: Program =
+    Program { name: "trunkline-cni", package: "trunkline-relay", profile: "plugin", freestanding: true };
+
+/// The daemon with its CLI, and the plugins that container runtimes execute for every call.
+pub(crate) const PROGRAMS: [Program; 3] = [
+    Program { name: "trunkline", package: "trunkline", profile: "dist", freestanding: false },
+    CNI,
+    Program { name: "trunkline-netavark", package: "trunkline-netavark", profile: "plugin", freestanding: false },
+];
+
+/// The option to reuse existing binaries.
 #[derive(clap::Args)]
-pub(crate) struct DistArgs {
-    /// Build the daemon by a profile of its work, which takes root and three times as long: it is a tenth faster
-    #[arg(long)]
-    trained: bool,
+pub(crate) struct Prebuilt {
+    /// Use the binaries in this directory instead of building them
+    #[arg(long, alias = "programs", env = "TRUNKLINE_BIN_DIR", value_name = "DIR")]
+    bin_dir: Option<PathBuf>,
 }
 
-/// The daemon and its command line.
-const MAIN: Program =
-    Program { name: "trunkline", package: "trunkline", profile: "dist", freestanding: false, trainable: true };
-
-/// The CNI plugin.
-const CNI: Program = Program {
-    name: "trunkline-cni",
-    package: "trunkline-relay",
-    profile: "plugin",
-    freestanding: true,
-    trainable: false,
-};
-
-/// The plugin of Podman's netavark.
-const NETAVARK: Program = Program {
-    name: "trunkline-netavark",
-    package: "trunkline-netavark",
-    profile: "plugin",
-    freestanding: false,
-    trainable: false,
-};
-
-/// The program for people, and the plugins for engines, which are started anew for every call.
-const PROGRAMS: [Program; 3] = [MAIN, CNI, NETAVARK];
-
-/// The programs that the workspace has.
-pub(crate) fn programs(metadata: &Metadata) -> impl Iterator<Item = &'static Program> {
-    PROGRAMS.iter().filter(|program| metadata.packages.iter().any(|package| package.name == program.package))
+impl Prebuilt {
+    /// Returns the directory that the user specified, or else the result of `build`.
+    pub(crate) fn or_build(&self, build: impl FnOnce() -> Result<PathBuf, Error>) -> Result<PathBuf, Error> {
+        match &self.bin_dir {
+            Some(directory) => directory.canonicalize().map_err(Error::file("open", directory)),
+            None => packages::install(&[packages::BUILD]).and_then(|()| build()),
+        }
+    }
 }
 
-/// Builds them into a directory of their own, which it returns.
-pub(crate) fn build(args: &DistArgs) -> Result<PathBuf, Error> {
-    let metadata = cargo::metadata()?;
-    let directory = metadata.target_directory.join("dist");
-    fs::create_dir_all(&directory).map_err(Error::file("make", &directory))?;
-    for program in programs(&metadata) {
-        let built = build_program(&metadata, program, args)?;
+/// Builds all shipped binaries and returns the directory that contains them.
+pub(crate) fn build() -> Result<PathBuf, Error> {
+    let target = cargo::metadata()?.target_directory;
+    let directory = target.join("dist");
+    fs::create_dir_all(&directory).map_err(Error::file("create", &directory))?;
+    for program in &PROGRAMS {
+        let built = progress::phase(&format!("Building {}", program.name), || compile(program, &target))?;
         let shipped = directory.join(program.name);
-        let bytes = fs::read(&built).map_err(Error::file("read", &built))?;
-        // In place of a program that may be running.
+        // A running binary cannot be overwritten (ETXTBSY), but it can be replaced.
         let _ = fs::remove_file(&shipped);
         fs::copy(&built, &shipped).map_err(Error::file("write", &shipped))?;
-        eprintln!("{} ({:.1} MB)", shipped.display(), bytes.len() as f64 / 1e6);
     }
     Ok(directory)
 }
 
-/// Builds the daemon, and leaves it where cargo does.
-pub(crate) fn main(args: &DistArgs) -> Result<PathBuf, Error> {
-    build_program(&cargo::metadata()?, &MAIN, args)
-}
-
-/// Builds the CNI plugin, and leaves it where cargo does.
+/// Builds only the CNI plugin and returns its path.
 pub(crate) fn cni() -> Result<PathBuf, Error> {
-    compile(&CNI, &[], &cargo::metadata()?.target_directory)
+    compile(&CNI, &cargo::metadata()?.target_directory)
 }
 
-/// Builds one of them, where cargo leaves it.
-fn build_program(metadata: &Metadata, program: &Program, args: &DistArgs) -> Result<PathBuf, Error> {
-    if !(args.trained && program.trainable) {
-        return compile(program, &[], &metadata.target_directory);
-    }
-    let profile = train::profile(metadata, program)?;
-    compile(program, &[&format!("-Cprofile-use={}", profile.display())], &metadata.target_directory)
-}
-
-/// Compiles one of them into a target directory, with flags for the compiler beside its own.
-pub(crate) fn compile(program: &Program, flags: &[&str], target: &Path) -> Result<PathBuf, Error> {
+fn compile(program: &Program, target: &Path) -> Result<PathBuf, Error> {
     let triple = cargo::rustc("host")?;
     let mut command = cargo::command();
-    // By a target of its own, the flags are not for build scripts and macros. One package at a time: what another
-    // one wants of a crate that both use must not end up in a plugin.
+    // An explicit target keeps the flags away from build scripts and macros. Building one package at a time keeps the
+    // daemon's features out of the plugins.
     command.args(["build", "--locked", "--profile", program.profile, "--target", &triple]);
-    command.args(["--package", program.package, "--bin", program.name, "--target-dir"]).arg(target);
-    let mut flags = flags.to_vec();
-    if program.freestanding && is_known_without_libc(&triple) {
+    command.args(["--package", program.package, "--bin", program.name]);
+    if program.freestanding && supports_freestanding(&triple) {
         command.arg("--no-default-features");
     } else {
-        flags.push("-Ctarget-feature=+crt-static");
-    }
-    if !flags.is_empty() {
-        // Debug's form of a list of strings is TOML's, for what flags have in them.
-        command.arg("--config").arg(format!("target.{triple}.rustflags={flags:?}"));
+        command.arg("--config").arg(format!("target.{triple}.rustflags=['-Ctarget-feature=+crt-static']"));
     }
     process::run(&mut command)?;
     let built = target.join(&triple).join(program.profile).join(program.name);
     let bytes = fs::read(&built).map_err(Error::file("read", &built))?;
     if !is_static(&bytes) {
-        return Err(Error::Rules { violations: vec![format!("{}: it wants a dynamic linker", built.display())] });
+        let violation = format!("{} is not statically linked\nhint: unset RUSTFLAGS", built.display());
+        return Err(Error::Rules { violations: vec![violation] });
     }
     Ok(built)
 }
 
-/// Whether front/relay has the first instructions for such a processor.
-pub(crate) fn is_known_without_libc(triple: &str) -> bool {
-    ["x86_64-", "aarch64-"].iter().any(|processor| triple.starts_with(processor)) && triple.contains("-linux-")
+/// Returns whether the CNI plugin has an entry point without libc for this target.
+pub(crate) fn supports_freestanding(triple: &str) -> bool {
+    ["x86_64-", "aarch64-"].iter().any(|architecture| triple.starts_with(architecture)) && triple.contains("-linux-")
 }
 
 /// Whether a program of 64 bits asks for no interpreter, which is what loads shared libraries (ELF, PT_INTERP).
@@ -140,26 +103,6 @@ pub(crate) fn is_static(program: &[u8]) -> bool {
         return false;
     };
     (0..count).all(|n| number(start + n * size, 4).is_some_and(|kind| kind != INTERPRETER as usize))
-}
-
-/// A directory with the programs for tests: as `cargo build` has left them beside `trunkline`, and the CNI plugin as it
-/// is shipped.
-pub(crate) fn for_tests(trunkline: &Path, cni: &Path) -> Result<PathBuf, Error> {
-    let metadata = cargo::metadata()?;
-    let directory = metadata.target_directory.join("dist-test");
-    fs::create_dir_all(&directory).map_err(Error::file("make", &directory))?;
-    for program in programs(&metadata) {
-        let built = if program.name == CNI.name { cni.to_owned() } else { trunkline.with_file_name(program.name) };
-        if !built.exists() {
-            // With `--only`, cargo has built the programs of the chosen packages alone.
-            process::run(cargo::command().args(["build", "--locked", "--package", program.package]))?;
-        }
-        let (bytes, placed) = (fs::read(&built).map_err(Error::file("read", &built))?, directory.join(program.name));
-        fs::write(&placed, bytes).map_err(Error::file("write", &placed))?;
-        let executable = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(&placed, executable).map_err(Error::file("set the mode of", &placed))?;
-    }
-    Ok(directory)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! `cargo xtask fuzz`: every target of the fuzz crate, one after the other, driven by libFuzzer.
 
 use crate::error::Error;
-use crate::{cargo, install, process};
+use crate::setup::packages;
+use crate::{cargo, process};
 use std::fs;
 use std::path::Path;
 
@@ -19,10 +20,10 @@ const FLAGS: [&str; 6] = [
 /// The arguments of `cargo xtask fuzz`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How long each target runs
+    /// Seconds to run each target
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
-    /// Only targets whose name contains this
+    /// Run only targets whose name contains this string
     #[arg(long, value_name = "SUBSTR", default_value = "")]
     only: String,
 }
@@ -36,7 +37,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
     if targets.is_empty() {
         return Err(Error::Usage(format!("no fuzz target's name contains \"{}\"", args.only)));
     }
-    install::for_fuzzing()?;
+    packages::install(&[packages::FUZZING])?;
     let place = cargo::metadata()?.target_directory.join("libfuzzer");
     let host = process::output(process::command("rustc").args(["--print", "host-tuple"]))?.trim().to_owned();
     let mut build = cargo::command();
@@ -48,9 +49,9 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
     for target in targets {
         let (found, words) = (place.join("corpus").join(&target), place.join(format!("{target}.words")));
         for directory in [&found, &crashes] {
-            fs::create_dir_all(directory).map_err(Error::file("make", directory))?;
+            fs::create_dir_all(directory).map_err(Error::file("create", directory))?;
         }
-        let mut fuzzer = process::command(&place.join(&host).join("fuzz/trunkline-fuzz").to_string_lossy());
+        let mut fuzzer = process::command(place.join(&host).join("fuzz/trunkline-fuzz"));
         fuzzer.env("TRUNKLINE_FUZZ_TARGET", &target).env("TRUNKLINE_FUZZ_WORDS", &words);
         fuzzer.args([format!("-max_total_time={}", args.seconds), format!("-dict={}", words.display())]);
         fuzzer.arg(format!("-artifact_prefix={}/{target}-", crashes.display())).arg("-print_final_stats=1");

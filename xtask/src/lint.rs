@@ -1,37 +1,52 @@
-//! `cargo xtask lint`: everything that can be judged without running the program.
+//! `cargo xtask lint` and `cargo xtask docs`: static checks and the user guide.
+
+use std::time::Instant;
 
 use crate::error::Error;
-use crate::{cargo, deps, dist, install, process};
+use crate::progress::{self, phase};
+use crate::setup::cargo_tools::{DENY, MDBOOK};
+use crate::{cargo, deps, dist, process, test};
 
-/// Runs every check and stops at the first that fails.
-///
-/// Clippy takes the nearest clippy.toml at or above each package, so the packages in core/ are held to
-/// core/clippy.toml.
+/// Runs every check and stops at the first failure.
 pub(crate) fn run() -> Result<(), Error> {
+    let started = Instant::now();
     deps::run()?;
     process::run(cargo::command().args(["fmt", "--all", "--check"]))?;
-    let clippy = ["clippy", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    process::run(cargo::command().args(clippy))?;
-    // As it is shipped, it is another program.
-    if dist::is_known_without_libc(&cargo::rustc("host")?) {
-        let relay =
-            ["clippy", "--locked", "--package", "trunkline-relay", "--no-default-features", "--profile", "plugin"];
-        process::run(cargo::command().args(relay).args(["--", "-D", "warnings"]))?;
-    }
+    phase("Running clippy", clippy)?;
     let doc = ["doc", "--locked", "--no-deps", "--workspace"];
-    process::run(cargo::command().args(doc).env("RUSTDOCFLAGS", "-D warnings"))?;
-    install::cargo_deny()?;
-    process::run(cargo::command().args(["deny", "--locked", "check", "bans", "licenses", "sources"]))?;
-    advisories()
+    phase("Running rustdoc", || process::run(cargo::command().args(doc).env("RUSTDOCFLAGS", "-D warnings")))?;
+    build_guide()?;
+    audit_dependencies()?;
+    progress::print_durations(started.elapsed());
+    Ok(())
 }
 
-/// Whether a dependency has a known fault. The list is RustSec's, on GitHub: where that cannot be reached it is said,
-/// and nothing fails.
-fn advisories() -> Result<(), Error> {
-    let fetched = process::status(cargo::command().args(["deny", "fetch", "db"]))?;
-    if !fetched.success() {
-        eprintln!("RustSec's list of advisories cannot be fetched: dependencies were not compared with it");
+/// Builds the user guide into `target/book`.
+pub(crate) fn build_guide() -> Result<(), Error> {
+    process::run(process::command(MDBOOK.install()?).arg("build").arg(cargo::root()))
+}
+
+/// Runs clippy, which applies the stricter `core/clippy.toml` to the crates in `core/`.
+fn clippy() -> Result<(), Error> {
+    let run = |arguments: &[&str]| {
+        process::run(cargo::command().args(["clippy", "--locked"]).args(arguments).args(["--", "-D", "warnings"]))
+    };
+    run(&["--workspace", "--all-targets", test::ENABLE_SYSTEM_TESTS])?;
+    // The shipped CNI plugin compiles different code because it has no libc.
+    if dist::supports_freestanding(&cargo::rustc("host")?) {
+        run(&["--package=trunkline-relay", "--no-default-features", "--profile=plugin"])?;
+    }
+    Ok(())
+}
+
+/// Checks licenses and sources, and security advisories if the RustSec database is reachable.
+fn audit_dependencies() -> Result<(), Error> {
+    let deny = DENY.install()?;
+    let run = |arguments: &[&str]| process::run(process::command(&deny).current_dir(cargo::root()).args(arguments));
+    run(&["--locked", "check", "bans", "licenses", "sources"])?;
+    if run(&["fetch", "db"]).is_err() {
+        eprintln!("warning: failed to fetch the RustSec database; dependencies were not checked for advisories");
         return Ok(());
     }
-    process::run(cargo::command().args(["deny", "--locked", "check", "advisories"]))
+    run(&["--locked", "check", "advisories"])
 }

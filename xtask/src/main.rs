@@ -2,21 +2,21 @@
 #![forbid(unsafe_code)]
 
 mod apt;
+mod bench;
 mod cargo;
-mod consul;
 mod deb;
 mod demo;
 mod deps;
 mod dist;
 mod error;
-mod firewalld;
 mod fuzz;
 mod install;
 mod lint;
 mod probe;
 mod process;
+mod progress;
+mod setup;
 mod test;
-mod train;
 mod trees;
 mod vm;
 
@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "cargo xtask", bin_name = "cargo xtask", about = "Builds, tests, measures and shows Trunkline")]
+#[command(name = "cargo xtask", bin_name = "cargo xtask", about = "Build, install, test and benchmark Trunkline")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -33,53 +33,60 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Build the release binary and play the demonstration: a LAN with macvlan, ipvlan and trunks, or with --overlay
-    /// two hosts on etcd
-    Demo(demo::DemoArgs),
-    /// Run every test: on the host, and in virtual machines what needs a full kernel
+    /// Build Trunkline and run a demo in private network namespaces
+    Demo(demo::Args),
+    /// Build the Debian package and install it on this machine
+    Install(dist::Prebuilt),
+    /// Run the unit, system and documentation tests
     Test(test::Args),
-    /// Build an older version from git, and run it beside this one on one store, host by host
-    Upgrade(test::UpgradeArgs),
-    /// Formatting, clippy, documentation, licences, dependency direction
+    /// Test a rolling upgrade from an older commit
+    Upgrade {
+        /// The Git revision to upgrade from
+        commit: String,
+    },
+    /// Check formatting, clippy, documentation, licenses and crate layering
     Lint,
-    /// Measure: `workload` (54 networks, 123 sandboxes), `attach` and `cni` (beside the CNI plugins and netavark),
-    /// `docker` and `overlay` (beside Docker's), `idle`
-    Bench(demo::BenchArgs),
-    /// Run a command as root in a throw-away virtual machine with Debian's kernel
+    /// Build the user guide into target/book
+    Docs,
+    /// Run a benchmark
+    Bench(bench::Args),
+    /// Run a command as root in a temporary virtual machine with a Debian kernel
     ///
-    /// The guest sees this machine's files; what the command writes is lost, except below --rw. The exit code is the
-    /// command's; 124: time limit, 125: the machine itself failed.
+    /// The guest sees this machine's files. Its writes are discarded, except in --rw directories. The exit code is the
+    /// command's, 124 after a timeout, or 125 if the virtual machine fails.
     Vm(vm::Args),
-    /// Run every fuzz target for a while
+    /// Run the fuzz targets
     Fuzz(fuzz::Args),
-    /// Build the programs as they are shipped, linked statically
-    Dist(dist::DistArgs),
-    /// Build a Debian package of them
+    /// Build the static release binaries and print their directory
+    Dist,
+    /// Build the Debian package and print its path
     Deb(deb::Args),
-    /// Prove that dependencies point downwards and unsafe stays where it may be
+    /// Check crate layering and the use of unsafe code
     Deps,
-    /// Install the programs that tests, demonstration and benchmarks use
-    Install,
+    /// Install the dependencies of the tests, lints and benchmarks in advance
+    Setup,
 }
 
 fn main() -> ExitCode {
     let result = match Cli::parse().command {
-        Command::Demo(args) => demo::demo(&args),
+        Command::Demo(args) => demo::run(&args),
+        Command::Install(args) => install::run(&args).map(|()| 0),
         Command::Test(args) => test::run(&args),
-        Command::Upgrade(args) => test::upgrade(&args),
+        Command::Upgrade { commit } => test::upgrade(&commit),
         Command::Lint => lint::run().map(|()| 0),
-        Command::Bench(args) => demo::bench(&args),
+        Command::Docs => lint::build_guide().map(|()| 0),
+        Command::Bench(args) => bench::run(&args),
         Command::Vm(args) => vm::run(&args),
         Command::Fuzz(args) => fuzz::run(&args).map(|()| 0),
-        Command::Dist(args) => dist::build(&args).map(|_| 0),
+        Command::Dist => dist::build().map(|directory| println!("{}", directory.display())).map(|()| 0),
         Command::Deb(args) => deb::run(&args).map(|()| 0),
         Command::Deps => deps::run().map(|()| 0),
-        Command::Install => install::everything().map(|()| 0),
+        Command::Setup => setup::everything().map(|()| 0),
     };
     match result {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            eprintln!("xtask: {error}");
+            eprintln!("error: {error}");
             ExitCode::from(error.exit_code())
         }
     }

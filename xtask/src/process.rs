@@ -1,7 +1,7 @@
 //! Starting programs: found also where a user's PATH does not look, and shown before they run.
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
@@ -18,9 +18,15 @@ pub(crate) fn search_path() -> OsString {
 }
 
 /// A command that will be looked up along [`search_path`].
-pub(crate) fn command(program: &str) -> Command {
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env("PATH", search_path());
+    // `cargo run` sets these variables for xtask. Build scripts watch them, so passing them on would cause rebuilds.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::error::Error;
-use crate::{apt, process};
+use crate::{apt, process, progress};
 
 /// A release's tree.
 struct Tree {
@@ -24,8 +24,11 @@ const USUAL: Tree = Tree {
     name: "podman-trixie",
     suite: "trixie",
     packages: "podman,netavark,crun,busybox-static,systemd,nftables,iproute2,iputils-ping",
-    // debootstrap cannot set it up.
-    more: ("trixie", &["systemd-resolved"]),
+    // debootstrap cannot configure systemd-resolved. The other packages are for the documentation tests.
+    more: (
+        "trixie",
+        &["systemd-resolved", "docker.io", "docker-cli", "docker-compose", "etcd-server", "dnsmasq-base", "curl"],
+    ),
 };
 
 /// In a tree: what was put into it. One with other packages is made anew.
@@ -36,47 +39,43 @@ const NEWEST: Tree = Tree {
     name: "engines-sid",
     suite: "sid",
     packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps",
-    more: ("experimental", &["podman", "netavark"]),
+    more: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
 };
 
-/// Makes the trees unless they are there.
+/// Creates the Debian stable tree unless it is cached.
 pub(crate) fn install() -> Result<(), Error> {
-    [USUAL, NEWEST].iter().try_for_each(|tree| tree.install().map(drop))
+    USUAL.install().map(drop)
 }
 
 /// The tree with the newest engines.
 pub(crate) fn newest() -> Result<PathBuf, Error> {
-    NEWEST.install()
+    NEWEST.install().map_err(|error| Error::Sid(Box::new(error)))
 }
 
 impl Tree {
     fn install(&self) -> Result<PathBuf, Error> {
         let cache = apt::cache()?;
         let tree = cache.join(self.name);
-        let lock = File::create(cache.join("lock")).map_err(Error::file("make", cache.join("lock")))?;
+        let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
         lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
         let list = [&[self.packages], self.more.1].concat().join(" ");
         if fs::read_to_string(tree.join(LIST)).is_ok_and(|there| there == list) {
             return Ok(tree);
         }
-        if !process::is_root() {
-            return Err(Error::NeedsRoot { packages: self.packages.split(',').map(str::to_owned).collect() });
-        }
         let scratch = cache.join(format!("new-{}", self.name));
         let _ = fs::remove_dir_all(&scratch);
-        self.make(&scratch)?;
+        progress::phase(&format!("Bootstrapping Debian {} (first run only)", self.suite), || self.make(&scratch))?;
         keep_resolver_off(&scratch)?;
         fs::write(scratch.join(LIST), list).map_err(Error::file("write", scratch.join(LIST)))?;
         if tree.exists() {
             fs::remove_dir_all(&tree).map_err(Error::file("remove", &tree))?;
         }
-        fs::rename(&scratch, &tree).map_err(Error::file("make", &tree))?;
+        fs::rename(&scratch, &tree).map_err(Error::file("create", &tree))?;
         Ok(tree)
     }
 
     fn make(&self, scratch: &Path) -> Result<(), Error> {
         let (mirror, _) = apt::mirrors();
-        eprintln!("+ debootstrap {} (engines for the tests, into the cache)", self.suite);
         let mut command = process::command("debootstrap");
         command.args(["--variant=minbase", &format!("--include={}", self.packages), self.suite]);
         run(command.arg(scratch).arg(&mirror))?;
@@ -101,7 +100,7 @@ fn keep_resolver_off(tree: &Path) -> Result<(), Error> {
     let etc = tree.join("etc");
     let before = etc.join(".resolv.conf.systemd-resolved.bak");
     if before.exists() {
-        fs::rename(&before, etc.join("resolv.conf")).map_err(Error::file("put back", before))?;
+        fs::rename(&before, etc.join("resolv.conf")).map_err(Error::file("restore", before))?;
         let unit = etc.join("systemd/system/sysinit.target.wants/systemd-resolved.service");
         fs::remove_file(&unit).map_err(Error::file("remove", unit))?;
     }

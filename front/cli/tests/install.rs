@@ -92,20 +92,20 @@ fn with_units() {
     .map(|(path, target)| (path.to_owned(), format!("-> {target}")))
     .into();
     assert_eq!(made, expected);
-    assert_eq!(said.lines().filter(|line| line.starts_with("made /")).count(), 8, "{said}");
-    assert!(said.lines().last().unwrap().starts_with("next: systemctl daemon-reload"), "{said}");
+    assert_eq!(said.lines().filter(|line| line.starts_with("created /")).count(), 8, "{said}");
+    assert_eq!(said.lines().count(), 8, "{said}");
     // Twice is once.
     let after = files(&root);
     let again = ok(&root, ALL);
-    assert_eq!(again.lines().filter(|line| line.ends_with(" is there already")).count(), 8, "{again}");
+    assert_eq!(again.lines().filter(|line| line.ends_with(" is up to date")).count(), 8, "{again}");
     assert_eq!(files(&root), after);
     // And back.
     let back = ok(&root, &format!("{ALL} --uninstall"));
     assert_eq!(back.lines().filter(|line| line.starts_with("removed /")).count(), 8, "{back}");
-    assert!(back.ends_with("next: systemctl stop 'trunkline-docker-*.socket'\n"), "{back}");
+    assert_eq!(back.lines().count(), 8, "{back}");
     assert_eq!(files(&root), before);
     let again = ok(&root, &format!("{ALL} --uninstall"));
-    assert_eq!(again.lines().filter(|line| line.ends_with(" is not there")).count(), 8, "{again}");
+    assert_eq!(again.lines().filter(|line| line.ends_with(" does not exist")).count(), 8, "{again}");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn without_units() {
         "unix:///run/docker/plugins/trunkline-overlay.sock\n"
     );
     assert!(files(&root).contains_key("etc/docker/plugins/trunkline.spec"));
-    assert!(said.ends_with("next: run the daemon with --docker-plugins /run/docker/plugins\n"), "{said}");
+    assert!(said.ends_with("--docker-plugins /run/docker/plugins\n"), "{said}");
     ok(&root, "--docker --uninstall");
     assert_eq!(files(&root), before);
 }
@@ -164,7 +164,7 @@ fn what_is_not_ours_is_left() {
     assert!(error.ends_with("libexec/netavark/trunkline-overlay is not Trunkline's: move it away first\n"), "{error}");
     assert_eq!(files(&root), before);
     let said = ok(&root, "--podman --uninstall");
-    assert!(said.contains("/usr/local/libexec/netavark/trunkline-overlay is not ours: left as it is"), "{said}");
+    assert!(said.contains("skipped /usr/local/libexec/netavark/trunkline-overlay"), "{said}");
     assert_eq!(files(&root), before);
     // A link of the same name to something else, and a file with another text.
     fs::remove_file(&foreign).unwrap();
@@ -194,7 +194,7 @@ fn the_programs_place() {
     assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "-> /opt/trunkline/trunkline-cni");
     // It moved: the link follows.
     fs::write(root.path().join("usr/lib/trunkline/trunkline-cni"), "a program").unwrap();
-    assert!(ok(&root, "--cni --cni-bin /usr/lib/cni").starts_with("renewed /usr/lib/cni/trunkline-cni"));
+    assert!(ok(&root, "--cni --cni-bin /usr/lib/cni").starts_with("updated /usr/lib/cni/trunkline-cni"));
     assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "-> /usr/lib/trunkline/trunkline-cni");
     // It is gone: the link still goes.
     fs::remove_file(root.path().join("usr/lib/trunkline/trunkline-cni")).unwrap();

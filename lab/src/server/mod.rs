@@ -35,9 +35,9 @@ impl<'h> Site<'h> {
         for _ in 0..1000 {
             // Of 127.0.0.0/8, all of which is ours: one block of addresses a process, so that
             // tests that run at once do not fight over ports.
-            let number = (id() % 0x3fff) << 10 | (NEXT.fetch_add(1, Ordering::Relaxed) & 0x3ff);
+            let number = (0x40 + id() % 0x3f80) << 10 | (NEXT.fetch_add(1, Ordering::Relaxed) & 0x3ff);
             let [_, a, b, c] = number.to_be_bytes();
-            if c == 0 || c == 255 || a == 0 {
+            if c == 0 || c == 255 {
                 continue;
             }
             let address = Ipv4Addr::new(127, a, b, c);

@@ -20,7 +20,10 @@ fn main() -> ExitCode {
     }
     let names = std::env::args().skip(1).any(|arg| arg == "--list");
     if names {
-        println!("kill_and_reopen: test");
+        // nextest lists the ignored tests separately.
+        if !std::env::args().any(|arg| arg == "--ignored") {
+            println!("kill_and_reopen: test");
+        }
         return ExitCode::SUCCESS;
     }
     kill_and_reopen();

@@ -7,38 +7,34 @@ use std::path::{Path, PathBuf};
 
 use crate::cargo::{self, Metadata};
 use crate::error::Error;
-use crate::{dist, process};
+use crate::{dist, process, progress};
 use tree::Tree;
 
 /// The arguments of `cargo xtask deb`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// A directory of programs to pack, instead of building them
-    #[arg(long, value_name = "DIR")]
-    programs: Option<PathBuf>,
-    /// Pack them without compression
+    /// Do not compress the package
     #[arg(long)]
     fast: bool,
     #[command(flatten)]
-    dist: dist::DistArgs,
+    binaries: dist::Prebuilt,
 }
 
-/// How it is packed.
+/// Whether the package is compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Packing {
-    /// Small.
+    /// Compressed, for distribution.
     Release,
-    /// Quickly, for tests.
-    Test,
+    /// Uncompressed, for use on this machine.
+    Fast,
 }
 
-/// Builds the package, and prints its path.
+/// Builds the package and prints its path, which is the only output on stdout.
 pub(crate) fn run(args: &Args) -> Result<(), Error> {
-    let programs = match &args.programs {
-        Some(directory) => directory.clone(),
-        None => dist::build(&args.dist)?,
-    };
-    println!("{}", build(&programs, if args.fast { Packing::Test } else { Packing::Release })?.display());
+    process::find("dpkg-deb").ok_or(Error::NotDebian)?;
+    let binaries = args.binaries.or_build(dist::build)?;
+    let packing = if args.fast { Packing::Fast } else { Packing::Release };
+    println!("{}", progress::phase("Creating the package", || build(&binaries, packing))?.display());
     Ok(())
 }
 
@@ -55,7 +51,7 @@ pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error>
     let package = directory.join(format!("{name}.deb"));
     let compression = match packing {
         Packing::Release => "-Zxz",
-        Packing::Test => "-Znone",
+        Packing::Fast => "-Znone",
     };
     let mut command = process::command("dpkg-deb");
     command.args(["--root-owner-group", compression, "--build"]).arg(tree.root()).arg(&package);
@@ -79,7 +75,7 @@ fn last_change() -> String {
 fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> {
     let packaging = metadata.workspace_root.join("packaging");
     let mut main = PathBuf::new();
-    for program in dist::programs(metadata) {
+    for program in &dist::PROGRAMS {
         let name = program.name;
         let source = programs.join(name);
         let target = if name == "trunkline" { "usr/bin" } else { "usr/lib/trunkline" };
@@ -88,8 +84,9 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
             main = placed;
         }
     }
-    // netavark's drivers by their files' names, for `netavark_plugin_dirs`.
+    // Podman searches /usr/libexec/netavark by default. Existing configurations may refer to the second path.
     for driver in ["macvlan", "ipvlan", "overlay"] {
+        tree.link("../../lib/trunkline/trunkline-netavark", &format!("usr/libexec/netavark/trunkline-{driver}"))?;
         tree.link("../trunkline-netavark", &format!("usr/lib/trunkline/netavark/trunkline-{driver}"))?;
     }
     for (file, place) in [
@@ -104,11 +101,7 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
     for unit in files(&packaging.join("systemd"))? {
         tree.copy(&unit, &format!("usr/lib/systemd/system/{}", name(&unit)), 0o644)?;
     }
-    for directory in ["examples", "cni"] {
-        for example in files(&packaging.join(directory))? {
-            tree.copy(&example, &format!("usr/share/doc/trunkline/{directory}/{}", name(&example)), 0o644)?;
-        }
-    }
+    tree.copy_directory(&packaging.with_file_name("examples"), "usr/share/doc/trunkline/examples")?;
     tree.copy(&packaging.join("docker/move-network"), "usr/lib/trunkline/move-network", 0o755)?;
     tree.copy(&packaging.join("trunkline.toml"), "etc/trunkline/trunkline.toml", 0o644)?;
     tree.copy(&packaging.join("debian/copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;
@@ -119,7 +112,7 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
         ("zsh", "zsh/vendor-completions/_trunkline"),
         ("fish", "fish/vendor_completions.d/trunkline.fish"),
     ] {
-        let script = process::output(process::command(&main.to_string_lossy()).args(["completions", shell]))?;
+        let script = process::output(process::command(&main).args(["completions", shell]))?;
         tree.write(&format!("usr/share/{file}"), &script, 0o644)?;
     }
     tree.manual(&main)

@@ -17,7 +17,7 @@ impl Tree {
     /// An empty one.
     pub(super) fn new(root: PathBuf) -> Result<Self, Error> {
         let _ = fs::remove_dir_all(&root);
-        fs::create_dir_all(&root).map_err(Error::file("make", &root))?;
+        fs::create_dir_all(&root).map_err(Error::file("create", &root))?;
         let tree = Self { root };
         tree.mode(&tree.root, 0o755)?;
         Ok(tree)
@@ -32,7 +32,7 @@ impl Tree {
         let place = self.root.join(path);
         let mut missing: Vec<&Path> = place.ancestors().skip(1).take_while(|directory| !directory.exists()).collect();
         while let Some(directory) = missing.pop() {
-            fs::create_dir(directory).map_err(Error::file("make", directory))?;
+            fs::create_dir(directory).map_err(Error::file("create", directory))?;
             // Whatever the mask of whoever builds it.
             self.mode(directory, 0o755)?;
         }
@@ -50,6 +50,19 @@ impl Tree {
         Ok(place)
     }
 
+    /// Copies a directory of non-executable files recursively.
+    pub(super) fn copy_directory(&self, source: &Path, path: &str) -> Result<(), Error> {
+        for entry in super::files(source)? {
+            let target = format!("{path}/{}", super::name(&entry));
+            if entry.is_dir() {
+                self.copy_directory(&entry, &target)?;
+            } else {
+                self.copy(&entry, &target, 0o644)?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn write(&self, path: &str, text: &str, mode: u32) -> Result<PathBuf, Error> {
         let place = self.place(path)?;
         fs::write(&place, text).map_err(Error::file("write", &place))?;
@@ -59,25 +72,26 @@ impl Tree {
 
     pub(super) fn link(&self, target: &str, path: &str) -> Result<(), Error> {
         let place = self.place(path)?;
-        symlink(target, &place).map_err(Error::file("make", &place))
+        symlink(target, &place).map_err(Error::file("create", &place))
     }
 
-    /// The manual pages that the program writes, compressed as Debian wants them: without a time in them.
+    /// Generates the man pages and installs each one, compressed, in the directory for its section.
     pub(super) fn manual(&self, program: &Path) -> Result<(), Error> {
-        let directory = self.place("usr/share/man/man1/x")?.with_file_name("");
-        process::output(process::command(&program.to_string_lossy()).arg("man").arg(&directory))?;
-        for page in super::files(&directory)? {
-            compress(&page)?;
-            self.mode(&page.with_extension("1.gz"), 0o644)?;
+        let staging = self.root.join("man-pages");
+        fs::create_dir(&staging).map_err(Error::file("create", &staging))?;
+        process::output(process::command(&program).arg("man").arg(&staging))?;
+        for page in super::files(&staging)? {
+            let section = page.extension().unwrap_or_default().to_string_lossy();
+            compress(&self.copy(&page, &format!("usr/share/man/man{section}/{}", super::name(&page)), 0o644)?)?;
         }
-        Ok(())
+        fs::remove_dir_all(&staging).map_err(Error::file("remove", &staging))
     }
 
     /// Debian's own changelog: what changed for people stands in the project's.
     pub(super) fn changelog(&self, version: &str, changed: &str) -> Result<(), Error> {
         let date = process::output(process::command("date").args(["-u", "-R", "-d", &format!("@{changed}")]))?;
         let text = format!(
-            "trunkline ({version}) unstable; urgency=medium\n\n  * Built from the sources of this version.\n\n -- \
+            "trunkline ({version}) unstable; urgency=medium\n\n  * See NEWS.md.gz for release notes.\n\n -- \
              {MAINTAINER}  {}\n",
             date.trim()
         );
@@ -94,7 +108,7 @@ impl Tree {
         let control = format!(
             "Package: trunkline\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: {MAINTAINER}\n\
              Installed-Size: {kibibytes}\nPre-Depends: init-system-helpers (>= 1.54~)\n\
-             Recommends: nftables\nSuggests: docker.io, podman (>= 4.4), containerd, iptables\nSection: \
+             Depends: nftables\nSuggests: docker.io, podman (>= 4.4), containerd, iptables\nSection: \
              net\nPriority: optional\n\
              {DESCRIPTION}"
         );
@@ -115,11 +129,11 @@ impl Tree {
 /// `invalid` is nobody's domain (RFC 2606): there is no address yet, and dpkg wants one.
 const MAINTAINER: &str = "Trunkline maintainers <maintainers@trunkline.invalid>";
 
-const DESCRIPTION: &str = "Description: real networks for containers and plain processes
- Trunkline joins containers and processes to the networks around them: macvlan,
- ipvlan, 802.1Q trunks that provision themselves, and VXLAN overlays between
- hosts, with one address plan for Docker, Podman, CNI runtimes and plain
- processes. Traffic never depends on the daemon.
+const DESCRIPTION: &str = "Description: LAN and multi-host networking for containers
+ Trunkline gives containers their own IP addresses on your LAN, with DHCP, DNS
+ and host access, and connects them across hosts. It provides macvlan, ipvlan,
+ VLAN and VXLAN overlay networks for Docker, Podman and CNI runtimes. Container
+ traffic keeps flowing while the daemon is stopped or upgraded.
 ";
 
 fn compress(file: &Path) -> Result<(), Error> {

@@ -34,7 +34,7 @@ impl RunDir {
         // A kernel command line has no quoting worth the name.
         let temp = Some(std::env::temp_dir()).filter(|dir| !dir.to_string_lossy().contains(char::is_whitespace));
         let path = temp.unwrap_or_else(|| "/tmp".into()).join(format!("trunkline-vm-{:016x}", random()));
-        fs::DirBuilder::new().mode(0o700).create(&path).map_err(Error::file("make", &path))?;
+        fs::DirBuilder::new().mode(0o700).create(&path).map_err(Error::file("create", &path))?;
         let mut command = process::command("sh");
         command.args(["-c", r#"trap "" INT TERM HUP QUIT; read -r _; rm -rf "$1""#, "sh"]).arg(&path);
         command.current_dir("/").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -58,7 +58,7 @@ impl RunDir {
 
     /// Makes an empty file in it.
     pub(super) fn create(&self, name: &str) -> Result<File, Error> {
-        File::create(self.file(name)).map_err(Error::file("make", self.file(name)))
+        File::create(self.file(name)).map_err(Error::file("create", self.file(name)))
     }
 
     /// The last lines of a file in it, for an error.

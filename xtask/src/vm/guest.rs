@@ -40,7 +40,7 @@ pub(crate) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
                 let report = machine.finish(job, &run, output)?;
                 let name = if accel == Accel::Kvm { "KVM" } else { "TCG" };
                 eprintln!(
-                    "vm: kernel {}, {name}, up after {:.1} s, command {:.1} s, all {:.1} s",
+                    "vm: kernel {}, {name}, boot {:.1} s, command {:.1} s, total {:.1} s",
                     kernel.release,
                     booted.as_secs_f64(),
                     report.uptime - up,
@@ -52,7 +52,7 @@ pub(crate) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
                 // The trace of a panic tells where in the kernel; what led to it stands before.
                 let lines = [run.tail("console", 80), run.tail("qemu.log", 5)].join("\n");
                 console = lines.split("Call Trace:").next().unwrap_or_default().trim().to_owned();
-                eprintln!("vm: a boot failed");
+                eprintln!("vm: failed to boot");
             }
         }
     }

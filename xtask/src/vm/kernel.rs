@@ -22,17 +22,17 @@ impl Kernel {
     /// The newest kernel of a series that Debian has, from the cache where it has been used before.
     pub(super) fn prepare(series: &str) -> Result<Kernel, Error> {
         if series.is_empty() || !series.chars().all(|c| c.is_ascii_digit() || c == '.') {
-            return Err(Error::Usage(format!("--kernel {series}: a series such as 6.12 is wanted")));
+            return Err(Error::Usage(format!("invalid kernel {series:?}: expected a series such as 6.12")));
         }
         let cache = apt::cache()?;
         let dir = cache.join(format!("kernel-{series}"));
-        let lock = File::create(cache.join("lock")).map_err(Error::file("make", cache.join("lock")))?;
+        let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
         lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
         if !dir.exists() {
             let scratch = cache.join(format!("new-{:016x}", files::random()));
-            fs::create_dir(&scratch).map_err(Error::file("make", &scratch))?;
+            fs::create_dir(&scratch).map_err(Error::file("create", &scratch))?;
             let fetched = fetch(series, &cache, &scratch)
-                .and_then(|()| fs::rename(scratch.join("root"), &dir).map_err(Error::file("make", &dir)));
+                .and_then(|()| fs::rename(scratch.join("root"), &dir).map_err(Error::file("create", &dir)));
             let _ = fs::remove_dir_all(&scratch);
             fetched?;
         }
@@ -69,13 +69,13 @@ fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
             let options = private_lists(series, cache)?;
             apt::get(&options, &["update"])?;
             if !download_from(&options, series, scratch)? {
-                let reason = "not in the machine's lists, and not in those of the release that carries it".to_owned();
+                let reason = "it is in neither this Debian release nor the release that shipped it".to_owned();
                 return Err(Error::NoKernel { series: series.to_owned(), reason });
             }
         }
     }
     let root = scratch.join("root");
-    fs::create_dir(&root).map_err(Error::file("make", &root))?;
+    fs::create_dir(&root).map_err(Error::file("create", &root))?;
     unpack(scratch, &root)?;
     let release = only_entry(&root.join("lib/modules"))?;
     process::run(process::command("depmod").arg("-b").arg(&root).arg(&release))
@@ -85,22 +85,17 @@ fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
 fn download_from(options: &[String], series: &str, dir: &Path) -> Result<bool, Error> {
     let pattern = format!("^linux-image-{}\\.[^ ]*-cloud-amd64(-unsigned)?$", series.replace('.', "\\."));
     let mut packages = apt::search(options, &pattern)?;
-    packages.sort_by_key(|package| std::cmp::Reverse(version_key(package)));
+    packages.sort_by_key(|package| std::cmp::Reverse(apt::version_key(package)));
     let Some(newest) = packages.first() else { return Ok(false) };
     eprintln!("+ apt-get download {newest}");
     // Old lists name packages that the mirror has replaced: the caller renews them.
     Ok(apt::download(options, newest, dir).is_ok())
 }
 
-/// The numbers in a package's name, which order it among its kind.
-fn version_key(package: &str) -> Vec<u64> {
-    package.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
-}
-
 /// apt's settings for lists of our own, of the release that carries the series: the machine's stay as they are.
 fn private_lists(series: &str, cache: &Path) -> Result<Vec<String>, Error> {
     let Some((_, suite)) = HOMES.iter().find(|(known, _)| *known == series) else {
-        let reason = "in the machine's lists there is none, and no other release is known to carry it".to_owned();
+        let reason = "it is not in this machine's package lists".to_owned();
         return Err(Error::NoKernel { series: series.to_owned(), reason });
     };
     apt::private_lists(suite, cache)
@@ -120,7 +115,7 @@ fn unpack(dir: &Path, root: &Path) -> Result<(), Error> {
     command.args(["-c", script, "unpack"]).arg(dir).arg(root).stdin(Stdio::null());
     match process::status(&mut command)? {
         status if status.success() => Ok(()),
-        status => Err(Error::Failed { command: "unpacking the kernel's package".to_owned(), status }),
+        status => Err(Error::Failed { command: "dpkg --fsys-tarfile".to_owned(), status }),
     }
 }
 
@@ -133,7 +128,7 @@ fn only_entry(dir: &Path) -> Result<String, Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::version_key;
+    use crate::apt::version_key;
 
     #[test]
     fn packages_are_ordered_by_their_numbers() {

@@ -16,49 +16,52 @@ use std::io::{Write, stderr, stdout};
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
-use crate::{apt, process};
+use crate::{apt, probe, process, setup};
 
 pub(crate) use guest::{Output, boot_and_run};
 
 /// The kernel series that everything is tested with, the usual one first.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
 
-/// How the guest's processor is made.
+/// Enough for Docker and its containers. Unused guest memory costs nothing.
+const DEFAULT_MEMORY_MIB: u32 = 2048;
+
+/// The QEMU accelerator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Accel {
-    /// KVM where it can run a stock kernel, else TCG
+    /// KVM if it is usable, otherwise TCG
     Auto,
-    /// Emulation: works everywhere
+    /// Software emulation
     Tcg,
-    /// The host processor's own virtualisation
+    /// Hardware virtualization
     Kvm,
 }
 
 /// The arguments of `cargo xtask vm`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The kernel's series, as Debian packages it (cloud flavour)
+    /// Debian cloud kernel series
     #[arg(long, value_name = "SERIES", default_value = KERNELS[0])]
     kernel: String,
-    /// A directory in which the guest's writes are kept
+    /// Share a directory read-write
     #[arg(long, value_name = "DIR")]
     rw: Vec<PathBuf>,
     /// The guest's memory in MiB
-    #[arg(long, value_name = "MB", default_value_t = 1024)]
+    #[arg(long, value_name = "MB", default_value_t = DEFAULT_MEMORY_MIB)]
     mem: u32,
-    /// The guest's processors (under emulation, more than one makes everything slower)
+    /// Number of virtual CPUs; more than one is slower under emulation
     #[arg(long, value_name = "N", default_value_t = 1)]
     smp: u32,
-    /// Words for the kernel's command line, such as `ipv6.disable=1`
+    /// Extra kernel parameters, such as `ipv6.disable=1`
     #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
     append: String,
-    /// Set a variable in the command's environment, which is otherwise this one
+    /// Set an environment variable in addition to the inherited ones
     #[arg(long, value_name = "K=V")]
     env: Vec<String>,
-    /// End the command after so many seconds (exit code 124)
+    /// Time limit in seconds (exit code 124)
     #[arg(long, value_name = "S")]
     timeout: Option<u64>,
-    /// How to run the guest's processor
+    /// QEMU accelerator
     #[arg(long, value_enum, default_value_t = Accel::Auto)]
     accel: Accel,
     /// The command and its arguments
@@ -97,7 +100,7 @@ impl Job {
         Job {
             kernel: kernel.to_owned(),
             rw: Vec::new(),
-            memory: 1024,
+            memory: DEFAULT_MEMORY_MIB,
             processors: 1,
             append: String::new(),
             env: Vec::new(),
@@ -122,12 +125,32 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     for pair in &args.env {
         match pair.split_once('=') {
             Some((name, value)) if !name.is_empty() => job.env.push((name.to_owned(), value.to_owned())),
-            _ => return Err(Error::Usage(format!("--env {pair}: K=V is wanted"))),
+            _ => return Err(Error::Usage(format!("invalid --env {pair:?}: expected NAME=VALUE"))),
         }
     }
     (job.memory, job.processors, job.timeout, job.accel) = (args.mem, args.smp, args.timeout, args.accel);
     job.append.clone_from(&args.append);
     run_here(&job)
+}
+
+/// Runs a command on this machine, or in a virtual machine if it needs interface types that this kernel lacks.
+pub(crate) fn run_on_suitable_kernel(
+    command: Vec<String>,
+    variables: &[(&str, PathBuf)],
+    needs_full_kernel: bool,
+) -> Result<u8, Error> {
+    let env = variables.iter().map(|(name, path)| ((*name).to_owned(), path.display().to_string()));
+    if !needs_full_kernel || probe::full_kernel()? {
+        return process::status(process::command(&command[0]).args(&command[1..]).envs(env)).map(process::exit_code);
+    }
+    eprintln!("This kernel lacks ipvlan, VLAN or dummy interfaces. Using a virtual machine with Linux {}.", KERNELS[0]);
+    let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
+    run_here(&Job { env: env.collect(), ..Job::new(KERNELS[0], &directory, command) })
+}
+
+/// Downloads the test kernels unless they are cached.
+pub(crate) fn download_kernels() -> Result<(), Error> {
+    KERNELS.iter().try_for_each(|series| kernel::Kernel::prepare(series).map(drop))
 }
 
 /// Runs the job with this process's stdout and stderr.
@@ -141,11 +164,10 @@ pub(crate) fn run_here(job: &Job) -> Result<u8, Error> {
 /// Installs what a virtual machine needs and is missing here.
 pub(crate) fn install_programs() -> Result<(), Error> {
     if !cfg!(target_arch = "x86_64") {
-        return Err(Error::Usage("the virtual machine is made for x86_64 only".to_owned()));
+        return Err(Error::Usage("the virtual machine requires an x86_64 host".to_owned()));
     }
-    if !process::is_root() {
-        return Err(Error::RootForVm);
-    }
+    // overlayfs opens files with O_NOATIME, which virtiofsd can do for other users' files only as root.
+    setup::require_root("shares this machine's file system with a virtual machine")?;
     let mut missing = Vec::new();
     for (program, package) in
         [("qemu-system-x86_64", "qemu-system-x86"), ("modprobe", "kmod"), ("ip", "iproute2"), ("xz", "xz-utils")]

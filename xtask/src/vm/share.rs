@@ -53,7 +53,7 @@ pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Resul
     let log_too = log.try_clone().map_err(Error::file("copy", &socket))?;
     command.stdin(std::process::Stdio::null()).stdout(log).stderr(log_too);
     let mut child = Ended(command.spawn().map_err(process::start_error(&command))?);
-    wait_for(&socket, &mut child.0).map_err(|reason| Error::Answer {
+    wait_for(&socket, &mut child.0).map_err(|reason| Error::UnexpectedOutput {
         program: "virtiofsd",
         reason: format!("{reason}: {}", run.tail(&format!("{name}.log"), 5)),
     })?;
@@ -71,10 +71,10 @@ fn wait_for(socket: &Path, server: &mut Child) -> Result<(), &'static str> {
     let start = Instant::now();
     while !socket.exists() {
         if !matches!(server.try_wait(), Ok(None)) {
-            return Err("it ended at once");
+            return Err("it exited immediately");
         }
         if start.elapsed() > START {
-            return Err("it made no socket");
+            return Err("it did not create its socket");
         }
         sleep(Duration::from_millis(5));
     }

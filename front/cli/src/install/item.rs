@@ -48,7 +48,7 @@ enum Found {
 
 impl Item {
     fn found(&self, at: &Path) -> Result<Found, Error> {
-        let failed = |source| Error::File { operation: "look at", path: at.into(), source };
+        let failed = |source| Error::File { operation: "inspect", path: at.into(), source };
         let file = match fs::symlink_metadata(at) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
@@ -88,7 +88,7 @@ impl Item {
         };
         let failed = |operation| move |path: &Path, source| Error::File { operation, path: path.into(), source };
         if let Some(directory) = at.parent() {
-            fs::create_dir_all(directory).map_err(|e| failed("make the directory")(directory, e))?;
+            fs::create_dir_all(directory).map_err(|e| failed("create directory")(directory, e))?;
         }
         if outcome == Outcome::Renewed {
             fs::remove_file(&at).map_err(|e| failed("remove")(&at, e))?;
@@ -100,7 +100,7 @@ impl Item {
                 fs::File::create_new(&at).and_then(|mut file| io::Write::write_all(&mut file, text.as_bytes()))
             }
         }
-        .map_err(|e| failed("make")(&at, e))?;
+        .map_err(|e| failed("create")(&at, e))?;
         Ok(outcome)
     }
 

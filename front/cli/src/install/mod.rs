@@ -2,6 +2,7 @@
 
 mod item;
 mod place;
+mod systemd;
 
 use crate::error::Error;
 use crate::output;
@@ -9,34 +10,39 @@ use item::{Item, Outcome};
 use place::Root;
 use std::path::PathBuf;
 
-/// Puts links and files where container engines look for their plugins. What is there already stays as it is, and
-/// what is somebody else's is never touched.
+/// Register Trunkline's plugins with a container runtime
+///
+/// The Debian package already sets up Docker and Podman. Use this command for CNI runtimes, or if you installed
+/// Trunkline without the package. It is safe to run more than once and never overwrites unrelated files.
+///
+/// If Trunkline's systemd units are installed, --docker enables the plugin sockets and restarts the Trunkline daemon,
+/// which does not interrupt container traffic. Docker is never restarted.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("engine").required(true).multiple(true))]
 pub(crate) struct Args {
-    /// A link to the CNI plugin, for containerd, CRI-O, Podman 4.3, cnitool
+    /// Install the CNI plugin (for containerd, CRI-O and other CNI runtimes)
     #[arg(long, group = "engine")]
     cni: bool,
-    /// The sockets of the network and IPAM plugins, for Docker
+    /// Register the network and IPAM drivers with Docker
     #[arg(long, group = "engine")]
     docker: bool,
-    /// Links to the netavark plugin under the drivers' names, for Podman from 4.4 on
+    /// Install the netavark plugins for Podman
     #[arg(long, group = "engine")]
     podman: bool,
-    /// Take away what an earlier call put there, instead
+    /// Remove the selected plugins instead of installing them
     #[arg(long)]
     uninstall: bool,
-    /// The directory where the runtime looks for CNI plugins
+    /// CNI plugin directory
     #[arg(long, value_name = "DIR", default_value = "/opt/cni/bin")]
     cni_bin: PathBuf,
-    /// The directory where netavark looks for plugins; any but Podman's usual ones is made known to it
+    /// Netavark plugin directory. A nonstandard directory is added to Podman's configuration
     #[arg(long, value_name = "DIR", default_value = place::NETAVARK)]
     netavark_dir: PathBuf,
-    /// The directory of trunkline-cni and trunkline-netavark [default: beside this program, or ../lib/trunkline from
-    /// there]
+    /// Directory that contains trunkline-cni and trunkline-netavark [default: this binary's directory, or
+    /// ../lib/trunkline relative to it]
     #[arg(long, value_name = "DIR")]
     lib: Option<PathBuf>,
-    /// Act on the file system of another machine or image, mounted here
+    /// Install into the file system mounted at DIR, without restarting any services
     #[arg(long, value_name = "DIR", default_value = "/")]
     root: PathBuf,
 }
@@ -46,7 +52,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let relative = [Some(&args.cni_bin), Some(&args.netavark_dir), args.lib.as_ref()];
     if let Some(path) = relative.into_iter().flatten().find(|path| !path.is_absolute()) {
         // A link's relative target would be looked for beside the link.
-        let (text, expected) = (path.display().to_string(), "an absolute path expected".into());
+        let (text, expected) = (path.display().to_string(), "expected an absolute path".into());
         return Err(Error::Value { what: "directory", text, expected });
     }
     let mut items = Vec::new();
@@ -61,14 +67,17 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     if args.uninstall {
         items.iter().rev().try_for_each(|item| say(item, item.remove(&root)?))?;
-        if args.docker && root.has_units() {
-            output::line("next: systemctl stop 'trunkline-docker-*.socket'")?;
+        if args.docker && root.has_live_units() {
+            systemd::stop_docker_sockets()?;
         }
         return Ok(0);
     }
     // All or nothing: somebody else's file is found before the first of ours is made.
     items.iter().try_for_each(|item| item.check(&root))?;
     items.iter().try_for_each(|item| say(item, item.make(&root)?))?;
+    if args.docker && root.has_live_units() {
+        systemd::start_docker_sockets()?;
+    }
     root.advice(args).iter().try_for_each(|line| output::line(line))?;
     Ok(0)
 }
@@ -76,11 +85,11 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 fn say(item: &Item, outcome: Outcome) -> Result<(), Error> {
     let path = item.path.display();
     output::line(&match outcome {
-        Outcome::Made => format!("made {path}: {}", item.purpose),
-        Outcome::Renewed => format!("renewed {path}: {}", item.purpose),
-        Outcome::Present => format!("{path} is there already"),
+        Outcome::Made => format!("created {path} ({})", item.purpose),
+        Outcome::Renewed => format!("updated {path} ({})", item.purpose),
+        Outcome::Present => format!("{path} is up to date"),
         Outcome::Removed => format!("removed {path}"),
-        Outcome::Absent => format!("{path} is not there"),
-        Outcome::Foreign => format!("{path} is not ours: left as it is"),
+        Outcome::Absent => format!("{path} does not exist"),
+        Outcome::Foreign => format!("skipped {path} (not created by Trunkline)"),
     })
 }

@@ -47,7 +47,7 @@ impl Root {
             false => Err(Error::Value {
                 what: "--root",
                 text: directory.display().to_string(),
-                expected: "a directory expected".into(),
+                expected: "expected a directory".into(),
             }),
         }
     }
@@ -80,11 +80,7 @@ impl Root {
     pub(super) fn cni(&self, args: &Args) -> Result<Vec<Item>, Error> {
         let target = self.program("trunkline-cni", args)?;
         let path = args.cni_bin.join("trunkline-cni");
-        Ok(vec![Item {
-            path,
-            content: Content::Link(target),
-            purpose: "\"type\": \"trunkline-cni\" in a CNI configuration",
-        }])
+        Ok(vec![Item { path, content: Content::Link(target), purpose: "CNI plugin" }])
     }
 
     pub(super) fn podman(&self, args: &Args) -> Result<Vec<Item>, Error> {
@@ -92,7 +88,7 @@ impl Root {
         let link = |name: &&str| Item {
             path: args.netavark_dir.join(name),
             content: Content::Link(target.clone()),
-            purpose: "a driver for `podman network create -d`",
+            purpose: "Podman network driver",
         };
         let mut items: Vec<Item> = DRIVERS.iter().map(link).collect();
         let known = |directory: &str| args.netavark_dir == Path::new(directory);
@@ -100,7 +96,7 @@ impl Root {
             items.push(Item {
                 path: DROP_IN.into(),
                 content: Content::Text(drop_in(&args.netavark_dir)),
-                purpose: "makes that directory known to Podman",
+                purpose: "Podman plugin search path",
             });
         }
         Ok(items)
@@ -119,34 +115,36 @@ impl Root {
             true => Item {
                 path: Path::new(WANTS).join(unit),
                 content: Content::Link(file),
-                purpose: "systemd listens there for Docker",
+                purpose: "Docker plugin socket",
             },
             false => Item {
                 path: Path::new(SPECS).join(format!("{name}.spec")),
                 content: Content::Text(format!("unix://{SOCKETS}/{name}.sock\n")),
-                purpose: "Docker looks there for the daemon's socket",
+                purpose: "Docker plugin spec",
             },
         }
     }
 
     /// Whether systemd has our sockets for Docker.
-    pub(super) fn has_units(&self) -> bool {
+    fn has_units(&self) -> bool {
         self.inside(&Path::new(UNITS).join(socket_unit(IPAM))).is_file()
     }
 
-    /// What remains to be done by hand.
+    /// Returns whether the running systemd instance manages the Docker socket units.
+    pub(super) fn has_live_units(&self) -> bool {
+        self.directory == Path::new("/") && Path::new("/run/systemd/system").is_dir() && self.has_units()
+    }
+
+    /// Returns notes about settings that this command cannot change.
     pub(super) fn advice(&self, args: &Args) -> Vec<String> {
         let mut lines = Vec::new();
-        if args.docker && self.has_units() {
-            // systemd starts no socket beside its running service, but between the stop and the start of a restart.
-            lines.push("next: systemctl daemon-reload && systemctl restart trunkline.service".into());
-        } else if args.docker {
-            lines.push(format!("next: run the daemon with --docker-plugins {SOCKETS}"));
+        if args.docker && !self.has_units() {
+            lines.push(format!("note: without the systemd units, the daemon needs --docker-plugins {SOCKETS}"));
         }
         if args.podman {
             lines.extend(self.overruling(&args.netavark_dir).iter().map(|file| {
                 let (file, directory) = (file.display(), args.netavark_dir.display());
-                format!("note: {file} sets netavark_plugin_dirs without {directory}: add it there")
+                format!("note: {file} sets netavark_plugin_dirs without {directory}; add the directory to that list")
             }));
         }
         lines
@@ -167,6 +165,11 @@ impl Root {
         };
         files.into_iter().filter(overrules).collect()
     }
+}
+
+/// Returns the names of all Docker socket units.
+pub(super) fn socket_units() -> Vec<String> {
+    DRIVERS.into_iter().chain([IPAM]).map(socket_unit).collect()
 }
 
 /// The unit that listens for Docker's plugin of this name.

@@ -141,7 +141,7 @@ fn what_is_refused() {
 /// The examples mean something, and what they say.
 #[test]
 fn the_examples() {
-    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/cni");
+    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/cni");
     let mut seen = Vec::new();
     for file in std::fs::read_dir(directory).unwrap() {
         let path = file.unwrap().path();

@@ -1,0 +1,10 @@
+//! Tests of the `kernel` crate against a real kernel.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod fake;
+mod nat;
+mod overlay;
+mod rtnl;
+mod stage;
+mod vm;

@@ -1,0 +1,99 @@
+//! Runs the Compose, Quadlet and configuration examples, using the copies that the package installs.
+
+use super::lan::{Lan, Node};
+use lab::{EtcdCluster, EtcdOptions, Host, Site, TestCa, until, wait_for};
+use std::net::IpAddr;
+
+const DOC_DIR: &str = "/usr/share/doc/trunkline";
+
+fn copy(node: &Node<'_>, example: &str, destination: &str) {
+    node.ok(&format!("install -D -m 644 {DOC_DIR}/{example} {destination}"));
+}
+
+fn configure(node: &Node<'_>, example: &str) {
+    copy(node, example, "/etc/trunkline/trunkline.toml");
+    node.ok("systemctl restart trunkline");
+}
+
+fn compose_up(node: &Node<'_>, example: &str) {
+    copy(node, example, "compose.yaml");
+    node.ok("docker compose up -d");
+}
+
+fn assert_serves_page(client: &Host, address: &str) {
+    let args = ["--noproxy", "*", "--max-time", "5", address];
+    let page = wait_for(&format!("a response from {address}"), || client.run("curl", args).ok());
+    assert_eq!(page.stdout, "Hello from the LAN\n");
+}
+
+#[test]
+fn compose_lan_examples_are_reachable() {
+    let lan = Lan::new();
+    let host = Node::with_package(&lan.host1);
+    host.start_docker();
+
+    compose_up(&host, "examples/compose/dhcp.yaml");
+    let address = host.ok("docker compose exec web hostname -i");
+    assert_serves_page(&lan.laptop, &address);
+    // The fixed MAC address keeps the IP address stable.
+    host.ok("docker compose up -d --force-recreate");
+    assert_serves_page(&lan.laptop, &address);
+    host.ok("docker compose down");
+
+    compose_up(&host, "examples/compose/static-ip.yaml");
+    assert_serves_page(&lan.laptop, "192.168.1.210");
+    assert_serves_page(&lan.host1, "192.168.1.210");
+}
+
+#[test]
+fn compose_overlay_service_resolves_from_containers_and_the_lan() {
+    let lan = Lan::new();
+    let host = Node::with_package(&lan.host1);
+    host.start_docker();
+    configure(&host, "examples/config/dns.toml");
+    host.ok("trunkline network create -d overlay --subnet 10.10.0.0/24 -o dns=true app");
+    host.ok("docker network create -d trunkline-overlay -o network=app \
+             --ipam-driver trunkline --ipam-opt network=app app");
+    compose_up(&host, "examples/compose/overlay.yaml");
+
+    let address = host.ok("docker compose exec web hostname -i");
+    let query = ["+short", "@192.168.1.10", "web.app.internal"];
+    until!(lan.laptop.run("dig", query).is_ok_and(|answer| answer.stdout.trim() == address));
+    assert_eq!(host.ok("docker compose run --rm web wget -qO- http://web.app.internal"), "Hello from the overlay");
+}
+
+#[test]
+fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
+    let lan = Lan::new();
+    let host = Node::with_package(&lan.host1);
+    host.machine.import_busybox("podman").unwrap();
+    copy(&host, "examples/config/containers.conf", "/etc/containers/containers.conf.d/plugins.conf");
+    copy(&host, "examples/quadlet/lan.network", "/etc/containers/systemd/lan.network");
+    copy(&host, "examples/quadlet/web.container", "/etc/containers/systemd/web.container");
+    host.ok("systemctl daemon-reload && systemctl start web");
+    assert_serves_page(&lan.laptop, &host.ok("podman exec web hostname -i"));
+    assert!(host.ok("trunkline endpoint ls").contains("02:00:00:00:00:90"));
+}
+
+#[test]
+fn cluster_config_connects_to_etcd_with_mutual_tls() {
+    let lan = Lan::new();
+    let addresses = [5, 6, 7].map(|octet| IpAddr::from([192, 168, 1, octet]));
+    for address in addresses {
+        lan.router.add_address("eth0", &format!("{address}/24")).unwrap();
+    }
+    let ca = TestCa::new().unwrap();
+    let tls = Some(ca.sign("etcd", &addresses).unwrap());
+    let options = EtcdOptions { tls, client_ca: Some(ca.path()), ..EtcdOptions::default() };
+    let _etcd = EtcdCluster::start_with(&addresses.map(|address| Site::on(&lan.router, address)), &options).unwrap();
+
+    let host = Node::with_package(&lan.host1);
+    let client = ca.sign("host1", &[IpAddr::from([192, 168, 1, 10])]).unwrap();
+    for (file, name) in [(ca.path(), "ca.pem"), (client.cert, "host.pem"), (client.key, "host.key")] {
+        host.machine.put(&file, &format!("/etc/trunkline/{name}")).unwrap();
+    }
+    configure(&host, "examples/config/cluster.toml");
+    until!(host.shell("trunkline host ls").stdout.contains("alive"));
+    host.ok("trunkline network create -d overlay --subnet 10.10.0.0/24 app");
+    assert!(host.ok("trunkline status").contains("etcds://"));
+}

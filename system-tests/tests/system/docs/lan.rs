@@ -1,0 +1,125 @@
+//! The LAN that the documentation describes: a router, two hosts and a laptop on 192.168.1.0/24.
+
+use super::repository;
+use lab::{DhcpServer, Host, Machine, Output, Switch};
+use std::env;
+use std::path::{Path, PathBuf};
+
+/// Prefixes of the variables that Cargo needs in order to find the existing build of xtask up to date.
+const BUILD_VARIABLES: [&str; 5] =
+    ["CARGO_BUILD_", "CARGO_INCREMENTAL", "CARGO_PROFILE_", "CARGO_TARGET_", "RUSTFLAGS"];
+
+pub(super) struct Lan {
+    _dhcp: DhcpServer,
+    pub(super) router: Host,
+    pub(super) host1: Host,
+    pub(super) host2: Host,
+    pub(super) laptop: Host,
+    _switch: Switch,
+}
+
+impl Lan {
+    pub(super) fn new() -> Self {
+        let switch = Switch::plain().unwrap();
+        let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
+        let [host1, host2, laptop] = [("host1", 10), ("host2", 11), ("laptop", 20)].map(|(name, octet)| {
+            let host = Host::joined(name, &switch, &format!("192.168.1.{octet}/24")).unwrap();
+            host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
+            host
+        });
+        // dnsmasq picks an address by hashing the MAC address, so the leases shown on the pages are reproducible.
+        let dhcp = DhcpServer::dnsmasq_with_defaults(&router, "192.168.1.100,192.168.1.199").unwrap();
+        Self { _dhcp: dhcp, router, host1, host2, laptop, _switch: switch }
+    }
+}
+
+/// A Debian machine on the LAN, with the working directory and environment of the reader's shell.
+pub(super) struct Node<'h> {
+    pub(super) name: &'h str,
+    pub(super) machine: Machine<'h>,
+    directory: &'static Path,
+    environment: Vec<String>,
+}
+
+impl<'h> Node<'h> {
+    /// Boots a machine without Trunkline.
+    pub(super) fn boot(host: &'h Host) -> Self {
+        Self::boot_sharing(host, &[])
+    }
+
+    /// Boots a machine and installs the package.
+    pub(super) fn with_package(host: &'h Host) -> Self {
+        let node = Self::boot(host);
+        node.machine.put(&required_path("TRUNKLINE_DEB"), "/root/trunkline.deb").unwrap();
+        node.ok("dpkg -i trunkline.deb && rm trunkline.deb");
+        node
+    }
+
+    /// Boots a machine that has this checkout, its build output and the Rust toolchain.
+    pub(super) fn with_checkout(host: &'h Host) -> Self {
+        let toolchain = PathBuf::from(host.run("rustc", ["--print", "sysroot"]).unwrap().stdout.trim());
+        assert_ne!(toolchain, Path::new("/usr"), "this test needs a standalone Rust toolchain, such as rustup's");
+        let cargo_home = env::var_os("CARGO_HOME").map_or_else(|| required_path("HOME").join(".cargo"), PathBuf::from);
+        let binaries = required_path("TRUNKLINE_BIN_DIR");
+        let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+        let mut environment = vec![
+            format!("PATH={}/bin:/usr/sbin:/usr/bin", toolchain.display()),
+            format!("CARGO_HOME={}", cargo_home.display()),
+            format!("TRUNKLINE_BIN_DIR={}", binaries.display()),
+            "CARGO_NET_OFFLINE=true".to_owned(),
+            // Compressing debug binaries at the default level takes over a minute.
+            "DPKG_DEB_COMPRESSOR_LEVEL=0".to_owned(),
+        ];
+        let variables = env::vars().map(|(name, value)| format!("{name}={value}"));
+        environment.extend(variables.filter(|entry| BUILD_VARIABLES.iter().any(|prefix| entry.starts_with(prefix))));
+        let mut shared = vec![repository().into(), target.into(), toolchain, cargo_home, binaries];
+        // Mount parents first, so that they do not hide their subdirectories.
+        shared.sort();
+        Self { directory: repository(), environment, ..Self::boot_sharing(host, &shared) }
+    }
+
+    fn boot_sharing(host: &'h Host, shared: &[PathBuf]) -> Self {
+        let machine = Machine::boot_sharing(host, shared).unwrap();
+        let node = Self { name: host.name(), machine, directory: Path::new("/root"), environment: Vec::new() };
+        node.write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
+        node
+    }
+
+    /// Starts Docker and preloads the `busybox` image, because the LAN has no registry.
+    pub(super) fn start_docker(&self) {
+        self.ok("systemctl start docker");
+        self.machine.import_busybox("docker").unwrap();
+    }
+
+    /// Runs a script as root, stopping at the first command that fails.
+    pub(super) fn shell(&self, script: &str) -> Output {
+        let mut args = vec!["env", "--chdir", self.directory.to_str().unwrap(), "HOME=/root"];
+        args.extend(self.environment.iter().map(String::as_str));
+        args.extend(["bash", "-e", "-o", "pipefail", "-c", script]);
+        Output { command: script.to_owned(), ..self.machine.output(args).unwrap() }
+    }
+
+    /// Runs a script that must succeed and returns its trimmed standard output.
+    pub(super) fn ok(&self, script: &str) -> String {
+        let output = self.shell(script);
+        assert!(output.success(), "{output}\n{}", self.journal());
+        output.stdout.trim().to_owned()
+    }
+
+    /// Writes a file. A relative path is resolved against the working directory.
+    pub(super) fn write(&self, path: &str, content: &str) {
+        let path = self.directory.join(path);
+        let args = ["sh", "-c", r#"printf %s "$1" > "$0""#, path.to_str().unwrap(), content];
+        let output = self.machine.output(args).unwrap();
+        assert!(output.success(), "{output}");
+    }
+
+    /// Returns the most recent log messages.
+    pub(super) fn journal(&self) -> String {
+        self.shell("journalctl --no-pager -n 40").stdout
+    }
+}
+
+fn required_path(variable: &str) -> PathBuf {
+    env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run `cargo xtask test`")).into()
+}

@@ -1,0 +1,87 @@
+//! Runs the README, the getting-started pages and `examples/` on hosts with systemd, Docker and Podman.
+//!
+//! See [`markdown`] for how to write code blocks on these pages.
+
+pub(crate) mod cni;
+mod examples;
+mod lan;
+mod markdown;
+mod runner;
+
+use lan::{Lan, Node};
+use runner::run_page;
+use std::fs;
+use std::path::Path;
+
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// Reads a file, given its path in the repository.
+fn read(path: &str) -> String {
+    fs::read_to_string(repository().join(path)).unwrap_or_else(|error| panic!("failed to read {path}: {error}"))
+}
+
+/// Lists the files under a directory of the repository, recursively.
+fn list_files(directory: &str) -> Vec<String> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(repository().join(directory)).unwrap().map(Result::unwrap) {
+        let path = format!("{directory}/{}", entry.file_name().display());
+        files.extend(if entry.path().is_dir() { list_files(&path) } else { vec![path] });
+    }
+    files
+}
+
+#[test]
+fn readme_works_without_restarting_docker() {
+    let lan = Lan::new();
+    let (host, laptop) = (Node::with_checkout(&lan.host1), Node::boot(&lan.laptop));
+    host.start_docker();
+    let docker_pid = || host.ok("systemctl show docker -P MainPID");
+    let before = docker_pid();
+    run_page("README.md", &[&host, &laptop]);
+    assert_eq!(docker_pid(), before);
+}
+
+#[test]
+fn install_page_works() {
+    let lan = Lan::new();
+    let host = Node::with_checkout(&lan.host1);
+    run_page("docs/getting-started/install.md", &[&host]);
+    assert_eq!(host.ok("find /etc /opt/cni /usr/bin /usr/lib /usr/libexec /var/lib -name 'trunkline*'"), "");
+}
+
+#[test]
+fn first_container_page_works() {
+    let lan = Lan::new();
+    let (host, laptop) = (Node::with_package(&lan.host1), Node::boot(&lan.laptop));
+    host.start_docker();
+    host.machine.import_busybox("podman").unwrap();
+    run_page("docs/getting-started/first-container.md", &[&host, &laptop]);
+    // The next tutorial requires an empty store.
+    assert_eq!(host.ok("trunkline network ls --quiet"), "");
+}
+
+#[test]
+fn two_hosts_page_works() {
+    let lan = Lan::new();
+    let (host1, host2) = (Node::with_package(&lan.host1), Node::with_package(&lan.host2));
+    host1.start_docker();
+    host2.start_docker();
+    // etcd is preinstalled because the hosts are offline. A fresh installation would start it with default settings.
+    host1.ok("systemctl start etcd");
+    run_page("docs/getting-started/two-hosts.md", &[&host1, &host2]);
+}
+
+#[test]
+fn every_page_and_example_has_a_test() {
+    let modules = ["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "vm/examples.rs"];
+    let tests = modules.map(|module| read(&format!("system-tests/tests/system/{module}"))).concat();
+    let index = read("examples/README.md");
+    for file in [list_files("docs/getting-started"), list_files("examples")].concat() {
+        assert!(tests.contains(&format!("\"{file}\"")), "{file} has no test; add one to one of {modules:?}");
+        if let Some(example) = file.strip_prefix("examples/").filter(|name| *name != "README.md") {
+            assert!(index.contains(&format!("({example})")), "{file} is not listed in examples/README.md");
+        }
+    }
+}

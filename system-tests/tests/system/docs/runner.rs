@@ -1,0 +1,55 @@
+//! Runs the code blocks of a page in order.
+
+use super::lan::Node;
+use super::markdown::{self, Action};
+use super::read;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The only documented command that is not run here, because it would run this test recursively.
+const TEST_COMMAND: &str = "cargo xtask test";
+
+/// Runs a page on `nodes`, and panics at the first command that fails or prints unexpected output.
+pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
+    let blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
+    assert!(blocks.iter().any(|block| !block.actions.is_empty()), "{page} has no commands");
+    for block in &blocks {
+        for host in &block.hosts {
+            let location = format!("{page}:{} on {host}", block.line);
+            let node = nodes.iter().find(|node| node.name == host);
+            let node = node.unwrap_or_else(|| panic!("{location}: unknown host"));
+            for action in &block.actions {
+                match action {
+                    Action::Write { path, content } => node.write(path, content),
+                    Action::Run { script, expected } => run(node, &location, script, expected, block.retry),
+                }
+            }
+        }
+    }
+}
+
+fn run(node: &Node<'_>, location: &str, script: &str, expected: &str, retry: bool) {
+    let script = remove_test_command(script);
+    let start = Instant::now();
+    loop {
+        let output = node.shell(&script);
+        println!("{location} ({:.1?})\n{output}\n", start.elapsed());
+        if output.success() && markdown::output_matches(expected, &output.stdout) {
+            return;
+        }
+        let can_retry = retry && start.elapsed() < RETRY_TIMEOUT;
+        assert!(can_retry, "{location}\n{output}\nexpected output:\n{expected}\njournal:\n{}", node.journal());
+        sleep(Duration::from_millis(500));
+    }
+}
+
+/// Removes [`TEST_COMMAND`] from a script after checking that CI runs it instead.
+fn remove_test_command(script: &str) -> String {
+    let is_test_command = |line: &str| line.split('#').next().unwrap().trim() == TEST_COMMAND;
+    if script.lines().any(is_test_command) {
+        assert!(read(".ci/run").lines().any(is_test_command), ".ci/run does not run `{TEST_COMMAND}`");
+    }
+    script.lines().filter(|line| !is_test_command(line)).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,6 @@
+//! Tests of the `lab` crate, which the other system tests rely on.
+
+mod daemon;
+mod dockerd;
+mod network;
+mod servers;

@@ -1,0 +1,45 @@
+//! End-to-end tests of the binaries against real container runtimes, stores, routers and firewalls.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+// The fixture shared with the engine's own tests uses the crate's full name.
+extern crate engine as trunkline_engine;
+
+mod announce;
+mod bad_input;
+mod cni;
+mod crash;
+mod daemon;
+mod demo;
+mod dhcp;
+mod dns;
+mod docker;
+mod docker_calls;
+mod docker_overlay;
+mod docs;
+mod egress;
+mod engine_faults;
+mod engine_lazy;
+mod fixtures;
+mod gossip;
+mod hostile;
+mod hosts;
+mod lab_fixtures;
+mod listings;
+mod netavark;
+mod overlay;
+mod overlay_document;
+mod overlay_faults;
+mod package;
+mod podman;
+mod power_loss;
+mod probes;
+mod run;
+mod runtimes;
+mod runtimes_crash;
+mod serf_agent;
+mod store_login;
+mod underlay;
+mod upgrade;
+mod users;
+mod vm;

@@ -1,0 +1,14 @@
+//! The demonstration of one host on a LAN, as `cargo xtask demo` plays it: all that it shows is as it says.
+
+use std::process::Command;
+
+#[test]
+fn lan() {
+    let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg("lan").output();
+    let output = output.unwrap_or_else(|error| panic!("{error}"));
+    assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,72 @@
+//! The Debian packages that each xtask command needs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::error::Error;
+use crate::{apt, process};
+
+/// Pairs of a program name or absolute path, and the package that provides it.
+pub(crate) type List = &'static [(&'static str, &'static str)];
+
+/// The C toolchain, which builds `ring` and links the binaries.
+pub(crate) const BUILD: List = &[("cc", "gcc"), ("/usr/include/stdio.h", "libc6-dev")];
+
+/// Tools for the default demo. None of these packages starts a service.
+pub(crate) const TOUR: List = &[
+    ("ip", "iproute2"),
+    ("ping", "iputils-ping"),
+    ("curl", "curl"),
+    ("dnsmasq", "dnsmasq-base"),
+    ("busybox", "busybox-static"),
+];
+
+pub(crate) const LAN_DEMO: List = &[("nmap", "nmap"), ("fping", "fping"), ("traceroute", "traceroute")];
+
+pub(crate) const OVERLAY_DEMO: List = &[
+    ("etcd", "etcd-server"),
+    ("etcdctl", "etcd-client"),
+    ("jq", "jq"),
+    ("nft", "nftables"),
+    ("serf", "serf"),
+    ("tcpdump", "tcpdump"),
+];
+
+pub(crate) const TESTS: List = &[
+    ("debootstrap", "debootstrap"),
+    ("dig", "bind9-dnsutils"),
+    ("iptables-nft", "iptables"),
+    ("kea-dhcp4", "kea-dhcp4-server"),
+    ("kea-dhcp6", "kea-dhcp6-server"),
+    ("openssl", "openssl"),
+    ("radvd", "radvd"),
+    ("sysctl", "procps"),
+    // Dependencies of firewalld, which is unpacked instead of installed.
+    ("dbus-daemon", "dbus-daemon"),
+    ("/usr/lib/python3/dist-packages/dbus", "python3-dbus"),
+    ("/usr/lib/python3/dist-packages/gi", "python3-gi"),
+    ("/usr/lib/python3/dist-packages/nftables", "python3-nftables"),
+    // Container runtimes and the reference CNI plugins.
+    ("/usr/lib/cni/macvlan", "containernetworking-plugins"),
+    ("/usr/sbin/dockerd", "docker.io"),
+    ("containerd", "containerd"),
+    ("crun", "crun"),
+    ("podman", "podman"),
+    ("runc", "runc"),
+];
+
+pub(crate) const BENCHMARKS: List = &[("dhclient", "isc-dhcp-client")];
+
+/// The compiler for libFuzzer.
+pub(crate) const FUZZING: List = &[("c++", "g++")];
+
+/// Installs the packages whose programs are missing.
+pub(crate) fn install(lists: &[List]) -> Result<(), Error> {
+    let missing = lists.iter().copied().flatten().filter(|(program, _)| !is_installed(program));
+    let packages: BTreeSet<&str> = missing.map(|(_, package)| *package).collect();
+    apt::install(&Vec::from_iter(packages))
+}
+
+fn is_installed(program: &str) -> bool {
+    if program.starts_with('/') { Path::new(program).exists() } else { process::find(program).is_some() }
+}

@@ -1,0 +1,45 @@
+//! Packages that are unpacked into the cache instead of being installed.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use tempfile::TempDir;
+
+use crate::error::Error;
+use crate::{apt, process, progress};
+
+/// Unpacks Consul from Debian 11, the last release that packages it.
+pub(super) fn consul() -> Result<(), Error> {
+    if process::find("consul").is_some() {
+        return Ok(());
+    }
+    unpack("consul-1.8", &["consul"], Some("bullseye"), "usr/bin")
+}
+
+/// Unpacks firewalld. Installing it would start the service and firewall this machine.
+pub(super) fn firewalld() -> Result<(), Error> {
+    unpack("firewalld", &["firewalld", "python3-firewall"], None, "")
+}
+
+/// Makes `subdirectory` of the packages available as `name` in the cache. `suite` defaults to this machine's release.
+fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str) -> Result<(), Error> {
+    let cache = apt::cache()?;
+    let destination = cache.join(name);
+    let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
+    lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
+    if destination.exists() {
+        return Ok(());
+    }
+    let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+    let options = suite.map(|suite| apt::private_lists(suite, &cache)).transpose()?.unwrap_or_default();
+    progress::phase(&format!("Downloading {name}"), || extract(&options, packages, scratch.path()))?;
+    let extracted = scratch.path().join("root").join(subdirectory);
+    fs::rename(extracted, &destination).map_err(Error::file("create", &destination))
+}
+
+fn extract(options: &[String], packages: &[&str], directory: &Path) -> Result<(), Error> {
+    apt::get(options, &["update"])?;
+    packages.iter().try_for_each(|package| apt::download(options, package, directory))?;
+    let script = r#"for file in *.deb; do dpkg-deb -x "$file" root; done"#;
+    process::output(process::command("sh").args(["-ec", script]).current_dir(directory)).map(drop)
+}

@@ -1,0 +1,93 @@
+//! Checks the relative links and anchors in all Markdown files. External URLs are not fetched.
+
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()
+}
+
+fn markdown_files(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() && !path.ends_with("target") && !path.ends_with(".git") {
+            files.extend(markdown_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            files.push(path);
+        }
+    }
+    files
+}
+
+fn links(file: &Path) -> Vec<String> {
+    let destination = |event| match event {
+        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => Some(dest_url.to_string()),
+        _ => None,
+    };
+    let text = fs::read_to_string(file).unwrap();
+    Parser::new_ext(&text, Options::ENABLE_TABLES).filter_map(destination).filter(|url| !url.contains(':')).collect()
+}
+
+/// Returns the anchors that GitHub and mdBook generate for the headings of a file.
+fn anchors(file: &Path) -> Vec<String> {
+    let (mut anchors, mut heading) = (Vec::new(), String::new());
+    for event in Parser::new(&fs::read_to_string(file).unwrap()) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => heading.clear(),
+            Event::Text(text) | Event::Code(text) => heading += &text,
+            Event::End(TagEnd::Heading(_)) => {
+                heading.retain(|c| c.is_alphanumeric() || " -_".contains(c));
+                anchors.push(heading.to_lowercase().replace(' ', "-"));
+            }
+            _ => {}
+        }
+    }
+    anchors
+}
+
+/// Returns the links of `file` whose target is missing or outside `root`.
+fn broken_links(file: &Path, root: &Path) -> Vec<String> {
+    let resolves = |link: &str| {
+        let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let target = if path.is_empty() { file.to_owned() } else { file.parent().unwrap().join(path) };
+        target.canonicalize().is_ok_and(|target| target.starts_with(root))
+            && (anchor.is_empty() || anchors(&target).iter().any(|known| known == anchor))
+    };
+    links(file).into_iter().filter(|link| !resolves(link)).collect()
+}
+
+#[test]
+fn all_links_resolve() {
+    let (repository, guide) = (repository(), repository().join("docs"));
+    let mut broken = Vec::new();
+    for file in markdown_files(&repository) {
+        // mdBook publishes only docs/, so the guide must not link outside it.
+        let root = if file.starts_with(&guide) { &guide } else { &repository };
+        broken.extend(broken_links(&file, root).iter().map(|link| format!("{}: {link}", file.display())));
+    }
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn summary_lists_every_page() {
+    let guide = repository().join("docs");
+    let summary = guide.join("SUMMARY.md");
+    let listed: Vec<PathBuf> = links(&summary).iter().map(|link| guide.join(link)).collect();
+    let mut missing = markdown_files(&guide);
+    missing.retain(|page| *page != summary && !listed.contains(page));
+    assert!(missing.is_empty(), "not in SUMMARY.md: {missing:?}");
+}
+
+#[test]
+fn checker_detects_missing_files_and_anchors() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().canonicalize().unwrap();
+    let page = root.join("page.md");
+    fs::write(&page, "# The `run` command\n[a](#the-run-command) [b](page.md#nope) ![c](gone.svg) [d](..)").unwrap();
+    assert_eq!(broken_links(&page, &root), ["page.md#nope", "gone.svg", ".."]);
+}
