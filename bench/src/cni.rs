@@ -14,25 +14,26 @@ use std::time::Duration;
 /// The arguments of `cni`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many calls one after another
+    /// Number of sequential calls
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
-    /// How many at once
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Number of concurrent calls
+    #[arg(long = "concurrency", alias = "at-once", value_name = "N", default_value_t = 32)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     at_once: u16,
-    /// How often so many at once
+    /// Number of rounds of concurrent calls
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` whose daemon is asked [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
-    /// The `trunkline-cni` to measure [env: TRUNKLINE_CNI_BIN]
+    /// Path to the `trunkline-cni` binary [env: TRUNKLINE_CNI_BIN]
     #[arg(long, value_name = "PATH")]
     plugin: Option<PathBuf>,
-    /// Where the state of all of them is kept: on the disk whose durable commits count
+    /// Directory for state files; its disk determines the commit latency
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
 }
@@ -64,7 +65,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     host::enter_own()?;
     host::add_parents(&["ours".into(), "reference".into(), "netavark".into()])?;
     let files = tempfile::tempdir_in(&args.directory);
-    let files = files.map_err(Error::io(format!("make a directory in {}", args.directory.display())))?;
+    let files = files.map_err(Error::io(format!("create a directory in {}", args.directory.display())))?;
     let reference = Reference::new(files.path(), "reference")?;
     let netavark = Netavark::new(files.path(), "netavark")?;
     let daemon = Daemon::start(&program, &args.directory)?;
@@ -113,7 +114,7 @@ fn together(plugin: &dyn Plugin, first: usize, count: usize) -> Result<Times, Er
             };
             let running: Vec<_> = sandboxes.iter().enumerate().map(one).collect();
             let ended = |thread: std::thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|_| Err(Error::Wrong("a measuring thread panicked".into())))
+                thread.join().unwrap_or_else(|_| Err(Error::Wrong("a benchmark thread panicked".into())))
             };
             running.into_iter().map(ended).collect()
         })
@@ -134,14 +135,15 @@ fn figures(plugins: &[&dyn Plugin], at_once: usize, times: Vec<Times>) -> Vec<Fi
 
 fn table(figures: &[Figures]) -> String {
     let mut text =
-        "macvlan on a veth parent, a program for each call, in turns; ms; ratio: the median over ours\n".to_owned();
+        "macvlan on a veth parent, one process per call, interleaved; ms; ratio = median / Trunkline median\n"
+            .to_owned();
     for setting in figures.chunk_by(|a, b| a.at_once == b.at_once) {
         let Some(first) = setting.first() else { continue };
         let head = ["", "ADD p50", "p99", "ratio", "DEL p50", "p99", "ratio"];
         let mut rows = vec![head.iter().map(|c| (*c).to_owned()).collect::<Vec<_>>()];
         rows[0][0] = match first.at_once {
-            1 => format!("one after another, {} times", first.attach.count),
-            n => format!("{n} at once, {} times", first.attach.count / n),
+            1 => format!("sequential, {} runs", first.attach.count),
+            n => format!("{n} concurrent, {} rounds", first.attach.count / n),
         };
         rows.extend(setting.iter().map(|f| {
             let (attach, detach) = (&f.attach, &f.detach);

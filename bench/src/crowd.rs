@@ -46,7 +46,7 @@ pub(crate) fn work_off<S: Send, W, T: Send>(
     };
     let shares: Result<Vec<Share<T>>, Error> = thread::scope(|scope| {
         let running: Vec<_> = seats.into_iter().map(|seat| scope.spawn(|| share(seat))).collect();
-        let panicked = |_| Err(Error::Wrong("a thread of the measurement panicked".into()));
+        let panicked = |_| Err(Error::Wrong("a benchmark thread panicked".into()));
         running.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
     });
     let shares = shares?;
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn one_failure_is_everybody_s() {
-        let wrong = || Error::Wrong("on purpose".into());
+        let wrong = || Error::Wrong("injected failure".into());
         assert!(work_off(0..3, 9, |seat| if seat == 1 { Err(wrong()) } else { Ok(()) }, |(), n| Ok(n)).is_err());
         assert!(work_off(0..3, 9, |_| Ok(()), |(), n| if n == 4 { Err(wrong()) } else { Ok(n) }).is_err());
         assert_eq!(work_off(0..3, 0, |_| Ok(()), |(), n| Ok(n)).unwrap().wall, Duration::ZERO);

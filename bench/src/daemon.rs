@@ -28,7 +28,7 @@ pub(crate) fn program(told: Option<&Path>) -> Result<PathBuf, Error> {
         return Ok(path);
     }
     Err(Error::Wrong(format!(
-        "no daemon at {}: build it (cargo build --release -p trunkline), or name it with --daemon or TRUNKLINE_BIN",
+        "daemon binary not found at {}; hint: run `cargo xtask bench`, or set --daemon or TRUNKLINE_BIN",
         path.display()
     )))
 }
@@ -54,10 +54,10 @@ impl Daemon {
     pub(crate) fn start(program: &Path, base: &Path) -> Result<Self, Error> {
         let prefix = "trunkline-bench-";
         let directory = tempfile::Builder::new().prefix(prefix).tempdir_in(base);
-        let directory = directory.map_err(Error::io(format!("make a directory in {}", base.display())))?;
+        let directory = directory.map_err(Error::io(format!("create a directory in {}", base.display())))?;
         let volatile = memory();
         let made = tempfile::Builder::new().prefix(prefix).tempdir_in(&volatile);
-        let volatile = made.map_err(Error::io(format!("make a directory in {}", volatile.display())))?;
+        let volatile = made.map_err(Error::io(format!("create a directory in {}", volatile.display())))?;
         let log = directory.path().join("log");
         let log = File::create(&log).map_err(Error::io(format!("create {}", log.display())))?;
         let child = Command::new(program)
@@ -89,7 +89,7 @@ impl Daemon {
 
     fn last_words(&self, status: std::process::ExitStatus) -> String {
         let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
-        format!("{status}: {}", log.lines().last().unwrap_or("it said nothing"))
+        format!("{status}: {}", log.lines().last().unwrap_or("no log output"))
     }
 
     /// Its socket.
@@ -120,21 +120,21 @@ impl Daemon {
 
     fn signal(&self, signal: Signal, what: &str) -> Result<(), Error> {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| Error::Wrong("the daemon has no pid".into()))?;
+        let pid = pid.ok_or_else(|| Error::Wrong("failed to get the daemon PID".into()))?;
         kill_process(pid, signal).map_err(Error::io(what))
     }
 
     /// Does something while the daemon stands still: it would look at what changes in the host's namespace.
     pub(crate) fn aside<T>(&self, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-        self.signal(Signal::STOP, "stop the daemon for a while")?;
+        self.signal(Signal::STOP, "pause the daemon")?;
         let done = work();
-        self.signal(Signal::CONT, "let the daemon go on")?;
+        self.signal(Signal::CONT, "resume the daemon")?;
         done
     }
 
     /// Ends it as a service manager does, and waits.
     pub(crate) fn stop(mut self) -> Result<(), Error> {
-        self.signal(Signal::TERM, "end the daemon")?;
+        self.signal(Signal::TERM, "stop the daemon")?;
         let status = self.child.wait().map_err(Error::io("wait for the daemon"))?;
         if status.success() {
             return Ok(());

@@ -2,6 +2,7 @@
 //! container's namespace, and Podman's DHCP proxy. All take turns on one LAN, with one dnsmasq.
 
 use crate::attach::Contender;
+use crate::peer::{self, NetavarkBinary};
 use crate::plugin::process;
 use crate::stats::Quantiles;
 use crate::table::{ms, render};
@@ -21,16 +22,13 @@ const NETWORK: &str = "bench";
 /// The arguments of `dhcp`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many addresses each gets
+    /// Number of leases per DHCP client
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: u16,
-    /// Measure Podman's DHCP proxy, too: this netavark, 1.6 or later
-    #[arg(long, value_name = "PATH")]
-    netavark: Option<PathBuf>,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
 }
@@ -51,11 +49,15 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     }
     let _server = DhcpServer::dnsmasq(&router, "10.65.1.0,10.65.200.0,1h", &[])?;
     let daemon = TestDaemon::start_program_with(&host, &program, &[] as &[&str])?;
-    let files = tempfile::tempdir().map_err(Error::io("make a directory"))?;
+    let files = tempfile::tempdir().map_err(Error::io("create a directory"))?;
+    let version = peer::version(Path::new("/"), "isc-dhcp-client")?;
     let mut contenders: Vec<Box<dyn Contender + '_>> =
-        vec![Box::new(Ours::new(&daemon)?), Box::new(Dhclient { host: &host, files: files.path() })];
-    if let Some(netavark) = &args.netavark {
+        vec![Box::new(Ours::new(&daemon)?), Box::new(Dhclient { host: &host, files: files.path(), version })];
+    let netavark = NetavarkBinary::find()?;
+    if netavark.has_dhcp_proxy() {
         contenders.push(Box::new(Proxy::start(&host, netavark, files.path())?));
+    } else {
+        eprintln!("warning: skipping netavark {} because the DHCP proxy requires 1.6 or later", netavark.version);
     }
     let mut times: Vec<Vec<_>> = contenders.iter().map(|_| Vec::new()).collect();
     for _ in 0..args.count {
@@ -75,7 +77,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     }
     let mut rows = vec![["ms", "attach p50", "p95", "max"].map(str::to_owned).to_vec()];
     rows.extend(figures.iter().map(|f| vec![f.name.clone(), ms(f.attach.p50), ms(f.attach.p95), ms(f.attach.max)]));
-    Ok(format!("macvlan with an address from dnsmasq, {} times each, in turns\n\n{}", args.count, render(&rows)))
+    Ok(format!("macvlan with DHCP from dnsmasq, {} interleaved runs\n\n{}", args.count, render(&rows)))
 }
 
 struct Ours(Client);
@@ -92,7 +94,7 @@ impl Ours {
 
 impl Contender for Ours {
     fn title(&self) -> String {
-        "trunkline, API (asks the LAN whether the address is free)".into()
+        "trunkline API (with address conflict detection)".into()
     }
 
     fn attach(&mut self, namespace: &Path) -> Result<(), Error> {
@@ -110,6 +112,7 @@ impl Contender for Ours {
 /// ISC's client, as a script would use it. Its own script, which would configure the link and this machine's
 /// resolv.conf, is left out.
 struct Dhclient<'h> {
+    version: String,
     host: &'h Host,
     files: &'h Path,
 }
@@ -126,7 +129,7 @@ impl Dhclient<'_> {
 
 impl Contender for Dhclient<'_> {
     fn title(&self) -> String {
-        "ip link add, dhclient (no address is set)".into()
+        format!("ip link add + dhclient {} (lease only)", self.version)
     }
 
     fn attach(&mut self, namespace: &Path) -> Result<(), Error> {
@@ -144,22 +147,22 @@ impl Contender for Dhclient<'_> {
 /// netavark with its DHCP proxy, as Podman calls it.
 struct Proxy<'h> {
     host: &'h Host,
-    program: &'h Path,
+    binary: NetavarkBinary,
     files: &'h Path,
     process: Child,
     turn: u32,
 }
 
 impl<'h> Proxy<'h> {
-    fn start(host: &'h Host, program: &'h Path, files: &'h Path) -> Result<Self, Error> {
+    fn start(host: &'h Host, binary: NetavarkBinary, files: &'h Path) -> Result<Self, Error> {
         host.run("mkdir", ["-p", "/run/podman"])?;
-        let mut command = host.command(&program.display().to_string(), ["dhcp-proxy"]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut command = host.command(&binary.program, &binary.args);
+        command.arg("dhcp-proxy").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process = host.spawn(command)?;
         // Seen by the host's processes alone.
         let listens = || host.output("test", ["-S", "/run/podman/nv-proxy.sock"]).is_ok_and(|test| test.success());
-        until("Podman's proxy listens", listens);
-        Ok(Self { host, program, files, process, turn: 0 })
+        until("the netavark DHCP proxy is listening", listens);
+        Ok(Self { host, binary, files, process, turn: 0 })
     }
 
     fn call(&self, verb: &str, namespace: &Path) -> Result<(), Error> {
@@ -175,16 +178,15 @@ impl<'h> Proxy<'h> {
             "networks": { NETWORK: { "interface_name": "eth0", "static_mac": mac } },
             "network_info": { NETWORK: network },
         });
-        let program = self.program.display().to_string();
-        let mut command: Command = self.host.command(&program, ["--config"]);
-        command.arg(self.files).arg(verb).arg(namespace);
+        let mut command: Command = self.host.command(&self.binary.program, &self.binary.args);
+        command.arg("--config").arg(self.files).arg(verb).arg(namespace);
         process::run(&mut command, &configuration.to_string())
     }
 }
 
 impl Contender for Proxy<'_> {
     fn title(&self) -> String {
-        "netavark with its DHCP proxy".into()
+        format!("netavark {} with DHCP proxy", self.binary.version)
     }
 
     fn attach(&mut self, namespace: &Path) -> Result<(), Error> {

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 /// The arguments of `docker`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How often each is started and stopped
+    /// Number of start and stop cycles per network
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
 }
@@ -98,7 +98,7 @@ fn measure(socket: &Path, rounds: u16) -> Result<Vec<Figures>, Error> {
 }
 
 fn table(figures: &[Figures]) -> String {
-    let heading = ["", "start p50", "p95", "its network", "stop p50", "p95", "its network"];
+    let heading = ["", "start p50", "p95", "network overhead", "stop p50", "p95", "network overhead"];
     let mut rows: Vec<Vec<String>> = vec![heading.iter().map(|c| (*c).to_owned()).collect()];
     let bare = figures.first().map_or((0.0, 0.0), |none| (none.start.p50, none.stop.p50));
     let share = |f: &Figures| (f.start.p50 - bare.0, f.stop.p50 - bare.1);
@@ -110,7 +110,7 @@ fn table(figures: &[Figures]) -> String {
         let ((theirs_start, theirs_stop), (start, stop)) = (share(docker), share(ours));
         let (start, stop) = (times(ratio(start, theirs_start)), times(ratio(stop, theirs_stop)));
         rows.push(vec![
-            "ours / Docker's".into(),
+            "Trunkline / Docker".into(),
             String::new(),
             String::new(),
             start,
@@ -119,5 +119,5 @@ fn table(figures: &[Figures]) -> String {
             stop,
         ]);
     }
-    format!("milliseconds, by Docker's API\n{}", render(&rows))
+    format!("Container start and stop times through the Docker API, in ms\n{}", render(&rows))
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// A call of an engine's API. Anything but success is an error.
 pub(crate) fn post(socket: &Path, path: &str, body: &str) -> Result<(), Error> {
-    let failed = || Error::io(format!("ask the engine for {path}"));
+    let failed = || Error::io(format!("send Docker API request {path}"));
     let mut stream = UnixStream::connect(socket).map_err(failed())?;
     let length = body.len();
     let request = format!(

@@ -6,7 +6,7 @@ use std::{fmt::Display, io};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// The operating system refused something.
-    #[error("cannot {what}: {source}")]
+    #[error("failed to {what}: {source}")]
     Io {
         /// The operation and its object.
         what: String,
@@ -14,7 +14,7 @@ pub(crate) enum Error {
         source: io::Error,
     },
     /// The daemon refused a call, or could not be reached.
-    #[error("{what}: {source}")]
+    #[error("API request failed ({what}): {source}")]
     Api {
         /// The call and its object.
         what: String,
@@ -28,7 +28,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Lab(#[from] lab::Error),
     /// The store refused something.
-    #[error("durable commits in {directory}: {source}")]
+    #[error("failed to measure durable commits in {directory}: {source}")]
     Store {
         /// Where.
         directory: String,
@@ -36,10 +36,10 @@ pub(crate) enum Error {
         source: store::Error,
     },
     /// A program that is measured beside ours is not there.
-    #[error("{program} is not installed: apt-get install {package}")]
+    #[error("package {package} is not installed in {root}; hint: install it there with apt-get")]
     NotInstalled {
-        /// Its path.
-        program: String,
+        /// The root file system that was searched.
+        root: String,
         /// Debian's package.
         package: &'static str,
     },

@@ -36,7 +36,8 @@ pub(crate) struct Home {
 impl Home {
     /// Remembers where the calling thread is.
     pub(crate) fn here() -> Result<Self, Error> {
-        let namespace = File::open("/proc/thread-self/ns/net").map_err(Error::io("open the own network namespace"))?;
+        let namespace =
+            File::open("/proc/thread-self/ns/net").map_err(Error::io("open the current network namespace"))?;
         Ok(Self { namespace, thread: PhantomData })
     }
 
@@ -61,7 +62,7 @@ impl Home {
 /// Runs `ip` commands in the calling thread's namespace.
 pub(crate) fn ip(commands: &[String]) -> Result<(), Error> {
     let start = Command::new("ip").args(["-batch", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = start.map_err(Error::io("start ip (apt-get install iproute2)"))?;
+    let mut child = start.map_err(Error::io("start ip (from the iproute2 package)"))?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(commands.join("\n").as_bytes()).map_err(Error::io("write to ip"))?;
     }

@@ -17,19 +17,19 @@ const PARENT: &str = "parent0";
 /// The arguments of `idle`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many endpoints
+    /// Number of endpoints
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u16).range(1..))]
     endpoints: u16,
-    /// How long it is watched each time, in seconds
+    /// Duration of each measurement, in seconds
     #[arg(long, value_name = "N", default_value_t = 70, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
-    /// Where its state is kept
+    /// Directory for the daemon state
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
 }
@@ -100,7 +100,7 @@ fn watched(daemon: &Daemon, endpoints: usize, watch: Duration) -> Result<Figures
 
 fn table(figures: &[Figures]) -> String {
     let mut rows: Vec<Vec<String>> =
-        vec![["", "own memory", "resident", "threads", "processor"].iter().map(|c| (*c).to_owned()).collect()];
+        vec![["", "private memory", "resident", "threads", "CPU"].iter().map(|c| (*c).to_owned()).collect()];
     rows.extend(figures.iter().map(|f| {
         vec![
             format!("{} endpoints, {} s", f.endpoints, f.seconds),

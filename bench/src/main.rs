@@ -15,6 +15,7 @@ mod host;
 mod idle;
 mod names;
 mod overlay;
+mod peer;
 mod plugin;
 mod raw;
 mod stats;
@@ -26,7 +27,9 @@ use error::Error;
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(name = "trunkline-bench", version, about = "Measures Trunkline; needs root")]
+#[command(name = "trunkline-bench", version, about = "Run the Trunkline benchmarks (requires root)")]
+#[command(after_help = "Set TRUNKLINE_BENCH_PEERS to the Debian root file system that provides netavark and the CNI \
+                        plugins (default: /).")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -34,21 +37,22 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// 54 networks and 123 sandboxes, made and removed through the daemon, beside the kernel's floor
+    /// Create and remove 54 networks and 123 sandboxes, and compare with raw rtnetlink
     Workload(workload::Args),
-    /// One attach and detach beside the CNI plugins and netavark
+    /// Compare attach and detach latency with the CNI reference plugins and netavark
     Attach(attach::Args),
-    /// Engines' plugins, one call after another and many at once: ours, the CNI reference plugins, netavark
+    /// Compare sequential and concurrent plugin calls with the CNI reference plugins and netavark
     Cni(cni::Args),
-    /// One attach with an address from the LAN's DHCP server, beside dhclient and Podman's DHCP proxy
+    /// Compare DHCP attach latency with dhclient and the netavark DHCP proxy
     Dhcp(dhcp::Args),
-    /// A container of Docker's, started and stopped: without a network, on Docker's own macvlan, on ours
+    /// Compare container start and stop times with no network, Docker macvlan and Trunkline
     Docker(docker::Args),
-    /// The daemon's memory and processor time with nothing to do, without endpoints and with many
+    /// Measure the memory and CPU usage of an idle daemon, with and without endpoints
     Idle(idle::Args),
-    /// The name server's answers and memory with many names, beside dnsmasq
-    Names(names::Args),
-    /// From an attach on one host to its entries on another, and a late host's first ping
+    /// Compare DNS throughput, latency and memory usage with dnsmasq
+    #[command(alias = "names")]
+    Dns(names::Args),
+    /// Measure overlay propagation delay and the first ping from a newly joined host
     Overlay(overlay::Args),
 }
 
@@ -60,7 +64,7 @@ fn main() -> ExitCode {
         Command::Dhcp(args) => dhcp::run(&args),
         Command::Docker(args) => docker::run(&args),
         Command::Idle(args) => idle::run(&args),
-        Command::Names(args) => names::run(&args),
+        Command::Dns(args) => names::run(&args),
         Command::Overlay(args) => overlay::run(&args),
     };
     match outcome {

@@ -25,19 +25,19 @@ const AT_ONCE: usize = 32;
 /// How long an answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The arguments of `names`.
+/// The arguments of `dns`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many names there are
+    /// Number of DNS records
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(1..))]
     names: u16,
-    /// How many questions are asked
-    #[arg(long, value_name = "N", default_value_t = 200_000)]
+    /// Number of DNS queries
+    #[arg(long = "queries", alias = "questions", value_name = "N", default_value_t = 200_000)]
     questions: usize,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
 }
@@ -45,7 +45,7 @@ pub(crate) struct Args {
 /// What was seen of a server.
 #[derive(Debug, Serialize)]
 struct Figures {
-    server: &'static str,
+    server: String,
     /// Resident memory with all names, in KiB.
     resident_kib: u64,
     questions_per_second: f64,
@@ -67,22 +67,23 @@ impl Drop for Server {
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
     host::enter_own()?;
-    let directory = tempfile::tempdir().map_err(Error::io("make a directory"))?;
+    let directory = tempfile::tempdir().map_err(Error::io("create a directory"))?;
     let (ours, at) = ours(&program, directory.path(), args.names)?;
-    let mut figures = vec![measured("trunkline dns", &ours, at, args)?];
+    let mut figures = vec![measured("trunkline dns".into(), &ours, at, args)?];
     drop(ours);
     let (dnsmasq, at) = dnsmasq(directory.path(), args.names)?;
-    figures.push(measured("dnsmasq", &dnsmasq, at, args)?);
+    let version = crate::peer::version(Path::new("/"), "dnsmasq-base")?;
+    figures.push(measured(format!("dnsmasq {version}"), &dnsmasq, at, args)?);
     if args.json {
         let text = serde_json::to_string_pretty(&figures).map_err(|e| Error::Wrong(e.to_string()))?;
         return Ok(text + "\n");
     }
-    let mut rows = vec![["", "questions/s", "p50 ms", "p99 ms", "memory"].map(str::to_owned).to_vec()];
+    let mut rows = vec![["", "queries/s", "p50 ms", "p99 ms", "memory"].map(str::to_owned).to_vec()];
     rows.extend(figures.iter().map(|f| {
         let memory = format!("{} MiB", f.resident_kib / 1024);
-        vec![f.server.into(), format!("{:.0}", f.questions_per_second), ms(f.answer.p50), ms(f.answer.p99), memory]
+        vec![f.server.clone(), format!("{:.0}", f.questions_per_second), ms(f.answer.p50), ms(f.answer.p99), memory]
     }));
-    Ok(format!("{} names, {} questions, {AT_ONCE} at once\n\n{}", args.names, args.questions, render(&rows)))
+    Ok(format!("{} DNS records, {} queries, {AT_ONCE} concurrent\n\n{}", args.names, args.questions, render(&rows)))
 }
 
 fn name(n: u16) -> String {
@@ -97,7 +98,7 @@ fn address(n: u16) -> Ipv4Addr {
 /// Starts ours, and tells it what a daemon would.
 fn ours(program: &Path, directory: &Path, names: u16) -> Result<(Server, SocketAddr), Error> {
     let path = directory.join("names.sock");
-    let failed = || Error::io("tell the name server");
+    let failed = || Error::io("send records to the DNS server");
     let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None);
     let socket = socket.map_err(failed())?;
     bind(&socket, &SocketAddrUnix::new(&path).map_err(failed())?).map_err(failed())?;
@@ -113,7 +114,7 @@ fn ours(program: &Path, directory: &Path, names: u16) -> Result<(Server, SocketA
     let server = start(&mut command)?;
     let client = accept(&socket).map_err(failed())?;
     let any = (Ipv4Addr::LOCALHOST, 0);
-    let bound = || Error::io("listen for questions");
+    let bound = || Error::io("listen for DNS queries");
     let udp = UdpSocket::bind(any).map_err(bound())?;
     let at = udp.local_addr().map_err(bound())?;
     let tcp = TcpListener::bind(at).map_err(bound())?;
@@ -147,13 +148,13 @@ fn tell(to: &OwnedFd, news: &NameNews, sockets: &[BorrowedFd<'_>]) -> Result<(),
         beside.push(SendAncillaryMessage::ScmRights(sockets));
     }
     let sent = sendmsg(to, &[IoSlice::new(&text)], &mut beside, SendFlags::NOSIGNAL);
-    sent.map(drop).map_err(Error::io("tell the name server"))
+    sent.map(drop).map_err(Error::io("send records to the DNS server"))
 }
 
 fn dnsmasq(directory: &Path, names: u16) -> Result<(Server, SocketAddr), Error> {
     let hosts = directory.join("hosts");
     let text: String = (0..names).map(|n| format!("{} {}\n", address(n), name(n))).collect();
-    std::fs::write(&hosts, text).map_err(Error::io("write the names for dnsmasq"))?;
+    std::fs::write(&hosts, text).map_err(Error::io("write the dnsmasq hosts file"))?;
     let free = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|socket| socket.local_addr());
     let at = free.map_err(Error::io("find a free port"))?;
     let mut command = Command::new("dnsmasq");
@@ -170,8 +171,8 @@ fn start(command: &mut Command) -> Result<Server, Error> {
 }
 
 /// Asks for one name after the other, with [`AT_ONCE`] questions under way.
-fn measured(server: &'static str, process: &Server, at: SocketAddr, args: &Args) -> Result<Figures, Error> {
-    let failed = || Error::io(format!("ask {server}"));
+fn measured(server: String, process: &Server, at: SocketAddr, args: &Args) -> Result<Figures, Error> {
+    let failed = || Error::io(format!("query {server}"));
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed())?;
     socket.connect(at).map_err(failed())?;
     await_answer(&socket, args.names - 1)?;
@@ -188,7 +189,7 @@ fn measured(server: &'static str, process: &Server, at: SocketAddr, args: &Args)
         }
         let length = socket.recv(&mut answer).map_err(failed())?;
         if !has_answer(&answer[..length]) {
-            return Err(Error::Wrong(format!("{server} does not know a name that it was told")));
+            return Err(Error::Wrong(format!("{server} failed to resolve a configured name")));
         }
         times.push(asked[usize::from(u16::from_be_bytes([answer[0], answer[1]]))].elapsed());
     }
@@ -199,7 +200,7 @@ fn measured(server: &'static str, process: &Server, at: SocketAddr, args: &Args)
 
 /// Waits until the server knows the last of the names.
 fn await_answer(socket: &UdpSocket, last: u16) -> Result<(), Error> {
-    let failed = || Error::io("wait for the name server");
+    let failed = || Error::io("wait for the DNS server");
     socket.set_read_timeout(Some(Duration::from_millis(20))).map_err(failed())?;
     let (begin, mut answer) = (Instant::now(), [0; 512]);
     while begin.elapsed() < PATIENCE {
@@ -212,7 +213,7 @@ fn await_answer(socket: &UdpSocket, last: u16) -> Result<(), Error> {
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    Err(Error::Wrong(format!("no answer for {} within {PATIENCE:?}", name(last))))
+    Err(Error::Wrong(format!("no DNS response for {} within {PATIENCE:?}", name(last))))
 }
 
 /// A question for a name's IPv4 address (RFC 1035 section 4.1).

@@ -42,7 +42,7 @@ impl Attachment {
     /// Makes it in a sandbox: the link up and in place, its addresses, its routes.
     pub(crate) fn make(&self, hand: &mut Hand, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
         let new = up_from_the_start(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
-        hand.host.ask(new, CREATE).map_err(refused("make a link"))?;
+        hand.host.ask(new, CREATE).map_err(refused("create an interface"))?;
         let mut inside = hand.within(sandbox)?;
         for address in &self.addresses {
             inside.ask(message::new_address(INDEX, *address, false), CREATE).map_err(refused("add an address"))?;
@@ -57,7 +57,7 @@ impl Attachment {
     /// up, and the alias. The sandbox is fresh, so the link is its eth0.
     pub(crate) fn make_as_declared(&self, hand: &mut Hand, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
         let new = numbered(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
-        hand.host.ask(new, CREATE).map_err(refused("make a link"))?;
+        hand.host.ask(new, CREATE).map_err(refused("create an interface"))?;
         let ipv6 = self.addresses.iter().any(|address| matches!(address, IpNet::V6(_)));
         let settings: &[_] = if ipv6 {
             &[("disable_ipv6", "0"), ("accept_ra", "0"), ("autoconf", "0")]
@@ -74,8 +74,8 @@ impl Attachment {
         for address in &self.addresses {
             inside.ask(message::new_address(INDEX, *address, false), CREATE).map_err(refused("add an address"))?;
         }
-        inside.ask(message::set_link_alias(INDEX, "the floor's"), 0).map_err(refused("name a link"))?;
-        inside.ask(message::set_link_up(INDEX), 0).map_err(refused("bring a link up"))?;
+        inside.ask(message::set_link_alias(INDEX, "the floor's"), 0).map_err(refused("set an interface alias"))?;
+        inside.ask(message::set_link_up(INDEX), 0).map_err(refused("bring up an interface"))?;
         for route in &self.routes {
             inside.ask(message::new_route(INDEX, route), CREATE).map_err(refused("add a route"))?;
         }
@@ -84,7 +84,7 @@ impl Attachment {
 
     /// Removes the link that `make` made in a sandbox.
     pub(crate) fn remove(hand: &Hand, sandbox: &Sandbox) -> Result<(), Error> {
-        hand.within(sandbox)?.ask(message::delete_link(INDEX), 0).map_err(refused("delete a link"))
+        hand.within(sandbox)?.ask(message::delete_link(INDEX), 0).map_err(refused("delete an interface"))
     }
 }
 
@@ -134,12 +134,12 @@ impl Parent {
     /// Makes it, up, with this index.
     pub(crate) fn make(&self, hand: &mut Hand, lower: Option<u32>, index: u32) -> Result<(), Error> {
         let new = up_from_the_start(message::new_link(&self.link, self.name.as_str(), lower, None), index);
-        hand.host.ask(new, CREATE).map_err(refused("make a parent"))
+        hand.host.ask(new, CREATE).map_err(refused("create a parent interface"))
     }
 
     /// Removes the parent that has this index.
     pub(crate) fn remove(hand: &mut Hand, index: u32) -> Result<(), Error> {
-        hand.host.ask(message::delete_link(index), 0).map_err(refused("delete a parent"))
+        hand.host.ask(message::delete_link(index), 0).map_err(refused("delete a parent interface"))
     }
 }
 
@@ -154,7 +154,7 @@ fn link_like(seen: &SeenLink, title: LinkTitle, lower: Option<LinkName>) -> Resu
         SeenKind::Ipvlan(mode, flag) => LinkKind::Ipvlan(mode, flag),
         SeenKind::Vlan(tag) => LinkKind::Vlan(tag),
         SeenKind::Dummy => LinkKind::Dummy,
-        _ => return Err(Error::Wrong(format!("{} is of a kind that the floor does not make", info.name))),
+        _ => return Err(Error::Wrong(format!("the baseline does not support the interface type of {}", info.name))),
     };
     let mac = info.mac.filter(|_| matches!(kind, LinkKind::Macvlan(_)));
     Ok(Link { title, kind, lower, mac, mtu: None, tag: LinkTag(GROUP), alias: String::new() })
@@ -183,6 +183,6 @@ fn up_from_the_start(new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessag
 fn refused(what: &'static str) -> impl FnOnce(Refusal) -> Error {
     move |refusal| {
         let reason = std::io::Error::from_raw_os_error(refusal.errno);
-        Error::Wrong(format!("the floor: cannot {what}: {reason} {}", refusal.extack.unwrap_or_default()))
+        Error::Wrong(format!("baseline: failed to {what}: {reason} {}", refusal.extack.unwrap_or_default()))
     }
 }

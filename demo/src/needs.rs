@@ -24,8 +24,7 @@ pub(super) fn missing() -> Result<Vec<String>, Error> {
         return Ok(Vec::new());
     }
     Ok(vec![format!(
-        "this machine's kernel lacks {}: in a checkout of the project, `cargo xtask demo` plays it in a virtual \
-         machine",
+        "the kernel does not support {}; hint: use `cargo xtask demo lan` to run the demo in a virtual machine",
         modules.join(", ")
     )])
 }
@@ -37,7 +36,8 @@ pub(super) fn programs_missing(needed: &[(&str, &str)]) -> Option<String> {
     let packages: std::collections::BTreeSet<_> = missing.iter().map(|(_, package)| *package).collect();
     let packages: Vec<_> = packages.into_iter().collect();
     let (names, packages) = (names.join(", "), packages.join(" "));
-    (!missing.is_empty()).then(|| format!("the demonstration needs {names}: install the packages `{packages}`"))
+    (!missing.is_empty())
+        .then(|| format!("required programs not found: {names}; hint: run `apt-get install {packages}`"))
 }
 
 fn installed(program: &str) -> bool {
@@ -51,7 +51,7 @@ fn modules_missing() -> Result<Vec<String>, Error> {
     let host = Host::new("scratch")?;
     let mut missing = Vec::new();
     if host.add_dummy("dm0").is_err() {
-        missing.push("dummy links (module dummy)".to_owned());
+        missing.push("dummy interfaces (module dummy)".to_owned());
         // The others can be tried on any link.
         host.wire("dm0", &host, "dm1")?;
     }
@@ -61,7 +61,7 @@ fn modules_missing() -> Result<Vec<String>, Error> {
         if host.output(ip, arguments)?.success() {
             host.delete("probe")?;
         } else {
-            missing.push(format!("{word} links (module {module})"));
+            missing.push(format!("{word} interfaces (module {module})"));
         }
     }
     if Switch::new().is_err() {

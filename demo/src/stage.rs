@@ -4,13 +4,13 @@ use super::player::{Player, say};
 use lab::{Error, Host, Port, Switch, SwitchPort};
 
 const MAP: &str = "
-Every box is a network namespace of this process:
+Each device is a private network namespace:
 
                         far 203.0.113.10
                                 |
                         router 203.0.113.1
                                 | trunk: native VLAN 1 (192.168.1.1), 32 (192.168.32.254), 40 (192.168.40.1)
-   desk 192.168.1.50 ------- switch ------- server 192.168.215.50
+ laptop 192.168.1.50 ------- switch ------- server 192.168.215.50
        access VLAN 1           | |             access VLAN 215
      trunk: native VLAN 1,     | | access VLAN 32
      tagged 40, 41, 215    eth0| |eth1
@@ -27,7 +27,7 @@ pub(super) struct Stage {
     /// The switch's port to the docker host's eth0.
     pub(super) trunk: SwitchPort,
     /// A machine on the LAN, untagged.
-    pub(super) desk: Host,
+    pub(super) laptop: Host,
     /// A machine on VLAN 215, whose port is untagged.
     pub(super) server: Host,
     /// A machine in a network beyond the router.
@@ -40,7 +40,7 @@ impl Stage {
     pub(super) fn build() -> Result<Self, Error> {
         let switch = Switch::new()?;
         let (host, router) = (Host::new("docker-host")?, Host::new("router")?);
-        let (desk, server, far) = (Host::new("desk")?, Host::new("server")?, Host::new("far")?);
+        let (laptop, server, far) = (Host::new("laptop")?, Host::new("server")?, Host::new("far")?);
 
         let trunk = host.plug(&switch, "eth0", &Port::trunk(TAGGED).native(1))?;
         host.plug(&switch, "eth1", &Port::Access(32))?;
@@ -60,24 +60,24 @@ impl Stage {
 
         far.add_address("eth0", "203.0.113.10/24")?;
         far.add_route("0.0.0.0/0", "203.0.113.1")?;
-        desk.plug(&switch, "eth0", &Port::Access(1))?;
-        desk.add_address("eth0", "192.168.1.50/24")?;
+        laptop.plug(&switch, "eth0", &Port::Access(1))?;
+        laptop.add_address("eth0", "192.168.1.50/24")?;
         server.plug(&switch, "eth0", &Port::Access(215))?;
         server.add_address("eth0", "192.168.215.50/24")?;
-        Ok(Self { switch, host, trunk, desk, server, far, _router: router })
+        Ok(Self { switch, host, trunk, laptop, server, far, _router: router })
     }
 }
 
 /// Shows the docker host before anything was done to it; its links.
 pub(super) fn show(player: &mut Player<'_>, stage: &Stage) -> Result<Vec<String>, Error> {
     say(MAP);
-    player.section("The docker host, before");
-    player.prints("ip route", "a default route by the LAN's router", &["default via 192.168.1.1 dev eth0"])?;
-    player.prints("ip a show eth0", "the host's own address", &["inet 192.168.1.250/24"])?;
+    player.section("Initial state of the host");
+    player.prints("ip route", "the default route uses the LAN router", &["default via 192.168.1.1 dev eth0"])?;
+    player.prints("ip a show eth0", "the host has a LAN address", &["inet 192.168.1.250/24"])?;
     let links = links(stage)?;
     player.run("ip -br link")?;
-    player.expect("nothing but lo, eth0 and eth1", links == ["eth0", "eth1", "lo"]);
-    player.prints("trunkline status", "the daemon answers", &[])?;
+    player.expect("the only interfaces are lo, eth0 and eth1", links == ["eth0", "eth1", "lo"]);
+    player.prints("trunkline status", "the daemon is running", &[])?;
     Ok(links)
 }
 

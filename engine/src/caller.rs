@@ -21,6 +21,9 @@ impl Caller {
     }
 
     pub(crate) fn refused(self, what: impl std::fmt::Display) -> Error {
-        Error::Forbidden(format!("{what} is not user {}'s: run this as root", self.uid))
+        Error::Forbidden(format!(
+            "permission denied: {what} does not belong to user {}; hint: run the command as root",
+            self.uid
+        ))
     }
 }

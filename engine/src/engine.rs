@@ -71,7 +71,7 @@ impl Engine {
         raw_local: Arc<dyn Store>,
         hearing: Ender,
     ) -> Result<Self, Error> {
-        let stores = config.store_servers.iter().map(|server| (server.ip(), "this host's store".to_owned()));
+        let stores = config.store_servers.iter().map(|server| (server.ip(), "used by the shared store".to_owned()));
         let services = config.services.into_iter().chain(stores).collect();
         let name_followers = Arc::new(NameFollowers::default());
         let state = State {
@@ -172,9 +172,11 @@ impl Engine {
         let (object, action) = kind.words();
         let attributes: BTreeMap<_, _> = attributes.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect();
         let short = id.get(..12).unwrap_or(id);
+        // Quoting escapes control characters in the values.
+        let details = || attributes.iter().map(|(key, value)| format!(" {key}={value:?}")).collect::<String>();
         match kind.is_trouble() {
-            true => tracing::warn!(object, action, id = short, name, ?attributes),
-            false => tracing::info!(object, action, id = short, name, ?attributes),
+            true => tracing::warn!(object, action, id = short, name, "event{}", details()),
+            false => tracing::info!(object, action, id = short, name, "event{}", details()),
         }
         let (time, id, name) = (now(), id.into(), name.into());
         self.events.push(kind, Event { time, object: object.into(), action: action.into(), id, name, attributes });

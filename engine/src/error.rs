@@ -1,6 +1,10 @@
 //! What can go wrong, for one line to a user.
 
-use model::view::Reason;
+mod code;
+
+pub use code::{ObjectKind, store_error_code};
+
+use model::ErrorCode;
 use std::path::PathBuf;
 
 /// What a front end is to make of an error.
@@ -31,16 +35,16 @@ pub enum Error {
     #[error(transparent)]
     Plan(Box<plan::Error>),
     /// Addresses.
-    #[error("network {network}: {source}")]
+    #[error("{context}: {source}")]
     Ipam {
-        /// The network.
-        network: String,
+        /// The network, pool or operation that the error is about.
+        context: String,
         /// The address plan's reason.
         #[source]
         source: Box<ipam::Error>,
     },
     /// The kernel.
-    #[error("{operation} {object}: {source}")]
+    #[error("failed to {operation} {object}: {source}")]
     Kernel {
         /// What was wanted.
         operation: &'static str,
@@ -51,7 +55,7 @@ pub enum Error {
         source: Box<kernel::Error>,
     },
     /// The store.
-    #[error("{operation} {object}: {source}")]
+    #[error("failed to {operation} {object}: {source}")]
     Store {
         /// What was wanted.
         operation: &'static str,
@@ -62,7 +66,7 @@ pub enum Error {
         source: Box<store::Error>,
     },
     /// A record in the store that this program can't read.
-    #[error("record {key} in the store cannot be read: {reason}")]
+    #[error("invalid record {key} in the store: {reason}")]
     Record {
         /// Its key.
         key: String,
@@ -70,7 +74,7 @@ pub enum Error {
         reason: String,
     },
     /// A file of the run directory.
-    #[error("{operation} {}: {reason}", path.display())]
+    #[error("failed to {operation} {}: {reason}", path.display())]
     Intents {
         /// What was tried.
         operation: &'static str,
@@ -83,24 +87,24 @@ pub enum Error {
     #[error("{object} {name} not found{hint}")]
     NotFound {
         /// network, endpoint, sandbox, process.
-        object: &'static str,
+        object: ObjectKind,
         /// As asked for.
         name: String,
         /// Where to look, if that helps.
         hint: &'static str,
     },
     /// No such object, and one whose name is much like it.
-    #[error("{object} {name} not found: did you mean {nearest}?")]
+    #[error("{object} {name} not found; hint: did you mean {nearest}?")]
     Misspelt {
         /// network, sandbox, host.
-        object: &'static str,
+        object: ObjectKind,
         /// As asked for.
         name: String,
         /// The name that is there.
         nearest: String,
     },
     /// The shared store is away, and the network cannot be made, changed or removed without it.
-    #[error("network {network}: the store is away ({reason}): try again when it is back")]
+    #[error("network {network}: the store is unreachable: {reason}; hint: try again when the store is available")]
     Away {
         /// The network.
         network: String,
@@ -109,8 +113,8 @@ pub enum Error {
     },
     /// The shared store is away, and this host holds no address of its own to give.
     #[error(
-        "network {network}: the store is away ({reason}), and no endpoint that left this host has an address there \
-         that could be used again: try again when the store is back"
+        "network {network}: the store is unreachable and this host has no released IP address to reuse: {reason}; \
+         hint: try again when the store is available"
     )]
     AwayAddress {
         /// The network.
@@ -119,7 +123,9 @@ pub enum Error {
         reason: String,
     },
     /// The shared store is away, and only it can release what a host held.
-    #[error("remove host {host}: the store is away ({reason}): try again when it is back")]
+    #[error(
+        "failed to remove host {host}: the store is unreachable: {reason}; hint: try again when the store is available"
+    )]
     AwayHost {
         /// The host.
         host: String,
@@ -135,19 +141,19 @@ pub enum Error {
         reason: String,
     },
     /// It does not go with what is there.
-    #[error("{0}")]
-    Conflict(String),
+    #[error("{1}")]
+    Conflict(ErrorCode, String),
     /// It names what belongs to another user.
     #[error("{0}")]
     Forbidden(String),
     /// The request is wrong in itself.
-    #[error("{0}")]
-    Invalid(String),
+    #[error("{1}")]
+    Invalid(ErrorCode, String),
     /// What this host could not do, or a fault of Trunkline's own.
     #[error("{0}")]
     Internal(String),
     /// What is to be attached is the host's own namespace.
-    #[error("{} is the host's own network namespace: give a process or a path of another one", path.display())]
+    #[error("{} is the host's network namespace; hint: specify a process or path in another one", path.display())]
     HostNamespace {
         /// As given.
         path: PathBuf,
@@ -155,10 +161,22 @@ pub enum Error {
     /// There is no network namespace where a request says.
     #[error(transparent)]
     NoNamespace(Box<kernel::Error>),
+    /// A network has no parent interface, and the dummy interface that replaces it could not be created.
+    #[error(
+        "network {network} has no parent interface, and creating an isolated network failed: {source}; hint: to \
+         connect to a LAN instead, add -o parent=INTERFACE"
+    )]
+    IsolatedNetwork {
+        /// The network name.
+        network: String,
+        /// The kernel error.
+        #[source]
+        source: Box<kernel::Error>,
+    },
     /// A network is there, and not as a request defines it.
     #[error(
-        "network {network} is there already, and {difference}: change the definition, give it another name, or remove \
-         the network with `trunkline network rm {network}`"
+        "network {network} already exists with different settings: {difference}; hint: match the existing settings, \
+         choose another name, or run `trunkline network rm {network}`"
     )]
     DefinedOtherwise {
         /// The network.
@@ -172,9 +190,9 @@ impl Error {
     /// What a front end is to make of it.
     pub fn kind(&self) -> Kind {
         match self {
-            Self::Model(_) | Self::Invalid(_) => Kind::Invalid,
+            Self::Model(_) | Self::Invalid(..) => Kind::Invalid,
             Self::HostNamespace { .. } | Self::NoNamespace(_) => Kind::Invalid,
-            Self::Conflict(_) | Self::DefinedOtherwise { .. } => Kind::Conflict,
+            Self::Conflict(..) | Self::DefinedOtherwise { .. } => Kind::Conflict,
             Self::Plan(refused) if matches!(**refused, plan::Error::ParentTaken { .. }) => Kind::Conflict,
             Self::Plan(_) => Kind::Invalid,
             Self::Ipam { source, .. } => match **source {
@@ -183,7 +201,7 @@ impl Error {
                 _ => Kind::Invalid,
             },
             Self::Away { .. } | Self::AwayAddress { .. } | Self::AwayHost { .. } => Kind::Unavailable,
-            Self::Kernel { .. } | Self::NoLease { .. } => Kind::Unavailable,
+            Self::Kernel { .. } | Self::IsolatedNetwork { .. } | Self::NoLease { .. } => Kind::Unavailable,
             Self::Store { source, .. } if source.is_conflict() => Kind::Conflict,
             Self::Store { .. } => Kind::Unavailable,
             Self::Record { .. } | Self::Intents { .. } | Self::Internal(_) => Kind::Internal,
@@ -192,17 +210,9 @@ impl Error {
         }
     }
 
-    /// Why, for programs, where they may want to know more than the kind.
-    pub fn reason(&self) -> Option<Reason> {
-        match self {
-            Self::HostNamespace { .. } => Some(Reason::HostNamespace),
-            Self::NoNamespace(_) => Some(Reason::NoNamespace),
-            Self::DefinedOtherwise { .. } => Some(Reason::DefinedOtherwise),
-            Self::Ipam { source, .. } if matches!(**source, ipam::Error::Exhausted { .. }) => {
-                Some(Reason::PoolExhausted)
-            }
-            _ => None,
-        }
+    /// Returns whether the network has no free IP address.
+    pub(crate) fn is_network_full(&self) -> bool {
+        matches!(self, Self::Ipam { source, .. } if matches!(**source, ipam::Error::Exhausted { .. }))
     }
 
     /// The key whose condition did not hold in the store, if that was the reason.
@@ -248,8 +258,13 @@ impl Error {
     }
 
     pub(crate) fn ipam(network: impl ToString) -> impl FnOnce(ipam::Error) -> Self {
-        let network = network.to_string();
-        move |source| Self::Ipam { network, source: Box::new(source) }
+        Self::ipam_in(format!("network {}", network.to_string()))
+    }
+
+    /// Wraps an IPAM error with a prefix that says where it occurred.
+    pub(crate) fn ipam_in(context: impl Into<String>) -> impl FnOnce(ipam::Error) -> Self {
+        let context = context.into();
+        move |source| Self::Ipam { context, source: Box::new(source) }
     }
 }
 

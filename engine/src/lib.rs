@@ -41,7 +41,7 @@ pub use docker::network::EngineNetwork;
 pub use docker::pool::{Pool, PoolRequest};
 pub use driver::test_link::TestLink;
 pub use engine::Engine;
-pub use error::{Error, Kind};
+pub use error::{Error, Kind, ObjectKind, store_error_code};
 pub use integrity::guard::validate_write;
 pub use parts::events::{Follower, KEPT as EVENTS_KEPT, News};
 pub use state::pools::PoolId;

@@ -2,7 +2,7 @@
 //! begun and not finished names nothing: `db` is a name, and also the beginning of many identifiers, and what `rm db`
 //! removed would be chance.
 
-use crate::Error;
+use crate::{Error, ObjectKind};
 use model::Name;
 
 /// As many digits as listings print of an identifier.
@@ -24,13 +24,13 @@ pub(crate) fn refuse_id_as_name(kind: &'static str, name: &Name) -> Result<(), E
     if !is_hex || ![SHOWN, WHOLE].contains(&text.len()) {
         return Ok(());
     }
-    let reason = "12 or 64 hexadecimal digits are an identifier: add another character";
+    let reason = "a name of 12 or 64 hexadecimal digits could be mistaken for an ID; hint: add another character";
     Err(model::Error::Name { kind, name: text.into(), reason }.into())
 }
 
 /// The one object that is meant. `all` are identifiers, names and objects.
 pub(crate) fn find<'a, T>(
-    object: &'static str,
+    object: ObjectKind,
     reference: &str,
     all: impl Iterator<Item = (&'a str, &'a str, T)>,
     hint: &'static str,
@@ -77,7 +77,7 @@ mod tests {
         let all = [(ids[0].as_str(), "lan"), (ids[1].as_str(), "dbdbdbdbdbdb")];
         let found = |reference: &str| {
             let all = all.iter().map(|(id, name)| (*id, *name, *name));
-            find("network", reference, all, "").map_err(|error| error.to_string())
+            find(ObjectKind::Network, reference, all, "").map_err(|error| error.to_string())
         };
         assert_eq!(found("lan").unwrap(), "lan");
         assert_eq!(found(&ids[0]).unwrap(), "lan");
@@ -86,6 +86,6 @@ mod tests {
         for begun in ["d", "db", &ids[0][..11], &ids[0][..13], &ids[0][..63], ""] {
             assert!(found(begun).unwrap_err().starts_with(&format!("network {begun} not found")));
         }
-        assert_eq!(found("lna").unwrap_err(), "network lna not found: did you mean lan?");
+        assert_eq!(found("lna").unwrap_err(), "network lna not found; hint: did you mean lan?");
     }
 }

@@ -7,10 +7,10 @@ use crate::parts::locks::Lock;
 use crate::place::place;
 use crate::state::phase::Phase;
 use crate::system::{entropy, now};
-use crate::{Caller, Engine, Error, records, reference};
+use crate::{Caller, Engine, Error, ObjectKind, records, reference};
 use model::request::{ExitReport, SandboxRequest};
 use model::view::SandboxView;
-use model::{Endpoint, Name, NameKind, NamespaceId, Sandbox, SandboxId, SandboxStatus};
+use model::{Endpoint, ErrorCode, Name, NameKind, NamespaceId, Sandbox, SandboxId, SandboxStatus};
 use store::Txn;
 
 impl Engine {
@@ -30,7 +30,7 @@ impl Engine {
         let made = self.carry_out_start(request, &sandbox);
         if let Err(error) = made {
             if let Err(undo) = self.withdraw_sandbox(&sandbox) {
-                tracing::error!(sandbox = %sandbox.name, error = %undo, "a failed sandbox is still to be undone");
+                tracing::error!(sandbox = %sandbox.name, error = %undo, "failed to roll back sandbox creation");
             }
             return Err(error);
         }
@@ -42,14 +42,20 @@ impl Engine {
     fn reserve_sandbox(&self, caller: Caller, id: SandboxId, request: &SandboxRequest) -> Result<Sandbox, Error> {
         if request.log.is_some() && !caller.is_root() {
             // `logs` reads the file as root, and `rm` removes it.
-            return Err(Error::Forbidden("only a process that root started may have a log: leave `log` out".into()));
+            return Err(Error::Forbidden(
+                "only processes started by root can have a log file; hint: omit the `log` field".into(),
+            ));
         }
         let wanted = if request.name.is_empty() { format!("sb-{}", id.short()) } else { request.name.clone() };
         let name = Name::new(NameKind::Sandbox, &wanted)?;
         reference::refuse_id_as_name("sandbox", &name)?;
         let found = self.locate(&model::request::Target::Pid(request.pid))?;
         self.check_named(caller, &found)?;
-        let gone = || Error::NotFound { object: "process", name: request.pid.to_string(), hint: ": it has ended" };
+        let gone = || Error::NotFound {
+            object: ObjectKind::Process,
+            name: request.pid.to_string(),
+            hint: "; hint: check that it is still running",
+        };
         let sandbox = Sandbox {
             id,
             name,
@@ -66,9 +72,12 @@ impl Engine {
         if let Some(other) = state.sandboxes.values().find(|s| s.name == sandbox.name) {
             let (name, id) = (&other.name, other.id.short());
             let force = if other.status == SandboxStatus::Running { "-f " } else { "" };
-            return Err(Error::Conflict(format!(
-                "sandbox name {name} is in use by {id}: remove it with `trunkline rm {force}{name}`"
-            )));
+            return Err(Error::Conflict(
+                ErrorCode::SandboxExists,
+                format!(
+                    "sandbox name {name} is already in use by {id}; hint: remove it with `trunkline rm {force}{name}`"
+                ),
+            ));
         }
         state.sandboxes.insert(sandbox.clone(), Phase::Creating);
         Ok(sandbox)
@@ -122,7 +131,9 @@ impl Engine {
                 return self.record_end(sandbox, SandboxStatus::Exited { code, at });
             }
             Some(ended) => return Ok(ended),
-            None => return Err(Error::NotFound { object: "sandbox", name: sandbox.name.to_string(), hint: "" }),
+            None => {
+                return Err(Error::NotFound { object: ObjectKind::Sandbox, name: sandbox.name.to_string(), hint: "" });
+            }
         }
         let status = SandboxStatus::Exited { code, at: now() };
         let attributes: Vec<_> = code.map(|c| ("code", c.to_string())).into_iter().collect();
@@ -143,7 +154,7 @@ impl Engine {
         let ended = Sandbox { status: status.clone(), ..sandbox.clone() };
         let key = records::sandbox_key(sandbox);
         let txn = Txn::new().put(key.clone(), self.own_record(&key, &ended));
-        self.commit_local("record the end of sandbox", &sandbox.name, txn)?;
+        self.commit_local("record the exit of sandbox", &sandbox.name, txn)?;
         self.state().sandboxes.set_status(&ended.id, ended.status);
         self.intents.forget_exit(&sandbox.id);
         Ok(status)
@@ -161,7 +172,7 @@ impl Engine {
         };
         for sandbox in sandboxes {
             if let Err(error) = self.check_sandbox(&sandbox) {
-                tracing::error!(sandbox = %sandbox.name, %error, "its end could not be recorded yet");
+                tracing::error!(sandbox = %sandbox.name, %error, "failed to record the sandbox's exit; will retry");
             }
         }
         for endpoint in endpoints {
@@ -171,7 +182,7 @@ impl Engine {
             let id = &endpoint.id;
             let _mine = self.locks.endpoint(id);
             if let Err(error) = self.detach(id) {
-                tracing::error!(endpoint = id.short(), %error, "its sandbox is gone; it is still to be released");
+                tracing::error!(endpoint = id.short(), %error, "failed to release orphaned endpoint; will retry");
             }
         }
     }
@@ -209,10 +220,13 @@ impl Engine {
         match self.locate_process(sandbox.process.pid) {
             Ok(at) if at.process == Some(sandbox.process) => {
                 let name = &sandbox.name;
-                Err(Error::Conflict(format!(
-                    "sandbox {name} is running: stop it first (`trunkline stop {name}`), or use `trunkline rm -f \
-                     {name}`"
-                )))
+                Err(Error::Conflict(
+                    ErrorCode::SandboxRunning,
+                    format!(
+                        "sandbox {name} is still running; hint: run `trunkline stop {name}` first, or use `trunkline \
+                         rm -f {name}`"
+                    ),
+                ))
             }
             Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),

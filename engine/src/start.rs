@@ -22,9 +22,9 @@ impl Engine {
     pub fn open(config: EngineConfig, kernel: Arc<dyn Kernel>, local: Arc<dyn Store>) -> Result<Arc<Self>, Error> {
         let host = kernel
             .namespace(Path::new("/proc/thread-self/ns/net"))
-            .map_err(Error::kernel("look at", "the host's namespace"))?;
+            .map_err(Error::kernel("inspect", "the host's namespace"))?;
         // Before anything is looked at: what changes meanwhile is heard afterwards.
-        let heard = kernel.events().map_err(Error::kernel("watch", "the host's links"))?;
+        let heard = kernel.events().map_err(Error::kernel("watch", "host interfaces"))?;
         scan::restore_host_id(local.as_ref())?;
         if let Some(shared) = &config.shared {
             copied_state::look(shared.as_ref(), local.as_ref(), &host, config.lease_ttl)?;

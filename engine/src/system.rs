@@ -13,6 +13,7 @@ pub(crate) fn now() -> Timestamp {
 /// Random bytes from the kernel.
 pub(crate) fn entropy<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|e| Error::Internal(format!("no entropy from the kernel: {e}")))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|e| Error::Internal(format!("failed to get random bytes from the kernel: {e}")))?;
     Ok(bytes)
 }

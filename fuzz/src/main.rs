@@ -13,11 +13,11 @@ static TARGET: OnceLock<&'static Target> = OnceLock::new();
 /// The target, once its words are written.
 fn begin() -> &'static Target {
     let name = std::env::var("TRUNKLINE_FUZZ_TARGET").unwrap_or_default();
-    let target = targets::named(&name).unwrap_or_else(|| panic!("there is no target {name:?}"));
+    let target = targets::named(&name).unwrap_or_else(|| panic!("unknown fuzz target {name:?}"));
     if let Some(path) = std::env::var_os("TRUNKLINE_FUZZ_WORDS") {
         let escaped = |word: &&[u8]| word.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
         let lines: String = target.words.iter().map(|word| format!("\"{}\"\n", escaped(word))).collect();
-        std::fs::write(&path, lines).unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()));
+        std::fs::write(&path, lines).unwrap_or_else(|error| panic!("failed to write {}: {error}", path.display()));
     }
     target
 }

@@ -9,7 +9,7 @@ pub(crate) fn refused(error: impl Display) {
 
 /// Demands that a message is one line and drives no terminal.
 pub(crate) fn one_line(text: &str) {
-    assert!(!text.trim().is_empty(), "a message without words");
+    assert!(!text.trim().is_empty(), "message is empty");
     let control = text.chars().any(char::is_control);
-    assert!(!control, "a message of more than one line, or with control characters: {text:?}");
+    assert!(!control, "message contains a newline or control character: {text:?}");
 }

@@ -23,7 +23,7 @@ fn every_corpus_input_is_survived() {
         assert!(!inputs.is_empty(), "{} has no corpus", target.name);
         for path in inputs {
             let input = fs::read(&path).unwrap();
-            assert!(input.len() <= 4096, "{} is large", path.display());
+            assert!(input.len() <= 4096, "{} exceeds 4096 bytes", path.display());
             let survived = std::panic::catch_unwind(|| (target.run)(&input));
             assert!(survived.is_ok(), "{}", path.display());
         }

@@ -48,7 +48,7 @@ struct Seen {
 
 impl Capture {
     pub(crate) fn start(host: &str, namespace: &Sandbox, link: &str, index: u32) -> Result<Self, Error> {
-        let failed = |error: io::Error| Error::io(format!("capture on {link} of {host}"))(error);
+        let failed = |error: io::Error| Error::io(format!("capture packets on {link} of {host}"))(error);
         let socket = namespace.enter(|| open(index))?.map_err(failed)?;
         let (stopped, stop) = pipe_with(PipeFlags::CLOEXEC).map_err(|errno| failed(errno.into()))?;
         let shared = Arc::new(Shared { socket, seen: Mutex::default(), more: Condvar::new() });

@@ -44,6 +44,11 @@ impl Output {
     pub fn code(&self) -> Option<i32> {
         self.status.code()
     }
+
+    /// Returns the lines of standard error, with each `hint:` line appended to the message that it follows.
+    pub fn messages(&self) -> Vec<String> {
+        self.stderr.replace("\nhint: ", "; hint: ").lines().map(str::to_owned).collect()
+    }
 }
 
 impl fmt::Display for Output {
@@ -99,7 +104,7 @@ pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
         sender
     });
     let (sender, answer) = channel();
-    let gone = || io::Error::other("the thread that starts processes is gone");
+    let gone = || io::Error::other("the process spawner thread has exited");
     starter.send((command, sender)).map_err(|_| gone())?;
     answer.recv().map_err(|_| gone())?
 }

@@ -80,10 +80,10 @@ impl<'h> TestDaemon<'h> {
         arguments: &[A],
         state: Option<&Path>,
     ) -> Result<Self, Error> {
-        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let bin = directory.path().join("bin");
-        fs::create_dir(&bin).map_err(Error::io("make a temporary directory"))?;
-        symlink(program, bin.join("trunkline")).map_err(Error::io("link to the binary"))?;
+        fs::create_dir(&bin).map_err(Error::io("create a temporary directory"))?;
+        symlink(program, bin.join("trunkline")).map_err(Error::io("create a symlink to the binary"))?;
         let leftovers = Leftovers::watch(
             [MARK, SOCKET].map(|name| format!("{name}={}", socket(&directory).display())),
             directory.path(),
@@ -127,7 +127,9 @@ impl<'h> TestDaemon<'h> {
             return Err(self.process.ended(status));
         }
         let link = self.directory.path().join("bin/trunkline");
-        fs::remove_file(&link).and_then(|()| symlink(program, &link)).map_err(Error::io("link to the binary"))?;
+        fs::remove_file(&link)
+            .and_then(|()| symlink(program, &link))
+            .map_err(Error::io("create a symlink to the binary"))?;
         self.process.set_program(program);
         self.launch()
     }
@@ -221,7 +223,7 @@ impl<'h> TestDaemon<'h> {
     /// # Errors
     /// The directory can't be read.
     pub fn intents(&self) -> Result<usize, Error> {
-        let failed = || Error::io("read the daemon's intents");
+        let failed = || Error::io("read the daemon intent log");
         let mut under_way = 0;
         for file in fs::read_dir(self.run_dir().join("intents")).map_err(failed())? {
             let text = fs::read(file.map_err(failed())?.path()).map_err(failed())?;

@@ -87,7 +87,7 @@ impl DhcpServer {
     /// radvd on `eth0`, which says that a DHCPv6 server has the addresses.
     pub fn radvd(host: &Host) -> Result<Self, Error> {
         host.run("sysctl", ["-qw", "net.ipv6.conf.all.forwarding=1"])?;
-        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let (file, pid) = (directory.path().join("radvd.conf"), directory.path().join("pid"));
         let settings = "AdvSendAdvert on; AdvManagedFlag on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4;";
         let configuration = format!("interface eth0 {{ {settings} }};\n");
@@ -114,14 +114,14 @@ impl DhcpServer {
         (protocol, port): (&str, u16),
         arguments: impl FnOnce(&Path) -> Result<Vec<String>, Error>,
     ) -> Result<Self, Error> {
-        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let mut command = host.command(program, arguments(directory.path())?);
         command.env("KEA_PIDFILE_DIR", directory.path()).env("KEA_LOCKFILE_DIR", directory.path());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let server = Self { child: host.spawn(command)?, directory };
         let file = format!("/proc/thread-self/net/{protocol}");
         let is_taken = || fs::read_to_string(&file).is_ok_and(|sockets| sockets.contains(&format!(":{port:04X} ")));
-        until(&format!("{program} listens"), || host.enter(is_taken).unwrap_or(false));
+        until(&format!("{program} is listening"), || host.enter(is_taken).unwrap_or(false));
         Ok(server)
     }
 

@@ -49,14 +49,14 @@ impl<'h> Dockerd<'h> {
 
     /// Starts one with these arguments besides, and waits until it is ready.
     pub fn start_with<A: AsRef<str>>(host: &'h Host, arguments: &[A]) -> Result<Self, Error> {
-        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         if let Some(tree) = env::var_os(ENGINES) {
             // The host has mounts of its own. Libraries are found without the cache in /etc, which is this machine's.
             host.run("mount", [OsStr::new("--bind"), Path::new(&tree).join("usr").as_os_str(), OsStr::new("/usr")])?;
         }
         let leftovers = Leftovers::watch([(); 2].map(|()| mark(directory.path())), directory.path())?;
         let data = directory.path().join("data");
-        fs::create_dir(&data).map_err(Error::io("make a temporary directory"))?;
+        fs::create_dir(&data).map_err(Error::io("create a temporary directory"))?;
         // overlayfs does not stack on every file system, but on this one.
         host.run("mount", [OsStr::new("-t"), OsStr::new("tmpfs"), OsStr::new("tmpfs"), data.as_os_str()])?;
         let arguments = arguments.iter().map(|a| a.as_ref().to_owned()).collect();
@@ -180,7 +180,7 @@ impl<'h> Dockerd<'h> {
     }
 
     fn import(&self) -> Result<(), Error> {
-        let failed = || Error::io("make an image");
+        let failed = || Error::io("create an image");
         let (root, bin) = (self.path("image"), self.path("image/bin"));
         for directory in ["bin", "proc", "sys", "dev", "etc", "tmp"] {
             fs::create_dir_all(root.join(directory)).map_err(failed())?;

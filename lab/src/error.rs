@@ -7,15 +7,15 @@ use std::{io, path::PathBuf};
 pub enum Error {
     /// Neither root nor a user namespace.
     #[error(
-        "cannot make network namespaces: {reason}; run it as root, or as `unshare --user --map-root-user --net \
-         --mount -- COMMAND` where user namespaces are allowed"
+        "failed to create network namespaces: {reason}; hint: run as root, or use `unshare --user \
+         --map-root-user --net --mount -- COMMAND` if user namespaces are enabled"
     )]
     NotPermitted {
         /// The kernel's reason.
         reason: io::Error,
     },
     /// The kernel refused a change of links, addresses or routes.
-    #[error("cannot {op}: {reason}")]
+    #[error("failed to {op}: {reason}")]
     Refused {
         /// What was to be done, with the objects' names.
         op: String,
@@ -25,7 +25,7 @@ pub enum Error {
         errno: i32,
     },
     /// There is no such link.
-    #[error("host {host} has no link {link}")]
+    #[error("interface {link} not found on host {host}")]
     NoLink {
         /// The host.
         host: String,
@@ -33,7 +33,7 @@ pub enum Error {
         link: String,
     },
     /// A system call or a file.
-    #[error("cannot {op}: {source}")]
+    #[error("failed to {op}: {source}")]
     Io {
         /// What was to be done.
         op: String,
@@ -41,7 +41,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A program is not installed.
-    #[error("cannot run {program} on {host}: {source}")]
+    #[error("failed to run {program} on {host}: {source}")]
     Program {
         /// The program.
         program: String,
@@ -51,7 +51,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A program failed that had to succeed.
-    #[error("`{command}` on {host} ended with {status}: {stderr}")]
+    #[error("`{command}` on {host} failed ({status}): {stderr}")]
     Failed {
         /// The command with its arguments.
         command: String,
@@ -63,7 +63,7 @@ pub enum Error {
         stderr: String,
     },
     /// An address or prefix that is none.
-    #[error("{text:?} is no {expected}")]
+    #[error("{text:?} is not a valid {expected}")]
     Syntax {
         /// As written.
         text: String,
@@ -71,7 +71,7 @@ pub enum Error {
         expected: &'static str,
     },
     /// The daemon ended before it was ready, or while it was needed.
-    #[error("the daemon {program} on {host} ended with {status}: {log}", program = .program.display())]
+    #[error("daemon {program} on {host} exited ({status}): {log}", program = .program.display())]
     DaemonEnded {
         /// The binary.
         program: PathBuf,
@@ -83,7 +83,7 @@ pub enum Error {
         log: String,
     },
     /// A server is not ready after a long while.
-    #[error("the server {program} on {host} is not ready: {log}", program = .program.display())]
+    #[error("timed out waiting for {program} to start on {host}: {log}", program = .program.display())]
     NotReady {
         /// The binary.
         program: PathBuf,
@@ -93,19 +93,19 @@ pub enum Error {
         log: String,
     },
     /// No loopback address is free for a server.
-    #[error("no loopback address is free for another server")]
+    #[error("no free loopback address for the test server")]
     NoAddress,
     /// The binary under test is unknown.
     #[error(
-        "the environment variable {variable} names no binary: run `cargo xtask test`, or build it and set the \
-         variable to its path"
+        "{variable} does not point to a binary; hint: run `cargo xtask test`, or build the binary and set \
+         the variable to its path"
     )]
     NoProgram {
         /// The variable.
         variable: &'static str,
     },
     /// A link on which frames were captured is gone or down.
-    #[error("the capture on {link} of {host} ended: {source}")]
+    #[error("packet capture on {link} of {host} stopped: {source}")]
     CaptureEnded {
         /// The host or switch.
         host: String,

@@ -71,6 +71,10 @@ impl Host {
     pub fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = Command::new(program);
         command.args(arguments);
+        // The user's proxy is not reachable from a lab network.
+        for variable in ["http_proxy", "https_proxy", "all_proxy"] {
+            command.env_remove(variable).env_remove(variable.to_uppercase());
+        }
         command::place(&mut command, &self.namespace, &self.mounts);
         command
     }
@@ -109,7 +113,7 @@ impl Host {
 
     /// Connects a new link to another host directly; both ends are up.
     pub fn wire(&self, link: &str, other: &Self, other_link: &str) -> Result<(), Error> {
-        let op = || format!("connect link {link} of {} to {other_link} of {}", self.name, other.name);
+        let op = || format!("connect interface {link} on {} to {other_link} on {}", self.name, other.name);
         self.netlink.ask(op, links::veth(link, other_link, other.namespace.raw_fd()), NEW)?;
         self.set_up(link)?;
         other.set_up(other_link)
@@ -117,25 +121,25 @@ impl Host {
 
     /// Makes a dummy, down.
     pub fn add_dummy(&self, link: &str) -> Result<(), Error> {
-        self.netlink.ask(|| self.op("add dummy", link), links::dummy(link), NEW)
+        self.netlink.ask(|| self.op("add dummy interface", link), links::dummy(link), NEW)
     }
 
     /// Makes an 802.1Q sub-interface by hand, down.
     pub fn add_vlan(&self, lower: &str, link: &str, id: u16) -> Result<(), Error> {
         let lower = self.index(lower)?;
-        self.netlink.ask(|| self.op("add VLAN link", link), links::vlan(link, lower, id), NEW)
+        self.netlink.ask(|| self.op("add VLAN interface", link), links::vlan(link, lower, id), NEW)
     }
 
     /// Sets a link up.
     pub fn set_up(&self, link: &str) -> Result<(), Error> {
         let index = self.index(link)?;
-        self.netlink.ask(|| self.op("set up", link), links::set_state(index, true), 0)
+        self.netlink.ask(|| self.op("bring up", link), links::set_state(index, true), 0)
     }
 
     /// Sets a link down.
     pub fn set_down(&self, link: &str) -> Result<(), Error> {
         let index = self.index(link)?;
-        self.netlink.ask(|| self.op("set down", link), links::set_state(index, false), 0)
+        self.netlink.ask(|| self.op("bring down", link), links::set_state(index, false), 0)
     }
 
     /// Deletes a link; it is gone on return.
@@ -147,7 +151,7 @@ impl Host {
     /// Adds an address with its prefix length (`192.168.1.2/24`).
     pub fn add_address(&self, link: &str, address: &str) -> Result<(), Error> {
         let index = self.index(link)?;
-        let parsed = parse::<IpNet>(address, "address with a prefix length")?;
+        let parsed = parse::<IpNet>(address, "IP address in CIDR notation")?;
         self.netlink.ask(|| self.op(&format!("add address {address} to"), link), links::address(index, parsed), NEW)
     }
 

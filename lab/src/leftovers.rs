@@ -45,7 +45,7 @@ impl Leftovers {
         // In a session of its own, so that an interrupt typed on the terminal does not reach it.
         // SAFETY: the closure makes one system call.
         unsafe { command.pre_exec(|| setsid().map(drop).map_err(io::Error::from)) };
-        let watch = command.spawn().map_err(Error::io("watch over the processes of a lab"))?;
+        let watch = command.spawn().map_err(Error::io("start the process cleanup watchdog"))?;
         Ok(Self { entries, watch })
     }
 

@@ -54,7 +54,7 @@ impl Mounts {
             }
             open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
         };
-        Ok(Self { file: on_a_thread(make).map_err(Error::io("make a mount namespace"))? })
+        Ok(Self { file: on_a_thread(make).map_err(Error::io("create a mount namespace"))? })
     }
 
     pub(crate) fn raw_fd(&self) -> RawFd {

@@ -15,7 +15,7 @@ pub struct NameServer<'h> {
 impl<'h> NameServer<'h> {
     /// Starts one that this daemon tells of its endpoints, with these arguments besides.
     pub fn start(daemon: &TestDaemon<'h>, flags: &[&str]) -> Result<Self, Error> {
-        let state = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let state = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let (program, socket) = (daemon.program(), daemon.run_dir().join("names.sock"));
         let [program, socket, directory] = [program, &socket, state.path()].map(|path| path.display().to_string());
         let words = ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", &program, "dns", "--names-socket"];

@@ -30,7 +30,7 @@ impl Sandbox {
     pub fn by_this_thread(home: BorrowedFd<'_>) -> Result<Self, Error> {
         let made = unshared();
         move_into_link_name_space(home, Some(LinkNameSpaceType::Network))
-            .map_err(Error::io("go back to the own network namespace"))?;
+            .map_err(Error::io("return to the original network namespace"))?;
         Self::held(made)
     }
 
@@ -49,7 +49,7 @@ impl Sandbox {
         match made {
             Ok(file) => Ok(Self { file }),
             Err(errno) if !privilege::is_capable() => Err(Error::NotPermitted { reason: errno.into() }),
-            Err(errno) => Err(Error::io("make a network namespace")(errno)),
+            Err(errno) => Err(Error::io("create a network namespace")(errno)),
         }
     }
 

@@ -49,14 +49,14 @@ impl Netlink {
         match self.socket().get(RouteNetlinkMessage::GetLink(message), read) {
             Ok(link) => Ok(link),
             Err(refusal) if refusal.errno == libc::ENODEV => Ok(None),
-            Err(refusal) => Err(refused(format!("look for link {name}"), &refusal)),
+            Err(refusal) => Err(refused(format!("look up interface {name}"), &refusal)),
         }
     }
 
     /// All links.
     pub(crate) fn links(&self) -> Result<Vec<LinkMessage>, Error> {
         let message = RouteNetlinkMessage::GetLink(LinkMessage::default());
-        self.socket().dump(message, read).map_err(|refusal| refused("list links", &refusal))
+        self.socket().dump(message, read).map_err(|refusal| refused("list interfaces", &refusal))
     }
 }
 

@@ -54,10 +54,10 @@ impl<'h> Notifying<'h> {
     pub(crate) fn launch(&mut self, mut command: Command) -> Result<(), Error> {
         let notify = self.directory.join("notify");
         let _ = fs::remove_file(&notify);
-        let ready = UnixDatagram::bind(&notify).map_err(Error::io("listen for a daemon's readiness"))?;
+        let ready = UnixDatagram::bind(&notify).map_err(Error::io("bind the readiness notification socket"))?;
         let log = OpenOptions::new().create(true).append(true).open(self.log_path());
-        let log = log.map_err(Error::io("open a daemon's log"))?;
-        let errors = log.try_clone().map_err(Error::io("open a daemon's log"))?;
+        let log = log.map_err(Error::io("open the daemon log"))?;
+        let errors = log.try_clone().map_err(Error::io("open the daemon log"))?;
         command.env("NOTIFY_SOCKET", &notify).stdin(Stdio::null()).stdout(log).stderr(errors);
         let process = Pid::from_child(self.child.insert(self.host.spawn(command)?));
         if wait_until_ready(&ready, process)? {
@@ -71,15 +71,15 @@ impl<'h> Notifying<'h> {
     pub(crate) fn end(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
         if let Some(child) = &self.child {
             // The child is not reaped yet: the pid is still its.
-            kill_process(Pid::from_child(child), signal).map_err(Error::io("end a daemon"))?;
+            kill_process(Pid::from_child(child), signal).map_err(Error::io("stop the daemon"))?;
         }
         self.reap()
     }
 
     fn reap(&mut self) -> Result<ExitStatus, Error> {
         let not_running = || io::Error::from_raw_os_error(libc::ESRCH);
-        let mut child = self.child.take().ok_or_else(not_running).map_err(Error::io("end a daemon"))?;
-        child.wait().map_err(Error::io("wait for a daemon"))
+        let mut child = self.child.take().ok_or_else(not_running).map_err(Error::io("stop the daemon"))?;
+        child.wait().map_err(Error::io("wait for the daemon"))
     }
 
     /// The process, while it runs.
@@ -103,17 +103,17 @@ impl<'h> Notifying<'h> {
 
 /// Waits for READY=1, or for the process's end: then false.
 fn wait_until_ready(ready: &UnixDatagram, process: Pid) -> Result<bool, Error> {
-    let process = pidfd_open(process, PidfdFlags::empty()).map_err(Error::io("watch a daemon"))?;
+    let process = pidfd_open(process, PidfdFlags::empty()).map_err(Error::io("monitor the daemon"))?;
     let mut message = [0; 4096];
     loop {
         let mut events = [PollFd::new(ready, PollFlags::IN), PollFd::new(&process, PollFlags::IN)];
         match poll(&mut events, None) {
             Err(rustix::io::Errno::INTR) => continue,
-            other => other.map_err(Error::io("wait for a daemon"))?,
+            other => other.map_err(Error::io("wait for the daemon"))?,
         };
         // Looked at first: it may have been ready and ended.
         if !events[0].revents().is_empty() {
-            let length = ready.recv(&mut message).map_err(Error::io("wait for a daemon"))?;
+            let length = ready.recv(&mut message).map_err(Error::io("wait for the daemon"))?;
             if message[..length].split(|byte| *byte == b'\n').any(|line| line == b"READY=1") {
                 return Ok(true);
             }

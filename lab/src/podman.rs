@@ -81,7 +81,7 @@ impl<'h> Podman<'h> {
     /// Makes it ready on the daemon's host; `plugin` is the program `trunkline-netavark`.
     pub fn start(daemon: &TestDaemon<'h>, plugin: &Path) -> Result<Self, Error> {
         let host = daemon.host();
-        let directory = TempDir::with_prefix("trunkline-podman-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-podman-").map_err(Error::io("create a temporary directory"))?;
         let tree = env::var_os(ENGINES).map_or_else(tree, PathBuf::from);
         let socket = daemon.socket();
         let words = [&tree, directory.path(), plugin, &daemon.run_dir(), &socket];
@@ -90,7 +90,7 @@ impl<'h> Podman<'h> {
         let mut command = host.command("sh", arguments);
         command.env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
         let mut output = command::run(host.name(), command)?;
-        output.command = "the preparation of Podman".into();
+        output.command = "Podman setup".into();
         let podman = Self { host, root: directory.path().join("root"), socket, _directory: directory };
         podman.succeeded(output).map(|_| podman)
     }

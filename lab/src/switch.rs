@@ -75,11 +75,11 @@ impl Switch {
         // The switch itself shall say nothing on the networks that it joins.
         namespace
             .enter(|| std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1"))?
-            .map_err(Error::io("switch IPv6 off in a switch"))?;
-        let op = || format!("add a switch's bridge{}", if vlans { " with VLAN filtering" } else { "" });
+            .map_err(Error::io("disable IPv6 on the switch"))?;
+        let op = || format!("create the switch bridge{}", if vlans { " with VLAN filtering" } else { "" });
         netlink.ask(op, links::bridge(BRIDGE, vlans), NEW)?;
         let bridge = index(&netlink, BRIDGE)?;
-        netlink.ask(|| "set a switch's bridge up".to_owned(), links::set_state(bridge, true), 0)?;
+        netlink.ask(|| "bring up the switch bridge".to_owned(), links::set_state(bridge, true), 0)?;
         Ok(Self { namespace, netlink, bridge, ports: AtomicU32::new(1) })
     }
 
@@ -92,16 +92,16 @@ impl Switch {
         };
         self.netlink.ask(op("add"), links::veth(&near, far, namespace.raw_fd()), NEW)?;
         let index = index(&self.netlink, &near)?;
-        self.netlink.ask(op("join to the bridge"), links::set_master(index, self.bridge), 0)?;
+        self.netlink.ask(op("attach"), links::set_master(index, self.bridge), 0)?;
         let vlans = match port {
             Port::Plain => None,
             Port::Access(vlan) => Some(links::port_vlans(index, Some(*vlan), &[])),
             Port::Trunk { native, tagged } => Some(links::port_vlans(index, *native, tagged)),
         };
         if let Some(message) = vlans {
-            self.netlink.ask(op("set the VLANs of"), message, 0)?;
+            self.netlink.ask(op("configure VLANs on"), message, 0)?;
         }
-        self.netlink.ask(op("set up"), links::set_state(index, true), 0)?;
+        self.netlink.ask(op("bring up"), links::set_state(index, true), 0)?;
         Ok(SwitchPort { link: near, index })
     }
 

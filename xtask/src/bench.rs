@@ -26,7 +26,7 @@ enum Benchmark {
     Cni,
     /// Start and stop a Docker container, compared with Docker's macvlan driver
     Docker,
-    /// One attach with DHCP, compared with dhclient
+    /// One attach with DHCP, compared with dhclient and netavark
     Dhcp,
     /// Memory and CPU use of an idle daemon
     Idle,

@@ -85,8 +85,9 @@ impl Layer {
 
 /// What the core may use from elsewhere: data types, dates, derives, and functions of bytes (what the gossip is
 /// wrapped in and signed with).
-const CORE_EXTERNAL: [&str; 12] = [
+const CORE_EXTERNAL: [&str; 13] = [
     "serde",
+    "schemars",
     "thiserror",
     "ipnet",
     "jiff",
@@ -154,7 +155,7 @@ fn directions(metadata: &Metadata) -> Vec<String> {
     for package in &metadata.packages {
         let directory = directory(metadata, package);
         let Some(layer) = Layer::of(directory) else {
-            violations.push(format!("{}: {directory} belongs to no layer; name it in xtask/src/deps.rs", package.name));
+            violations.push(format!("{}: {directory} has no layer; hint: add it to xtask/src/deps.rs", package.name));
             continue;
         };
         for dependency in &package.dependencies {
@@ -173,7 +174,7 @@ fn directions(metadata: &Metadata) -> Vec<String> {
 /// The rule that a dependency on a crate of ours breaks.
 fn inside(metadata: &Metadata, package: &Package, layer: Layer, dependency: &Dependency) -> Option<String> {
     let Some(target) = metadata.packages.iter().find(|p| p.name == dependency.name) else {
-        return Some("it lies outside the workspace".to_owned());
+        return Some("path dependency is outside the workspace".to_owned());
     };
     let other = Layer::of(directory(metadata, target))?;
     let test = dependency.kind.as_deref() == Some("dev");
@@ -183,8 +184,8 @@ fn inside(metadata: &Metadata, package: &Package, layer: Layer, dependency: &Dep
     }
     let allowed = if test { layer.tests_may_use(other) } else { layer.may_use(other) };
     (!allowed).then(|| {
-        let tests = if test { "the tests of " } else { "" };
-        format!("{tests}{layer:?} may not use {other:?}").to_lowercase()
+        let tests = if test { "tests in " } else { "" };
+        format!("{tests}{layer:?} must not depend on {other:?}").to_lowercase()
     })
 }
 
@@ -194,18 +195,22 @@ fn outside(layer: Layer, dependency: &Dependency, ordinary: &[&str]) -> Option<S
     let test = dependency.kind.as_deref() == Some("dev");
     match (layer, test) {
         (Core, true) if CORE_EXTERNAL.contains(&name) || CORE_TEST_EXTERNAL.contains(&name) => None,
-        (Core, true) => Some(format!("the core's tests may use only {}", CORE_TEST_EXTERNAL.join(", "))),
+        (Core, true) => Some(format!("core dev-dependencies are limited to {}", CORE_TEST_EXTERNAL.join(", "))),
         (Core, false) if CORE_EXTERNAL.contains(&name) => None,
-        (Core, false) => Some(format!("the core may use only {} from elsewhere", CORE_EXTERNAL.join(", "))),
+        (Core, false) => {
+            Some(format!("external dependencies of core crates are limited to {}", CORE_EXTERNAL.join(", ")))
+        }
+        // Behind the `schema` feature, which only the daemon enables.
+        (Api, false) if name == "schemars" => None,
         (Plugin | Api, false) if !PLUGIN_EXTERNAL.contains(&name) => Some(format!(
-            "what is started for each container may use only {} from elsewhere",
+            "external dependencies of per-container plugins are limited to {}",
             PLUGIN_EXTERNAL.join(", ")
         )),
         (Relay, false) if !RELAY_EXTERNAL.contains(&name) => {
-            Some(format!("what starts without std may use only {} from elsewhere", RELAY_EXTERNAL.join(", ")))
+            Some(format!("external dependencies of the no_std CNI shim are limited to {}", RELAY_EXTERNAL.join(", ")))
         }
         (_, true) if TEST_EXTERNAL.contains(&name) || ordinary.contains(&name) => None,
-        (_, true) => Some(format!("tests may add only {}", TEST_EXTERNAL.join(", "))),
+        (_, true) => Some(format!("test-only dependencies are limited to {}", TEST_EXTERNAL.join(", "))),
         (_, false) => None,
     }
 }
@@ -221,7 +226,7 @@ fn unsafe_code(metadata: &Metadata, read: impl Fn(&Path) -> Result<String, Error
             |target: &&Target| !target.kind.iter().any(|kind| leave.unwrap_or_default().contains(&kind.as_str()));
         for target in package.targets.iter().filter(is_root).filter(has_none) {
             if !read(&target.src_path)?.lines().any(|line| line.trim() == "#![forbid(unsafe_code)]") {
-                violations.push(format!("{}: its {} lacks #![forbid(unsafe_code)]", package.name, target.name));
+                violations.push(format!("{}: target {} is missing #![forbid(unsafe_code)]", package.name, target.name));
             }
         }
     }

@@ -16,19 +16,19 @@ use std::time::{Duration, Instant};
 /// The arguments of `attach`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How often each attaches and detaches
+    /// Number of attach and detach cycles per implementation
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
     /// Milliseconds to wait before each round, to measure an attach on an idle daemon
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pause: u64,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
-    /// Where the state of all of them is kept: on the disk whose durable commits count
+    /// Directory for state files; its disk determines the commit latency
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
 }
@@ -83,7 +83,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     host::enter_own()?;
     host::add_parents(&["ours".into(), "cni".into(), "netavark".into()])?;
     let files = tempfile::tempdir_in(&args.directory);
-    let files = files.map_err(Error::io(format!("make a directory in {}", args.directory.display())))?;
+    let files = files.map_err(Error::io(format!("create a directory in {}", args.directory.display())))?;
     let daemon = Daemon::start(&program, &args.directory)?;
     let mut contenders: [Box<dyn Contender>; 4] = [
         Box::new(Ours::by_api(&daemon)?),
@@ -154,7 +154,6 @@ fn table(figures: &[Figures], count: usize) -> String {
             times(f.detach_ratio),
         ]
     }));
-    let head =
-        format!("macvlan on a veth parent, {count} times each, in turns; ratio: the median over ours by API\n\n");
+    let head = format!("macvlan on a veth parent, {count} interleaved runs; ratio = median / Trunkline API median\n\n");
     head + &render(&rows)
 }

@@ -48,7 +48,7 @@ impl Ours {
 impl Contender for Ours {
     fn title(&self) -> String {
         match self.way {
-            Way::Api(_) => "trunkline, API (addresses, durable record)".into(),
+            Way::Api(_) => "trunkline API (with IPAM and durable commit)".into(),
             Way::Command { .. } => "trunkline network connect".into(),
         }
     }

@@ -69,7 +69,7 @@ fn disconnect(socket: &Path, container: &str) -> Result<(), Error> {
 fn address(engine: &Dockerd<'_>, container: &str) -> Result<IpAddr, Error> {
     let format = format!("{{{{(index .NetworkSettings.Networks \"{NETWORK}\").IPAddress}}}}");
     let text = engine.docker_ok(["inspect", "-f", &format, container])?;
-    text.parse().map_err(|_| Error::Wrong(format!("container {container} has the address {text:?}")))
+    text.parse().map_err(|_| Error::Wrong(format!("container {container} has invalid IP address {text:?}")))
 }
 
 /// Where an engine keeps the network's namespace, as seen from here.
@@ -78,9 +78,9 @@ fn namespace(engine: &Dockerd<'_>) -> Result<PathBuf, Error> {
     let state = engine.socket().parent().map(Path::to_owned).unwrap_or_default();
     let root = format!("/proc/{}/root{}/exec/netns", engine.pid().unwrap_or_default(), state.display());
     let short = id.get(..10).unwrap_or_default();
-    let found = std::fs::read_dir(&root).map_err(Error::io("look for the network's namespace"))?.flatten();
+    let found = std::fs::read_dir(&root).map_err(Error::io("find the overlay namespace"))?.flatten();
     let found = found.map(|entry| entry.path()).find(|path| path.to_string_lossy().ends_with(short));
-    found.ok_or_else(|| Error::Wrong(format!("the engine has no namespace of the network in {root}")))
+    found.ok_or_else(|| Error::Wrong(format!("Docker overlay namespace not found in {root}")))
 }
 
 /// What happens from now on in the network's namespace at an engine.
@@ -182,7 +182,7 @@ fn at_once(one: &Dockerd<'_>, other: &Dockerd<'_>, containers: &[String]) -> Res
         });
         let joined = connects.into_iter().map(|connect| match connect.join() {
             Ok(answered) => answered,
-            Err(_) => Err(Error::Wrong("a connect's thread ended early".into())),
+            Err(_) => Err(Error::Wrong("a network connect thread exited early".into())),
         });
         let answered = joined.collect::<Result<Vec<_>, _>>()?;
         seen?;
@@ -224,6 +224,6 @@ fn first_reply(underlay: &Underlay, namespace: &str, target: &str) -> Result<Dur
             None => {}
         }
     }
-    eprintln!("Docker's late host got no answer to {PINGS} pings: what is told is how long it had");
+    eprintln!("warning: the new Docker host got no reply to {PINGS} pings; reporting the time spent waiting");
     Ok(begin.elapsed())
 }

@@ -21,7 +21,7 @@ pub(super) fn first_pings(underlay: &Underlay, stage: &Stage<'_>, program: &Path
     for peer in &peers {
         target = attach(&mut clients, &peer.path())?.addresses.first().map(ipnet::IpNet::addr).or(target);
     }
-    let target = target.ok_or_else(|| Error::Wrong("a peer has no address".into()))?.to_string();
+    let target = target.ok_or_else(|| Error::Wrong("a peer has no IP address".into()))?.to_string();
     let mut times = Vec::new();
     for _ in 0..RUNS {
         let late = daemon(&underlay.late, program, &stage.etcd)?;
@@ -31,7 +31,10 @@ pub(super) fn first_pings(underlay: &Underlay, stage: &Stage<'_>, program: &Path
         attach(&mut client, &sandbox.path())?;
         let path = format!("--net={}", sandbox.path().display());
         let output = underlay.late.run("nsenter", [path.as_str(), "ping", "-c", "1", &target])?;
-        times.push(round_trip(&output.stdout).ok_or_else(|| Error::Wrong(format!("ping said: {}", output.stdout)))?);
+        times.push(
+            round_trip(&output.stdout)
+                .ok_or_else(|| Error::Wrong(format!("unexpected ping output: {}", output.stdout)))?,
+        );
         // The next daemon has another run directory: it would not know this one's namespace.
         detach(&mut client, &sandbox.path())?;
     }

@@ -16,16 +16,16 @@ use std::path::PathBuf;
 /// The arguments of `overlay`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many attaches are measured one by one, and how many at once
+    /// Number of attaches in each of the sequential and concurrent phases
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=200))]
     count: u16,
-    /// Leave Docker out, which is measured beside ours where Debian's docker.io 20.10 is installed
+    /// Skip the Docker comparison, which runs by default if Docker 20.10 is installed
     #[arg(long)]
     without_docker: bool,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
 }
@@ -129,19 +129,19 @@ fn table(figures: &Figures, count: usize) -> String {
     let heading = ["ms", "n", "p50", "p95", "p99", "max"].map(str::to_owned).to_vec();
     let rows = [
         heading,
-        row("a durable commit on this etcd", &figures.commit),
-        row("first endpoint on a host, until the API answers", &figures.first_attach),
-        row("first endpoint, until its entries stand on the other", &figures.first_entries),
-        row("attach, until the API answers", &figures.attach),
-        row("from that answer, until the other host knows its name", &figures.name),
-        row("attach, until its entries stand on the other host", &figures.entries),
-        row("detach, until they are gone from there", &figures.gone),
-        row(&format!("{count} at once, until the API answers"), &figures.burst_attach),
-        row(&format!("{count} at once, until the entries stand"), &figures.burst_entries),
-        row("first ping of a host that joined late", &figures.late_first_ping),
+        row("durable etcd commit", &figures.commit),
+        row("first attach on a host: API response", &figures.first_attach),
+        row("first attach on a host: remote entries installed", &figures.first_entries),
+        row("attach: API response", &figures.attach),
+        row("API response to remote DNS resolution", &figures.name),
+        row("attach: remote entries installed", &figures.entries),
+        row("detach: remote entries removed", &figures.gone),
+        row(&format!("{count} concurrent: API response"), &figures.burst_attach),
+        row(&format!("{count} concurrent: remote entries installed"), &figures.burst_entries),
+        row("first ping from a newly joined host", &figures.late_first_ping),
     ];
     let beside = figures.docker.as_ref().map(|docker| beside(figures, docker, count)).unwrap_or_default();
-    format!("an overlay between two hosts on etcd\n\n{}{beside}", render(&rows))
+    format!("Overlay network between two hosts, using etcd\n\n{}{beside}", render(&rows))
 }
 
 /// Docker's figures, and how many times ours they are.
@@ -152,15 +152,15 @@ fn beside(figures: &Figures, docker: &Docker, count: usize) -> String {
         let cells = [name.to_owned(), theirs.count.to_string()].into_iter().chain(figures).chain(ratios);
         cells.collect::<Vec<_>>()
     };
-    let heading = ["ms", "n", "p50", "p95", "max", "/ ours p50", "/ ours p95"].map(str::to_owned).to_vec();
+    let heading = ["ms", "n", "p50", "p95", "max", "p50 ratio", "p95 ratio"].map(str::to_owned).to_vec();
     let rows = [
         heading,
-        row("network connect, until the API answers", &docker.attach, &figures.attach),
-        row("network connect, until its entries stand on the other host", &docker.entries, &figures.entries),
-        row("network disconnect, until they are gone from there", &docker.gone, &figures.gone),
-        row(&format!("{count} at once, until the API answers"), &docker.burst_attach, &figures.burst_attach),
-        row(&format!("{count} at once, until the entries stand"), &docker.burst_entries, &figures.burst_entries),
-        row("first ping of a host that joined late", &docker.late_first_ping, &figures.late_first_ping),
+        row("network connect: API response", &docker.attach, &figures.attach),
+        row("network connect: remote entries installed", &docker.entries, &figures.entries),
+        row("network disconnect: remote entries removed", &docker.gone, &figures.gone),
+        row(&format!("{count} concurrent: API response"), &docker.burst_attach, &figures.burst_attach),
+        row(&format!("{count} concurrent: remote entries installed"), &docker.burst_entries, &figures.burst_entries),
+        row("first ping from a newly joined host", &docker.late_first_ping, &figures.late_first_ping),
     ];
-    format!("\nDocker {} on etcd, in the same run\n\n{}", docker.version, render(&rows))
+    format!("\nDocker {} with etcd, same run; ratio = Docker / Trunkline\n\n{}", docker.version, render(&rows))
 }

@@ -34,14 +34,14 @@ fn attach(client: &mut Client, namespace: &Path, name: &str) -> Result<EndpointV
 
 /// Each attached alone; the other host's endpoint asks for it from then on.
 pub(super) fn first_answers(stage: &Stage<'_>, count: usize) -> Result<Quantiles, Error> {
-    let failed = || Error::io("ask the other host's name server");
+    let failed = || Error::io("query the remote DNS server");
     let (mut here, mut there) = (client(&stage.one)?, client(&stage.other)?);
     let spec = NetworkSpec {
         name: NETWORK.into(),
         driver: "overlay".into(),
         subnets: vec!["10.62.0.0/16".into()],
         internal: true,
-        options: [("names".into(), "true".into())].into(),
+        options: [("dns".into(), "true".into())].into(),
         ..NetworkSpec::default()
     };
     here.send(&call::create_network(&spec)).map_err(Error::api("create a network"))?;
@@ -79,5 +79,5 @@ fn await_name(socket: &UdpSocket, name: &str) -> Result<(), Error> {
         // The hosts share this machine's processors.
         std::thread::sleep(PAUSE);
     }
-    Err(Error::Wrong(format!("nobody knows {name}")))
+    Err(Error::Wrong(format!("failed to resolve {name}")))
 }

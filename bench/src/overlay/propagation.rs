@@ -65,7 +65,9 @@ pub(super) fn await_event(
     let until = Instant::now() + PATIENCE;
     loop {
         let left = until.saturating_duration_since(Instant::now());
-        let (at, event) = heard.recv_timeout(left).map_err(|_| Error::Wrong("the entries never came".into()))?;
+        let (at, event) = heard
+            .recv_timeout(left)
+            .map_err(|_| Error::Wrong("timed out waiting for neighbor and FDB entries".into()))?;
         if wanted(at, &event) {
             return Ok(at);
         }

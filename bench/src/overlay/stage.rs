@@ -87,8 +87,8 @@ impl<'h> Stage<'h> {
 
     /// What happens from now on in the network's namespace on the other host.
     pub(super) fn entries_there(&self) -> Result<(Rtnl, Events), Error> {
-        let view = client(&self.other)?.send(&call::network(NETWORK)).map_err(Error::api("look at the network"))?;
-        let path = view.netns.ok_or_else(|| Error::Wrong("the network has no namespace on the other host".into()))?;
+        let view = client(&self.other)?.send(&call::network(NETWORK)).map_err(Error::api("inspect the network"))?;
+        let path = view.netns.ok_or_else(|| Error::Wrong("overlay namespace not found on the remote host".into()))?;
         let kernel = self.other.host().enter(Rtnl::open)??;
         let events = kernel.events()?;
         // As the daemon sees it: it is mounted on its host only.

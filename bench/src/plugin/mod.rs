@@ -48,5 +48,5 @@ fn cni_variables(command: &mut Command, verb: Verb, container: usize, namespace:
         .env("CNI_CONTAINERID", format!("bench{container}"))
         .env("CNI_NETNS", namespace)
         .env("CNI_IFNAME", "eth0")
-        .env("CNI_PATH", reference::DIRECTORY);
+        .env("CNI_PATH", reference::plugin_directory());
 }

@@ -3,19 +3,18 @@
 
 use super::{Plugin, Verb};
 use crate::Error;
+use crate::peer::NetavarkBinary;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-/// Where Debian puts it.
-const PROGRAM: &str = "/usr/lib/podman/netavark";
 
 /// The first of the addresses that it is given.
 const FIRST: Ipv4Addr = Ipv4Addr::new(10, 63, 0, 2);
 
 /// netavark.
 pub(crate) struct Netavark {
+    binary: NetavarkBinary,
     directory: PathBuf,
     parent: String,
 }
@@ -26,10 +25,8 @@ impl Netavark {
     /// # Errors
     /// Names the package, if it is not there.
     pub(crate) fn new(directory: &Path, parent: &str) -> Result<Self, Error> {
-        if !Path::new(PROGRAM).is_file() {
-            return Err(Error::NotInstalled { program: PROGRAM.into(), package: "netavark" });
-        }
-        Ok(Self { directory: directory.join("netavark"), parent: parent.to_owned() })
+        let binary = NetavarkBinary::find()?;
+        Ok(Self { binary, directory: directory.join("netavark"), parent: parent.to_owned() })
     }
 
     fn configuration(&self, container: usize) -> Value {
@@ -59,7 +56,7 @@ impl Netavark {
 
 impl Plugin for Netavark {
     fn title(&self) -> String {
-        "netavark macvlan (addresses given to it)".into()
+        format!("netavark {} (macvlan, no IPAM)", self.binary.version)
     }
 
     fn request(&self, verb: Verb, container: usize, namespace: &Path) -> (Command, String) {
@@ -67,8 +64,8 @@ impl Plugin for Netavark {
             Verb::Attach => "setup",
             Verb::Detach => "teardown",
         };
-        let mut command = Command::new(PROGRAM);
-        command.arg("--config").arg(&self.directory).arg(word).arg(namespace);
+        let mut command = Command::new(&self.binary.program);
+        command.args(&self.binary.args).arg("--config").arg(&self.directory).arg(word).arg(namespace);
         (command, self.configuration(container).to_string())
     }
 }

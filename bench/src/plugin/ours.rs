@@ -39,7 +39,7 @@ impl Ours {
             return Ok(path);
         }
         Err(Error::Wrong(
-            "no trunkline-cni: run `cargo xtask bench cni`, or name it with --plugin or TRUNKLINE_CNI_BIN".into(),
+            "trunkline-cni not found; hint: run `cargo xtask bench cni`, or set --plugin or TRUNKLINE_CNI_BIN".into(),
         ))
     }
 }

@@ -2,16 +2,21 @@
 //! "Parameters": the request in the environment, the configuration on standard input).
 
 use super::{Plugin, Verb, cni_variables};
-use crate::Error;
-use std::path::Path;
+use crate::{Error, peer};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where Debian puts them.
-pub(super) const DIRECTORY: &str = "/usr/lib/cni";
+/// Returns the directory that contains the plugins.
+///
+/// They run directly on the host's glibc, because macvlan executes host-local itself.
+pub(super) fn plugin_directory() -> PathBuf {
+    peer::root().join("usr/lib/cni")
+}
 
 /// The macvlan plugin.
 pub(crate) struct Reference {
     configuration: String,
+    version: String,
 }
 
 impl Reference {
@@ -20,12 +25,7 @@ impl Reference {
     /// # Errors
     /// Names the package, if the plugins are not there.
     pub(crate) fn new(directory: &Path, parent: &str) -> Result<Self, Error> {
-        for plugin in ["macvlan", "host-local"] {
-            let program = format!("{DIRECTORY}/{plugin}");
-            if !Path::new(&program).is_file() {
-                return Err(Error::NotInstalled { program, package: "containernetworking-plugins" });
-            }
-        }
+        let version = peer::version(&peer::root(), "containernetworking-plugins")?;
         let configuration = serde_json::json!({
             "cniVersion": "0.4.0",
             "name": "bench",
@@ -39,17 +39,17 @@ impl Reference {
                 "dataDir": directory.join("host-local"),
             },
         });
-        Ok(Self { configuration: configuration.to_string() })
+        Ok(Self { configuration: configuration.to_string(), version })
     }
 }
 
 impl Plugin for Reference {
     fn title(&self) -> String {
-        "CNI macvlan + host-local".into()
+        format!("CNI plugins {} (macvlan + host-local)", self.version)
     }
 
     fn request(&self, verb: Verb, container: usize, namespace: &Path) -> (Command, String) {
-        let mut command = Command::new(format!("{DIRECTORY}/macvlan"));
+        let mut command = Command::new(plugin_directory().join("macvlan"));
         cni_variables(&mut command, verb, container, namespace);
         (command, self.configuration.clone())
     }

@@ -52,7 +52,7 @@ pub(crate) struct Alone {
 pub(super) fn measure(workload: &Workload, daemon: &Daemon, scene: &Scene<'_>, base: &Path) -> Result<Alone, Error> {
     let given = |parent: &String| workload.given.contains(parent) || workload.manual.iter().any(|l| l.name == *parent);
     let network = workload.networks.iter().find(|n| n.options.get("parent").is_some_and(given));
-    let network = network.ok_or_else(|| Error::Wrong("no network is on a parent that is there before".into()))?;
+    let network = network.ok_or_else(|| Error::Wrong("no network uses a preexisting parent interface".into()))?;
     let mut client = daemon.client()?;
     let create = call::create_network(network);
     client.send(&create).map_err(Error::api(&create))?;
@@ -161,5 +161,5 @@ impl Disk {
 }
 
 fn by_redb(error: impl Into<redb::Error>) -> Error {
-    Error::Wrong(format!("redb alone: {}", error.into()))
+    Error::Wrong(format!("redb baseline failed: {}", error.into()))
 }

@@ -36,25 +36,27 @@ pub(crate) fn all_is_there(
 ) -> Result<Made, Error> {
     let networks = client.send(&call::networks()).map_err(Error::api("list the networks"))?;
     if networks.len() != workload.networks.len() {
-        return Err(Error::Wrong(format!("{} networks were made of {}", networks.len(), workload.networks.len())));
+        return Err(Error::Wrong(format!("found {} networks, expected {}", networks.len(), workload.networks.len())));
     }
     let findings = client.send(&call::check()).map_err(Error::api("check"))?;
     if let Some(finding) = findings.first() {
-        return Err(Error::Wrong(format!("check: {} {}: {}", finding.object, finding.name, finding.problem)));
+        return Err(Error::Wrong(format!("check: {} {}: {}", finding.object, finding.name, finding.message())));
     }
     let parents: BTreeMap<&str, &str> = networks.iter().map(|n| (n.name.as_str(), n.parent.as_str())).collect();
     let mut attachments = Vec::with_capacity(views.len());
     for ((spec, sandbox), view) in workload.endpoints.iter().zip(sandboxes).zip(views) {
         let seen = seen(kernel, sandbox)?;
         let wrong = |what: String| Error::Wrong(format!("endpoint {} of network {}: {what}", view.name, view.network));
-        let [link] = seen.as_slice() else { return Err(wrong(format!("{} links in its sandbox", seen.len()))) };
+        let [link] = seen.as_slice() else {
+            return Err(wrong(format!("unexpected number of interfaces in the sandbox: {}", seen.len())));
+        };
         let promised: BTreeSet<_> = view.addresses.iter().collect();
         if !link.info.up || Some(&link.info.name) != view.link.as_ref() || promised != link.addresses.iter().collect() {
-            return Err(wrong(format!("{:?} was promised and {link:?} is there", view.addresses)));
+            return Err(wrong(format!("expected {:?}, found {link:?}", view.addresses)));
         }
         for asked in spec.ip.iter().chain(&spec.ip6) {
             if !view.addresses.iter().any(|a| a.addr().to_string() == *asked) {
-                return Err(wrong(format!("{asked} was asked for and {:?} given", view.addresses)));
+                return Err(wrong(format!("requested {asked}, got {:?}", view.addresses)));
             }
         }
         let parent = parents.get(view.network.as_str()).copied().unwrap_or_default();
@@ -73,18 +75,20 @@ pub(crate) fn nothing_is_left(
     let after = links_of_host(kernel)?;
     if after != *before {
         let differ: Vec<_> = after.symmetric_difference(before).map(String::as_str).collect();
-        return Err(Error::Wrong(format!("the host's links are not what they were before: {}", differ.join(", "))));
+        return Err(Error::Wrong(format!("host interfaces differ after cleanup: {}", differ.join(", "))));
     }
     for sandbox in sandboxes {
         if let Some(link) = seen(kernel, sandbox)?.first() {
-            return Err(Error::Wrong(format!("{} is left in a sandbox", link.info.name)));
+            return Err(Error::Wrong(format!("interface {} was not removed from its sandbox", link.info.name)));
         }
     }
     let networks = client.send(&call::networks()).map_err(Error::api("list the networks"))?.len();
     let endpoints = client.send(&call::endpoints()).map_err(Error::api("list the endpoints"))?.len();
     let leftovers = client.send(&call::gc(true)).map_err(Error::api("gc"))?.len();
     if networks + endpoints + leftovers > 0 {
-        return Err(Error::Wrong(format!("left: {networks} networks, {endpoints} endpoints, {leftovers} leftovers")));
+        return Err(Error::Wrong(format!(
+            "incomplete cleanup: {networks} networks, {endpoints} endpoints, {leftovers} leftovers"
+        )));
     }
     Ok(())
 }

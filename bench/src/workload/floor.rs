@@ -130,7 +130,7 @@ impl<'a> Scene<'a> {
     }
 
     fn index(&self, name: &LinkName) -> Result<u32, Error> {
-        self.indexes.get(name).copied().ok_or_else(|| Error::Wrong(format!("there is no link {name}")))
+        self.indexes.get(name).copied().ok_or_else(|| Error::Wrong(format!("interface {name} not found")))
     }
 
     /// Whether a parent goes in the end.
@@ -198,7 +198,8 @@ impl<'a> Scene<'a> {
     pub(super) fn one(&self, hand: &mut Hand, sandbox: &Sandbox) -> Result<(Duration, Duration), Error> {
         let stays = |a: &&Attachment| a.parent().is_some_and(|p| !self.goes(p));
         let attachment = self.made.attachments.iter().find(stays);
-        let attachment = attachment.ok_or_else(|| Error::Wrong("no endpoint is on a parent that stays".into()))?;
+        let attachment =
+            attachment.ok_or_else(|| Error::Wrong("no endpoint uses a preexisting parent interface".into()))?;
         let begin = Instant::now();
         self.attach(hand, attachment, sandbox, Making::Bare)?;
         let attach = begin.elapsed();

@@ -20,28 +20,25 @@ use std::thread;
 /// The arguments of `workload`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Concurrent clients of the API, each with a connection that it keeps
+    /// Number of concurrent API clients, each with a persistent connection
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
-    /// How often everything is made and removed
+    /// Number of times to create and remove the workload
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// 50 macvlan networks on veth parents and 125 sandboxes: for kernels without VLANs
+    /// Use 50 macvlan networks on veth parents and 125 sandboxes, for kernels without VLAN support
     #[arg(long)]
     macvlan_only: bool,
-    /// The sandboxes' namespaces are made before the clock runs, ours and the floor's
+    /// Exclude namespace creation from the Trunkline and baseline timings
     #[arg(long)]
     sandboxes_beforehand: bool,
-    /// The daemon alone, without the kernel's floor beside it
-    #[arg(long)]
-    without_floor: bool,
-    /// JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// The `trunkline` to measure [env: TRUNKLINE_BIN] [default: the one beside this program]
+    /// Path to the `trunkline` binary [env: TRUNKLINE_BIN] [default: next to this binary]
     #[arg(long, value_name = "PATH")]
     daemon: Option<PathBuf>,
-    /// Where the daemon's directories are made: on the disk whose durable commits count
+    /// Directory for state files; its disk determines the commit latency
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
 }
@@ -65,13 +62,11 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         thread::sleep(floor::PAUSE);
         let (round, seen) = ours::round(&workload, &daemon, &kernel, clients, args.sandboxes_beforehand)?;
         rounds.push(round);
-        if !args.without_floor {
-            let scene = Scene::new(&seen, args.sandboxes_beforehand, &kernel)?;
-            daemon.aside(|| tries.add(&scene))?;
-        }
+        let scene = Scene::new(&seen, args.sandboxes_beforehand, &kernel)?;
+        daemon.aside(|| tries.add(&scene))?;
         made = Some(seen);
     }
-    let made = made.ok_or_else(|| Error::Wrong("there was no round".into()))?;
+    let made = made.ok_or_else(|| Error::Wrong("no rounds were run".into()))?;
     let scene = Scene::new(&made, args.sandboxes_beforehand, &kernel)?;
     let alone = alone::measure(&workload, &daemon, &scene, &args.directory)?;
     daemon.stop()?;
@@ -85,7 +80,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
 fn survivors(workload: &Workload, kernel: &Rtnl) -> Result<(), Error> {
     let links = check::links_of_host(kernel)?;
     match workload.manual.iter().find(|l| !links.contains(&l.name)) {
-        Some(lost) => Err(Error::Wrong(format!("{}, made by hand, did not survive", lost.name))),
+        Some(lost) => Err(Error::Wrong(format!("manually created interface {} was deleted", lost.name))),
         None => Ok(()),
     }
 }

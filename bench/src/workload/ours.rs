@@ -130,7 +130,7 @@ impl Sandboxes {
             Self::Beforehand(all) => {
                 let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
                 let taken = all.get_mut(n).and_then(Option::take);
-                taken.ok_or_else(|| Error::Wrong(format!("there is no sandbox {n}")))
+                taken.ok_or_else(|| Error::Wrong(format!("sandbox {n} not found")))
             }
         }
     }

@@ -98,12 +98,12 @@ impl Report {
     pub(crate) fn table(&self) -> String {
         let Self { networks, sandboxes, clients, cpus, kernel, directory, file_system, .. } = self;
         let (namespaces, objects) = match self.sandboxes_beforehand {
-            true => ("made beforehand, in no figure", "links"),
-            false => ("each made by the client that attaches it", "namespaces, links"),
+            true => ("created in advance, not timed", "interfaces"),
+            false => ("creation time included", "namespaces, interfaces"),
         };
         let mut text = format!(
-            "{networks} networks, {sandboxes} bare sandboxes ({namespaces}), {clients} clients; \
-             Linux {kernel}, {cpus} processors, store in {directory} ({file_system})\n\n"
+            "{networks} networks, {sandboxes} empty sandboxes ({namespaces}), {clients} clients; Linux \
+             {kernel}, {cpus} CPUs, store in {directory} ({file_system})\n\n"
         );
         text += &render(&self.totals());
         text += &self.floor_text(objects);
@@ -113,8 +113,8 @@ impl Report {
         text += &render(&self.one());
         if let Some(d) = self.docker_recorded {
             text += &format!(
-                "\nDocker 20.10, one such round: {} s (networks {} s, run {} s, rm {} s, network rm {} s), with a \
-                 process in each container;\nrecorded on a 2-core machine of this class, not measured in this run\n",
+                "\nDocker 20.10, one round: {} s (networks {} s, run {} s, rm {} s, network rm {} s), with a \
+             process in each container.\nRecorded earlier on a 2-core machine, not measured in this run.\n",
                 d.total_s, d.create_networks_s, d.run_s, d.remove_s, d.remove_networks_s
             );
         }
@@ -130,9 +130,9 @@ impl Report {
             "detach",
             "networks rm",
             "remove all",
-            "daemon's CPU",
-            "clients' CPU",
-            "machine's CPU",
+            "daemon CPU",
+            "client CPU",
+            "total CPU",
         ])];
         for (n, r) in self.rounds.iter().enumerate() {
             let times = [
@@ -153,36 +153,33 @@ impl Report {
 
     /// What was made, and how, to be held against the rounds.
     fn floor_text(&self, objects: &str) -> String {
-        if self.floor.create.is_empty() {
-            return String::new();
-        }
         let heading = format!(
-            "\nThe floor: the same {objects}, addresses and routes by raw rtnetlink, in place; after each round each \
-             way of creating\nonce, and the ways of removing in turn\n\n"
+            "\nBaseline: the same {objects}, addresses and routes, created with raw rtnetlink after each \
+             round.\nRatio = Trunkline / baseline.\n\n"
         );
         heading + &render(&self.beside_the_floor())
     }
 
     /// Each way of the floor, and what the daemon took over it: medians, and the best of either.
     fn beside_the_floor(&self) -> Vec<Vec<String>> {
-        let mut rows = vec![cells(&["ms", "best", "median", "worst", "ours: medians", "the best of each"])];
+        let mut rows = vec![cells(&["ms", "best", "median", "worst", "median ratio", "best ratio"])];
         let row = |name: String, spread: &Spread| vec![name, ms(spread.best), ms(spread.median), ms(spread.worst)];
         let mut add = |what: &str, ours: &Spread, floor: &BTreeMap<String, Spread>| {
             rows.push(row(what.to_owned(), ours));
             for (way, floor) in floor {
                 let over = [ratio(ours.median, floor.median), ratio(ours.best, floor.best)];
-                let line = row(format!("  floor: {way}"), floor).into_iter().chain(over.map(times));
+                let line = row(format!("  baseline: {way}"), floor).into_iter().chain(over.map(times));
                 rows.push(line.collect());
             }
         };
         add("create all", &self.create_all, &self.floor.create);
-        add("create all, with IPv6's settings and the alias", &self.create_all, &self.floor.create_declared);
+        add("create all, with IPv6 sysctls and alias", &self.create_all, &self.floor.create_declared);
         add("remove all", &self.remove_all, &self.floor.remove);
         rows
     }
 
     fn calls(&self) -> Vec<Vec<String>> {
-        let mut rows = vec![cells(&["ms, each call", "p50", "p95", "p99", "max"])];
+        let mut rows = vec![cells(&["ms per call", "p50", "p95", "p99", "max"])];
         for (n, r) in self.rounds.iter().enumerate() {
             let calls = [
                 ("network create", r.create_network),
@@ -201,16 +198,16 @@ impl Report {
             vec![name.to_owned(), ms(alone.floor_attach.p50 + commit.p50), format!("one attach: {}", times(over))]
         };
         vec![
-            cells(&["ms, one at a time, in turns", "p50", "p95", "p99", "max"]),
+            cells(&["ms, sequential, interleaved", "p50", "p95", "p99", "max"]),
             quantiles("one attach", &alone.attach),
             quantiles("one detach", &alone.detach),
-            quantiles("floor: one attach", &alone.floor_attach),
-            quantiles("floor: one DELLINK", &alone.floor_detach),
-            quantiles("durable commit (redb alone)", &alone.redb_commit),
+            quantiles("baseline: one attach", &alone.floor_attach),
+            quantiles("baseline: one DELLINK", &alone.floor_detach),
+            quantiles("durable commit (raw redb)", &alone.redb_commit),
             quantiles("durable commit (store)", &alone.store_commit),
             quantiles("durable write (fdatasync)", &alone.fdatasync),
-            sum("floor + redb's commit", &alone.redb_commit, self.attach_redb_ratio),
-            sum("floor + the store's commit", &alone.store_commit, self.attach_ratio),
+            sum("baseline + redb commit", &alone.redb_commit, self.attach_redb_ratio),
+            sum("baseline + store commit", &alone.store_commit, self.attach_ratio),
         ]
     }
 }

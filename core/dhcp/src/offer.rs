@@ -58,7 +58,7 @@ pub struct Reply {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
     /// RFC 2131 section 4.3.1 demands these.
-    #[error("DHCP server {server} offers {address} without its {missing}")]
+    #[error("DHCP server {server} offered {address} without a {missing}")]
     Missing {
         /// The server, or 0.0.0.0.
         server: Ipv4Addr,
@@ -68,7 +68,7 @@ pub enum Unusable {
         missing: &'static str,
     },
     /// No station can have such an address.
-    #[error("DHCP server {server} offers {address}, which is no host's address in a /{length}")]
+    #[error("DHCP server {server} offered {address}, which is not a valid host address in a /{length}")]
     NoHost {
         /// The server.
         server: Ipv4Addr,
@@ -78,7 +78,7 @@ pub enum Unusable {
         length: u8,
     },
     /// The network has another subnet.
-    #[error("DHCP server {server} offers {address}, which is not in the network's subnet {subnet}")]
+    #[error("DHCP server {server} offered {address}, which is outside the network's subnet {subnet}")]
     OtherSubnet {
         /// The server.
         server: Ipv4Addr,
@@ -106,7 +106,7 @@ pub enum Unusable {
         address: Ipv4Net,
     },
     /// Nobody could reach the router.
-    #[error("DHCP server {server} names router {router}, which is not in its subnet {subnet}")]
+    #[error("DHCP server {server} offered router {router}, which is outside the offered subnet {subnet}")]
     RouterOutside {
         /// The server.
         server: Ipv4Addr,

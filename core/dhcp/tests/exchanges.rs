@@ -202,17 +202,20 @@ fn what_nobody_could_live_on_is_not_taken() {
         }
     };
     let router = |s: &mut Server| s.options = vec![DhcpOption::Router(vec![[192, 0, 2, 1].into()])];
-    assert_eq!(refused(&router), "DHCP server 10.0.0.1 names router 192.0.2.1, which is not in its subnet 10.0.0.0/24");
+    assert_eq!(
+        refused(&router),
+        "DHCP server 10.0.0.1 offered router 192.0.2.1, which is outside the offered subnet 10.0.0.0/24"
+    );
     let route = |s: &mut Server| {
         let to = ("192.0.2.0/24".parse().unwrap(), [10, 9, 9, 9].into());
         s.options = vec![DhcpOption::ClasslessStaticRoute(vec![to])];
     };
-    assert!(refused(&route).contains("names router 10.9.9.9"));
-    assert_eq!(refused(&|s| s.seconds = 0), "DHCP server 10.0.0.1 offers 10.0.0.10 without its lease time");
-    assert!(refused(&|s| s.pool = vec![[10, 0, 0, 255].into()]).contains("no host's address in a /24"));
-    assert!(refused(&|s| s.pool = vec![[127, 0, 0, 5].into()]).contains("no host's address"));
+    assert!(refused(&route).contains("router 10.9.9.9"));
+    assert_eq!(refused(&|s| s.seconds = 0), "DHCP server 10.0.0.1 offered 10.0.0.10 without a lease time");
+    assert!(refused(&|s| s.pool = vec![[10, 0, 0, 255].into()]).contains("not a valid host address in a /24"));
+    assert!(refused(&|s| s.pool = vec![[127, 0, 0, 5].into()]).contains("not a valid host address"));
     let elsewhere = |s: &mut Server| s.pool = vec![[10, 7, 0, 9].into()];
-    assert!(refused(&elsewhere).contains("10.7.0.9/24, which is not in the network's subnet 10.0.0.0/16"));
+    assert!(refused(&elsewhere).contains("10.7.0.9/24, which is outside the network's subnet 10.0.0.0/16"));
 }
 
 #[test]

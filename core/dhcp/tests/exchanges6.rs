@@ -73,7 +73,7 @@ fn a_server_that_has_lost_its_records_is_asked_for_another_address() {
 fn a_server_without_an_address_says_why() {
     let mut server = server();
     server.pool.clear();
-    assert_eq!(play(&mut server, Goal::Obtain), Outcome::Unanswered(Some("who is that?".into())));
+    assert_eq!(play(&mut server, Goal::Obtain), Outcome::Unanswered(Some("no binding for this client".into())));
 }
 
 proptest! {

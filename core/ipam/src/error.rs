@@ -45,7 +45,7 @@ pub enum Error {
         subnet: IpNet,
     },
     /// A gateway of the other family.
-    #[error("invalid gateway {gateway}: subnet {subnet} is of the other address family")]
+    #[error("invalid gateway {gateway}: address family does not match subnet {subnet}")]
     GatewayFamily {
         /// The gateway.
         gateway: IpAddr,
@@ -63,7 +63,7 @@ pub enum Error {
         subnet: IpNet,
     },
     /// One network names an address twice, as gateway and auxiliary or under two auxiliary names.
-    #[error("address {address} is named twice, as {first} and as {second}: drop one of them")]
+    #[error("address {address} is specified as both {first} and {second}")]
     NamedTwice {
         /// The address.
         address: IpAddr,
@@ -73,7 +73,7 @@ pub enum Error {
         second: String,
     },
     /// Two subnets that have addresses in common where none may: of one network, or of overlays.
-    #[error("subnet {subnet} overlaps {other} of network {network}: choose another subnet")]
+    #[error("subnet {subnet} overlaps with {other} of network {network}; hint: choose a different subnet")]
     Overlap {
         /// The subnet asked for.
         subnet: IpNet,
@@ -83,7 +83,7 @@ pub enum Error {
         network: String,
     },
     /// The network is in the space already.
-    #[error("network {network} already has its address pools")]
+    #[error("address pools for network {network} already exist")]
     NetworkExists {
         /// The network.
         network: String,
@@ -95,7 +95,7 @@ pub enum Error {
         network: String,
     },
     /// The network does not have this subnet.
-    #[error("network {network} has no subnet {subnet}")]
+    #[error("subnet {subnet} does not belong to network {network}")]
     UnknownSubnet {
         /// The network.
         network: String,
@@ -112,8 +112,9 @@ pub enum Error {
     },
     /// Every address that dynamic claims may take is in use.
     #[error(
-        "no available {family} addresses on this network's address pools: {network} ({}); endpoints or machines on \
-         the LAN have them all: detach an endpoint, or make a network with another --ip-range",
+        "no available {family} addresses on this network's address pools: {network} ({}); hint: all addresses are in \
+         use by endpoints or other devices on the LAN; detach an endpoint, or create a network with a different \
+         --ip-range",
         list(ranges)
     )]
     Exhausted {
@@ -125,7 +126,7 @@ pub enum Error {
         ranges: Vec<AddressRange>,
     },
     /// An explicit address in none of the network's subnets.
-    #[error("Invalid address {address}: it does not belong to any of this network's subnets ({})", list(subnets))]
+    #[error("invalid address {address}: it does not belong to any of this network's subnets ({})", list(subnets))]
     NotInSubnets {
         /// The address.
         address: IpAddr,
@@ -141,7 +142,7 @@ pub enum Error {
         by: Holder<String>,
     },
     /// A release of an address that no endpoint of the network has.
-    #[error("address {address} is not claimed by an endpoint of network {network}{}", holder(by))]
+    #[error("address {address} is not allocated to an endpoint of network {network}{}", holder(by))]
     NotClaimed {
         /// The address.
         address: IpAddr,
@@ -151,7 +152,7 @@ pub enum Error {
         by: Option<Holder<String>>,
     },
     /// The network cannot go while endpoints have its addresses.
-    #[error("network {network} still has {claims} claimed addresses: detach its endpoints first")]
+    #[error("network {network} still has {claims} allocated addresses; hint: detach its endpoints first")]
     HasClaims {
         /// The network.
         network: String,
@@ -159,11 +160,11 @@ pub enum Error {
         claims: u64,
     },
     /// No default pool has a free block left.
-    #[error("all predefined address pools have been fully subnetted: give a subnet")]
+    #[error("all predefined address pools have been fully subnetted; hint: specify a subnet with --subnet")]
     DefaultsExhausted,
     /// A default pool that cannot be cut into blocks of the size asked for.
     #[error(
-        "invalid default address pool {base}: blocks of /{size} do not fit, the size must be between /{} and /{}",
+        "invalid default address pool {base}: subnet size /{size} must be between /{} and /{}",
         base.prefix_len(), base.max_prefix_len()
     )]
     InvalidSplit {
@@ -173,7 +174,9 @@ pub enum Error {
         size: u8,
     },
     /// A prefix that is not a locally assigned unique local one of at most 64 bits (RFC 4193).
-    #[error("invalid ULA prefix {prefix}: it must lie in fd00::/8 and be a /64 or shorter, a /48 as a rule")]
+    #[error(
+        "invalid ULA prefix {prefix}: must be within fd00::/8 and have a prefix length of at most 64 (typically 48)"
+    )]
     NotUla {
         /// The prefix.
         prefix: IpNet,
@@ -193,7 +196,7 @@ fn list(nets: &[impl ToString]) -> String {
 
 fn holder(by: &Option<Holder<String>>) -> String {
     match by {
-        Some(by) => format!(": it is the {by}"),
+        Some(by) => format!(" (in use: {by})"),
         None => String::new(),
     }
 }

@@ -35,7 +35,10 @@ fn test_predefined_pool() {
     assert_eq!(given[15], "192.168.0.0/20");
     assert_eq!(given[30], "192.168.240.0/20");
     let error = space.next_default_v4(&[]).unwrap_err();
-    assert_eq!(error.to_string(), "all predefined address pools have been fully subnetted: give a subnet");
+    assert_eq!(
+        error.to_string(),
+        "all predefined address pools have been fully subnetted; hint: specify a subnet with --subnet"
+    );
     // A subnet that is released is there again.
     space.remove_network(&"c").unwrap();
     assert_eq!(space.next_default_v4(&[]).unwrap(), net("172.19.0.0/16"));

@@ -95,8 +95,9 @@ fn pools_of_the_family_are_tried_in_order() {
     assert_eq!(order, ["10.0.1.1", "10.0.1.2", "10.0.0.1", "10.0.0.2"]);
     assert_eq!(
         next4(&mut space, "n"),
-        "no available IPv4 addresses on this network's address pools: n (10.0.1.0/30, 10.0.0.0/30); \
-         endpoints or machines on the LAN have them all: detach an endpoint, or make a network with another --ip-range"
+        "no available IPv4 addresses on this network's address pools: n (10.0.1.0/30, 10.0.0.0/30); hint: all \
+         addresses are in use by endpoints or other devices on the LAN; detach an endpoint, or create a network \
+         with a different --ip-range"
     );
     assert_eq!(next6(&mut space, "n"), "2001:db8::1");
     // A freed address of the first pool goes before the second pool's.

@@ -301,10 +301,9 @@ fn test_request_release_address_duplicate() {
     let error = space.release(&"b", claim.address).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "address 198.168.0.1 is not claimed by an endpoint of network b: it is the endpoint of \
-         network a"
+        "address 198.168.0.1 is not allocated to an endpoint of network b (in use: endpoint of network a)"
     );
     space.release(&"a", claim.address).unwrap();
     let error = space.release(&"a", claim.address).unwrap_err();
-    assert_eq!(error.to_string(), "address 198.168.0.1 is not claimed by an endpoint of network a");
+    assert_eq!(error.to_string(), "address 198.168.0.1 is not allocated to an endpoint of network a");
 }

@@ -41,7 +41,7 @@ fn test_macvlan_ipam_no_ipam() {
     assert_eq!(refused, Err(Error::NoSubnet { network: "n".into(), family: Family::V4 }));
     assert_eq!(
         space.claim(&"n", ip("10.0.0.1")).unwrap_err().to_string(),
-        "Invalid address 10.0.0.1: it does not belong to any of this network's subnets (none)"
+        "invalid address 10.0.0.1: it does not belong to any of this network's subnets (none)"
     );
     space.remove_network(&"n").unwrap();
 }
@@ -113,8 +113,9 @@ fn range_with_auxiliary_addresses_as_docker_gives_it_out() {
     }
     assert_eq!(
         next4(&mut space, "n"),
-        "no available IPv4 addresses on this network's address pools: n (10.53.0.128/29); \
-         endpoints or machines on the LAN have them all: detach an endpoint, or make a network with another --ip-range"
+        "no available IPv4 addresses on this network's address pools: n (10.53.0.128/29); hint: all addresses are in \
+         use by endpoints or other devices on the LAN; detach an endpoint, or create a network with a different \
+         --ip-range"
     );
     space.claim(&"n", ip("10.53.0.20")).unwrap();
     for (address, by) in [
@@ -147,7 +148,7 @@ fn several_subnets_as_docker_gives_them_out() {
     assert_eq!(next6(&mut space, "n"), "2001:db8:abc8::2");
     assert_eq!(
         space.claim(&"n", ip("10.0.0.1")).unwrap_err().to_string(),
-        "Invalid address 10.0.0.1: it does not belong to any of this network's subnets \
+        "invalid address 10.0.0.1: it does not belong to any of this network's subnets \
          (192.168.216.0/24, 192.168.218.0/24, 2001:db8:abc8::/64)"
     );
 }

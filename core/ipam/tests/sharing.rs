@@ -206,7 +206,7 @@ fn a_network_with_claims_stays() {
     let before = space.clone();
     assert_eq!(
         space.remove_network(&"n").unwrap_err().to_string(),
-        "network n still has 2 claimed addresses: detach its endpoints first"
+        "network n still has 2 allocated addresses; hint: detach its endpoints first"
     );
     assert_eq!(space, before);
     for claim in space.claims(&"n").unwrap() {
@@ -244,7 +244,6 @@ fn unknown_networks_and_subnets_are_errors() {
     let error = space.release(&"n", ip("10.0.0.0")).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "address 10.0.0.0 is not claimed by an endpoint of network n: it is the network address of \
-         10.0.0.0/24"
+        "address 10.0.0.0 is not allocated to an endpoint of network n (in use: network address of 10.0.0.0/24)"
     );
 }

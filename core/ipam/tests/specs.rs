@@ -39,23 +39,18 @@ fn a_spec_must_not_contradict_itself() {
             ranged(s, "2001:db8::/120"),
             "invalid ip-range 2001:db8::/120: parent subnet 10.0.0.0/24 doesn't contain ip-range",
         ),
-        (
-            reserving(spec(s), Some("::1"), &[]),
-            "invalid gateway ::1: subnet 10.0.0.0/24 is of the other address family",
-        ),
+        (reserving(spec(s), Some("::1"), &[]), "invalid gateway ::1: address family does not match subnet 10.0.0.0/24"),
         (
             reserving(spec(s), None, &[("k", "10.1.0.1")]),
             "auxiliary address: (k:10.1.0.1) must belong to the master pool: 10.0.0.0/24",
         ),
         (
             reserving(spec(s), Some("10.0.0.1"), &[("k", "10.0.0.1")]),
-            "address 10.0.0.1 is named twice, as gateway and as auxiliary address \"k\": \
-             drop one of them",
+            "address 10.0.0.1 is specified as both gateway and auxiliary address \"k\"",
         ),
         (
             reserving(spec(s), None, &[("k", "10.0.0.1"), ("l", "10.0.0.1")]),
-            "address 10.0.0.1 is named twice, as auxiliary address \"k\" and as auxiliary address \
-             \"l\": drop one of them",
+            "address 10.0.0.1 is specified as both auxiliary address \"k\" and auxiliary address \"l\"",
         ),
         (
             reserving(spec(s), Some("10.0.0.0"), &[]),
@@ -79,16 +74,16 @@ fn all_subnets_of_a_network_or_none() {
     let good = spec("10.1.0.0/24");
     assert_eq!(
         refusal(&[good.clone(), spec("10.1.0.0/25")]),
-        "subnet 10.1.0.0/25 overlaps 10.1.0.0/24 of network m: choose another subnet"
+        "subnet 10.1.0.0/25 overlaps with 10.1.0.0/24 of network m; hint: choose a different subnet"
     );
     let twice = [ranged("10.1.0.0/24", "10.1.0.0/25"), ranged("10.1.0.0/24", "10.1.0.128/25")];
-    assert!(refusal(&twice).contains("overlaps 10.1.0.0/24 of network m"));
+    assert!(refusal(&twice).contains("overlaps with 10.1.0.0/24 of network m"));
 
     let mut space = space(&[good]);
     let before = space.clone();
     assert_eq!(
         space.add_network("n", &[spec("10.2.0.0/24")]).unwrap_err().to_string(),
-        "network n already has its address pools"
+        "address pools for network n already exist"
     );
     assert!(space.add_pool("n", ranged("10.1.0.0/24", "10.1.0.0/25")).is_err());
     assert_eq!(space, before);

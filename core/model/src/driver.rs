@@ -9,6 +9,7 @@ macro_rules! mode {
         { $($(#[$vdoc:meta])* $variant:ident = $text:literal),+ $(,)? }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(rename_all = "lowercase")]
         pub enum $name { $($(#[$vdoc])* $variant),+ }
 
@@ -36,7 +37,7 @@ macro_rules! mode {
                     _ => Err(Error::OptionValue {
                         option: $option.into(),
                         value: text.into(),
-                        expected: format!("one of {} expected", [$($text),+].join(", ")),
+                        expected: format!("expected one of {}", [$($text),+].join(", ")),
                     }),
                 }
             }
@@ -49,53 +50,54 @@ macro_rules! mode {
 }
 
 mode! {
-    /// How macvlan links on one parent see each other (drivers/net/macvlan.c).
+    /// How macvlan interfaces on the same parent interface communicate.
     MacvlanMode, "macvlan_mode", Bridge, {
-        /// Links on the parent talk to each other directly.
+        /// Interfaces communicate directly.
         Bridge = "bridge",
-        /// No link on the parent hears another.
+        /// Interfaces are isolated from each other.
         Private = "private",
-        /// All frames leave by the parent; a switch must send them back.
+        /// All traffic goes through the external switch, which must support hairpin forwarding.
         Vepa = "vepa",
-        /// One link alone takes the parent over, with the parent's own MAC.
+        /// A single interface takes over the parent interface and its MAC address.
         Passthru = "passthru",
     }
 }
 
 mode! {
-    /// Where an ipvlan port switches packets (drivers/net/ipvlan). All links of one parent share
-    /// one mode: the kernel would silently switch the live ones.
+    /// The ipvlan forwarding mode. All interfaces on a parent interface must use the same mode, because the kernel
+    /// applies a change to all of them.
     IpvlanMode, "ipvlan_mode", L2, {
-        /// At layer 2 with the parent's MAC: ARP and broadcast work.
+        /// Layer 2 switching with the parent interface's MAC address. Supports ARP and broadcast.
         L2 = "l2",
-        /// Routed in the parent's namespace: no ARP, no broadcast, no netfilter there.
+        /// Layer 3 routing in the host's namespace, without ARP, broadcast or host netfilter processing.
         L3 = "l3",
-        /// As l3, and the host's netfilter sees the packets.
+        /// Like `l3`, but packets pass through the host's netfilter rules.
         L3s = "l3s",
     }
 }
 
 mode! {
-    /// Whether ipvlan links on one parent may talk to each other.
+    /// How ipvlan interfaces on the same parent interface communicate.
     IpvlanFlag, "ipvlan_flag", Bridge, {
-        /// They may.
+        /// Interfaces communicate directly.
         Bridge = "bridge",
-        /// They may not.
+        /// Interfaces are isolated from each other.
         Private = "private",
-        /// Their packets leave by the parent; a switch must send them back.
+        /// All traffic goes through the external switch, which must support hairpin forwarding.
         Vepa = "vepa",
     }
 }
 
-/// A driver by name.
+/// The name of a network driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum DriverKind {
-    /// A link of its own MAC on a parent.
+    /// Each endpoint has its own MAC address on the parent interface.
     Macvlan,
-    /// A link that shares its parent's MAC.
+    /// Endpoints share the MAC address of the parent interface.
     Ipvlan,
-    /// A VXLAN segment between hosts.
+    /// A VXLAN network that spans hosts.
     Overlay,
 }
 
@@ -121,29 +123,30 @@ impl fmt::Display for DriverKind {
     }
 }
 
-/// A driver with its settings.
+/// A network driver and its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum Driver {
-    /// macvlan.
+    /// The macvlan driver.
     Macvlan {
-        /// How links on the parent see each other.
+        /// Macvlan mode.
         mode: MacvlanMode,
     },
-    /// ipvlan.
+    /// The ipvlan driver.
     Ipvlan {
-        /// Where packets are switched.
+        /// Forwarding mode.
         mode: IpvlanMode,
-        /// Who may talk to whom.
+        /// Isolation between interfaces.
         flag: IpvlanFlag,
     },
-    /// overlay.
+    /// The overlay driver.
     Overlay {
-        /// When peers are programmed.
+        /// When remote endpoints are added to the kernel's tables.
         peers: PeersMode,
-        /// The UDP port of its VXLAN packets.
+        /// VXLAN UDP port.
         port: u16,
-        /// Where frames to other hosts are sent.
+        /// How remote endpoints are located.
         resolution: Resolution,
     },
 }

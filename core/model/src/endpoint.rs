@@ -30,15 +30,16 @@ impl EndpointInterface {
     }
 }
 
-/// A route of an endpoint, as it was asked for.
+/// A route through an endpoint's interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EndpointRoute {
-    /// Where to.
+    /// Destination prefix.
     pub destination: IpNet,
-    /// The next hop; none: the gateway of the endpoint's own subnet of that family, or the link itself.
+    /// Next hop. Defaults to the subnet's gateway, or to an on-link route if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
-    /// Its metric; none: the kernel's own.
+    /// Route metric. If omitted, the kernel's default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
 }

@@ -17,7 +17,7 @@ pub enum Error {
         reason: &'static str,
     },
     /// A link name that the kernel would not take (net/core/dev.c, `dev_valid_name`).
-    #[error("invalid link name {name:?}: {reason}")]
+    #[error("invalid interface name {name:?}: {reason}")]
     LinkName {
         /// As written.
         name: String,
@@ -33,19 +33,19 @@ pub enum Error {
         reason: &'static str,
     },
     /// A VLAN id outside 1-4094.
-    #[error("VLAN id must be between 1 and 4094, not {text:?}")]
+    #[error("invalid VLAN ID {text:?}: must be between 1 and 4094")]
     VlanId {
         /// As written.
         text: String,
     },
     /// A VNI that does not fit into 24 bits, or 0.
-    #[error("VNI must be between 1 and 16777215, not {text:?}")]
+    #[error("invalid VNI {text:?}: must be between 1 and 16777215")]
     Vni {
         /// As written.
         text: String,
     },
     /// An identifier that is not 64 hexadecimal digits.
-    #[error("invalid identifier {text:?}: 64 hexadecimal digits expected")]
+    #[error("invalid ID {text:?}: expected 64 hexadecimal digits")]
     Id {
         /// As written.
         text: String,
@@ -71,7 +71,7 @@ pub enum Error {
         meant: IpNet,
     },
     /// A gateway outside the subnets that no router of theirs is likely to have.
-    #[error("no matching subnet for gateway {gateway}: if the subnet's router has this address, add -o onlink=true")]
+    #[error("no matching subnet for gateway {gateway}; hint: to use a gateway outside the subnet, add -o onlink=true")]
     GatewayOutside {
         /// The gateway.
         gateway: std::net::IpAddr,
@@ -105,7 +105,7 @@ pub enum Error {
         second: IpNet,
     },
     /// A driver name that Trunkline does not know.
-    #[error("unknown driver {name:?}: use macvlan, ipvlan or overlay")]
+    #[error("unknown driver {name:?}; hint: use macvlan, ipvlan or overlay")]
     Driver {
         /// As written.
         name: String,
@@ -121,8 +121,10 @@ pub enum Error {
         expected: String,
     },
     /// An option that no driver knows.
-    #[error("unknown option {option:?} for driver {driver}{}", nearest.as_ref().map(|n| format!(": did you mean \
-        {n}?")).unwrap_or_default())]
+    #[error(
+        "unknown option {option:?} for driver {driver}{}",
+        nearest.as_ref().map(|n| format!("; hint: did you mean {n}?")).unwrap_or_default()
+    )]
     UnknownOption {
         /// As written.
         option: String,
@@ -135,7 +137,7 @@ pub enum Error {
     #[error("{0}")]
     Options(String),
     /// A parent that can never be one.
-    #[error("loopback interface is not a valid {driver} parent link: name the network card, such as eth0")]
+    #[error("loopback interface is not a valid {driver} parent; hint: use an Ethernet interface, such as eth0")]
     LoopbackParent {
         /// The network's driver.
         driver: String,

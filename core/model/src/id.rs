@@ -8,6 +8,8 @@ macro_rules! id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$")))]
         #[serde(try_from = "String")]
         // Shared: every index of the records, and every view of them, has copies.
         pub struct $name(Arc<str>);
@@ -59,18 +61,18 @@ macro_rules! id {
 }
 
 id! {
-    /// A network's identifier.
+    /// A network ID: 64 hexadecimal digits.
     NetworkId
 }
 id! {
-    /// An endpoint's identifier.
+    /// An endpoint ID: 64 hexadecimal digits.
     EndpointId
 }
 id! {
-    /// A host's identifier.
+    /// A host ID: 64 hexadecimal digits.
     HostId
 }
 id! {
-    /// A sandbox's identifier.
+    /// A sandbox ID: 64 hexadecimal digits.
     SandboxId
 }

@@ -5,57 +5,60 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 
-/// As whom an endpoint asks a DHCP server. It stays the same for an endpoint of the same name on the same network, so
-/// that a container that is made anew gets its address again.
+/// The DHCP client identity of an endpoint. It is stable for a given endpoint name and network, so a recreated
+/// container gets the same IP address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LeaseClient {
-    /// The MAC address that it has on the LAN: its own, or its parent's (ipvlan).
+    /// MAC address used on the LAN. With ipvlan, this is the parent interface's address.
     pub mac: MacAddr,
-    /// What its client identifier (option 61) is made of: its own MAC address, or what that would be.
+    /// Per-endpoint MAC address from which the client identifier (option 61) is derived.
     pub id: MacAddr,
-    /// Its host name (option 12), if it has a name that somebody chose.
+    /// Host name (option 12). Omitted if the endpoint's name was generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
 }
 
-/// A route that comes with a lease (option 121).
+/// A classless static route from a DHCP lease (option 121).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LeaseRoute {
-    /// Where to.
+    /// Destination prefix.
     pub destination: Ipv4Net,
-    /// The next hop; none: the link itself.
+    /// Next hop. Omitted for an on-link route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Ipv4Addr>,
 }
 
-/// A lease: the record in the host's own store.
+/// A DHCPv4 lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Lease {
-    /// Who has it.
+    /// Client identity.
     pub client: LeaseClient,
-    /// The address with its subnet's prefix length.
+    /// Leased IP address in CIDR notation.
     pub address: Ipv4Net,
-    /// The server that gave it.
+    /// IP address of the DHCP server.
     pub server: Ipv4Addr,
-    /// When it was asked for: its time counts from there (RFC 2131 section 4.4.1).
+    /// Time of the request, when the lease period starts (RFC 2131, section 4.4.1).
     pub since: Timestamp,
-    /// How long it lasts in seconds; [`Lease::FOREVER`]: it does not end.
+    /// Lease duration, in seconds. 4294967295 means that the lease never expires.
     pub seconds: u32,
-    /// After how many seconds it is to be renewed.
+    /// Renewal time (T1), in seconds after `since`.
     pub renew_after: u32,
-    /// The subnet's router.
+    /// Default gateway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Ipv4Addr>,
-    /// The routes in place of that router, if the server names any.
+    /// Classless static routes. If present, they override `gateway`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<LeaseRoute>,
-    /// The LAN's MTU in bytes.
+    /// Interface MTU, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
-    /// Name servers.
+    /// DNS servers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dns: Vec<Ipv4Addr>,
-    /// The domains in which short names are looked for.
+    /// DNS search domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub search: Vec<String>,
 }

@@ -4,8 +4,9 @@ use crate::{LeaseClient, Timestamp, hex};
 use serde::{Deserialize, Serialize};
 use std::net::Ipv6Addr;
 
-/// The identifier of a DHCPv6 server, in hexadecimal digits where it is written.
+/// A DHCPv6 unique identifier (DUID), in hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct Duid(pub Vec<u8>);
 
@@ -25,20 +26,21 @@ impl TryFrom<String> for Duid {
     }
 }
 
-/// A lease: the record in the host's own store.
+/// A DHCPv6 lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Lease6 {
-    /// Who has it.
+    /// Client identity.
     pub client: LeaseClient,
-    /// The address.
+    /// Leased IP address.
     pub address: Ipv6Addr,
-    /// The server that gave it.
+    /// DUID of the DHCPv6 server.
     pub server: Duid,
-    /// When it was asked for: its time counts from there.
+    /// Time of the request, when the lease period starts.
     pub since: Timestamp,
-    /// How long the address is valid, in seconds.
+    /// Valid lifetime, in seconds.
     pub seconds: u32,
-    /// After how many seconds it is to be renewed.
+    /// Renewal time (T1), in seconds after `since`.
     pub renew_after: u32,
 }
 

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod code;
 mod driver;
 mod endpoint;
 mod error;
@@ -25,6 +26,7 @@ mod overlay;
 mod owner;
 mod parent;
 mod port;
+mod problem;
 mod range;
 pub mod request;
 mod sandbox;
@@ -35,6 +37,7 @@ pub mod view;
 mod vlan;
 mod vni;
 
+pub use code::{ErrorCode, FindingCode, join_hint, split_hint};
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacvlanMode};
 pub use endpoint::{Attachment, Endpoint, EndpointInterface, EndpointRoute};
 pub use error::Error;
@@ -51,6 +54,7 @@ pub use overlay::{PeersMode, Resolution};
 pub use owner::{EngineKind, Owner};
 pub use parent::{Parent, ProvisionedKind, ProvisionedLink, VlanStep};
 pub use port::{PortProtocol, PublishedPorts};
+pub use problem::Problem;
 pub use range::AddressRange;
 pub use sandbox::{NamespaceId, Sandbox, SandboxProcess, SandboxStatus};
 pub use spec::{NetworkSpec, Resolved};

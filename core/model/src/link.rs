@@ -25,19 +25,19 @@ impl FromStr for LinkName {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {
         let reason = if text.is_empty() {
-            Some("it is empty")
+            Some("must not be empty")
         } else if text.len() > Self::MAX {
             Some(
-                "a name has at most 15 characters; a VLAN gets a shorter one with -o parent=NAME -o link=LOWER -o \
-                 vlan=ID",
+                "must be at most 15 characters; hint: to give a VLAN interface a shorter name, use -o parent=NAME -o \
+                 link=INTERFACE -o vlan=ID",
             )
         } else if text == "." || text == ".." {
-            Some("it is a directory's name")
+            Some("must not be '.' or '..'")
         } else if text == "all" || text == "default" {
             // include/net/ip.h, `sysctl_dev_name_is_allowed`: settings of all links, and of links to come.
-            Some("the kernel keeps it for settings of all links")
+            Some("the name is reserved by the kernel")
         } else if text.chars().any(|c| !c.is_ascii_graphic() || matches!(c, '/' | ':' | '%')) {
-            Some("white space, '/', ':', '%' and control characters are not allowed")
+            Some("must not contain whitespace, '/', ':', '%' or control characters")
         } else {
             None
         };

@@ -4,8 +4,10 @@ use crate::{Error, hex};
 use serde::{Deserialize, Serialize, Serializer};
 use std::{fmt, net::Ipv4Addr, str::FromStr};
 
-/// An Ethernet address (EUI-48).
+/// A MAC address (EUI-48), such as `02:42:c0:a8:01:0a`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(with = "String"))]
 #[serde(try_from = "String")]
 pub struct MacAddr(pub [u8; 6]);
 
@@ -48,18 +50,18 @@ impl FromStr for MacAddr {
         let mut bytes = [0; 6];
         let mut parts = text.split([':', '-']);
         for byte in &mut bytes {
-            let part = parts.next().ok_or_else(|| wrong("six bytes such as 02:42:c0:a8:01:14 expected"))?;
+            let part = parts.next().ok_or_else(|| wrong("expected six bytes, such as 02:42:c0:a8:01:14"))?;
             let digits = part.len() == 2 && part.bytes().all(|b| b.is_ascii_hexdigit());
             *byte = digits
                 .then(|| u8::from_str_radix(part, 16).ok())
                 .flatten()
-                .ok_or_else(|| wrong("each byte is two hexadecimal digits"))?;
+                .ok_or_else(|| wrong("each byte must be two hexadecimal digits"))?;
         }
         let mac = Self(bytes);
         match () {
-            () if parts.next().is_some() => Err(wrong("six bytes such as 02:42:c0:a8:01:14 expected")),
-            () if mac.is_multicast() => Err(wrong("it is a multicast address; the first byte must be even")),
-            () if bytes == [0; 6] => Err(wrong("all zeroes is no station's address")),
+            () if parts.next().is_some() => Err(wrong("expected six bytes, such as 02:42:c0:a8:01:14")),
+            () if mac.is_multicast() => Err(wrong("must not be a multicast address (the first byte must be even)")),
+            () if bytes == [0; 6] => Err(wrong("must not be all zeros")),
             () => Ok(mac),
         }
     }

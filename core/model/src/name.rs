@@ -39,11 +39,11 @@ impl Name {
     /// Checks `text` and takes it as the name of a `kind`.
     pub fn new(kind: NameKind, text: &str) -> Result<Self, Error> {
         let reason = if text.is_empty() {
-            Some("it is empty")
+            Some("must not be empty")
         } else if text.len() > Self::MAX {
-            Some("at most 128 characters are allowed")
+            Some("must be at most 128 characters")
         } else if !text.starts_with(|c: char| c.is_ascii_alphanumeric()) {
-            Some("it must start with a letter or a digit")
+            Some("must start with a letter or a digit")
         } else if !text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-')) {
             Some("only letters, digits, '_', '.' and '-' are allowed")
         } else {

@@ -4,23 +4,25 @@ use crate::{Driver, DriverKind, LinkName, Name, NetworkId, Subnet, Timestamp, Vn
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Where MAC addresses come from when none is asked for.
+/// How a MAC address is generated when none is specified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum MacPolicy {
-    /// 02:42 and the IPv4 address; random where there is none.
+    /// `02:42` followed by the IPv4 address. Random if the endpoint has no IPv4 address.
     #[default]
     Ipv4,
-    /// Random.
+    /// A random address.
     Random,
 }
 
-/// How a fresh endpoint makes itself known.
+/// Gratuitous ARP and unsolicited neighbor advertisement settings for new endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Advertise {
-    /// Messages an address, 0 to 3.
+    /// Number of announcements per IP address, from 0 to 3.
     pub count: u32,
-    /// Milliseconds between two.
+    /// Interval between announcements, in milliseconds.
     pub interval_ms: u32,
 }
 
@@ -31,32 +33,33 @@ impl Default for Advertise {
     }
 }
 
-/// The settings that a network's endpoints share.
+/// Settings that apply to all endpoints of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Settings {
-    /// The driver with its modes.
+    /// Driver and driver-specific settings.
     pub driver: Driver,
-    /// MTU in bytes; none: the parent's.
+    /// MTU in bytes. If null, it is derived from the parent or underlay interface.
     pub mtu: Option<u32>,
-    /// Where MAC addresses come from.
+    /// How MAC addresses are generated.
     pub mac: MacPolicy,
-    /// Whether the host reaches the endpoints through a shim.
+    /// Whether the host can reach the endpoints through a host-access interface.
     pub host_access: bool,
-    /// How endpoints make themselves known.
+    /// How new endpoints announce their IP addresses.
     pub advertise: Advertise,
-    /// Whether IPv6 router advertisements configure endpoints.
+    /// Whether endpoints accept IPv6 router advertisements.
     pub accept_ra: bool,
-    /// Whether IPv6 addresses go through duplicate address detection.
+    /// Whether IPv6 duplicate address detection is enabled.
     pub dad: bool,
-    /// `--internal`: no gateway, no default route.
+    /// Whether the network is internal (has no default route).
     pub internal: bool,
-    /// Whether the LAN is asked if somebody has an address before an endpoint is given it.
+    /// Whether to probe the LAN for conflicts before assigning an IP address. True if omitted.
     #[serde(default = "yes", skip_serializing_if = "is_true")]
     pub probe: bool,
-    /// Whether endpoints have their IPv4 addresses from the LAN's DHCP server.
+    /// Whether endpoints get their IPv4 addresses from the LAN's DHCP server. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dhcp: bool,
-    /// Whether its endpoints ask Trunkline's name server.
+    /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
 }
@@ -92,7 +95,7 @@ pub struct Network {
     pub subnets: Vec<Subnet>,
     /// Labels for filters.
     pub labels: BTreeMap<String, String>,
-    /// The driver options as they were written, for `inspect`.
+    /// The driver options, as returned by [`crate::option::to_stored`].
     pub options: BTreeMap<String, String>,
     /// Whether it is being removed: no endpoint may join it any more.
     #[serde(default, rename = "inDelete")]

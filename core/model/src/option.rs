@@ -1,121 +1,73 @@
 //! The one table of driver options (`-o KEY=VALUE`): parsing, help texts, completions and the man
 //! page come from it.
 
+mod table;
+
+pub use table::{RUNTIME_OPTIONS, TABLE};
+
 use crate::{DriverKind, Error};
 use std::collections::BTreeMap;
 
 /// A driver option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DriverOption {
-    /// The key by which Trunkline keeps it.
+    /// The canonical key.
     pub key: &'static str,
-    /// Docker's longer name for the same, if it has one.
-    pub docker: Option<&'static str>,
+    /// Another accepted key: Docker's long name or a former name.
+    pub alias: Option<&'static str>,
     /// The drivers that take it.
     pub drivers: &'static [&'static str],
     /// The values, for people.
     pub values: &'static str,
-    /// One line of help.
+    /// The default value, or a phrase that describes it.
+    pub default: Option<&'static str>,
+    /// The description, without a final period.
     pub help: &'static str,
 }
 
-const LAN: &[&str] = &["macvlan", "ipvlan"];
-const MACVLAN: &[&str] = &["macvlan"];
-const IPVLAN: &[&str] = &["ipvlan"];
-const OVERLAY: &[&str] = &["overlay"];
-const ALL: &[&str] = &["macvlan", "ipvlan", "overlay"];
+impl DriverOption {
+    /// Returns whether the option is a boolean, for which an empty value means `true`.
+    pub fn is_boolean(&self) -> bool {
+        self.values == "true|false"
+    }
 
-const fn option(
-    key: &'static str,
-    docker: Option<&'static str>,
-    drivers: &'static [&'static str],
-    values: &'static str,
-    help: &'static str,
-) -> DriverOption {
-    DriverOption { key, docker, drivers, values, help }
+    fn values_match(&self, a: &str, b: &str) -> bool {
+        a == b || (self.is_boolean() && matches!((a, b), ("", "true") | ("true", "")))
+    }
 }
 
-/// Every option of every driver.
-pub const TABLE: &[DriverOption] = &[
-    option(
-        "parent",
-        None,
-        ALL,
-        "LINK",
-        "the host's link to attach to; eth0.215 makes VLAN 215 on eth0; none: an internal dummy (overlay: with group)",
-    ),
-    option("vlan", None, LAN, "1-4094", "the VLAN of the parent: a sub-interface is made unless it is there"),
-    option("vlan_protocol", None, LAN, "802.1Q|802.1ad", "the tag's protocol (of the outer tag, where two are made)"),
-    option("link", None, LAN, "LINK", "the link below a VLAN parent with a name of its own (with vlan)"),
-    option("macvlan_mode", None, MACVLAN, "bridge|private|vepa|passthru", "how endpoints on the parent see each other"),
-    option("mac", None, MACVLAN, "ipv4|random", "MAC addresses: 02:42 and the IPv4 address, or random"),
-    option("host_access", None, MACVLAN, "true|false", "let this host reach the network's endpoints, and they it"),
-    option("ipvlan_mode", None, IPVLAN, "l2|l3|l3s", "where packets are switched or routed"),
-    option(
-        "ipvlan_flag",
-        None,
-        IPVLAN,
-        "bridge|private|vepa",
-        "whether endpoints on the parent may talk to each other",
-    ),
-    option(
-        "mtu",
-        Some("com.docker.network.driver.mtu"),
-        ALL,
-        "68-65535",
-        "the endpoints' MTU in bytes; default: the parent's (overlay: the underlay's less VXLAN's headers)",
-    ),
-    option(
-        "advertise_addr_nmsgs",
-        Some("com.docker.network.advertise_addr_nmsgs"),
-        ALL,
-        "0-3",
-        "unsolicited ARP/NA messages at attach",
-    ),
-    option(
-        "advertise_addr_ms",
-        Some("com.docker.network.advertise_addr_ms"),
-        ALL,
-        "100-2000",
-        "the time between two of them in ms",
-    ),
-    option("accept_ra", None, LAN, "true|false", "take addresses and routes from IPv6 router advertisements"),
-    option(
-        "onlink",
-        None,
-        LAN,
-        "true|false",
-        "reach gateways outside the subnets directly on the link, whatever they are",
-    ),
-    option(
-        "probe",
-        None,
-        LAN,
-        "true|false",
-        "ask the LAN if somebody has an address before it is given out (default: true)",
-    ),
-    option(
-        "dhcp",
-        None,
-        LAN,
-        "true|false",
-        "have the LAN's DHCP server give endpoints addresses (IPv6: with accept_ra)",
-    ),
-    option("names", None, ALL, "true|false", "have endpoints ask `trunkline dns`, which knows them all by name"),
-    option("dad", None, LAN, "true|false", "look for duplicates of an IPv6 address before it is used"),
-    option(
-        "vxlanid_list",
-        Some("com.docker.network.driver.overlay.vxlanid_list"),
-        OVERLAY,
-        "VNI",
-        "the overlay's VNI; default: a free one from 256 on",
-    ),
-    option("peers", None, OVERLAY, "eager|lazy", "when peers are programmed"),
-    option("vxlan_port", None, OVERLAY, "1-65535", "the overlay's UDP port"),
-    option("remote", None, OVERLAY, "IP", "the other end of a point-to-point overlay"),
-    option("group", None, OVERLAY, "IP", "the multicast group of an overlay, joined on its parent"),
-    option("network", None, ALL, "NAME", "the Trunkline network that an engine's network stands for"),
-];
+/// An option that is only valid when a container runtime creates the network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RuntimeOption {
+    /// The key.
+    pub key: &'static str,
+    /// The runtimes that support the option, in human-readable form.
+    pub runtimes: &'static str,
+    /// The accepted values, in human-readable form.
+    pub values: &'static str,
+    /// The description, without a final period.
+    pub help: &'static str,
+}
+
+const DNS: &str = "dns";
+const LEGACY_DNS: &str = "names";
+
+/// Converts validated options to the spelling used in network records.
+///
+/// Older hosts parse a record's options to create its VLAN interface and reject unknown keys, so `dns` is stored under
+/// its former name.
+pub fn to_stored(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    rename(options, DNS, LEGACY_DNS)
+}
+
+/// Converts a network record's options to the spelling shown to users.
+pub fn from_stored(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    rename(options, LEGACY_DNS, DNS)
+}
+
+fn rename(options: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<String, String> {
+    options.iter().map(|(key, value)| (if key == from { to } else { key }.to_owned(), value.clone())).collect()
+}
 
 /// Sorts options as written into those of `driver`, by their short key, and warnings about those of
 /// other drivers, which are ignored as the talk's own script needs. One that no driver knows is an
@@ -127,11 +79,22 @@ pub fn sort(
     let (mut taken, mut warnings) = (BTreeMap::<_, String>::new(), Vec::new());
     let word = driver.to_string();
     for (key, value) in given {
-        let Some(known) = TABLE.iter().find(|o| o.key == key || o.docker == Some(key)) else {
+        let Some(known) = TABLE.iter().find(|o| o.key == key || o.alias == Some(key)) else {
             // Left over from another driver's network: Docker's own drivers ignore each other's.
             if key.starts_with("com.docker.network.") {
-                warnings.push(format!("option {} is another driver's and is ignored", key.escape_debug()));
+                warnings.push(format!("ignoring unsupported Docker option {}", key.escape_debug()));
                 continue;
+            }
+            if let Some(RuntimeOption { runtimes, .. }) = RUNTIME_OPTIONS.iter().find(|o| o.key == key) {
+                // Existing network records may contain this key, so it cannot be an error.
+                if key == "network" {
+                    warnings.push(format!("ignoring option {key}, which applies only to {runtimes}"));
+                    continue;
+                }
+                return Err(Error::Options(format!(
+                    "option {key} applies only to networks created with {runtimes}; hint: see `trunkline network \
+                     create --help` for the available options"
+                )));
             }
             return Err(Error::UnknownOption {
                 option: key.clone(),
@@ -140,11 +103,14 @@ pub fn sort(
             });
         };
         if !known.drivers.contains(&word.as_str()) {
-            warnings.push(format!("option {key} belongs to driver {} and is ignored", known.drivers.join("/")));
+            warnings.push(format!("ignoring option {key}, which applies only to {}", known.drivers.join(" and ")));
             continue;
         }
-        if taken.insert(known.key, value.clone()).is_some_and(|other| other != *value) {
-            return Err(Error::Options(format!("option {} is given twice with different values", known.key)));
+        if taken.insert(known.key, value.clone()).is_some_and(|other| !known.values_match(&other, value)) {
+            let (key, alias) = (known.key, known.alias.unwrap_or(known.key));
+            return Err(Error::Options(format!(
+                "options {key} and {alias} have conflicting values; hint: set only {key}"
+            )));
         }
     }
     Ok((taken, warnings))
@@ -189,7 +155,7 @@ mod tests {
         let (taken, warnings) =
             sort(DriverKind::Ipvlan, &given(&[("macvlan_mode", "l3"), ("parent", "eth0.69")])).unwrap();
         assert_eq!(taken.into_iter().collect::<Vec<_>>(), [("parent", "eth0.69".to_owned())]);
-        assert_eq!(warnings, ["option macvlan_mode belongs to driver macvlan and is ignored"]);
+        assert_eq!(warnings, ["ignoring option macvlan_mode, which applies only to macvlan"]);
     }
 
     #[test]
@@ -203,9 +169,47 @@ mod tests {
     #[test]
     fn unknown_options_name_the_nearest() {
         let error = sort(DriverKind::Macvlan, &given(&[("macvlan_mod", "bridge")])).unwrap_err();
-        assert_eq!(error.to_string(), "unknown option \"macvlan_mod\" for driver macvlan: did you mean macvlan_mode?");
+        assert_eq!(
+            error.to_string(),
+            "unknown option \"macvlan_mod\" for driver macvlan; hint: did you mean macvlan_mode?"
+        );
         let error = sort(DriverKind::Macvlan, &given(&[("zzz", "1")])).unwrap_err();
         assert_eq!(error.to_string(), "unknown option \"zzz\" for driver macvlan");
+    }
+
+    fn resolve(driver: &str, options: &[(&str, &str)]) -> Result<crate::Resolved, Error> {
+        let (name, driver, options) = ("lan".into(), driver.into(), given(options));
+        crate::NetworkSpec { name, driver, options, ..Default::default() }.resolve()
+    }
+
+    #[test]
+    fn dns_and_names_resolve_to_the_same_definition() {
+        for driver in ["macvlan", "ipvlan", "overlay"] {
+            let dns = resolve(driver, &[("dns", "true")]).unwrap();
+            assert!(dns.settings.names);
+            assert_eq!(resolve(driver, &[("names", "true")]).unwrap(), dns);
+            assert_eq!(resolve(driver, &[("names", "true"), ("dns", "")]).unwrap(), dns);
+            assert!(matches!(resolve(driver, &[("names", "true"), ("dns", "false")]), Err(Error::Options(_))));
+        }
+    }
+
+    #[test]
+    fn documented_defaults_match_actual_defaults() {
+        for option in TABLE {
+            let Some(default) = option.default.filter(|text| !text.contains(' ')) else { continue };
+            for driver in option.drivers {
+                let base: &[_] = if *driver == "overlay" { &[] } else { &[("parent", "eth0.10")] };
+                let explicit = resolve(driver, &[base, &[(option.key, default)]].concat()).unwrap();
+                assert_eq!(explicit, resolve(driver, base).unwrap(), "{}", option.key);
+            }
+        }
+    }
+
+    #[test]
+    fn runtime_options_are_reported_outside_their_runtime() {
+        let error = resolve("macvlan", &[("name", "lan")]).unwrap_err();
+        assert!(matches!(&error, Error::Options(message) if message.contains("Docker")), "{error}");
+        assert_eq!(resolve("macvlan", &[("network", "lan")]).unwrap().warnings.len(), 1);
     }
 
     #[test]

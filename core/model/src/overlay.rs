@@ -4,14 +4,15 @@ use crate::Error;
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::IpAddr, str::FromStr};
 
-/// When a host programs the endpoints of others (`-o peers`).
+/// When remote endpoints are added to the kernel's tables (`-o peers`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum PeersMode {
-    /// All of them, before any traffic.
+    /// In advance, before any traffic is sent.
     #[default]
     Eager,
-    /// One at a time, when the kernel asks for it (l3miss, l2miss).
+    /// On demand, when the kernel reports a lookup miss (l2miss or l3miss).
     Lazy,
 }
 
@@ -24,7 +25,7 @@ impl FromStr for PeersMode {
             _ => Err(Error::OptionValue {
                 option: "peers".into(),
                 value: text.into(),
-                expected: "one of eager, lazy expected".into(),
+                expected: "expected one of eager, lazy".into(),
             }),
         }
     }
@@ -39,15 +40,16 @@ impl fmt::Display for PeersMode {
     }
 }
 
-/// Where frames to endpoints on other hosts are sent.
+/// How an overlay locates endpoints on other hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Resolution {
-    /// To the vteps that the store names; ARP is answered locally.
+    /// Looks up the VTEP in the store and answers ARP requests locally.
     #[default]
     Store,
-    /// All of them to this vtep (`-o remote`); nothing needs to be shared.
+    /// Sends all traffic to this VTEP (`-o remote`). Does not need a shared store.
     Remote(IpAddr),
-    /// To this multicast group until the vtep is learnt (`-o group`); nothing needs to be shared.
+    /// Floods to this multicast group until the VTEP is learned (`-o group`). Does not need a shared store.
     Group(IpAddr),
 }

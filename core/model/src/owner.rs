@@ -3,15 +3,16 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An engine that attaches endpoints by one of our plugins.
+/// A container runtime that attaches endpoints through a Trunkline plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum EngineKind {
-    /// A runtime that speaks CNI.
+    /// A CNI runtime, such as containerd or CRI-O.
     Cni,
     /// Docker.
     Docker,
-    /// Podman, by netavark.
+    /// Podman, through netavark.
     Podman,
 }
 
@@ -25,15 +26,16 @@ impl fmt::Display for EngineKind {
     }
 }
 
-/// Whose an endpoint is. On one host and network there is at most one endpoint of an owner, so an engine that asks
-/// again, or that comes to take away what it no longer has a namespace for, needs nothing else to name it.
+/// The container that owns an endpoint. An owner has at most one endpoint per host and network, so it identifies the
+/// endpoint on retries and after the namespace is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Owner {
-    /// The engine.
+    /// Container runtime.
     pub engine: EngineKind,
-    /// What the engine calls that which it attaches: the container's identifier; of Docker the endpoint's.
+    /// Container ID. For Docker, this is Docker's endpoint ID.
     pub container: String,
-    /// The link's name in the container as the engine asked for it; empty where it names none.
+    /// Interface name requested by the runtime, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ifname: String,
 }

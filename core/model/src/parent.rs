@@ -44,20 +44,23 @@ impl Parent {
         let Some(parent) = parent.filter(|p| !p.is_empty()) else {
             if vlan.is_some() || link.is_some() || given_protocol.is_some() {
                 return Err(Error::Options(
-                    "options vlan, vlan_protocol and link need a parent: add -o parent=LINK".into(),
+                    "options vlan, vlan_protocol and link require a parent interface; hint: add -o parent=INTERFACE"
+                        .into(),
                 ));
             }
             return Ok(Self::None);
         };
         let Some(vlan) = vlan else {
             if link.is_some() {
-                return Err(Error::Options("option link needs option vlan: add -o vlan=ID".into()));
+                return Err(Error::Options("option link requires option vlan; hint: add -o vlan=ID".into()));
             }
             let name: LinkName = parent.parse()?;
             let steps = dotted_steps(&name, protocol)?;
             if given_protocol.is_some() && steps.is_empty() {
                 return Err(Error::Options(
-                    "option vlan_protocol needs a VLAN: add -o vlan=ID, or name the parent as eth0.215".into(),
+                    "option vlan_protocol requires a VLAN; hint: add -o vlan=ID, or use a VLAN parent such as \
+                     eth0.215"
+                        .into(),
                 ));
             }
             return Ok(Self::Named { name, steps });
@@ -70,7 +73,9 @@ impl Parent {
             None => (format!("{parent}.{id}").parse()?, parent.parse()?),
         };
         if name == lower {
-            return Err(Error::Options(format!("a VLAN cannot lie on itself: parent and link are both {name}")));
+            return Err(Error::Options(format!(
+                "options parent and link must be different interfaces, but both are {name}"
+            )));
         }
         Ok(Self::Vlan(VlanStep { name, lower, tag }))
     }

@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::{fmt, str::FromStr};
 
-/// The protocols whose ports can be published.
+/// The transport protocol of a published port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum PortProtocol {
     /// TCP.
@@ -19,19 +20,20 @@ pub enum PortProtocol {
     Sctp,
 }
 
-/// Ports in a row that are published on the endpoint's host.
+/// A range of consecutive ports published on the endpoint's host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PublishedPorts {
-    /// The host's address; none: all that it has.
+    /// Host IP address to publish on. Defaults to all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// The first port on the host.
+    /// First host port.
     pub host: u16,
-    /// The first port of the endpoint.
+    /// First container port.
     pub endpoint: u16,
-    /// How many there are. [`PublishedPorts::new`] sees to it that all of them are ports.
+    /// Number of ports, at least 1. Both ranges must be within 1 to 65535.
     pub count: u16,
-    /// Their protocol.
+    /// Transport protocol.
     #[serde(default)]
     pub protocol: PortProtocol,
 }
@@ -97,7 +99,7 @@ impl FromStr for PublishedPorts {
         read(text).ok_or_else(|| Error::Syntax {
             what: "--publish",
             text: text.to_owned(),
-            expected: "[ADDRESS:]HOST_PORT:PORT[/tcp|udp|sctp] expected, such as 8080:80 or 192.168.1.5:53:53/udp",
+            expected: "expected [ADDRESS:]HOST_PORT:PORT[/tcp|udp|sctp], such as 8080:80 or 192.168.1.5:53:53/udp",
         })
     }
 }

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::{fmt, str::FromStr};
 
-/// A range of addresses: a prefix as Docker has it, or from one address to another, both included, as CNI and Podman
-/// have it. One that is a prefix is always written and kept as one.
+/// An inclusive range of IP addresses, in CIDR notation where possible and otherwise as `FIRST-LAST`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub enum AddressRange {
     /// All addresses of a prefix.
@@ -104,7 +104,7 @@ impl FromStr for AddressRange {
         let wrong = || Error::Syntax {
             what: "ip-range",
             text: text.into(),
-            expected: "a prefix, or the first and the last address as in 192.168.1.20-192.168.1.60, expected",
+            expected: "expected CIDR notation or an address range such as 192.168.1.20-192.168.1.60",
         };
         let address = |text: &str| text.trim().parse().map_err(|_| wrong());
         Self::span(address(first)?, address(last)?).ok_or_else(wrong)

@@ -6,34 +6,35 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// What a user wants of one endpoint; all of it is optional but the network.
+/// Settings for a new endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct EndpointSpec {
-    /// The network's name or identifier.
+    /// Network name or ID. Required unless the request path names the network.
     pub network: String,
-    /// The endpoint's name on the network; empty: the sandbox's, or made of the identifier.
+    /// Endpoint name. Defaults to the sandbox name or a name derived from the ID.
     pub name: String,
-    /// An IPv4 address.
+    /// Static IPv4 address.
     pub ip: Option<String>,
-    /// An IPv6 address.
+    /// Static IPv6 address.
     pub ip6: Option<String>,
-    /// A MAC address.
+    /// Static MAC address.
     pub mac_address: Option<String>,
-    /// The link's name in the sandbox.
+    /// Interface name inside the namespace.
     pub ifname: Option<String>,
-    /// The engine that it is for.
+    /// Container that owns the endpoint.
     pub owner: Option<Owner>,
-    /// The routes by its link; none: what the network gives.
+    /// Routes through the interface. Defaults to the network's routes.
     #[serde(deserialize_with = "given_routes")]
     pub routes: Option<Vec<EndpointRoute>>,
-    /// The metric of its default route; none: behind those of the sandbox's earlier endpoints.
+    /// Metric of the default route. By default, endpoints attached earlier take priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
-    /// Ports that are to be published on its host: an overlay's endpoints alone have some.
+    /// Ports to publish on the host. Overlay networks only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub publish: Vec<PublishedPorts>,
-    /// Its other names in the name service.
+    /// Additional DNS names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
 }
@@ -53,42 +54,44 @@ fn given_routes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec
     Ok(given.map(|routes| routes.into_iter().map(route).collect()))
 }
 
-/// Where an endpoint is to be, or is.
+/// The network namespace that a request applies to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Target {
-    /// A sandbox of `trunkline run`, by name or identifier.
+    /// Name or ID of a `trunkline run` sandbox.
     Sandbox(String),
-    /// The network namespace of a process.
+    /// ID of a process in the namespace.
     Pid(u32),
-    /// A namespace file.
+    /// Path of the namespace, such as `/run/netns/web`.
     Path(PathBuf),
-    /// Where the endpoint of this owner is.
+    /// Owner of an existing endpoint in the namespace.
     Owner(Owner),
 }
 
-/// A request to attach a namespace to a network (`network connect`).
+/// A request to attach a network namespace to a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ConnectRequest {
-    /// Where.
+    /// Namespace to attach.
     pub target: Target,
-    /// With what.
+    /// Endpoint settings.
     #[serde(default)]
     pub endpoint: EndpointSpec,
-    /// The network itself, by the name that the request goes to: made if it is not there, and otherwise it must be
-    /// as defined here.
+    /// Definition of the network named in the path. A missing network is created; an existing one must match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub define: Option<NetworkSpec>,
 }
 
-/// A request to compare a network with the kernel, and what an attach of it needs, now.
+/// A request to check that a network matches the kernel's state and can accept new endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct CheckRequest {
-    /// An endpoint of it that is to be compared, too; none: none.
+    /// Namespace whose endpoint is also checked.
     pub target: Option<Target>,
-    /// What the network must be; if it is not there, whether it could be made.
+    /// Expected definition of the network. If the network does not exist, checks that it can be created.
     pub define: Option<NetworkSpec>,
 }
 
@@ -102,37 +105,40 @@ pub struct CollectRequest {
     pub keep: Vec<Owner>,
 }
 
-/// A request to detach (`network disconnect`).
+/// A request to detach a network namespace from a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DisconnectRequest {
-    /// Where from. Also the name or identifier of the endpoint itself, given as a sandbox.
+    /// Namespace to detach. `sandbox` also accepts an endpoint name or ID.
     pub target: Target,
 }
 
-/// A request to know a process by name and to attach it (`run`). The process exists, in a fresh
-/// namespace, and waits; if any network can't be attached, none is, and nothing is kept.
+/// A request to register a process as a sandbox and attach it to networks. The process must already be in a new network
+/// namespace. If any attachment fails, the whole request is rolled back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct SandboxRequest {
-    /// Its name; empty: made up.
+    /// Sandbox name. Generated if empty.
     pub name: String,
-    /// The process in the fresh namespace.
+    /// ID of the process in the new namespace.
     pub pid: u32,
-    /// Its networks, in the order of their links.
+    /// Endpoints to create, in interface order.
     pub endpoints: Vec<EndpointSpec>,
-    /// The command with its arguments.
+    /// Command and arguments.
     pub command: Vec<String>,
-    /// Where the command's output is kept, when it is detached.
+    /// Path of the log file of a detached sandbox. Only root can set it.
     pub log: Option<PathBuf>,
-    /// Whether the record goes when the command ends.
+    /// Whether to remove the sandbox when the command exits.
     pub remove: bool,
 }
 
-/// A report that a sandbox's command ended.
+/// A notification that a sandbox's command has exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ExitReport {
-    /// Its exit code; 128 + n after signal n.
+    /// Exit code, or 128 + N if the command was killed by signal N.
     pub code: i32,
 }

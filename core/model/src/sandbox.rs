@@ -4,15 +4,16 @@ use crate::{Name, SandboxId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::{fmt, path::PathBuf};
 
-/// What tells one network namespace from every other: nsfs device and inode, and the boot they
-/// belong to. Inodes are used again after a reboot, and after the namespace is gone.
+/// The identity of a network namespace. The kernel reuses inode numbers after a reboot and after a namespace is
+/// deleted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NamespaceId {
     /// `st_dev` of the namespace file.
     pub device: u64,
     /// `st_ino` of the namespace file.
     pub inode: u64,
-    /// `/proc/sys/kernel/random/boot_id`.
+    /// Boot ID, from `/proc/sys/kernel/random/boot_id`.
     pub boot: String,
 }
 
@@ -23,17 +24,18 @@ impl fmt::Display for NamespaceId {
     }
 }
 
-/// Where a process of `trunkline run` stands.
+/// The state of a sandbox's process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum SandboxStatus {
-    /// The command runs.
+    /// The command is running.
     Running,
-    /// The command ended.
+    /// The command has exited.
     Exited {
-        /// Exit code; 128 + n after signal n. None: it ended while nobody could look.
+        /// Exit code, or 128 + N if the command was killed by signal N. Null if unknown.
         code: Option<i32>,
-        /// When.
+        /// Exit time.
         at: Timestamp,
     },
 }

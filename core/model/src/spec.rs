@@ -8,29 +8,30 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// A request for a network: Docker's flags, flat, as every front end has them.
+/// A network definition. The fields correspond to the flags of `trunkline network create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkSpec {
-    /// Its name.
+    /// Network name. Must not be empty.
     pub name: String,
-    /// The driver's name; empty: macvlan.
+    /// `macvlan` (the default), `ipvlan` or `overlay`.
     pub driver: String,
-    /// Prefixes.
+    /// Subnets in CIDR notation.
     pub subnets: Vec<String>,
-    /// Gateways, each in one of the subnets.
+    /// Gateway IP addresses, at most one per subnet.
     pub gateways: Vec<String>,
-    /// Ranges for dynamic addresses, each in one of the subnets.
+    /// Ranges for dynamic allocation, in CIDR notation or as `FIRST-LAST`. Each must be inside a subnet.
     pub ip_ranges: Vec<String>,
-    /// Addresses to leave alone, by name.
+    /// IP addresses to exclude from allocation, keyed by a descriptive name.
     pub aux_addresses: BTreeMap<String, String>,
-    /// Whether IPv6 is wanted; an IPv6 subnet says so too.
+    /// Whether to enable IPv6. Implied by an IPv6 subnet.
     pub ipv6: bool,
-    /// No way out.
+    /// Whether the network is internal (has no default route).
     pub internal: bool,
-    /// Labels.
+    /// User-defined labels.
     pub labels: BTreeMap<String, String>,
-    /// Driver options.
+    /// Driver options, as for `-o`. For example, `{"parent": "eth0"}`.
     pub options: BTreeMap<String, String>,
 }
 
@@ -83,7 +84,7 @@ impl NetworkSpec {
         }
         let ipv6 = self.ipv6 || subnets.iter().any(Subnet::is_ipv6);
         if settings.mtu.is_some_and(|mtu| mtu < LEAST_IPV6) && ipv6 {
-            return Err(Error::Options(format!("IPv6 needs an MTU of {LEAST_IPV6} or more")));
+            return Err(Error::Options(format!("IPv6 requires an MTU of at least {LEAST_IPV6}")));
         }
         if settings.driver.is_overlay() {
             overlay::check(&settings, &parent, vni)?;
@@ -96,10 +97,17 @@ impl NetworkSpec {
                 subnets.iter_mut().for_each(Subnet::take_first_gateway);
             }
         } else if settings.driver.is_routed() && subnets.iter().any(|s| s.gateway.is_some()) {
-            warnings.push("gateways are ignored in ipvlan l3 and l3s: the default route is the link itself".into());
+            warnings.push(
+                "gateways are ignored in ipvlan l3 and l3s modes because the default route points directly at the \
+                 interface"
+                    .into(),
+            );
         } else if (settings.internal || parent == Parent::None) && subnets.iter().any(|s| s.gateway.is_some()) {
-            warnings
-                .push("the network is internal: its gateways are reserved, and no default route is given out".into());
+            warnings.push(
+                "the network is internal, so its gateway addresses are reserved but containers get no default \
+                     route"
+                    .into(),
+            );
         }
         check_names(&settings, &parent, &subnets)?;
         // On somebody's LAN no subnet can be chosen for him.
@@ -132,11 +140,15 @@ impl NetworkSpec {
         let host_access = boolean("host_access", get("host_access"))?;
         if host_access && driver != (Driver::Macvlan { mode: MacvlanMode::Bridge }) {
             return Err(Error::Options(
-                "option host_access needs macvlan_mode=bridge: no other mode lets links on one parent talk".into(),
+                "option host_access requires macvlan_mode=bridge because other modes block direct traffic between \
+                 interfaces on the same parent"
+                    .into(),
             ));
         }
         if host_access && *parent == Parent::None {
-            return Err(Error::Options("option host_access needs a parent: add -o parent=LINK".into()));
+            return Err(Error::Options(
+                "option host_access requires a parent interface; hint: add -o parent=INTERFACE".into(),
+            ));
         }
         let mac = match get("mac") {
             None | Some("" | "ipv4") => MacPolicy::Ipv4,
@@ -160,7 +172,7 @@ impl NetworkSpec {
             internal: self.internal,
             probe: get("probe").is_none() || boolean("probe", get("probe"))?,
             dhcp: boolean("dhcp", get("dhcp"))?,
-            names: boolean("names", get("names"))?,
+            names: boolean("dns", get("dns"))?,
         })
     }
 }
@@ -169,14 +181,21 @@ impl NetworkSpec {
 fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
     let ranged = subnets.iter().any(|subnet| !subnet.is_ipv6() && subnet.range.is_some());
     Err(Error::Options(match () {
-        () if *parent == Parent::None => "option dhcp needs a parent: add -o parent=LINK".into(),
-        () if settings.driver.is_routed() => {
-            "option dhcp needs ipvlan_mode=l2: routed links take no broadcasts, by which DHCP begins".into()
+        () if *parent == Parent::None => {
+            "option dhcp requires a parent interface; hint: add -o parent=INTERFACE".into()
         }
-        () if settings.host_access => "option host_access needs an address of this host's own, and with dhcp none is \
-                                       this host's to choose: leave one of them out"
-            .into(),
-        () if ranged => "with option dhcp the DHCP server chooses the addresses: leave --ip-range out".into(),
+        () if settings.driver.is_routed() => {
+            "option dhcp requires ipvlan_mode=l2 because the l3 and l3s modes do not carry DHCP broadcasts".into()
+        }
+        () if settings.host_access => {
+            "options host_access and dhcp cannot be combined because host access requires an IP address allocated by \
+             Trunkline"
+                .into()
+        }
+        () if ranged => {
+            "option dhcp cannot be combined with an IPv4 --ip-range because the DHCP server assigns the addresses"
+                .into()
+        }
         () => return Ok(()),
     }))
 }
@@ -184,17 +203,17 @@ fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Resul
 /// Refuses names where endpoints can't reach the name server: on a LAN it has a link beside them, in an overlay it is
 /// at the gateways. Refuses them also where no subnet is given, because then this host does not know their addresses.
 fn check_names(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
-    let refused = |reason: &str| Err(Error::Options(format!("option names needs {reason}")));
+    let refused = |reason: &str| Err(Error::Options(format!("option dns requires {reason}")));
     match settings.driver {
         _ if !settings.names => Ok(()),
         Driver::Macvlan { mode: MacvlanMode::Bridge } | Driver::Ipvlan { flag: IpvlanFlag::Bridge, .. } => {
             let learnt = settings.dhcp || (subnets.is_empty() && *parent == Parent::None);
-            if learnt || !subnets.is_empty() { Ok(()) } else { refused("a subnet: add --subnet PREFIX") }
+            if learnt || !subnets.is_empty() { Ok(()) } else { refused("a subnet; hint: add --subnet CIDR") }
         }
-        Driver::Macvlan { .. } => refused("macvlan_mode=bridge: no other mode lets links on one parent talk"),
-        Driver::Ipvlan { .. } => refused("ipvlan_flag=bridge: no other one lets links on one parent talk"),
+        Driver::Macvlan { .. } => refused("macvlan_mode=bridge so that containers can reach the DNS server"),
+        Driver::Ipvlan { .. } => refused("ipvlan_flag=bridge so that containers can reach the DNS server"),
         driver if driver.has_stored_peers() => Ok(()),
-        _ => refused("an overlay that has its peers from the store: leave remote and group out"),
+        _ => refused("an overlay that discovers its peers through the store; hint: remove the remote or group option"),
     }
 }
 
@@ -216,7 +235,7 @@ fn parsed<T: FromStr<Err = Error> + Default>(text: Option<&str>) -> Result<T, Er
 }
 
 fn value_error(option: &str, value: &str, expected: &str) -> Error {
-    Error::OptionValue { option: option.into(), value: value.into(), expected: format!("{expected} expected") }
+    Error::OptionValue { option: option.into(), value: value.into(), expected: format!("expected {expected}") }
 }
 
 fn boolean(option: &str, text: Option<&str>) -> Result<bool, Error> {

@@ -5,52 +5,53 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// One subnet of a network.
+/// A subnet of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Subnet {
-    /// The prefix, host bits clear.
+    /// Subnet in CIDR notation, with no host bits set.
     pub prefix: IpNet,
-    /// The gateway that endpoints get as their default route's next hop, if any. It may lie outside the prefix: then
-    /// endpoints reach it directly on their link.
+    /// Default gateway for endpoints. A gateway outside the subnet is treated as on-link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
-    /// Where dynamic addresses come from; none: the whole prefix.
+    /// Range for dynamic allocation. Defaults to the whole subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub range: Option<AddressRange>,
-    /// Addresses that somebody else has, by a name for people.
+    /// IP addresses excluded from allocation, keyed by a descriptive name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub aux: BTreeMap<String, IpAddr>,
-    /// The address plan that it belongs to.
+    /// Address space that the subnet belongs to.
     #[serde(default, skip_serializing_if = "AddressPlan::is_default")]
     pub plan: AddressPlan,
-    /// Whether a DHCP server named it, and not whoever made the network: where the server has another one later, the
-    /// network gets that, too.
+    /// Whether the subnet was learned from DHCP. If so, subnets that the server offers later are added too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub learnt: bool,
 }
 
-/// Which of the address plans a subnet belongs to. All networks that have a subnet on one LAN share a plan, on all
-/// hosts; LANs that never meet have plans of their own, though their subnets may be the same.
+/// An IPAM address space. Networks on the same LAN share one across all hosts. Separate LANs have separate address
+/// spaces, so their subnets can overlap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct AddressPlan {
-    /// Its number: 0, or 1 and more for further LANs with an overlapping subnet.
+    /// Address space number: 0 by default, higher for additional LANs with an overlapping subnet.
     #[serde(skip_serializing_if = "is_zero")]
     pub number: u32,
-    /// The host that the network was made on, where hosts share a store: there its parent was looked at.
+    /// Host that created the network and inspected its parent interface. Set only with a shared store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
-    /// Where claims are kept under another subnet's prefix than this one's, because that one was there first.
+    /// Parts of the subnet whose allocations are stored under an older, overlapping subnet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<ClaimPrefix>,
 }
 
-/// A part of a subnet whose claims are kept under another subnet's prefix.
+/// A part of a subnet whose IP allocations are stored under another subnet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClaimPrefix {
-    /// The part.
+    /// Overlapping part of the subnet.
     pub part: IpNet,
-    /// The other subnet's prefix.
+    /// Subnet under which the allocations are stored.
     pub under: IpNet,
 }
 
@@ -144,7 +145,7 @@ pub(crate) fn parse_prefix(what: &'static str, text: &str) -> Result<IpNet, Erro
     let given: IpNet = text.parse().map_err(|_| Error::Syntax {
         what,
         text: text.into(),
-        expected: "a prefix such as 192.168.1.0/24 or fd00:1::/64 expected",
+        expected: "expected CIDR notation, such as 192.168.1.0/24 or fd00:1::/64",
     })?;
     let meant = given.trunc();
     if meant == given { Ok(given) } else { Err(Error::HostBits { what, given, meant }) }
@@ -155,7 +156,7 @@ pub(crate) fn parse_address(what: &'static str, text: &str) -> Result<IpAddr, Er
     text.parse().map_err(|_| Error::Syntax {
         what,
         text: text.into(),
-        expected: "an address such as 192.168.1.20 or fd00:1::20 expected",
+        expected: "expected an IP address, such as 192.168.1.20 or fd00:1::20",
     })
 }
 

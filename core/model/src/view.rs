@@ -2,8 +2,8 @@
 //! are stable across versions.
 
 use crate::{
-    DriverKind, EndpointId, EndpointRoute, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
-    PublishedPorts, SandboxId, SandboxStatus, Settings, Subnet, Timestamp, Vni,
+    DriverKind, EndpointId, EndpointRoute, FindingCode, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
+    Problem, PublishedPorts, SandboxId, SandboxStatus, Settings, Subnet, Timestamp, Vni,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -13,324 +13,357 @@ use std::{
     path::PathBuf,
 };
 
-/// Whether a network or an endpoint is as declared.
+/// Whether an object is working as configured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum Health {
-    /// All is there.
+    /// Working as configured.
     Ready,
-    /// Something is missing; it comes back by itself when the cause goes.
+    /// Not fully working. Recovers automatically once the cause is resolved.
     Degraded {
-        /// What is missing, and what to do.
+        /// The stable code of the problem.
+        #[serde(default)]
+        code: FindingCode,
+        /// A human-readable description of the problem.
         reason: String,
+        /// Advice for fixing the problem.
+        hint: Option<String>,
     },
 }
 
-/// How full a subnet is, counted as moby's status API does.
+/// A subnet with its IP address usage, counted the same way as in the Docker Engine API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SubnetUse {
     /// The subnet.
     #[serde(flatten)]
     pub subnet: Subnet,
-    /// Addresses taken: network, broadcast, gateway, auxiliary and endpoints.
+    /// Number of addresses in use, including the network, broadcast, gateway and auxiliary addresses.
     pub ips_in_use: u128,
-    /// Addresses left to give out on demand.
+    /// Number of addresses available for dynamic allocation. Can exceed 64 bits for IPv6.
     pub dynamic_ips_available: u128,
 }
 
-/// A network (`network inspect`).
+/// A network, as shown by `trunkline network inspect`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkView {
-    /// Its identifier.
+    /// Network ID.
     pub id: NetworkId,
-    /// Its name.
+    /// Network name.
     pub name: String,
-    /// Its driver.
+    /// Network driver.
     pub driver: DriverKind,
-    /// `local`: this host alone; `global`: all hosts of the store.
+    /// `local` if the network exists only on this host, `global` if it spans all hosts that share the store.
     pub scope: String,
-    /// Its parent's name; empty: it has none.
+    /// Name of the parent interface. Empty if there is none.
     pub parent: String,
-    /// An overlay's VNI.
+    /// VXLAN network identifier. Overlay networks only.
     pub vni: Option<Vni>,
-    /// This host's address on the underlay, for an overlay.
+    /// This host's VXLAN tunnel endpoint (VTEP) address. Overlay networks only.
     pub vtep: Option<IpAddr>,
-    /// The file of an overlay's namespace on this host, while it has one.
+    /// Path of the overlay's network namespace, if it currently exists on this host.
     pub netns: Option<PathBuf>,
-    /// Hosts that an overlay's larger packets don't reach, with what to do.
+    /// Path MTU warnings about hosts that full-size overlay packets cannot reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// How many endpoints other hosts have on it.
+    /// Number of endpoints on other hosts.
     pub peers: usize,
-    /// Whether Trunkline made the parent, and removes it with its last network.
+    /// Whether Trunkline created the parent interface and will delete it when no network uses it.
     pub parent_provisioned: bool,
-    /// Its settings.
+    /// Effective settings, with defaults applied.
     pub settings: Settings,
-    /// Its subnets.
+    /// Subnets and their usage.
     pub subnets: Vec<SubnetUse>,
-    /// Whether it has IPv6.
+    /// Whether IPv6 is enabled.
     pub ipv6: bool,
-    /// Whether it has no way out.
+    /// Whether the network is internal (has no default route).
     pub internal: bool,
-    /// Labels.
+    /// User-defined labels.
     pub labels: BTreeMap<String, String>,
-    /// Options as written.
+    /// Driver options, as specified at creation.
     pub options: BTreeMap<String, String>,
-    /// The host's own addresses on it (`host_access`).
+    /// This host's IP addresses on the network, if `host_access` is enabled.
     pub host_addresses: Vec<IpAddr>,
-    /// Where its endpoints ask for names (`names`).
+    /// IP addresses of the Trunkline DNS server, if `dns` is enabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<IpAddr>,
-    /// Its endpoints.
+    /// Endpoints attached to the network.
     pub endpoints: Vec<EndpointView>,
-    /// Whether it is as declared.
+    /// Current health.
     pub health: Health,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }
 
-/// An endpoint (`endpoint ls`).
+/// An endpoint: the attachment of a container or network namespace to a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EndpointView {
-    /// Its identifier.
+    /// Endpoint ID.
     pub id: EndpointId,
-    /// Its name.
+    /// Endpoint name.
     pub name: String,
-    /// Its other names in the name service: an engine's containers are called so.
+    /// Additional DNS names, such as the container name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Its network's identifier.
+    /// Network ID.
     pub network_id: NetworkId,
-    /// Its network's name.
+    /// Network name.
     pub network: String,
-    /// Its addresses with their prefix lengths, v4 first.
+    /// IP addresses in CIDR notation, IPv4 first.
     pub addresses: Vec<IpNet>,
-    /// Its own MAC address, if it has one.
+    /// MAC address assigned to the endpoint. Null if it shares the parent interface's address.
     pub mac: Option<MacAddr>,
-    /// The host that it is on.
+    /// ID of the host that the endpoint is on.
     pub host: HostId,
-    /// That host's name, if it is known.
+    /// Name of the endpoint's host, if known.
     pub host_name: Option<String>,
-    /// That host's vtep.
+    /// VXLAN tunnel endpoint (VTEP) address of the endpoint's host.
     pub locator: Option<IpAddr>,
-    /// The namespace's file.
+    /// Path of the network namespace.
     pub path: PathBuf,
-    /// The namespace.
+    /// Identity of the network namespace.
     pub namespace: NamespaceId,
-    /// The sandbox's name, if `trunkline run` made it.
+    /// Sandbox name, if the namespace was created by `trunkline run`.
     pub sandbox: Option<String>,
-    /// The engine that it is attached for.
+    /// Container that owns the endpoint, if a container runtime created it.
     pub owner: Option<Owner>,
-    /// The gateways of its subnets, in the order of its addresses, where they have any.
+    /// Gateways of the endpoint's subnets, in the order of `addresses`. Subnets without a gateway are skipped.
     pub gateways: Vec<IpAddr>,
-    /// Its routes by its link.
+    /// Routes through the endpoint's interface.
     pub routes: Vec<EndpointRoute>,
-    /// Where it asks for names.
+    /// IP addresses of the endpoint's DNS servers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<IpAddr>,
-    /// The link's name in the sandbox, when it was last seen.
+    /// Last observed interface name inside the namespace.
     pub link: Option<String>,
-    /// The link's MAC address then: its own, or its parent's.
+    /// Last observed MAC address of the interface, which may be the parent interface's.
     pub link_mac: Option<MacAddr>,
-    /// The link's MTU then, in bytes.
+    /// Last observed MTU of the interface, in bytes.
     pub mtu: Option<u32>,
-    /// Its ports that are published on its host.
+    /// Ports published on the host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
-    /// An overlay's endpoint: its second link, by which it leaves its host.
+    /// Egress interface, for traffic that leaves the overlay. Overlay networks only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_out: Option<WayOutView>,
-    /// The lease of its IPv4 address, if that is from a DHCP server, on its own host.
+    /// DHCPv4 lease. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
-    /// The IPv6 addresses that it has besides, from its LAN's router or a DHCPv6 server, on its own host.
+    /// IPv6 addresses obtained through SLAAC or DHCPv6. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advertised: Vec<IpNet>,
-    /// The lease of the latter.
+    /// DHCPv6 lease. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease6: Option<Lease6>,
-    /// Whether it is as declared.
+    /// Current health.
     pub health: Health,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }
 
-/// An endpoint's second link, on its host's gateway bridge.
+/// The egress interface of an overlay endpoint, attached to the host's egress bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WayOutView {
-    /// Its name in the sandbox, when it was last seen.
+    /// Last observed interface name inside the namespace.
     pub link: Option<String>,
-    /// Its MAC address then.
+    /// Last observed MAC address.
     pub mac: Option<MacAddr>,
-    /// Its MTU then, in bytes.
+    /// Last observed MTU, in bytes.
     pub mtu: Option<u32>,
-    /// Its addresses with their prefix lengths, v4 first.
+    /// IP addresses in CIDR notation, IPv4 first.
     pub addresses: Vec<IpNet>,
-    /// Its routes.
+    /// Routes through the egress interface.
     pub routes: Vec<EndpointRoute>,
 }
 
-/// What an endpoint is called, and where it is reached.
+/// The DNS names and IP addresses of an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NameView {
-    /// The endpoint's name.
+    /// Endpoint name. Endpoints on different networks can have the same name.
     pub name: String,
-    /// Its other names in the name service. Several endpoints may share one.
+    /// Additional DNS names. Several endpoints can share an alias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Its network's name; endpoints of different networks may have the same one.
+    /// Network name.
     pub network: String,
-    /// Its host's name, if it is known.
+    /// Name of the endpoint's host, if known.
     pub host: Option<String>,
-    /// Its addresses, v4 first.
+    /// IP addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
 }
 
-/// A sandbox of `trunkline run` (`ps`).
+/// A sandbox: a process that `trunkline run` started in its own network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SandboxView {
-    /// Its identifier.
+    /// Sandbox ID.
     pub id: SandboxId,
-    /// Its name.
+    /// Sandbox name.
     pub name: String,
-    /// The user that registered it.
+    /// ID of the user who registered the sandbox.
     #[serde(default)]
     pub uid: u32,
-    /// The process in it.
+    /// Process ID.
     pub pid: u32,
-    /// When that process started, in clock ticks since boot (field 22 of `/proc/PID/stat`).
+    /// Process start time, in clock ticks since boot (field 22 of `/proc/PID/stat`).
     pub pid_started: u64,
-    /// Its namespace.
+    /// Identity of the network namespace.
     pub namespace: NamespaceId,
-    /// The command with its arguments.
+    /// Command and arguments.
     pub command: Vec<String>,
-    /// Where its output is kept.
+    /// Path of the log file, if the sandbox is detached.
     pub log: Option<PathBuf>,
-    /// Where whoever waits for the command leaves its exit code, in decimal, for a daemon that is away.
+    /// File in which the supervisor records the exit code, in decimal, in case the daemon is not running.
     pub exit_file: PathBuf,
-    /// Where it stands.
+    /// Process state.
     pub status: SandboxStatus,
-    /// Its endpoints.
+    /// Endpoints attached to the sandbox.
     pub endpoints: Vec<EndpointView>,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }
 
-/// A link of the host that could be a parent (`parent ls`).
+/// A host interface that can be used as a parent interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ParentView {
-    /// Its name.
+    /// Interface name.
     pub name: String,
-    /// Its kind: physical, vlan, bond, bridge …
+    /// Interface type, such as `physical`, `vlan`, `bond` or `bridge`.
     pub kind: String,
-    /// Whether Trunkline made it.
+    /// Whether Trunkline created the interface.
     pub provisioned: bool,
-    /// Whether it is up.
+    /// Whether the interface is administratively up.
     pub up: bool,
-    /// Whether there is anybody at the other end: a cable, say.
+    /// Whether the interface has a carrier.
     pub carrier: bool,
     /// MTU in bytes.
     pub mtu: u32,
-    /// The prefixes of its own addresses.
+    /// Subnets of the interface's IP addresses.
     pub subnets: Vec<IpNet>,
-    /// The next hops of the host's default routes through it.
+    /// Gateways of the host's default routes through the interface.
     pub gateways: Vec<IpAddr>,
-    /// The networks on it.
+    /// Names of the networks that use the interface.
     pub networks: Vec<String>,
-    /// What does not work on it, and what to use instead.
+    /// Known limitations of the interface, with alternatives.
     pub warnings: Vec<String>,
 }
 
-/// Which daemon answers (`version`).
+/// Version information for the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VersionView {
-    /// The program's version.
+    /// Trunkline version.
     pub version: String,
-    /// Its run directory, below which `run` keeps logs; none: that is for root alone.
+    /// Directory for runtime state, including sandbox logs. Null on the public socket.
     pub run_dir: Option<PathBuf>,
 }
 
-/// The daemon at a glance (`status`).
+/// A summary of the daemon's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Status {
-    /// The program's version.
+    /// Trunkline version.
     pub version: String,
-    /// The store in use.
+    /// Store type and location. The public socket reports only the type.
     pub store: String,
-    /// Whether it answers.
+    /// Whether the store is reachable.
     pub store_state: StoreState,
-    /// This host, as the others that share the store know it.
+    /// This host's registration in the store.
     pub host: Option<HostView>,
-    /// The members of the gossip; none of them where no store is shared.
+    /// Gossip members. Empty with the embedded store.
     pub members: Vec<MemberView>,
-    /// How many networks there are.
+    /// Number of networks.
     pub networks: usize,
-    /// How many endpoints there are.
+    /// Number of endpoints.
     pub endpoints: usize,
-    /// Sandboxes of `trunkline run` whose command runs.
+    /// Number of running sandboxes.
     pub sandboxes_running: usize,
-    /// Drivers by kernel module: whether the kernel can make such links, or why not.
+    /// Kernel support for each interface type, keyed by module name.
     pub modules: BTreeMap<String, Health>,
-    /// Networks and endpoints that are not as declared.
+    /// Findings for degraded networks and endpoints.
     pub degraded: Vec<Finding>,
 }
 
-/// Whether a store answers.
+/// The state of the connection to the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum StoreState {
-    /// It does.
+    /// The store is reachable.
     Reachable {
-        /// Since when without interruption.
+        /// Time when the store became reachable.
         since: Timestamp,
     },
-    /// It does not: networks and endpoints stay as they are.
+    /// The store is unreachable. Existing networks and endpoints keep working.
     Unreachable {
-        /// Since when.
+        /// Time when the store became unreachable.
         since: Timestamp,
-        /// Its last error.
+        /// Most recent error.
         reason: String,
     },
 }
 
-/// One step of a test of the underlay between two hosts (`check --peers`).
+/// The result of one connectivity test between this host and another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PeerCheck {
-    /// The other host's name.
+    /// Name of the remote host.
     pub host: String,
-    /// What was tested: gossip-tcp, gossip-udp, vxlan, path-mtu, transfer.
+    /// Test name: `gossip-tcp`, `gossip-udp`, `vxlan`, `path-mtu` or `transfer`.
     pub check: String,
-    /// Whether it works.
+    /// Whether the test passed.
     pub ok: bool,
-    /// What was seen; of what fails, the reason and what to do.
+    /// The stable code of the failure, if the test failed.
+    pub code: Option<FindingCode>,
+    /// The test result, or the reason for the failure.
     pub detail: String,
+    /// Advice for fixing the problem.
+    pub hint: Option<String>,
 }
 
-/// Something that is not as it should be (`check`, `gc`, `status`).
+/// A problem or cleanup action reported by `check`, `gc` or `status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Finding {
-    /// What kind of object: network, endpoint, link, host, claim, sandbox, intent.
+    /// The stable code of the problem.
+    #[serde(default)]
+    pub code: FindingCode,
+    /// Object type, such as `network`, `endpoint`, `link`, `host`, `claim`, `sandbox` or `intent`.
     pub object: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// What is wrong, or what was done about it.
+    /// A human-readable description of the problem.
     pub problem: String,
+    /// Advice for fixing the problem.
+    pub hint: Option<String>,
 }
 
 impl Finding {
-    /// What is wrong with this object.
-    pub fn new(object: &str, name: impl ToString, problem: impl ToString) -> Self {
-        Self { object: object.into(), name: name.to_string(), problem: problem.to_string() }
+    /// Creates a finding from a one-line message that may end with a hint (see [`crate::split_hint`]).
+    pub fn new(code: FindingCode, object: &str, name: impl ToString, message: impl ToString) -> Self {
+        Problem::new(code, message).into_finding(object, name)
+    }
+
+    /// Formats the finding as a one-line message: the problem, the code in brackets, and the hint.
+    pub fn message(&self) -> String {
+        crate::join_hint(&format!("{} [{}]", self.problem, self.code), self.hint.as_deref())
     }
 }
 
-/// A network, and perhaps one endpoint of it, beside the kernel.
+/// The result of checking a network and, optionally, one of its endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkCheck {
-    /// The endpoint asked for, as it was just seen.
+    /// Current state of the requested endpoint.
     pub endpoint: Option<EndpointView>,
-    /// What is not as it must be, by object: `store`, `network`, `parent`, `pool` and `overlay` keep endpoints from
-    /// attaching; `endpoint` differs from its record.
+    /// Problems found. Findings for `store`, `network`, `parent`, `pool` and `overlay` objects prevent new attachments.
+    /// An `endpoint` finding means that the endpoint differs from its stored configuration.
     pub findings: Vec<Finding>,
 }
 
@@ -343,135 +376,126 @@ pub struct Collected {
     pub failed: Vec<Finding>,
 }
 
-/// What came of removing all networks that nobody uses.
+/// The result of removing unused networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Pruned {
-    /// The names of those that went.
+    /// Names of the removed networks.
     pub removed: Vec<String>,
-    /// Those that an engine's networks stand on, each in a line with what to do.
+    /// One message for each network that was kept because a container runtime still uses it.
     pub kept: Vec<String>,
 }
 
-/// Why a request failed, for programs; people read the message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Reason {
-    /// What was to be attached is the host's own namespace.
-    HostNamespace,
-    /// There is no network namespace where the request says.
-    NoNamespace,
-    /// The network is there, and not as the request defines it.
-    DefinedOtherwise,
-    /// The network has no address left.
-    PoolExhausted,
-    /// One that this program does not know.
-    #[serde(other)]
-    Other,
-}
-
-/// Something that happened (`events`).
+/// A state change, as shown by `trunkline events`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Event {
-    /// When.
+    /// Time of the event.
     pub time: Timestamp,
-    /// What kind of object: network, endpoint, sandbox.
+    /// Object type, such as `network`, `endpoint`, `sandbox`, `host` or `store`.
     pub object: String,
-    /// What happened to it: create, remove, connect, disconnect, start, exit, degraded, ready, repaired.
+    /// Action, such as `create`, `remove`, `connect`, `disconnect`, `start`, `exit`, `degraded` or `ready`.
     pub action: String,
-    /// Its identifier.
+    /// Object ID.
     pub id: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// More about it.
+    /// Additional details, which depend on the action.
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Whether a host lives, as far as this one can tell.
+/// The liveness of a host, as seen from this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum HostState {
-    /// Its lease stands.
+    /// The host's store lease is current.
     Alive,
-    /// Its lease is gone; its endpoints stay in the tables.
+    /// The host's store lease has expired. Traffic is still forwarded to its endpoints.
     Unknown,
-    /// Its lease is gone, the gossip does not call it alive and its vtep is silent: its endpoints are out of the
-    /// tables until it returns.
+    /// The host's store lease has expired, and it responds to neither gossip nor VTEP probes. Its endpoints are removed
+    /// from the forwarding tables until it recovers.
     Failed,
 }
 
-/// A host that shares the store (`host ls`).
+/// A host that shares the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HostView {
-    /// Its identifier.
+    /// Host ID.
     pub id: HostId,
-    /// Its name.
+    /// Host name.
     pub name: String,
-    /// Whether it is the one that answers.
+    /// Whether this is the host that served the request.
     pub this: bool,
-    /// Whether it lives.
+    /// Liveness of the host.
     pub status: HostState,
-    /// Its address on the underlay.
+    /// VXLAN tunnel endpoint (VTEP) address.
     pub vtep: Option<IpAddr>,
-    /// Where its gossip listens.
+    /// IP address and port used for gossip.
     pub gossip: Option<SocketAddr>,
-    /// The MTU of its underlay, in bytes.
+    /// MTU of the underlay interface, in bytes.
     pub underlay_mtu: Option<u32>,
-    /// How many endpoints it has.
+    /// Number of endpoints on the host.
     pub endpoints: usize,
-    /// Its program's version.
+    /// Trunkline version on the host.
     pub version: String,
 }
 
-/// A member of the gossip (`status`).
+/// A member of the gossip cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberView {
-    /// Its name: a host's, or that of somebody's `serf agent`.
+    /// Name of the Trunkline host or external Serf agent.
     pub name: String,
-    /// Where it is sent to.
+    /// Advertised IP address and port.
     pub address: SocketAddr,
-    /// alive, leaving, left or failed.
+    /// `alive`, `leaving`, `left` or `failed`.
     pub status: String,
-    /// Its tags.
+    /// Serf tags.
     pub tags: BTreeMap<String, String>,
 }
 
-/// A remote endpoint as the store and the kernel have it (`peers NET`).
+/// A remote overlay endpoint, with its state in both the store and the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PeerView {
-    /// The endpoint's name; none: no endpoint is known for the entry.
+    /// Endpoint name. Null if the kernel entry matches no known endpoint.
     pub endpoint: Option<String>,
-    /// Its host's name, if it is known.
+    /// Name of the endpoint's host, if known.
     pub host: Option<String>,
-    /// Its address.
+    /// IP address.
     pub address: Option<IpAddr>,
-    /// Its MAC address.
+    /// MAC address.
     pub mac: MacAddr,
-    /// The vtep by the store.
+    /// VXLAN tunnel endpoint (VTEP) address according to the store.
     pub vtep: Option<IpAddr>,
-    /// The MAC address that the neighbour table has for the address.
+    /// MAC address in the kernel's neighbor table.
     pub neighbour: Option<MacAddr>,
-    /// The vtep that the forwarding table has for the MAC address.
+    /// VTEP address in the kernel's forwarding database.
     pub fdb: Option<IpAddr>,
-    /// What differs, in words; none: nothing.
+    /// Description of the mismatch between the store and the kernel. Null if they agree.
     pub drift: Option<String>,
 }
 
-/// The answer to a network's creation.
+/// The result of creating a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NetworkCreated {
-    /// Its identifier.
+    /// ID of the new network.
     pub id: NetworkId,
-    /// What the user should know.
+    /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }
 
-/// What a network's creation would do (`network create --dry-run`).
+/// The changes that creating a network would make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DryRun {
-    /// Commands of iproute2 with the same effect.
+    /// Equivalent iproute2 commands.
     pub commands: Vec<String>,
-    /// Its subnets, those that were chosen for it included.
+    /// Subnets of the network, including automatically allocated ones.
     pub subnets: Vec<Subnet>,
-    /// What the user should know.
+    /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }

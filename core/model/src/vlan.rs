@@ -81,7 +81,7 @@ impl FromStr for VlanProtocol {
             _ => Err(Error::OptionValue {
                 option: "vlan_protocol".into(),
                 value: text.into(),
-                expected: "802.1Q or 802.1ad".into(),
+                expected: "expected 802.1Q or 802.1ad".into(),
             }),
         }
     }

@@ -4,8 +4,10 @@ use crate::Error;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// A VXLAN network identifier, 1 to 2^24 - 1 (RFC 7348 section 5; 0 is what a device without one shows).
+/// A VXLAN network identifier (RFC 7348).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(extend("minimum" = 1, "maximum" = 0xff_ffff)))]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Vni(u32);
 

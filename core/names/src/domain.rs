@@ -45,10 +45,14 @@ impl FromStr for Domain {
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
         let fits = |label: &str| !label.is_empty() && label.len() <= LABEL && label.chars().all(allowed);
         if name.len() > NAME || !name.split('.').all(fits) {
-            return Err(format!("{text:?} is no domain: labels of letters, digits and '-', with dots between them"));
+            return Err(format!(
+                "{text:?} is not a valid domain name: expected dot-separated labels of letters, digits and '-'"
+            ));
         }
         if name == "local" || name.ends_with(".local") {
-            return Err(format!("{text:?} belongs to mDNS (RFC 6762), and resolvers do not ask a server for it"));
+            return Err(format!(
+                "{text:?} is reserved for mDNS (RFC 6762), so resolvers do not send its queries to a DNS server"
+            ));
         }
         Ok(Self(name))
     }

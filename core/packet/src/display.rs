@@ -46,10 +46,10 @@ impl fmt::Display for Datagram {
                 write!(f, "{icmp} echo {word}, id {id}, seq {sequence}")
             }
             Transport::NeighbourSolicitation { target } => {
-                write!(f, "{icmp}, neighbour solicitation, who has {target}")
+                write!(f, "{icmp}, neighbor solicitation, who has {target}")
             }
             Transport::NeighbourAdvertisement { target, router, solicited, overrides, .. } => {
-                write!(f, "{icmp}, neighbour advertisement, tgt is {target}")?;
+                write!(f, "{icmp}, neighbor advertisement, tgt is {target}")?;
                 let flags = [(*router, "router"), (*solicited, "solicited"), (*overrides, "override")];
                 let set: Vec<_> = flags.iter().filter(|(set, _)| *set).map(|(_, word)| *word).collect();
                 write!(f, ", flags [{}]", set.join(", "))

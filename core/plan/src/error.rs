@@ -9,12 +9,12 @@ pub enum Error {
     #[error(transparent)]
     Model(#[from] model::Error),
     /// No parent where one is needed.
-    #[error("a parent is needed: add -o parent=LINK")]
+    #[error("no parent interface specified; hint: add -o parent=INTERFACE")]
     NoParent,
     /// The parent is not there.
     #[error(
-        "parent {name} was not found on this host: see `trunkline parent ls`, or name a VLAN of one of its links such \
-         as eth0.10"
+        "parent interface {name} was not found on this host; hint: run `trunkline parent ls` to list interfaces; for \
+         a VLAN, append its ID, as in eth0.10"
     )]
     ParentMissing {
         /// Its name.
@@ -22,8 +22,8 @@ pub enum Error {
     },
     /// A link has the parent's name, but is something else.
     #[error(
-        "parent {name} exists but is {found}, not {wanted}: rename it, or choose another name with -o parent=NAME -o \
-         link=LOWER -o vlan=ID"
+        "parent interface {name} already exists but is {found} (expected {wanted}); hint: rename the interface, or \
+         choose a different name with -o parent=NAME -o link=INTERFACE -o vlan=ID"
     )]
     ParentMismatch {
         /// Its name.
@@ -34,7 +34,7 @@ pub enum Error {
         found: String,
     },
     /// Another network on the parent does not go with this one.
-    #[error("parent {parent} cannot take {driver}: {tenant} is on it, and {reason}")]
+    #[error("cannot use {driver} on parent interface {parent}, which is in use by {tenant}: {reason}")]
     ParentTaken {
         /// The parent.
         parent: LinkName,
@@ -46,7 +46,7 @@ pub enum Error {
         reason: &'static str,
     },
     /// The link can't carry the driver.
-    #[error("parent {parent} cannot carry {driver}: {reason}; {remedy}")]
+    #[error("cannot use {driver} on parent interface {parent}: {reason}; hint: {remedy}")]
     ParentUnfit {
         /// The parent.
         parent: String,

@@ -126,13 +126,13 @@ fn verify(step: &VlanStep, link: &LinkInfo, strict: bool, host: &dyn HostLinks) 
         wanted: format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower),
         found,
     };
-    let SeenKind::Vlan(tag) = &link.kind else { return Err(mismatch("no VLAN sub-interface".into())) };
+    let SeenKind::Vlan(tag) = &link.kind else { return Err(mismatch("not a VLAN subinterface".into())) };
     if *tag != step.tag {
         return Err(mismatch(format!("VLAN {} ({})", tag.id, tag.protocol)));
     }
     match base {
         Some(base) if link.lower == Some(base.index) && !link.lower_elsewhere => Ok(()),
-        _ => Err(mismatch("on another link".into())),
+        _ => Err(mismatch("a VLAN on a different interface".into())),
     }
 }
 
@@ -143,7 +143,7 @@ fn verify_record(step: &VlanStep, record: &ProvisionedLink) -> Result<(), Error>
     }
     let found = match &record.kind {
         ProvisionedKind::Vlan { lower, tag } => format!("VLAN {} ({}) on {lower}", tag.id, tag.protocol),
-        ProvisionedKind::Dummy => "a dummy".into(),
+        ProvisionedKind::Dummy => "a dummy interface".into(),
     };
     let wanted = format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower);
     Err(Error::ParentMismatch { name: step.name.clone(), wanted, found })
@@ -170,16 +170,18 @@ pub struct Tenant {
 pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<(), Error> {
     for tenant in tenants {
         let reason = match (driver, tenant.driver) {
-            (Driver::Macvlan { mode: MacvlanMode::Passthru }, _) => "passthru takes the parent for itself",
+            (Driver::Macvlan { mode: MacvlanMode::Passthru }, _) => {
+                "passthru mode requires exclusive use of the parent"
+            }
             (_, Driver::Macvlan { mode: MacvlanMode::Passthru }) => {
-                "that network takes the parent for itself (passthru)"
+                "passthru mode requires exclusive use of the parent"
             }
             (Driver::Macvlan { .. }, Driver::Macvlan { .. }) => continue,
             (Driver::Ipvlan { mode: a, .. }, Driver::Ipvlan { mode: b, .. }) if a != b => {
-                "all ipvlan links of one parent share one mode: the kernel would switch the live ones"
+                "all ipvlan networks on a parent must use the same mode"
             }
             (Driver::Ipvlan { flag: a, .. }, Driver::Ipvlan { flag: b, .. }) if a != b => {
-                "all ipvlan links of one parent share one flag: the kernel would switch the live ones"
+                "all ipvlan networks on a parent must use the same flag"
             }
             (Driver::Ipvlan { .. }, Driver::Ipvlan { .. }) => continue,
             // An overlay only sends and receives by it.
@@ -201,18 +203,24 @@ pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<()
 pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Option<&LinkInfo>) -> Result<(), Error> {
     let refuse = |reason, remedy| Err(unfit(&parent.name, driver, reason, remedy));
     if parent.kind == SeenKind::Loopback {
-        return refuse("it is the loopback link".into(), "name the network card, such as eth0");
+        return refuse("it is the loopback interface".into(), "use an Ethernet interface, such as eth0");
     }
     if driver.is_overlay() {
         return Ok(());
     }
     // macvlan, ipvlan, bridge, bond and team all need the one rx_handler of a link (net/core/dev.c).
     if let Some(master) = master {
-        return refuse(format!("it is a port of {}", master.name), "use the link that it is a port of, or another one");
+        return refuse(
+            format!("it is a port of {}", master.name),
+            "use that bridge or bond as the parent, or choose a different interface",
+        );
     }
     match (driver, &parent.kind) {
         (Driver::Macvlan { .. }, SeenKind::Macvlan(_)) | (Driver::Ipvlan { .. }, SeenKind::Ipvlan(..)) => {
-            return refuse(format!("it is a {} link itself", driver.kind()), "use the link below it");
+            return refuse(
+                format!("it is itself an interface of type {}", driver.kind()),
+                "use its underlying interface as the parent",
+            );
         }
         _ => {}
     }
@@ -227,8 +235,8 @@ pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Opt
         };
         if clash {
             return refuse(
-                format!("{} is on it already", upper.name),
-                "remove that link, or choose its driver and mode",
+                format!("it is in use by {}, which has an incompatible driver or mode", upper.name),
+                "remove that interface, or use the same driver and mode",
             );
         }
     }
@@ -262,8 +270,8 @@ pub fn may_be_a_card(kind: &SeenKind) -> bool {
 /// Whether the network card at the bottom of a parent, be it VLANs above, can carry `driver`.
 pub fn carry_on_card(card: &str, driver: Driver, hardware: &Hardware) -> Result<(), Error> {
     if hardware.wireless && driver.kind() == DriverKind::Macvlan {
-        let reason = "it is a Wi-Fi station, and its access point drops frames of other MAC addresses";
-        return Err(unfit(card, driver, reason.into(), "use -d ipvlan, whose endpoints share the parent's MAC"));
+        let reason = "Wi-Fi access points drop frames from additional MAC addresses";
+        return Err(unfit(card, driver, reason.into(), "use -d ipvlan, which shares the parent's MAC address"));
     }
     Ok(())
 }
@@ -273,28 +281,30 @@ pub fn carry_on_card(card: &str, driver: Driver, hardware: &Hardware) -> Result<
 pub fn caveats(link: &LinkInfo, tenants: &[Tenant], uppers: &[LinkInfo], hardware: &Hardware) -> Vec<String> {
     let mut found = Vec::new();
     if hardware.wireless {
-        found.push("Wi-Fi: access points drop frames of other MAC addresses; use ipvlan".into());
+        found.push("Wi-Fi access points drop frames from additional MAC addresses; hint: use ipvlan".into());
     }
     let machine = hardware.machine.as_deref().unwrap_or_default();
     if machine.contains("VirtualBox") {
         found.push(
-            "VirtualBox drops frames of other MAC addresses unless promiscuous mode is allowed; use ipvlan, or \
-                    set it to Allow All"
+            "VirtualBox drops frames for additional MAC addresses by default; hint: use ipvlan, or set the adapter's \
+             promiscuous mode to Allow All"
                 .into(),
         );
     }
     if machine.contains("VMware") {
         found.push(
-            "VMware drops frames of other MAC addresses unless the port group accepts forged transmits and \
-                    promiscuous mode; use ipvlan"
+            "VMware drops frames for additional MAC addresses by default; hint: use ipvlan, or allow forged \
+             transmits and promiscuous mode on the port group"
                 .into(),
         );
     }
     let excluding = tenants.iter().find_map(|tenant| match tenant.driver {
         Driver::Macvlan { mode: MacvlanMode::Passthru } => {
-            Some((tenant, "takes it for itself: use another parent".into()))
+            Some((tenant, "has exclusive use of this interface; hint: use another parent".into()))
         }
-        driver @ Driver::Ipvlan { .. } => Some((tenant, format!("is on it: macvlan is refused there; use {driver}"))),
+        driver @ Driver::Ipvlan { .. } => {
+            Some((tenant, format!("uses this interface, so macvlan is unavailable; hint: use {driver}")))
+        }
         Driver::Macvlan { .. } | Driver::Overlay { .. } => None,
     });
     if let Some((Tenant { network, driver }, instead)) = excluding {
@@ -302,10 +312,16 @@ pub fn caveats(link: &LinkInfo, tenants: &[Tenant], uppers: &[LinkInfo], hardwar
     }
     let on_it = |u: &&LinkInfo| u.lower == Some(link.index) && !u.lower_elsewhere;
     if let Some(upper) = uppers.iter().filter(on_it).find(|u| matches!(u.kind, SeenKind::Ipvlan(..))) {
-        found.push(format!("ipvlan {} is on it: macvlan is refused there; use ipvlan with its mode", upper.name));
+        found.push(format!(
+            "ipvlan interface {} uses this parent, so macvlan is unavailable; hint: use ipvlan in the same mode",
+            upper.name
+        ));
     }
     if let Some(upper) = uppers.iter().filter(on_it).find(|u| matches!(u.kind, SeenKind::Macvlan(_))) {
-        found.push(format!("macvlan {} is on it: ipvlan is refused there; use macvlan", upper.name));
+        found.push(format!(
+            "macvlan interface {} uses this parent, so ipvlan is unavailable; hint: use macvlan",
+            upper.name
+        ));
     }
     found
 }

@@ -100,7 +100,7 @@ fn a_macvlan_endpoint_as_commands() {
 #[test]
 fn the_way_to_the_name_server_by_ipv6() {
     let routes = |driver: &str, options: &[(&str, &str)]| {
-        let options = [&[("names", "true")], options].concat();
+        let options = [&[("dns", "true")], options].concat();
         let network = network(driver, "eth0", &[("fd01::/64", None)], &options, true);
         let endpoint = endpoint(&network, None, Some("fd01::5/64"));
         let all = plan::endpoint(&network, &endpoint).routes;

@@ -13,7 +13,7 @@ pub enum Error {
         what: &'static str,
     },
     /// A part that is longer than is accepted.
-    #[error("{what} is longer than {limit} bytes")]
+    #[error("{what} exceeds the limit of {limit} bytes")]
     TooLong {
         /// The part.
         what: &'static str,
@@ -21,7 +21,7 @@ pub enum Error {
         limit: usize,
     },
     /// A datagram or stream for another cluster.
-    #[error("label {found:?} is not ours ({expected:?}): give both sides the same label")]
+    #[error("received label {found:?}, expected {expected:?}; hint: configure the same label on both hosts")]
     Label {
         /// What it said.
         found: String,
@@ -29,20 +29,22 @@ pub enum Error {
         expected: String,
     },
     /// No key of ours opens it.
-    #[error("no installed key decrypts it: give both sides a key in common")]
+    #[error("no installed key can decrypt the message; hint: configure the same gossip key on both hosts")]
     Undecryptable,
     /// One side encrypts, and the other does not.
-    #[error("the other side {}: give both sides keys, or neither", if *.theirs { "encrypts and we do \
-        not" } else { "does not encrypt and we do" })]
+    #[error(
+        "encryption is {}; hint: configure a gossip key on both hosts or on neither",
+        if *.theirs { "enabled on the peer but not on this host" } else { "enabled on this host but not on the peer" }
+    )]
     Encryption {
         /// Whether it is they who encrypt.
         theirs: bool,
     },
     /// A checksum that does not match.
-    #[error("wrong checksum")]
+    #[error("checksum mismatch")]
     Checksum,
     /// A name that is no member's name.
-    #[error("member name {name:?} must have 1 to {limit} bytes, none of them control characters")]
+    #[error("invalid member name {name:?}: must be 1 to {limit} bytes with no control characters")]
     Name {
         /// What was given.
         name: String,
@@ -50,13 +52,13 @@ pub enum Error {
         limit: usize,
     },
     /// An address that nobody can send to.
-    #[error("cannot advertise {address}: others must be able to send to it")]
+    #[error("cannot advertise {address}: the address must be reachable from other hosts")]
     Advertise {
         /// What was given.
         address: std::net::SocketAddr,
     },
     /// A key of a length that AES does not have.
-    #[error("an encryption key has 16, 24 or 32 bytes, not {length}")]
+    #[error("encryption key must be 16, 24 or 32 bytes, not {length}")]
     KeyLength {
         /// Of what was given.
         length: usize,
@@ -65,25 +67,25 @@ pub enum Error {
     #[error("requested key is not in the keyring")]
     UnknownKey,
     /// The key in use cannot be removed.
-    #[error("removing the primary key is not allowed: use another one first")]
+    #[error("removing the primary key is not allowed; hint: make another key the primary key first")]
     PrimaryKey,
     /// There is no keyring.
-    #[error("encryption is not enabled: there is no keyring to change")]
+    #[error("cannot modify the keyring because encryption is not enabled")]
     NoKeyring,
     /// Nobody of that name is known.
-    #[error("no member {name:?} is known")]
+    #[error("member {name:?} not found")]
     UnknownMember {
         /// The name.
         name: String,
     },
     /// The query's time is over.
-    #[error("query {name:?} ended before it was answered")]
+    #[error("query {name:?} expired before the response was sent")]
     QueryOver {
         /// The query's name.
         name: String,
     },
     /// Too much at once.
-    #[error("more than {limit} {what} at once")]
+    #[error("too many {what} (the limit is {limit})")]
     TooMany {
         /// Of what.
         what: &'static str,
@@ -94,10 +96,10 @@ pub enum Error {
     #[error("this member has left the cluster")]
     Left,
     /// A host of another cluster, by its tags.
-    #[error("it is a host of another cluster")]
+    #[error("the peer belongs to a different cluster")]
     OtherCluster,
     /// The other side of a stream said so.
-    #[error("the peer refused: {reason:?}")]
+    #[error("the peer rejected the request: {reason:?}")]
     Refused {
         /// Its words.
         reason: String,

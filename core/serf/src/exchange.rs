@@ -151,7 +151,7 @@ impl Serf {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         self.swim.stats.stream_bytes_in += bytes.len() as u64;
         let fed = if held + bytes.len() > BUDGET {
-            Err(Error::TooLong { what: "all streams together", limit: BUDGET })
+            Err(Error::TooLong { what: "total buffered stream data", limit: BUDGET })
         } else {
             stream.framer.feed(&self.swim.envelope, bytes)
         };
@@ -172,7 +172,7 @@ impl Serf {
     /// A stream ended, or could not be connected; `reason` says why if that was not its regular end.
     pub fn handle_stream_closed(&mut self, now: Duration, id: StreamId, reason: Option<&str>) {
         if let Some(stream) = self.streams.get(&id) {
-            let reason = reason.unwrap_or("the peer closed the connection before its answer").to_owned();
+            let reason = reason.unwrap_or("the peer closed the connection without responding").to_owned();
             // An incoming one that only looked is no failure.
             let quiet = stream.purpose == Purpose::Incoming && stream.framer.held() == 0;
             self.end_stream(now, id, if quiet { Ok(()) } else { Err(reason) });
@@ -181,7 +181,7 @@ impl Serf {
     }
 
     pub(crate) fn stream_timeout(&mut self, now: Duration, id: StreamId) {
-        self.end_stream(now, id, Err("no answer in time".to_owned()));
+        self.end_stream(now, id, Err("timed out waiting for a response".to_owned()));
     }
 
     pub(crate) fn end_stream(&mut self, now: Duration, id: StreamId, result: std::result::Result<(), String>) {
@@ -237,7 +237,7 @@ impl Serf {
                 }
                 Ok(())
             }
-            (kind::PUSH_PULL, Purpose::Ping { .. }) => malformed("answer to a ping"),
+            (kind::PUSH_PULL, Purpose::Ping { .. }) => malformed("ping response"),
             (kind::PUSH_PULL, Purpose::Incoming) => {
                 let remote = PushPull::decode(body)?;
                 let state = UserState::decode(remote.user_state)?;
@@ -256,7 +256,7 @@ impl Serf {
                 self.merge(now, &remote, &state, Some(peer), ignore_old);
                 Ok(())
             }
-            _ => malformed("stream: message type"),
+            _ => malformed("stream: unexpected message type"),
         }
     }
 

@@ -73,7 +73,7 @@ impl Serf {
     pub(crate) fn stop(&mut self, now: Duration, why: Event) {
         self.stage = Stage::Left;
         let streams: Vec<_> = self.streams.keys().copied().collect();
-        streams.into_iter().for_each(|id| self.end_stream(now, id, Err("this member has left".to_owned())));
+        streams.into_iter().for_each(|id| self.end_stream(now, id, Err("this member has left the cluster".to_owned())));
         for (time, _) in std::mem::take(&mut self.asked) {
             self.events.push_back(Event::QueryFinished { query: crate::query::QueryId(time) });
         }

@@ -170,7 +170,7 @@ pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     fn next(&mut self) -> Result<Head> {
-        let Some((what, used)) = head(self.0)? else { return malformed("msgpack: cut off") };
+        let Some((what, used)) = head(self.0)? else { return malformed("msgpack: truncated") };
         self.0 = &self.0[used..];
         Ok(what)
     }
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn skip(&mut self) -> Result<()> {
         let mut skip = Skip { at: 0, pending: 1 };
         if !skip.advance(self.0)? {
-            return malformed("msgpack: cut off");
+            return malformed("msgpack: truncated");
         }
         self.0 = &self.0[skip.at..];
         Ok(())
@@ -189,7 +189,9 @@ impl<'a> Reader<'a> {
         match self.next()? {
             Head::Nil => Ok(&[]),
             Head::Raw(length) => {
-                let Some((bytes, rest)) = self.0.split_at_checked(length) else { return malformed("msgpack: cut off") };
+                let Some((bytes, rest)) = self.0.split_at_checked(length) else {
+                    return malformed("msgpack: truncated");
+                };
                 self.0 = rest;
                 Ok(bytes)
             }

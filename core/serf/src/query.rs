@@ -238,7 +238,7 @@ impl Serf {
         let bytes = response.encode();
         let limit = self.config.broadcast_limit(self.config.response_size, &self.swim.envelope);
         if bytes.len() > limit {
-            return Err(Error::TooLong { what: "encoded answer to a query", limit });
+            return Err(Error::TooLong { what: "encoded query response", limit });
         }
         if query.address == self.config.advertise {
             self.handle_response(&response);

@@ -155,7 +155,7 @@ impl Serf {
             kind::QUERY => self.handle_query_message(now, message, body),
             kind::QUERY_RESPONSE => self.handle_response_message(body),
             kind::RELAY => self.handle_relay_message(body),
-            _ => crate::error::malformed("type of a Serf message"),
+            _ => crate::error::malformed("Serf message type"),
         }
     }
 

@@ -23,7 +23,7 @@ pub fn encode_tags(tags: &Tags) -> Result<Vec<u8>> {
         writer.str(name).str(value);
     }
     match writer.0 {
-        meta if meta.len() > LONGEST_TAGS => Err(Error::TooLong { what: "encoded tags", limit: LONGEST_TAGS }),
+        meta if meta.len() > LONGEST_TAGS => Err(Error::TooLong { what: "encoded tag set", limit: LONGEST_TAGS }),
         meta => Ok(meta),
     }
 }
@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(decode_tags(b""), Tags::new());
         assert_eq!(decode_tags(b"\xff\xff\xff"), Tags::new());
         let long = Tags::from([("a".into(), "b".repeat(512))]);
-        assert_eq!(encode_tags(&long), Err(Error::TooLong { what: "encoded tags", limit: 512 }));
+        assert_eq!(encode_tags(&long), Err(Error::TooLong { what: "encoded tag set", limit: 512 }));
     }
 
     proptest! {

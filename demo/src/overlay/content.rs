@@ -11,7 +11,7 @@ const ENDPOINTS: &str = concat!(
 );
 
 pub(super) fn of_the_store(player: &mut Player<'_>, hosts: &Hosts, stage: &Stage<'_>) -> Result<(), Error> {
-    player.section("The store's content");
+    player.section("Inspect the shared store");
     let etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints={}", stage.etcd.address());
     let keys = player.run_on(&hosts.store, &format!("{etcdctl} get --prefix --keys-only trunkline/v1/ | grep ."))?;
     let has = |word: &str| keys.stdout.contains(word);
@@ -22,7 +22,10 @@ pub(super) fn of_the_store(player: &mut Player<'_>, hosts: &Hosts, stage: &Stage
         "trunkline/v1/host/",
         "trunkline/v1/vni/256/",
     ];
-    player.expect("networks, endpoints, claims, hosts and the VNI", all.iter().all(|word| has(word)));
+    player.expect(
+        "etcd contains networks, endpoints, address claims, hosts and the VNI",
+        all.iter().all(|word| has(word)),
+    );
     let net = player.on("docker0").run("trunkline network inspect -f '{{.id}}' demonet")?.stdout.trim().to_owned();
     let record =
         player.run_on(&hosts.store, &format!("{etcdctl} get --print-value-only trunkline/v1/network/{net}/ | jq ."))?;
@@ -33,10 +36,7 @@ pub(super) fn of_the_store(player: &mut Player<'_>, hosts: &Hosts, stage: &Stage
         r#""addrSpace": "GlobalDefault""#,
         r#""ipamV4Config""#,
     ];
-    player.expect(
-        "the network's record, with the fields that Docker's had",
-        fields.iter().all(|f| record.stdout.contains(f)),
-    );
+    player.expect("the network record uses Docker's field names", fields.iter().all(|f| record.stdout.contains(f)));
     let endpoints = player.run_on(
         &hosts.store,
         &format!("{etcdctl} get --prefix --print-value-only trunkline/v1/endpoint/{net}/ | {ENDPOINTS}"),
@@ -48,8 +48,10 @@ pub(super) fn of_the_store(player: &mut Player<'_>, hosts: &Hosts, stage: &Stage
         "Locator: 192.168.56.11",
         "Locator: 192.168.56.12",
     ];
-    player
-        .expect("name, address, MAC and locator of every endpoint", lines.iter().all(|l| endpoints.stdout.contains(l)));
+    player.expect(
+        "each endpoint has a name, IP address, MAC address and host address",
+        lines.iter().all(|l| endpoints.stdout.contains(l)),
+    );
     say("");
     Ok(())
 }

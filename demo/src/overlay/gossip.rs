@@ -107,35 +107,35 @@ impl Drop for Agent {
 }
 
 pub(super) fn join_and_leave(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
-    player.section("The gossip, heard by a real serf agent");
+    player.section("Watch gossip events with a Serf agent");
     let directory = player.run_dir()?;
     let mut agent = Agent::start(&hosts.demo, &directory)?;
     let joined = agent.hears(&["New event: member-join"]);
     player.expect("the agent sees members join", joined);
     let members = player.run_on(&hosts.demo, "serf members")?;
     let both = ["docker0", "docker1", "demo"].iter().all(|name| members.stdout.contains(name));
-    player.expect("both hosts are members, alive", both && members.stdout.matches("alive").count() == 3);
+    player.expect("both hosts are listed as alive", both && members.stdout.matches("alive").count() == 3);
     player.on("docker1").identifier(
-        "trunkline run -d --name passing --ip 192.168.0.10 --net demonet sleep 3600",
-        "a container on docker1",
+        "trunkline run -d --name temp --ip 192.168.0.10 --net demonet sleep 3600",
+        "a container starts on docker1",
     )?;
     let net = player.run("trunkline network inspect -f '{{.id}}' demonet")?.stdout.trim().to_owned();
     let heard = agent.hears(&["New event: user", "jl 192.168.56.12", &net])
         && agent.hears(&["join 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
-    player.expect("its joining, in the words of Docker's daemon", heard);
+    player.expect("the agent receives a join event in Docker's format", heard);
     let query = player.run_on(&hosts.demo, &format!("serf query peerlookup '{net} 192.168.0.10'"))?;
     player.expect(
-        "a query for its address is answered with MAC, mask and vtep",
+        "a peer lookup returns the container's MAC address, netmask and VTEP",
         query.stdout.contains("02:42:c0:a8:00:0a 255.255.255.0 192.168.56.12"),
     );
-    player.prints("trunkline rm -f passing", "the container ends", &[])?;
+    player.prints("trunkline rm -f temp", "the container is removed", &[])?;
     let heard = agent.hears(&["New event: user", "jl 192.168.56.12", &net])
         && agent.hears(&["leave 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
-    player.expect("its leaving", heard);
+    player.expect("the agent receives a leave event", heard);
     let gone = player.on("docker0").run("trunkline peers demonet")?;
-    player.expect("and its entries are gone from docker0", gone.success() && !gone.stdout.contains("192.168.0.10 "));
-    player.prints("trunkline rm -f C1", "C1 leaves, too", &[])?;
+    player.expect("docker0 removes the peer entries", gone.success() && !gone.stdout.contains("192.168.0.10 "));
+    player.prints("trunkline rm -f C1", "C1 is removed", &[])?;
     let heard = agent.hears(&["leave 192.168.0.200 255.255.255.0 02:42:c0:a8:00:c8"]);
-    player.expect("which the agent hears", heard);
+    player.expect("the agent receives a leave event for C1", heard);
     Ok(())
 }

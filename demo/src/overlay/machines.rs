@@ -5,41 +5,45 @@ use super::stage::Hosts;
 use lab::{DhcpServer, Error, NameServer, until};
 
 pub(super) fn addresses_and_names(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
-    player.section("Machines of the LAN: addresses by DHCP, names on all hosts");
-    player.note("demo has a DHCP server for 192.168.56.100 to .110; both hosts run `trunkline dns`");
+    player.section("DHCP addresses and DNS across hosts");
+    player.note("The demo host serves DHCP for 192.168.56.100-110; docker0 and docker1 run `trunkline dns`");
     let server = DhcpServer::dnsmasq(&hosts.demo, "192.168.56.100,192.168.56.110,2m", &[])?;
     let mut names = Vec::new();
     for host in ["docker0", "docker1"] {
         names.push(NameServer::start(player.on(host).daemon()?, &[])?);
     }
     player.on("docker0").identifier(
-        "trunkline network create -o parent=eth0 -o dhcp=true -o names=true lan",
-        "a network whose subnet the DHCP server names",
+        "trunkline network create -o parent=eth0 -o dhcp=true -o dns=true lan",
+        "the network gets its subnet from DHCP",
     )?;
     let run = "trunkline run -d --net lan --name web sleep 3600";
-    player.identifier(run, "a container")?;
+    player.identifier(run, "the container starts")?;
     let list = "trunkline endpoint ls --filter name=web --format {{.addresses}}";
-    let first = player.prints(list, "its address is from the server", &["192.168.56.1"])?.stdout;
-    player.expect("the server knows the container by its name", server.leases().contains(" web "));
-    player.on("docker1").hears("trunkline network ls", "the other host knows the network", &["lan"])?;
-    player.identifier("trunkline run -d --net lan --name client sleep 3600", "one on the other host")?;
-    finds(player, "it finds the first one by its name")?;
+    let first = player.prints(list, "the container gets its IP address from DHCP", &["192.168.56.1"])?.stdout;
+    player.expect("the lease includes the container name", server.leases().contains(" web "));
+    player.on("docker1").hears("trunkline network ls", "the network is visible on docker1", &["lan"])?;
+    player.identifier("trunkline run -d --net lan --name client sleep 3600", "a container starts on docker1")?;
+    finds(player, "client can reach web by name")?;
 
-    player.note("Now the daemons, the name servers and the container are started anew");
+    player.note("Restart the daemons and DNS servers, then recreate the container");
     for host in ["docker0", "docker1"] {
         player.on(host).daemon()?.restart()?;
     }
     names.iter_mut().try_for_each(NameServer::restart)?;
-    player.on("docker0").prints("trunkline rm -f web", "the container is gone", &["web"])?;
-    player.identifier(run, "and comes back")?;
+    player.on("docker0").prints("trunkline rm -f web", "the container is removed", &["web"])?;
+    player.identifier(run, "the container is recreated")?;
     let again = player.run(list)?.stdout;
-    player.expect("it has its address again", first == again);
-    finds(player, "and its name")?;
+    player.expect("the container keeps its IP address", first == again);
+    finds(player, "the name still resolves")?;
 
-    player.on("docker1").prints("trunkline rm -f client", "both containers go", &[])?;
-    player.on("docker0").prints("trunkline rm -f web && trunkline network rm lan", "and their network", &[])?;
-    player.expect("the server has its addresses back", server.leases().is_empty());
-    player.prints("trunkline check", "nothing is left", &[])?;
+    player.on("docker1").prints("trunkline rm -f client", "client is removed", &[])?;
+    player.on("docker0").prints(
+        "trunkline rm -f web && trunkline network rm lan",
+        "web and the network are removed",
+        &[],
+    )?;
+    player.expect("all DHCP leases are released", server.leases().is_empty());
+    player.prints("trunkline check", "no problems are found", &[])?;
     Ok(())
 }
 
@@ -47,6 +51,6 @@ fn finds(player: &mut Player<'_>, what: &str) -> Result<(), Error> {
     let ping = "trunkline exec client ping -c 1 web";
     // The name servers have only just been started.
     let daemon = player.on("docker1").daemon()?;
-    until("the name server answers", || daemon.shell(ping).is_ok_and(|output| output.success()));
+    until("the DNS server responds", || daemon.shell(ping).is_ok_and(|output| output.success()));
     player.pings(ping, what).map(drop)
 }

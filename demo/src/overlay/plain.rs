@@ -6,8 +6,8 @@ use super::stage::Hosts;
 use lab::Error;
 
 pub(super) fn point_to_point(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
-    player.section("Point-to-point resolution: the other end is named");
-    player.note("lone0 and lone1 share nothing but the wire: each daemon has a store of its own");
+    player.section("Point-to-point VXLAN with a static peer");
+    player.note("lone0 and lone1 each use an embedded store and share no state");
     let create = |remote: &str, range: &str| {
         format!(
             "trunkline network create -d overlay --internal --subnet 192.168.88.0/24 --ip-range {range} \
@@ -23,7 +23,7 @@ pub(super) fn point_to_point(player: &mut Player<'_>, hosts: &Hosts) -> Result<(
 }
 
 pub(super) fn multicast(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
-    player.section("Multicast resolution: a group is joined");
+    player.section("VXLAN with multicast discovery");
     let create = |range: &str| {
         format!(
             "trunkline network create -d overlay --internal --subnet 192.168.89.0/24 --ip-range {range} \
@@ -36,29 +36,36 @@ pub(super) fn multicast(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Er
 /// The same network made on each host alone, with a store of its own, and a ping between.
 fn two_ends(player: &mut Player<'_>, hosts: &Hosts, name: &str, create: &[String; 2]) -> Result<(), Error> {
     for (host, line) in ["lone0", "lone1"].into_iter().zip(create) {
-        player.on(host).identifier(line, "a network on this host alone")?;
+        player.on(host).identifier(line, "a local network is created")?;
     }
-    player.on("lone0").identifier(&format!("trunkline run -d --net {name} --name near sleep 3600"), "a container")?;
-    player.on("lone1").identifier(&format!("trunkline run -d --net {name} --name far sleep 3600"), "another one")?;
+    player
+        .on("lone0")
+        .identifier(&format!("trunkline run -d --net {name} --name near sleep 3600"), "the container starts")?;
+    player
+        .on("lone1")
+        .identifier(&format!("trunkline run -d --net {name} --name far sleep 3600"), "a second container starts")?;
     let address = player.on("lone1").run("trunkline endpoint ls --format json | jq -r '.[0].addresses[0]'")?;
     let address = address.stdout.trim().split('/').next().unwrap_or_default().to_owned();
     let tcpdump = Tcpdump::start(&hosts.lone1, None, "-pni eth0 'port 4789'")?;
     player
         .on("lone0")
-        .pings(&format!("trunkline exec near ping -A -c 3 {address}"), "the other host's container answers")?;
+        .pings(&format!("trunkline exec near ping -A -c 3 {address}"), "the remote container is reachable")?;
     let lines = tcpdump.lines();
     lines.iter().take(6).for_each(|line| player.seen("tcpdump", line));
     player.expect(
-        "ARP crosses the wire here, for nobody else could answer",
+        "without a shared store, ARP requests travel through the tunnel",
         lines.iter().any(|l| l.contains("ARP, Request")),
     );
     if name == "mcast" {
-        player.expect("the first question goes to the group", lines.iter().any(|l| l.contains("> 239.1.1.1.4789")));
+        player.expect(
+            "the first ARP request is sent to the multicast group",
+            lines.iter().any(|l| l.contains("> 239.1.1.1.4789")),
+        );
     }
     for host in ["lone0", "lone1"] {
-        player.on(host).prints("trunkline rm -f $(trunkline ps -qa)", "the container is gone", &[])?;
-        player.prints(&format!("trunkline network rm {name}"), "the network, too", &[])?;
-        player.prints("trunkline check", "nothing is left", &[])?;
+        player.on(host).prints("trunkline rm -f $(trunkline ps -qa)", "the container is removed", &[])?;
+        player.prints(&format!("trunkline network rm {name}"), "the network is removed", &[])?;
+        player.prints("trunkline check", "no problems are found", &[])?;
     }
     Ok(())
 }

@@ -50,31 +50,31 @@ impl Tcpdump {
 }
 
 pub(super) fn network_and_containers(player: &mut Player<'_>) -> Result<(), Error> {
-    player.section("An overlay network, and a container on each host");
+    player.section("Connect containers on two hosts with an overlay network");
     player.on("docker0").identifier(
         "trunkline network create --driver overlay --internal --subnet 192.168.0.0/24 demonet",
-        "the network's identifier",
+        "the network is created",
     )?;
     player.on("docker1").hears(
         "trunkline network ls",
-        "the other host has it already",
+        "the network is visible on docker1",
         &["demonet", "overlay", "global"],
     )?;
     player
         .on("docker0")
-        .identifier("trunkline run -d --ip 192.168.0.100 --net demonet --name C0 sleep 3600", "C0 on docker0")?;
-    player.on("docker1").identifier("trunkline run -d --net demonet --name D0 sleep 3600", "D0 on docker1")?;
-    player.pings("trunkline exec D0 ping -A -c 3 192.168.0.100", "C0 answers, from the first packet on")?;
+        .identifier("trunkline run -d --ip 192.168.0.100 --net demonet --name C0 sleep 3600", "C0 starts on docker0")?;
+    player.on("docker1").identifier("trunkline run -d --net demonet --name D0 sleep 3600", "D0 starts on docker1")?;
+    player.pings("trunkline exec D0 ping -A -c 3 192.168.0.100", "D0 reaches C0 with no packet loss")?;
     player.prints(
         "trunkline exec D0 ip addr show eth0",
-        "D0 has the first free address, the MAC made of it, and room for VXLAN's headers",
+        "D0 has the first free IP address, a MAC address derived from it, and an MTU that allows for VXLAN",
         &["192.168.0.2/24", "02:42:c0:a8:00:02", "mtu 1450"],
     )?;
     player.pings(
         "trunkline exec D0 ping -A -c 2 -M do -s 1422 192.168.0.100",
-        "a full packet goes through unfragmented",
+        "an MTU-sized packet arrives without fragmentation",
     )?;
-    player.on("docker0").pings("trunkline exec C0 ping -A -c 2 192.168.0.2", "and D0 answers C0").map(drop)
+    player.on("docker0").pings("trunkline exec C0 ping -A -c 2 192.168.0.2", "ping also works in reverse").map(drop)
 }
 
 /// "What is VXLAN?": tcpdump on the host's own link.
@@ -83,7 +83,7 @@ pub(super) fn on_the_wire(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), 
     let tcpdump = Tcpdump::start(&hosts.docker0, None, "-pni eth0 'port 4789'")?;
     player.on("docker1").pings(
         "trunkline run -it --rm --net demonet ping -A -c 2 192.168.0.100",
-        "C0 answers a container of docker1",
+        "a container on docker1 can reach C0",
     )?;
     let lines = tcpdump.lines();
     lines.iter().for_each(|line| player.seen("tcpdump", line));
@@ -92,12 +92,12 @@ pub(super) fn on_the_wire(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), 
         lines.iter().any(|line| words.iter().all(|word| line.contains(word.as_str())))
     };
     player.expect(
-        "outer packets between the hosts to port 4789, flags 0x08, VNI 256, both ways",
+        "the hosts exchange VXLAN packets on port 4789 with flags 0x08 and VNI 256",
         outer("192.168.56.12", "192.168.56.11") && outer("192.168.56.11", "192.168.56.12"),
     );
     let inner = |word: &str| lines.iter().any(|line| line.contains(word));
     player.expect(
-        "the containers' own packets inside",
+        "the VXLAN packets carry the containers' traffic",
         inner("> 192.168.0.100: ICMP echo request") && inner("IP 192.168.0.100 >"),
     );
     Ok(())

@@ -4,13 +4,13 @@ use super::super::player::{Player, say};
 use lab::{Error, EtcdOptions, EtcdServer, Host, Site, StoreServer, Switch, TestDaemon};
 
 const MAP: &str = "
-Every box is a network namespace of this process, on one switch:
+Each host is a private network namespace. All hosts are connected to one switch:
 
    store 192.168.56.5   docker0 192.168.56.11   docker1 192.168.56.12   demo 192.168.56.20
         etcd              trunkline daemon        trunkline daemon         serf agent
 
    lone0 192.168.56.31   lone1 192.168.56.32
-     trunkline daemon      trunkline daemon, each on a store of its own";
+     trunkline daemon      trunkline daemon (embedded stores)";
 
 /// The hosts and the wire between them.
 pub(super) struct Hosts {
@@ -64,9 +64,9 @@ impl<'h> Stage<'h> {
 /// Shows the hosts before anything was done.
 pub(super) fn show(player: &mut Player<'_>) -> Result<(), Error> {
     say(MAP);
-    player.section("Two hosts on one store");
-    player.on("docker0").prints("trunkline status", "the daemon answers, and its store", &["etcd"])?;
-    player.on("docker1").hears("trunkline host ls", "each host knows the other", &["docker0", "docker1", "alive"])?;
+    player.section("Two hosts with a shared store");
+    player.on("docker0").prints("trunkline status", "the daemon is running and uses etcd", &["etcd"])?;
+    player.on("docker1").hears("trunkline host ls", "both hosts are listed", &["docker0", "docker1", "alive"])?;
     player.run("trunkline check --peers")?;
     Ok(())
 }

@@ -6,7 +6,7 @@
 
 use crate::parts::this_host::ID;
 use crate::{Error, records};
-use model::{Host, NamespaceId};
+use model::{ErrorCode, Host, NamespaceId};
 use std::time::{Duration, Instant};
 use store::{Store, Txn};
 
@@ -24,7 +24,7 @@ const AT_ONCE: usize = 64;
 
 /// Looks whether the state is a copy of a host's that lives. Takes a lease's time if this host has just been restarted.
 pub(crate) fn look(shared: &dyn Store, local: &dyn Store, here: &NamespaceId, ttl: Duration) -> Result<(), Error> {
-    let failed = || Error::store("read", "this host's identifier");
+    let failed = || Error::store("read", "the host ID");
     if let Some(id) = local.get(ID).map_err(failed())? {
         let id = String::from_utf8_lossy(&id.value).parse()?;
         let before = local.get(RUNS_IN).map_err(failed())?;
@@ -33,20 +33,20 @@ pub(crate) fn look(shared: &dyn Store, local: &dyn Store, here: &NamespaceId, tt
             let (name, vtep) = (&other.name, other.vtep);
             if before.as_ref() == Some(here) {
                 // Its containers may run. The other one has the copy.
-                return Err(Error::Conflict(format!(
-                    "host {name} ({vtep}) runs with a copy of this host's state, and so with its identifier: stop its \
-                     daemon and remove its state directory, then start this one"
-                )));
+                return Err(Error::Conflict(
+                    ErrorCode::HostConflict,
+                    format!(
+                        "host {name} ({vtep}) has the same host ID because it runs with a copy of this host's state; \
+                         hint: stop the daemon on that host and delete its state directory, then start this daemon"
+                    ),
+                ));
             }
-            tracing::warn!(
-                "this state directory is a copy of that of host {name} ({vtep}), which lives: this host begins anew, \
-                 with an identifier of its own"
-            );
+            tracing::warn!("state directory was copied from running host {name} ({vtep}); starting with a new host ID");
             clear(local)?;
         }
     }
     let txn = Txn::new().put(RUNS_IN, records::json(here));
-    local.commit(txn).map(drop).map_err(Error::store("record", "where this host runs"))
+    local.commit(txn).map(drop).map_err(Error::store("record", "the host location"))
 }
 
 /// The host of this record, if it runs elsewhere, and its lease outlives that of an earlier life of this one.
@@ -70,7 +70,7 @@ fn living(shared: &dyn Store, key: &str, here: &NamespaceId, ttl: Duration) -> O
 
 /// Forgets everything: none of it is about this host.
 fn clear(local: &dyn Store) -> Result<(), Error> {
-    let failed = || Error::store("clear", "a copied state");
+    let failed = || Error::store("clear", "the cloned host state");
     let (entries, _) = local.list("").map_err(failed())?;
     for some in entries.chunks(AT_ONCE) {
         let txn = some.iter().fold(Txn::new(), |txn, entry| txn.delete(entry.key.clone()));
@@ -123,11 +123,9 @@ mod tests {
         assert!(own != id && local.get("sandbox/x/").unwrap().is_none());
         // The copy was there first by now: the other one may have containers, and forgets nothing.
         register(&host(&own, Some(namespace(3))));
-        let error = look(2).unwrap_err().to_string();
-        assert!(
-            error.contains("host original (192.0.2.1) runs with a copy") && error.contains("state directory"),
-            "{error}"
-        );
+        let error = look(2).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::HostConflict, "{error}");
+        assert!(error.to_string().contains("original (192.0.2.1)"), "{error}");
         assert_eq!(identity(&local).unwrap(), own);
     }
 }

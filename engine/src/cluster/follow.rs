@@ -81,7 +81,7 @@ impl Engine {
             Reach::Reachable { .. } => {
                 // A store on servers probes them itself, and knows sooner than an operation that waits for its time.
                 let health = self.store.health();
-                (!health.reachable).then(|| health.error.unwrap_or_else(|| "it does not answer".into()))
+                (!health.reachable).then(|| health.error.unwrap_or_else(|| "no response".into()))
             }
         }
     }
@@ -132,9 +132,9 @@ impl Engine {
         if self.is_replaced(&listed) {
             drop(scope);
             let (entries, revision) = self.store.list("")?;
-            tracing::warn!(revision, "the store was restored or replaced: this host asserts its own records");
+            tracing::warn!(revision, "shared store was restored or replaced; rewriting this host's records");
             // Until that is over, attaches are refused on a host that has just started.
-            let why = "it was restored or replaced, and its hosts write their records again";
+            let why = "the store was restored or replaced, and hosts are rewriting their records";
             shared.explain(why);
             self.reassert(&entries)?;
             self.count_anew()?;
@@ -210,7 +210,7 @@ impl Engine {
         self.drain_outbox();
         self.forget_unfounded();
         if let Err(error) = self.settle_stale() {
-            tracing::warn!(%error, "an unfinished operation is still to be undone");
+            tracing::warn!(%error, "failed to clean up an interrupted operation; will retry");
         }
     }
 
@@ -337,8 +337,7 @@ impl Engine {
             parents
         };
         if let Err(error) = self.withdraw_local(network, &parents) {
-            tracing::error!(network = %network.name, %error, "it was removed elsewhere; what is here of it is still \
-                to be removed");
+            tracing::error!(network = %network.name, %error, "failed to clean up a network that another host removed");
         }
         self.emit(Notice::NetworkRemove, network.id.as_str(), network.name.as_str(), &[]);
     }
@@ -358,7 +357,7 @@ impl Engine {
         self.load_outbox()?;
         let away = |error| {
             self.store_failed(&error);
-            tracing::warn!(%error, "the shared store is away: going on with the last view of it");
+            tracing::warn!(%error, "shared store is unreachable; using the cached snapshot");
         };
         match self.list_followed(|_, _| Ok(())) {
             // A store that was restored is for the follower's patience: until then the last view stands.
@@ -387,7 +386,7 @@ impl Engine {
             (networks, endpoints, crate::state::apply::stale_records(&state, &self.this_host.id, entries))
         };
         for txn in stale_records {
-            self.assert_one("removed again", self.store.commit(txn))?;
+            self.assert_one("previously deleted record", self.store.commit(txn))?;
         }
         for network in networks.iter().filter(|n| !present.contains(records::network_key(&n.id).as_str())) {
             let txn = records::put_network_record(network, self.network_record(network), None);
@@ -400,11 +399,11 @@ impl Engine {
             self.assert_one(endpoint.name.as_str(), self.store.commit(txn))?;
         }
         for txn in self.missing_shims(&present).into_iter().filter(|_| !removed) {
-            self.assert_one("the host's own addresses", self.store.commit(txn))?;
+            self.assert_one("host access addresses", self.store.commit(txn))?;
         }
         if self.is_wiped(entries) {
             let txn = Txn::new().absent(records::ADDRESS_SPACE).put(records::ADDRESS_SPACE, self.this_host.id.as_str());
-            self.assert_one("the address space", self.store.commit(txn))?;
+            self.assert_one("address space", self.store.commit(txn))?;
         }
         Ok(())
     }
@@ -452,9 +451,18 @@ impl Engine {
         Ok(())
     }
 
-    fn assert_one(&self, what: &str, outcome: Result<store::Commit, store::Error>) -> Result<(), store::Error> {
-        tracing::warn!(what, outcome = ?outcome.as_ref().map(|c| c.revision), "asserted anew");
-        outcome.map(drop).or_else(|error| if error.is_conflict() { Ok(()) } else { Err(error) })
+    fn assert_one(&self, record: &str, outcome: Result<store::Commit, store::Error>) -> Result<(), store::Error> {
+        match outcome {
+            Ok(commit) => tracing::warn!(record, revision = commit.revision, "resynchronized store record"),
+            Err(error) if error.is_conflict() => {
+                tracing::info!(record, "record already exists or has changed in the store; nothing to restore")
+            }
+            Err(error) => {
+                tracing::warn!(record, %error, "failed to resynchronize store record");
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Gives the other hosts the time of a lease to assert their records after the store was restored.

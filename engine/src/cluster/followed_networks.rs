@@ -81,7 +81,7 @@ impl Engine {
         }
         let failed = |error| {
             self.store_failed(&error);
-            Error::store("read who is on network", &network.name)(error)
+            Error::store("list the endpoints of network", &network.name)(error)
         };
         for prefix in of_network(network, &self.this_host.id) {
             if self.state().sync.followed.covers(&prefix) {
@@ -123,7 +123,7 @@ impl Engine {
             return Vec::new();
         }
         let mut endpoints = self.stored_endpoints().unwrap_or_else(|error| {
-            tracing::warn!(%error, "endpoints of other hosts are not shown");
+            tracing::warn!(%error, "failed to list endpoints on other hosts");
             Vec::new()
         });
         let state = self.state();

@@ -106,7 +106,7 @@ impl Engine {
                 tracing::debug!(
                     endpoint = hint.endpoint.short(),
                     ?hint,
-                    "gossip: a hint that is old, or not its host's"
+                    "ignoring a gossip update that is stale or from the wrong host"
                 );
                 return;
             }

@@ -11,9 +11,9 @@ use crate::parts::threads::{self, Signal};
 use crate::state::apply::{Changes, put_peer, remove_peer};
 use crate::state::hosts::HostState;
 use crate::system::{entropy, now};
-use crate::{Engine, Error, records, reference};
+use crate::{Engine, Error, ObjectKind, records, reference};
 use model::view::{Finding, HostState as Standing, HostView};
-use model::{Host, HostId};
+use model::{ErrorCode, FindingCode, Host, HostId, Problem};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -77,7 +77,7 @@ fn keep_registered(engine: &Weak<Engine>, signal: &Signal) {
             if let Err(error) = &kept {
                 engine.store_failed(error);
                 if !std::mem::replace(&mut told, true) {
-                    tracing::warn!(%error, "this host is not registered with the store for now");
+                    tracing::warn!(%error, "failed to register this host in the store; will retry");
                 }
                 next = Instant::now() + (engine.this_host.lease_ttl / 6).min(Duration::from_millis(500));
             }
@@ -114,7 +114,7 @@ impl Engine {
     fn put_this_host(&self, lease: LeaseId) -> Result<(), store::Error> {
         let host = self.this_host();
         self.store.commit(records::put_host(&host, lease).put(records::known_key(&host.id), records::json(&host)))?;
-        tracing::info!(host = %host.name, vtep = %host.vtep, mtu = host.underlay_mtu, "registered");
+        tracing::info!(host = %host.name, vtep = %host.vtep, mtu = host.underlay_mtu, "host registered");
         Ok(())
     }
 
@@ -143,7 +143,7 @@ impl Engine {
     /// overlays send from there.
     pub fn set_address(&self, vtep: IpAddr, gossip: Option<SocketAddr>) {
         let old = self.this_host.move_to(HostAddress { vtep: Some(vtep), gossip });
-        tracing::warn!(old = ?old.vtep, new = %vtep, "this host has another address on the underlay");
+        tracing::warn!(old = old.vtep.map(tracing::field::display), new = %vtep, "underlay address changed");
         self.register_again();
         self.reconcile_all();
     }
@@ -172,7 +172,7 @@ impl Engine {
     fn warn_of_mtu(&self, host: &Host) {
         if host.id != self.this_host.id {
             let found = self.mtu_findings();
-            found.iter().for_each(|f| tracing::warn!(overlay = %f.name, "{}", f.problem));
+            found.iter().for_each(|f| tracing::warn!(overlay = %f.name, "{}", f.message()));
         }
     }
 
@@ -218,7 +218,7 @@ impl Engine {
     /// Whether a vtep answers. Where that can't be asked, it counts as answering.
     fn answers_probe(&self, vtep: IpAddr) -> bool {
         self.kernel.probe(vtep, PROBE).unwrap_or_else(|error| {
-            tracing::warn!(%vtep, %error, "the vtep could not be probed: its endpoints stay");
+            tracing::warn!(%vtep, %error, "failed to probe the VTEP; keeping its endpoints");
             true
         })
     }
@@ -274,27 +274,38 @@ impl Engine {
             let name = if is_shared { h.host.id.short() } else { h.host.name.as_str() };
             match h.missing_since {
                 Some(_) if h.withdrawn => {
-                    return Some(format!(
-                        "its daemon is away and its address answers no ping: its containers are in nobody's tables \
-                         until it is back. If it will not come back: trunkline host rm {name}"
+                    return Some(Problem::new(
+                        FindingCode::HostUnreachable,
+                        format!(
+                            "host is unreachable, so traffic is not forwarded to its containers; hint: if the host is \
+                             permanently gone, run `trunkline host rm {name}`"
+                        ),
                     ));
                 }
                 Some(since) if since.elapsed() > TO_MEET => {
-                    return Some(format!(
-                        "its daemon is away, and its containers may run. If it will not come back: trunkline host rm \
-                         --force {name}"
+                    return Some(Problem::new(
+                        FindingCode::HostDaemonUnreachable,
+                        format!(
+                            "daemon is unreachable, but its containers may still be running; hint: start the daemon, \
+                             or run `trunkline host rm --force {name}` if the host is permanently gone"
+                        ),
                     ));
                 }
                 _ => {}
             }
-            let is_silent = h.missing_since.is_none() && h.host.id != self.this_host.id && h.host.gossip.is_some();
+            let port = h.host.gossip?.port();
+            let is_silent = h.missing_since.is_none() && h.host.id != self.this_host.id;
             (is_silent && !too_early && is_settled(h) && !self.gossip_calls_alive(&h.host.name)).then(|| {
-                "this host does not hear its gossip, so that a firewall may be between them: `trunkline check --peers` \
-                 tells what is closed"
-                    .to_owned()
+                Problem::new(
+                    FindingCode::HostHeartbeatMissing,
+                    format!(
+                        "no heartbeat from {name}; hint: check that TCP and UDP port {port} are open, then run \
+                         `trunkline check --peers`"
+                    ),
+                )
             })
         };
-        hosts.iter().filter_map(|h| Some(Finding::new("host", &h.host.name, problem(h)?))).collect()
+        hosts.iter().filter_map(|h| Some(problem(h)?.into_finding("host", &h.host.name))).collect()
     }
 
     /// The hosts that share the store, by name.
@@ -351,11 +362,14 @@ impl Engine {
         // It may have been cut off for a moment.
         let is_back = || view.status == Standing::Failed && view.vtep.is_some_and(|vtep| self.answers_probe(vtep));
         if view.status == Standing::Unknown || is_back() {
-            return Err(Error::Conflict(format!(
-                "host {} is unknown: its daemon is away, but the host may be there and its containers may run, whose \
-                 addresses would be given to others; stop them first, and then: trunkline host rm --force {reference}",
-                view.name
-            )));
+            return Err(Error::Conflict(
+                ErrorCode::HostActive,
+                format!(
+                    "the daemon on host {} is unreachable, but its containers may still be using their IP addresses; \
+                     hint: stop those containers, then run `trunkline host rm --force {reference}`",
+                    view.name
+                ),
+            ));
         }
         self.force_remove_host(reference)
     }
@@ -363,7 +377,7 @@ impl Engine {
     fn find_host(&self, reference: &str) -> Result<HostView, Error> {
         let hosts = self.hosts();
         let all = hosts.iter().map(|host| (host.id.as_str(), host.name.as_str(), host));
-        Ok(reference::find("host", reference, all, ": see `trunkline host ls`")?.clone())
+        Ok(reference::find(ObjectKind::Host, reference, all, "; hint: list hosts with `trunkline host ls`")?.clone())
     }
 
     /// The same of a host that may be there still, without its daemon.
@@ -373,13 +387,20 @@ impl Engine {
     pub fn force_remove_host(&self, reference: &str) -> Result<HostView, Error> {
         let view = self.find_host(reference)?;
         if view.this {
-            return Err(Error::Conflict(format!(
-                "host {} is this host: remove its networks' endpoints, or ask another host",
-                view.name
-            )));
+            return Err(Error::Conflict(
+                ErrorCode::HostActive,
+                format!(
+                    "cannot remove host {} because it is the local host; hint: stop its daemon, then run the command \
+                     on another host",
+                    view.name
+                ),
+            ));
         }
         if view.status == Standing::Alive {
-            return Err(Error::Conflict(format!("host {} is alive: stop its daemon first, then remove it", view.name)));
+            return Err(Error::Conflict(
+                ErrorCode::HostActive,
+                format!("host {} is still alive; hint: stop its daemon before removing it", view.name),
+            ));
         }
         if let Some(reason) = self.away() {
             return Err(Error::AwayHost { host: view.name, reason });
@@ -416,9 +437,10 @@ impl Engine {
     fn release_of(&self, host: &HostView, txn: Txn) -> Result<(), Error> {
         let back = records::host_key(&host.id);
         match self.store.commit(txn).map_err(Error::store("remove host", &host.name)) {
-            Err(error) if error.conflicting_key() == Some(back.as_str()) => {
-                Err(Error::Conflict(format!("host {} is back: stop its daemon first, then remove it", host.name)))
-            }
+            Err(error) if error.conflicting_key() == Some(back.as_str()) => Err(Error::Conflict(
+                ErrorCode::HostActive,
+                format!("host {} has reconnected; hint: stop its daemon before removing it", host.name),
+            )),
             // Released meanwhile.
             Err(error) if error.conflicting_key().is_some() => Ok(()),
             done => done.map(drop),

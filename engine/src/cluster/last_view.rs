@@ -15,7 +15,7 @@ const ROOM: usize = MAX_BYTES / 2;
 impl Engine {
     /// The entries of the last view, and the shared store's revision at that time; 0 if there is none.
     pub(crate) fn last_view(&self) -> Result<(Vec<Entry>, u64), Error> {
-        let kept = self.local.get(VIEW_REVISION).map_err(Error::store("get", VIEW_REVISION))?;
+        let kept = self.local.get(VIEW_REVISION).map_err(Error::store("read", VIEW_REVISION))?;
         let kept = kept.and_then(|e| String::from_utf8(e.value).ok()).and_then(|text| text.parse().ok());
         let (entries, _) = self.local.list(VIEW).map_err(Error::store("list", VIEW))?;
         // The revisions of the host's own store mean nothing here.
@@ -28,7 +28,7 @@ impl Engine {
         let known: BTreeSet<&str> = entries.iter().map(|e| e.key.as_str()).collect();
         let stale = match self.local.list(VIEW) {
             Ok((kept, _)) => kept,
-            Err(error) => return tracing::warn!(%error, "the store's last view could not be read"),
+            Err(error) => return tracing::warn!(%error, "failed to read the cached store snapshot"),
         };
         let stale = stale.into_iter().filter(|e| !e.key.strip_prefix(VIEW).is_some_and(|key| known.contains(key)));
         let deletes = stale.map(|e| Event { key: e.key[VIEW.len()..].to_owned(), kind: EventKind::Delete, revision });
@@ -56,7 +56,7 @@ impl Engine {
             let more = key.len() + value.as_ref().map_or(0, Vec::len);
             // One that the store refuses would take the others of its transaction along.
             if more > ROOM || Txn::new().delete(key.clone()).validate().is_err() {
-                tracing::warn!(?key, bytes = more, "the last view of the store can't have this record");
+                tracing::warn!(key, bytes = more, "record does not fit in the cached store snapshot; skipping it");
                 continue;
             }
             if bytes + more > ROOM || txn.changes.len() + 1 >= MAX_OPERATIONS {

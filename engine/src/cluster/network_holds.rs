@@ -58,7 +58,7 @@ impl Engine {
         match self.store.commit(txn) {
             Err(error) if !error.is_conflict() => {
                 self.store_failed(&error);
-                Err(Error::store("note", "which networks engines have")(error))
+                Err(Error::store("record", "the networks used by container runtimes")(error))
             }
             // The network is gone.
             _ => Ok(()),
@@ -78,8 +78,8 @@ impl Engine {
             let name = state.hosts.get(&host).map_or_else(|| host.short().to_owned(), |known| known.host.name.clone());
             let (network, engine) = (&network.name, binding.engine);
             Some(format!(
-                "network {network} stands for a network of {engine} on host {name}: remove that one there first, or, \
-                 if {engine} no longer has it, run `trunkline network rm --force {network}`"
+                "network {network} is in use by a {engine} network on host {name}; hint: remove that network first, or \
+                 run `trunkline network rm --force {network}` if it no longer exists"
             ))
         };
         Ok(holds.iter().find_map(other))

@@ -31,7 +31,7 @@ impl Engine {
     fn save(&self, entry: &OutboxEntry) -> Result<(), Error> {
         let key = key(&entry.departed.id);
         let txn = Txn::new().put(key.clone(), self.own_record(&key, entry));
-        self.local.commit(txn).map_err(Error::store("note the end of endpoint", &entry.departed.name))?;
+        self.local.commit(txn).map_err(Error::store("queue the removal of endpoint", &entry.departed.name))?;
         self.shared.iter().for_each(crate::parts::reachability::Shared::owe);
         Ok(())
     }
@@ -45,7 +45,7 @@ impl Engine {
 
     fn saved(&self, departed: &EndpointId) -> Result<Option<OutboxEntry>, Error> {
         let key = key(departed);
-        let entry = self.local.get(&key).map_err(Error::store("get", &key))?;
+        let entry = self.local.get(&key).map_err(Error::store("read", &key))?;
         entry.map(|e| records::read(&key, &e.value)).transpose()
     }
 
@@ -114,7 +114,7 @@ impl Engine {
     pub(crate) fn drain_outbox(&self) {
         let entries = match self.all_saved() {
             Ok(entries) => entries,
-            Err(error) => return tracing::error!(%error, "the outbox cannot be read"),
+            Err(error) => return tracing::error!(%error, "failed to read pending store updates"),
         };
         for entry in entries {
             if self.away().is_some() {
@@ -127,7 +127,7 @@ impl Engine {
                 Ok(Some(missing)) => self.record_lost(&missing),
                 Err(error) => {
                     self.shared.iter().for_each(crate::parts::reachability::Shared::owe);
-                    return tracing::warn!(%error, "the store is to be told later");
+                    return tracing::warn!(%error, "failed to write pending updates to the store; will retry");
                 }
             }
         }
@@ -137,7 +137,7 @@ impl Engine {
     pub(crate) fn drain_outbox_of(&self, network: &NetworkId) {
         match self.end_loans(Some(network)) {
             Ok(()) => self.settle_outbox(network),
-            Err(error) => tracing::error!(%error, "addresses that an engine was lent stay until the next audit"),
+            Err(error) => tracing::error!(%error, "failed to release offline address reservations; will retry"),
         }
     }
 
@@ -166,7 +166,7 @@ impl Engine {
             // Sent as soon as the engine has named its endpoint, or given the addresses back.
             return Ok(None);
         }
-        let failed = || Error::store("settle endpoint", &before.departed.name);
+        let failed = || Error::store("sync endpoint", &before.departed.name);
         // First of all: after a lost answer or a crash it may have taken effect, and what is released may be another's.
         let mut entry = before.sending();
         self.update(&entry)?;
@@ -278,7 +278,10 @@ impl Engine {
         if holder.as_ref().is_some_and(|holder| holder.value != own && !self.is_departed(holder)) {
             // Another host gave it to an endpoint meanwhile. This one runs, and keeps its network under another name.
             let name = Name::of_endpoint(&successor.id);
-            tracing::warn!(endpoint = %successor.name, name = %name, "its name is another's: renamed");
+            tracing::warn!(
+                endpoint = %successor.name, new_name = %name,
+                "renaming endpoint because its name is in use"
+            );
             successor.name = name;
             wanted = records::endpoint_name_key(successor);
             holder = self.store.get(&wanted)?;

@@ -9,7 +9,7 @@ use crate::records::host_addresses;
 use crate::system::now;
 use crate::{Engine, Error, records};
 use kernel::Place;
-use model::{Attachment, Endpoint, EndpointId, HostId, Network, NetworkId, Timestamp};
+use model::{Attachment, Endpoint, EndpointId, ErrorCode, HostId, Network, NetworkId, Timestamp};
 use plan::LinkTag;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl Engine {
             Some(addresses) => Txn::new().put(key, host_addresses::record(addresses)),
             None => Txn::new().delete(key),
         };
-        self.commit_local("note the host's address on network", network.short(), txn)
+        self.commit_local("save the host-access address of network", network.short(), txn)
     }
 
     /// At the start: what this host knows of itself, out of the last view.
@@ -87,7 +87,7 @@ impl Engine {
             }
         }
         own.endpoints = self.endpoints_among(view);
-        let complete = self.local.get(COMPLETE).map_err(Error::store("get", COMPLETE))?.is_some();
+        let complete = self.local.get(COMPLETE).map_err(Error::store("read", COMPLETE))?.is_some();
         if !complete {
             self.take_earlier_records(&mut own)?;
         }
@@ -124,8 +124,10 @@ impl Engine {
             std::mem::take(&mut own.endpoints).into_values().partition(|endpoint| self.has_link(endpoint));
         let mut last = None;
         for endpoint in refused {
-            tracing::warn!(endpoint = %endpoint.name, path = %endpoint.attachment.path.display(), "its link is not \
-                there: it is not taken over");
+            tracing::warn!(
+                endpoint = %endpoint.name, path = %endpoint.attachment.path.display(),
+                "not migrating endpoint because its interface is missing"
+            );
             last = Some(self.forget_own(&endpoint));
         }
         for endpoint in kept {
@@ -138,8 +140,8 @@ impl Engine {
                 false => self.keep_own_shim(&network, None)?,
             }
         }
-        last.map_or(Ok(()), |last| last.wait().map(drop)).map_err(Error::store("keep", "this host's endpoints"))?;
-        self.commit_local("keep", "this host's endpoints", Txn::new().put(COMPLETE, now().0.to_string()))
+        last.map_or(Ok(()), |last| last.wait().map(drop)).map_err(Error::store("save", "the local endpoints"))?;
+        self.commit_local("save", "the local endpoints", Txn::new().put(COMPLETE, now().0.to_string()))
     }
 
     /// When this host joined the shared store that it is on.
@@ -154,38 +156,40 @@ impl Engine {
         if running.is_empty() {
             return Ok(());
         }
-        let (there, _) =
-            self.store.list(records::ENDPOINTS).map_err(Error::store("look for", "this host's endpoints"))?;
+        let (there, _) = self.store.list(records::ENDPOINTS).map_err(Error::store("list", "the local endpoints"))?;
         let unknown = |endpoint: &&&Endpoint| !there.iter().any(|entry| entry.key == records::endpoint_key(endpoint));
         let unknown: Vec<&str> = running.iter().filter(unknown).map(|endpoint| endpoint.name.as_str()).collect();
         if unknown.is_empty() {
             return Ok(());
         }
-        Err(Error::Conflict(format!(
-            "{} does not have this host's endpoints that are attached ({}): start the daemon with the store that it \
-             had before, and carry its records over with `trunkline store export` and `import`, or end their \
-             containers there first",
-            self.this_host.store_name,
-            unknown.join(", ")
-        )))
+        Err(Error::Conflict(
+            ErrorCode::StoreConflict,
+            format!(
+                "{} has no record of endpoints that are attached on this host ({}); hint: restart the daemon with its \
+                 previous store, then either migrate the records with `trunkline store export` and `trunkline store \
+                 import`, or stop those containers",
+                self.this_host.store_name,
+                unknown.join(", ")
+            ),
+        ))
     }
 
     /// For a host that goes back from a shared store to its own. The last view of the shared one has the endpoints that
     /// are attached here. If the host's own store lacks one of them, the daemon does not start. Records of the shared
     /// store do not say where links are, so that those which were carried over get it from the view.
     pub(crate) fn return_to_own_store(&self) -> Result<(), Error> {
-        if self.local.get(COMPLETE).map_err(Error::store("get", COMPLETE))?.is_none() {
+        if self.local.get(COMPLETE).map_err(Error::store("read", COMPLETE))?.is_none() {
             return Ok(());
         }
         let attached = self.endpoints_among(&self.last_view()?.0);
         self.refuse_to_forget(attached.values().filter(|endpoint| self.has_link(endpoint)).collect())?;
         for endpoint in attached.values() {
             let key = records::endpoint_key(endpoint);
-            let Some(carried) = self.local.get(&key).map_err(Error::store("get", &key))? else { continue };
+            let Some(carried) = self.local.get(&key).map_err(Error::store("read", &key))? else { continue };
             let carried = records::read::<Endpoint>(&key, &carried.value).ok();
             if carried.is_none_or(|carried| carried.attachment == Attachment::elsewhere()) {
                 let txn = Txn::new().put(key.clone(), self.own_record(&key, endpoint));
-                self.commit_local("keep endpoint", &endpoint.name, txn)?;
+                self.commit_local("save endpoint", &endpoint.name, txn)?;
             }
         }
         Ok(())
@@ -211,7 +215,7 @@ impl Engine {
 
     fn has_shim(&self, network: &NetworkId, addresses: &[IpAddr]) -> Result<bool, Error> {
         let seen = self.kernel.observe(&Place::Host, Some(&[plan::shim_tag(network)]));
-        let seen = seen.map_err(Error::kernel("look at", "the host's links"))?;
+        let seen = seen.map_err(Error::kernel("inspect", "host interfaces"))?;
         let has = |address: &IpAddr| seen.iter().flat_map(|link| &link.addresses).any(|a| a.addr() == *address);
         Ok(addresses.iter().all(has))
     }
@@ -219,18 +223,18 @@ impl Engine {
     /// With a store of its own again the host writes no view. What is in there will be old: the next shared store would
     /// be measured by it, count as an older copy, and get networks back that were removed meanwhile.
     pub(crate) fn forget_view(&self) -> Result<(), Error> {
-        let is_there = |key: &str| self.local.get(key).map(|found| found.is_some()).map_err(Error::store("get", key));
+        let is_there = |key: &str| self.local.get(key).map(|found| found.is_some()).map_err(Error::store("read", key));
         if !is_there(COMPLETE)? && !is_there(VIEW_REVISION)? {
             return Ok(());
         }
         let (view, _) = self.local.list(VIEW).map_err(Error::store("list", VIEW))?;
         for part in view.chunks(MAX_OPERATIONS) {
             let txn = part.iter().fold(Txn::new(), |txn, entry| txn.delete(entry.key.clone()));
-            self.commit_local("forget", "the last view of a shared store", txn)?;
+            self.commit_local("delete", "the cached snapshot of the shared store", txn)?;
         }
         // Last: until then the next start does all of this again.
         let txn = Txn::new().delete(COMPLETE).delete(VIEW_REVISION);
-        self.commit_local("forget", "the last view of a shared store", txn)
+        self.commit_local("delete", "the cached snapshot of the shared store", txn)
     }
 }
 

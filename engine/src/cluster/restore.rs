@@ -10,7 +10,7 @@ use crate::records::Removal;
 use crate::state::hosts::Removed;
 use crate::state::reserved_addresses::read_owner;
 use crate::{Engine, Error, records};
-use model::{Endpoint, EndpointId, Name, Network};
+use model::{Endpoint, EndpointId, ErrorCode, Name, Network};
 use store::{Entry, Txn};
 
 /// How often a record is tried that others write at the same time.
@@ -47,7 +47,7 @@ impl Engine {
                 if let Error::Store { source, .. } = &error {
                     self.store_failed(source);
                 }
-                tracing::error!(endpoint = id.short(), %error, "its record is still to be written again");
+                tracing::error!(endpoint = id.short(), %error, "failed to restore the endpoint record; will retry");
                 self.state().endpoints.set_lost(id);
             }
         }
@@ -61,7 +61,7 @@ impl Engine {
 
     /// False: not now.
     fn assert_endpoint(&self, network: &Network, mut endpoint: Endpoint) -> Result<bool, Error> {
-        let failed = |error| Error::store("assert endpoint", &endpoint.id)(error);
+        let failed = |error| Error::store("restore endpoint", &endpoint.id)(error);
         let fallback = Name::of_endpoint(&endpoint.id);
         loop {
             match self.assert_record(network, &endpoint).map_err(failed)? {
@@ -70,25 +70,34 @@ impl Engine {
                 Asserted::Written(revision) => {
                     self.state().endpoints.set_written(&endpoint.id, revision);
                     self.keep_own(&endpoint).wait().map_err(failed)?;
-                    tracing::warn!(endpoint = %endpoint.name, "its record was missing from the store: asserted anew");
+                    tracing::warn!(endpoint = %endpoint.name, "restored missing endpoint record");
                     self.emit(Notice::EndpointAssert, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
                     return Ok(true);
                 }
                 Asserted::Taken(key) if key == records::endpoint_name_key(&endpoint) && endpoint.name != fallback => {
-                    tracing::warn!(endpoint = %endpoint.name, name = %fallback, "its name is another's: renamed");
+                    tracing::warn!(
+                        endpoint = %endpoint.name, new_name = %fallback,
+                        "renaming endpoint because its name is in use"
+                    );
                     endpoint.name = fallback.clone();
                     if let Some(known) = self.state().endpoints.get_mut(&endpoint.id) {
                         known.name = fallback.clone();
                     }
                 }
                 Asserted::Taken(key) if records::parse_claim(&key).is_some() => {
-                    tracing::warn!(endpoint = %endpoint.name, key, "its address is another endpoint's now: detached");
+                    tracing::warn!(
+                        endpoint = %endpoint.name, key,
+                        "detaching endpoint because its IP address was reassigned"
+                    );
                     // What is left of it; the claims are not its own any more.
                     self.release_record(&endpoint).map_err(failed)?;
                     return self.detach(&endpoint.id).map(|()| true);
                 }
                 Asserted::Taken(key) => {
-                    return Err(Error::Conflict(format!("{key} is another's, endpoint {} runs on", endpoint.name)));
+                    return Err(Error::Conflict(
+                        ErrorCode::StoreConflict,
+                        format!("{key} belongs to another owner, but endpoint {} is still running", endpoint.name),
+                    ));
                 }
             }
         }
@@ -135,7 +144,7 @@ impl Engine {
             match self.write_missing(Txn::new(), &keys)? {
                 Some(Asserted::Written(revision)) => {
                     self.state().networks.set_revision(&network.id, revision);
-                    tracing::warn!(network = %network.name, "its record was missing from the store: asserted anew");
+                    tracing::warn!(network = %network.name, "restored missing network record");
                     self.emit(Notice::NetworkAssert, network.id.as_str(), network.name.as_str(), &[]);
                     return Ok(Asserted::Written(revision));
                 }
@@ -150,13 +159,15 @@ impl Engine {
     pub(crate) fn network_lost(&self, network: &Network) {
         match self.assert_network(network) {
             Ok(Asserted::Taken(key)) => {
-                tracing::error!(network = %network.name, key, "its record cannot be asserted anew: the key is \
-                    another's");
+                tracing::error!(
+                    network = %network.name, key,
+                    "failed to restore the network record: key belongs to another network"
+                );
             }
             Ok(_) => {}
             Err(error) => {
                 self.store_failed(&error);
-                tracing::error!(network = %network.name, %error, "its record is still to be written again");
+                tracing::error!(network = %network.name, %error, "failed to restore the network record; will retry");
             }
         }
     }
@@ -218,27 +229,27 @@ impl Engine {
         match self.give_up(&removed) {
             Ok(()) => self.state().sync.removed = None,
             Err(error) => {
-                tracing::error!(%error, "this host was removed; some of what it had is still to be released");
+                tracing::error!(%error, "failed to release all resources after this host was removed from the cluster");
                 self.state().sync.removed = Some(removed);
             }
         }
     }
 
     fn give_up(&self, removed: &Removed) -> Result<(), Error> {
-        let failed = || Error::store("honour", "this host's removal");
+        let failed = || Error::store("process", "the removal of this host");
         let known = records::honoured_key(&removed.removal);
         // One that an older copy of the store brought back was honoured long ago. One from before this host joined is
         // about what it had then, and not about what it brought along.
         let is_new = removed.removal.at >= self.joined().map_err(failed())?;
         if is_new && self.local.get(&known).map_err(failed())?.is_none() {
-            tracing::warn!(by = %removed.removal.by, "this host was removed by another one: it releases everything");
+            tracing::warn!(by = %removed.removal.by, "this host was removed from the cluster; releasing its resources");
             let mut outcome = Ok(());
             for id in &removed.endpoints {
                 let _mine = self.locks.endpoint(id);
                 outcome = outcome.and(self.detach(id));
             }
             outcome?;
-            self.commit_local("honour", "this host's removal", Txn::new().put(known, ""))?;
+            self.commit_local("process", "the removal of this host", Txn::new().put(known, ""))?;
             self.emit(Notice::HostReleased, self.this_host.id.as_str(), &self.this_host.name, &[]);
         }
         let key = records::removed_key(&self.this_host.id);

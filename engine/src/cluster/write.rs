@@ -14,7 +14,7 @@ use crate::network::first_use;
 use crate::records::former::{self, Departure};
 use crate::state::outbox::{Lent, OutboxEntry};
 use crate::{Engine, Error, records};
-use model::{Endpoint, Network, ProvisionedLink, Timestamp};
+use model::{Endpoint, ErrorCode, Network, ProvisionedLink, Timestamp};
 use std::collections::BTreeMap;
 use store::{Commit, Pending, Txn};
 
@@ -118,10 +118,12 @@ impl Engine {
     /// Writes the record of an endpoint that has changed, in one transaction with what `beside` adds. The caller has
     /// the endpoint's lock.
     pub(crate) fn rewrite_endpoint(&self, endpoint: &Endpoint, beside: impl FnOnce(Txn) -> Txn) -> Result<(), Error> {
-        let failed = || Error::store("record the change of endpoint", &endpoint.name);
+        let failed = || Error::store("update endpoint", &endpoint.name);
         let key = records::endpoint_key(endpoint);
         let stored = self.store.get(&key).inspect_err(|error| self.store_failed(error)).map_err(failed())?;
-        let stored = stored.ok_or_else(|| Error::Conflict(format!("endpoint {} is not on record", endpoint.name)))?;
+        let stored = stored.ok_or_else(|| {
+            Error::Conflict(ErrorCode::EndpointNotFound, format!("endpoint {} not found in the store", endpoint.name))
+        })?;
         let record = records::rewritten(&stored.value, self.stored_endpoint(endpoint).as_ref());
         let txn = beside(Txn::new().unchanged(key.clone(), stored.revision).put(key, record));
         let revision = self.store.commit(txn).inspect_err(|error| self.store_failed(error)).map_err(failed())?.revision;
@@ -139,7 +141,7 @@ impl Engine {
         if !self.is_shared() {
             return Ok(());
         }
-        self.forget_own(endpoint).wait().map(drop).map_err(Error::store("forget endpoint", &endpoint.name))
+        self.forget_own(endpoint).wait().map(drop).map_err(Error::store("delete endpoint", &endpoint.name))
     }
 
     /// Begins to remove an endpoint's record, before its links go. Where this host alone gives addresses out, the plan
@@ -200,7 +202,7 @@ impl Engine {
         let asked = self.away().is_none() && !self.state().outbox.is_queued(&endpoint.id);
         let own = self.forget_own(endpoint);
         let removed = asked.then(|| removed_at(self.store.commit(removal(network, endpoint, kept, departure))));
-        own.wait().map_err(Error::store("forget endpoint", &endpoint.name))?;
+        own.wait().map_err(Error::store("delete endpoint", &endpoint.name))?;
         match removed {
             Some(Ok(revision)) => Ok(Released::At(revision)),
             Some(Err(error)) => {
@@ -242,7 +244,7 @@ impl Engine {
         if txn.changes.is_empty() || !self.is_shared() {
             return Ok(());
         }
-        self.commit_local("forget what was made for network", &network.name, txn)
+        self.commit_local("delete the local records of network", &network.name, txn)
     }
 }
 

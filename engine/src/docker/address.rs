@@ -9,8 +9,7 @@ use crate::system::now;
 use crate::{Engine, Error, records};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::Finding;
-use model::view::Reason;
-use model::{EngineKind, Network, NetworkId, Timestamp};
+use model::{EngineKind, ErrorCode, FindingCode, Network, NetworkId, Timestamp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -47,13 +46,16 @@ impl Engine {
             match self.try_claim(engine, network, wanted) {
                 Ok(Some(claimed)) => return Ok(claimed),
                 Ok(None) => {}
-                Err(error) if tries == 0 && error.reason() == Some(Reason::PoolExhausted) => {
-                    self.free_abandoned(network.as_str())
-                }
+                Err(error) if tries == 0 && error.is_network_full() => self.free_abandoned(network.as_str()),
                 Err(error) => return Err(error),
             }
         }
-        Err(Error::Conflict(format!("other hosts were quicker with {TRIES} addresses: try again")))
+        Err(Error::Conflict(
+            ErrorCode::Busy,
+            format!(
+                "failed to allocate an IP address: other hosts claimed all {TRIES} candidates first; hint: try again"
+            ),
+        ))
     }
 
     /// Probes the addresses of an endpoint that were not claimed beforehand: Docker's own address plan chose them, or
@@ -69,7 +71,10 @@ impl Engine {
             self.probe_next_anew(network);
         }
         self.refuse_taken(network, &given).map_err(|error| {
-            Error::Conflict(format!("{error}; give another --ip, or make the network with --ipam-driver trunkline"))
+            Error::Conflict(
+                error.code(),
+                format!("{error}; hint: choose another --ip, or create the network with --ipam-driver trunkline"),
+            )
         })
     }
 
@@ -129,10 +134,10 @@ impl Engine {
                 }
                 match wanted {
                     Wanted::In(_) => Ok(None),
-                    Wanted::Address(address) => Err(Error::Conflict(format!(
-                        "network {}: address {address} is in use on another host",
-                        network.name
-                    ))),
+                    Wanted::Address(address) => Err(Error::Conflict(
+                        ErrorCode::AddressInUse,
+                        format!("network {}: address {address} is already in use on another host", network.name),
+                    )),
                 }
             }
         }
@@ -202,7 +207,12 @@ impl Engine {
         };
         let mut done = Vec::new();
         for (key, claim) in old {
-            done.push(Finding::new("claim", &key, "no endpoint came for this address: released"));
+            done.push(Finding::new(
+                FindingCode::UnusedReservation,
+                "claim",
+                &key,
+                "IP address was reserved but never used",
+            ));
             if !dry_run {
                 self.drop_claim(&key, &claim)?;
             }

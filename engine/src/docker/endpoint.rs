@@ -16,11 +16,11 @@ use crate::state::phase::Phase;
 use crate::state::request::{EndpointRequest, check_request, claim};
 use crate::state::reserved_addresses::ReservedAddress;
 use crate::system::{entropy, now};
-use crate::{Engine, Error, records};
+use crate::{Engine, Error, ObjectKind, records};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
-    Attachment, Endpoint, EndpointId, EndpointInterface, EngineKind, Handoff, LinkName, MacAddr, MacPolicy, Name,
-    NameKind, Network, NetworkId, Owner, Stage,
+    Attachment, Endpoint, EndpointId, EndpointInterface, EngineKind, ErrorCode, Handoff, LinkName, MacAddr, MacPolicy,
+    Name, NameKind, Network, NetworkId, Owner, Stage,
 };
 use plan::Route;
 use std::collections::BTreeMap;
@@ -135,7 +135,7 @@ impl Engine {
         {
             // The engine does not delete what could not be made.
             if let Err(undo) = self.detach(&id) {
-                tracing::error!(endpoint = %endpoint.name, error = %undo, "a failed endpoint is still to be removed");
+                tracing::error!(endpoint = %endpoint.name, error = %undo, "failed to roll back endpoint creation");
             }
             return Err(error);
         }
@@ -150,7 +150,7 @@ impl Engine {
     pub fn join_endpoint(&self, engine: EngineKind, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
         let owner = owner(engine, endpoint);
         let _turn = self.locks.take([Lock::Owner(owner.clone())]);
-        let missing = || Error::NotFound { object: "endpoint", name: owner.to_string(), hint: "" };
+        let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
         let there = self.handoff_to(&owner).ok_or_else(missing)?;
         let on = self.state().networks.get(&there.network).cloned().ok_or_else(missing)?;
         // A parent's lock comes before an endpoint's.
@@ -169,8 +169,10 @@ impl Engine {
             Ok(link) => link,
             Err(error) => {
                 if let Err(undo) = self.remove_endpoint_links(&network, &endpoint) {
-                    tracing::error!(endpoint = %endpoint.name, error = %undo, "what was made of its link stays until \
-                        it goes");
+                    tracing::error!(
+                        endpoint = %endpoint.name, error = %undo,
+                        "failed to remove partially created interfaces"
+                    );
                 }
                 self.set_handoff(Handoff { stage: Stage::Reserved, sandbox: None, attachment: None, ..handoff })?;
                 return Err(error);
@@ -255,7 +257,7 @@ impl Engine {
         let handoff = Handoff { since, ..handoff };
         let key = key(&handoff.endpoint);
         let txn = Txn::new().put(key.clone(), self.own_record(&key, &handoff));
-        self.commit_local("note the stage of endpoint", handoff.endpoint.short(), txn)?;
+        self.commit_local("save the setup stage of endpoint", handoff.endpoint.short(), txn)?;
         self.state().engines.handoff.insert(handoff.endpoint.clone(), handoff);
         Ok(())
     }
@@ -263,7 +265,7 @@ impl Engine {
     /// Forgets how far an endpoint is that is gone.
     pub(crate) fn forget_handoff(&self, id: &EndpointId) -> Result<(), Error> {
         if self.state().engines.handoff.contains_key(id) {
-            self.commit_local("forget the stage of endpoint", id.short(), Txn::new().delete(key(id)))?;
+            self.commit_local("delete the setup stage of endpoint", id.short(), Txn::new().delete(key(id)))?;
             self.state().engines.handoff.remove(id);
         }
         Ok(())
@@ -304,7 +306,10 @@ impl Engine {
         wish: &EngineEndpoint,
     ) -> Result<Taken<'_>, Error> {
         let random: [u8; 6] = entropy()?;
-        let owner = asked.owner.clone().ok_or_else(|| Error::Internal("an engine's endpoint has no owner".into()))?;
+        let owner = asked
+            .owner
+            .clone()
+            .ok_or_else(|| Error::Internal("the container runtime did not specify an owner for the endpoint".into()))?;
         let short = owner.container.get(..12).unwrap_or(&owner.container);
         let name = Name::new(NameKind::Endpoint, &format!("{}-{short}", owner.engine))?;
         let at = self.on_host();
@@ -390,11 +395,11 @@ impl Engine {
             None => self.forget_unwritten(&endpoint),
         };
         if let Err(error) = forgotten.and_then(|()| self.forget_handoff(&endpoint.id)) {
-            tracing::error!(%error, "a failed endpoint's stage stays until the next audit");
+            tracing::error!(%error, "failed to clear the endpoint's runtime state; will retry");
         }
         // Endpoints that were detached meanwhile left the overlay's namespace standing for this one.
         if let Err(error) = self.drop_idle(&network) {
-            tracing::error!(network = %network.name, %error, "what its last endpoint left stays until the next audit");
+            tracing::error!(network = %network.name, %error, "failed to remove unused network resources; will retry");
         }
     }
 }
@@ -410,11 +415,10 @@ fn take_given(
         let subnet = network.subnet_of(address.addr()).filter(|s| s.prefix.prefix_len() == address.prefix_len());
         if subnet.is_none() {
             let subnets: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
-            return Err(Error::Invalid(format!(
-                "network {}: {address} is in none of its subnets ({})",
-                network.name,
-                subnets.join(", ")
-            )));
+            return Err(Error::Invalid(
+                ErrorCode::AddressOutOfRange,
+                format!("network {}: address {address} is outside its subnets ({})", network.name, subnets.join(", ")),
+            ));
         }
         let key = records::claim_key(network, address.addr());
         if state.reserved_for(&network.id, &key).is_some()
@@ -470,7 +474,10 @@ fn same_or_conflict(there: &Endpoint, wish: &EngineEndpoint) -> Result<EndpointI
     if mac && (!given || (wish.addr == has.addr && wish.addrv6 == has.addrv6)) {
         return Ok(has.clone());
     }
-    Err(Error::Conflict(format!("endpoint {} is there already, with other addresses", there.name)))
+    Err(Error::Conflict(
+        ErrorCode::EndpointExists,
+        format!("endpoint {} already exists with different IP addresses", there.name),
+    ))
 }
 
 #[cfg(test)]

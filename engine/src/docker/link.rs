@@ -3,10 +3,11 @@
 //! overlay's port, and the peers.
 
 use crate::place::place;
+use crate::repair::reconcile::repair_failed;
 use crate::{Engine, Error};
 use kernel::{Made, Place, SandboxPath};
 use model::view::Finding;
-use model::{Attachment, Endpoint, EndpointId, Handoff, Network, Stage};
+use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage};
 use plan::{LinkInfo, LinkPlan, LinkTag, LinkTitle, Op};
 use std::net::IpAddr;
 use std::path::Path;
@@ -102,15 +103,13 @@ impl Engine {
 
     /// An endpoint that an engine has, as it must be as far as it is ours. What is wrong with it, if anything. The
     /// caller has it reserved.
-    pub(crate) fn reconcile_handoff(&self, id: &EndpointId) -> Option<String> {
+    pub(crate) fn reconcile_handoff(&self, id: &EndpointId) -> Option<Problem> {
         let (network, endpoint, handoff) = self.handoff(id)?;
-        let outcome = match handoff.stage {
-            Stage::Reserved => Ok(()),
-            Stage::Staged => self.settle_staged(&network, &endpoint, &handoff),
-            Stage::Live => self.keep_live(&network, &endpoint),
-            Stage::Returned => Ok(()),
-        };
-        outcome.err().map(|error| error.to_string())
+        match handoff.stage {
+            Stage::Reserved | Stage::Returned => None,
+            Stage::Staged => self.settle_staged(&network, &endpoint, &handoff).err().map(repair_failed),
+            Stage::Live => self.keep_live(&network, &endpoint).err(),
+        }
     }
 
     /// Whether the engine has taken the link: then it is found where the engine said.
@@ -137,20 +136,20 @@ impl Engine {
         self.watch_and_announce(network, endpoint, &link);
     }
 
-    fn keep_live(&self, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+    fn keep_live(&self, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
         let tag = LinkTag::of(endpoint.id.as_str());
-        let failed = Error::kernel("look at endpoint", &endpoint.name);
+        let failed = Error::kernel("inspect endpoint", &endpoint.name);
         let seen = match self.kernel.observe(&place(&endpoint.attachment), Some(&[tag])) {
             // Its engine need not say goodbye.
-            Err(error) if error.is_namespace_gone() => return self.detach(&endpoint.id),
-            seen => seen.map_err(failed)?,
+            Err(error) if error.is_namespace_gone() => return self.detach(&endpoint.id).map_err(repair_failed),
+            seen => seen.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed(error)))?,
         };
         match seen.into_iter().next() {
             Some(link) => {
                 self.state().endpoints.set_link(&endpoint.id, Made::from(&link.info));
-                self.repair_port(network, endpoint)
+                self.repair_port(network, endpoint).map_err(repair_failed)
             }
-            None => Err(Error::Conflict("its link is gone from its sandbox: restart the container".into())),
+            None => Err(interface_missing(network)),
         }
     }
 
@@ -175,22 +174,19 @@ impl Engine {
     /// What is wrong with an endpoint that an engine has.
     pub(crate) fn check_handoff(&self, network: &Network, endpoint: &Endpoint, stage: Stage) -> Option<Finding> {
         let found = match stage {
-            Stage::Live => self.keep_live_unchanged(network, endpoint).err()?.to_string(),
+            Stage::Live => self.keep_live_unchanged(network, endpoint).err()?,
             // The engine is at it, or its link is on its way.
             Stage::Reserved | Stage::Staged | Stage::Returned => return None,
         };
-        Some(Finding::new("endpoint", &endpoint.name, found))
+        Some(found.into_finding("endpoint", &endpoint.name))
     }
 
-    fn keep_live_unchanged(&self, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+    fn keep_live_unchanged(&self, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
         let tag = LinkTag::of(endpoint.id.as_str());
-        let failed = || Error::kernel("look at endpoint", &endpoint.name);
-        let seen = self.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).map_err(failed())?;
-        if seen.is_empty() {
-            let network = &network.name;
-            return Err(Error::Conflict(format!("its link to network {network} is gone: restart the container")));
-        }
-        Ok(())
+        let failed = || Error::kernel("inspect endpoint", &endpoint.name);
+        let seen = self.kernel.observe(&place(&endpoint.attachment), Some(&[tag]));
+        let seen = seen.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed()(error)))?;
+        if seen.is_empty() { Err(interface_missing(network)) } else { Ok(()) }
     }
 
     /// Endpoints that their engine has forgotten, and notes of endpoints that are no more.
@@ -218,7 +214,12 @@ impl Engine {
             if self.stage(&id) == Some(Stage::Live) {
                 continue;
             }
-            done.push(Finding::new("endpoint", &endpoint.name, "its engine has forgotten it: released"));
+            done.push(Finding::new(
+                FindingCode::AbandonedEndpoint,
+                "endpoint",
+                &endpoint.name,
+                "endpoint was abandoned by the container runtime",
+            ));
             if !dry_run {
                 self.detach(&id)?;
             }
@@ -232,4 +233,9 @@ impl Engine {
         }
         Ok(done)
     }
+}
+
+fn interface_missing(network: &Network) -> Problem {
+    let message = format!("interface on network {} is missing; hint: restart the container", network.name);
+    Problem::new(FindingCode::InterfaceMissing, message)
 }

@@ -7,10 +7,10 @@ use crate::parts::events::Notice;
 use crate::parts::locks::Lock;
 use crate::state::engine_networks::{Binding, label};
 use crate::state::needed::is_dockers;
-use crate::{Engine, Error, records};
+use crate::{Engine, Error, ObjectKind, records};
 use ipnet::IpNet;
 use model::view::{Finding, NetworkCreated};
-use model::{EndpointId, EngineKind, Network, NetworkSpec};
+use model::{EndpointId, EngineKind, ErrorCode, FindingCode, Network, NetworkSpec};
 use store::Txn;
 
 pub(crate) const PREFIX: &str = "engine-network/";
@@ -53,23 +53,30 @@ impl Engine {
         let network = self.state().network(name)?.clone();
         let (kind, wanted) = (network.settings.driver.kind(), &asked.spec.driver);
         if kind.to_string() != *wanted {
-            return Err(Error::Invalid(format!(
-                "network {name} is of driver {kind}, not {wanted}: use -d trunkline-{kind}"
-            )));
+            return Err(Error::Invalid(
+                ErrorCode::NetworkMismatch,
+                format!("network {name} uses the {kind} driver, not {wanted}; hint: use -d trunkline-{kind}"),
+            ));
         }
         for text in &asked.spec.subnets {
             let known = |s: &model::Subnet| s.prefix.to_string() == *text;
             if !network.subnets.iter().any(known) {
                 let own: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
-                return Err(Error::Invalid(format!(
-                    "network {name} has no subnet {text} but {}: name it for its addresses, too, with \
-                     --ipam-driver trunkline --ipam-opt network={name}, and give one of these or none",
-                    own.join(", ")
-                )));
+                return Err(Error::Invalid(
+                    ErrorCode::NetworkMismatch,
+                    format!(
+                        "Docker chose subnet {text}, but network {name} uses {}; hint: add --ipam-driver trunkline \
+                         --ipam-opt network={name}, and either omit --subnet or specify one of the network's subnets",
+                        own.join(", ")
+                    ),
+                ));
             }
         }
         if asked.spec.internal && !network.settings.internal {
-            return Err(Error::Invalid(format!("network {name} is not internal: leave --internal out")));
+            return Err(Error::Invalid(
+                ErrorCode::NetworkMismatch,
+                format!("network {name} is not internal; hint: omit --internal"),
+            ));
         }
         self.note_binding(engine, &asked.id, &network)?;
         Ok(NetworkCreated { id: network.id, warnings: Vec::new() })
@@ -78,7 +85,7 @@ impl Engine {
     fn note_binding(&self, engine: EngineKind, id: &str, network: &Network) -> Result<(), Error> {
         let binding = Binding { engine, id: id.to_owned(), network: network.id.clone() };
         let txn = Txn::new().put(key(engine, id), records::json(&binding));
-        self.commit_local("note what stands for network", &network.name, txn)?;
+        self.commit_local("save the Docker mapping of network", &network.name, txn)?;
         self.state().engines.networks.insert((engine, id.to_owned()), network.id.clone());
         self.tell_holds();
         let attributes = [("engine", engine.to_string()), ("engine_network", id.to_owned())];
@@ -97,18 +104,18 @@ impl Engine {
             false => network.labels.contains_key(&label(EngineKind::Docker)),
         };
         let is_bound = |network: &Network| state.engines.networks.values().any(|id| *id == network.id);
-        let problem = "Docker has a network that stands on it, and this daemon is not Docker's plugin: run \
-                       `trunkline install --docker`, or remove Docker's";
+        let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
+                       --docker`, or remove the Docker network";
         state
             .ready_networks()
             .filter(|n| made_here(n) || is_bound(n))
-            .map(|n| Finding::new("network", &n.name, problem))
+            .map(|n| Finding::new(FindingCode::DockerPluginDisabled, "network", &n.name, problem))
             .collect()
     }
 
     fn tell_holds(&self) {
         if let Err(error) = self.sync_holds() {
-            tracing::warn!(%error, "other hosts learn of this with the next audit");
+            tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
         }
     }
 
@@ -148,9 +155,9 @@ impl Engine {
             None => state.networks.values().find(made),
         };
         let settled = found.filter(|n| state.networks.is_ready(&n.id));
-        let hint =
-            ": what it stands for is not there any more: remove it with `docker network rm`, and create it again";
-        settled.cloned().ok_or_else(|| Error::NotFound { object: "network", name: id.to_owned(), hint })
+        let hint = "; hint: the underlying Trunkline network was removed, so remove the Docker network with `docker \
+                    network rm` and create it again";
+        settled.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
     }
 
     /// An engine removes a network. What was made for it goes; one that is not known was gone before.
@@ -170,7 +177,7 @@ impl Engine {
         }
         let bound = self.state().engines.networks.contains_key(&(engine, id.to_owned()));
         if bound {
-            self.commit_local("forget what stood for network", id, Txn::new().delete(key(engine, id)))?;
+            self.commit_local("delete the Docker mapping of network", id, Txn::new().delete(key(engine, id)))?;
             self.state().engines.networks.remove(&(engine, id.to_owned()));
             self.tell_holds();
             return Ok(());

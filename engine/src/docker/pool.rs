@@ -12,7 +12,7 @@ use crate::{Engine, Error, records};
 use ipam::{Holder, PoolSpec};
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{EngineKind, Name, NameKind, Network, NetworkSpec};
+use model::{EngineKind, ErrorCode, FindingCode, Name, NameKind, Network, NetworkSpec};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use store::Txn;
@@ -65,7 +65,7 @@ impl Engine {
                 Some(text.parse::<PoolId>()?)
             }
             None if request.range.is_some() => {
-                return Err(Error::Invalid("an ip-range needs its subnet: add --subnet".into()));
+                return Err(Error::Invalid(ErrorCode::InvalidSubnet, "--ip-range requires --subnet".into()));
             }
             None => None,
         };
@@ -84,7 +84,7 @@ impl Engine {
                     // Not of the pools that Docker gives its own networks from: it does not ask who has them.
                     false => state.addresses.plan.next_default_global_v4(&avoid),
                 };
-                PoolId { subnet: next.map_err(Error::ipam("of an engine"))?, range: None }
+                PoolId { subnet: next.map_err(Error::ipam_in("failed to choose a default subnet"))?, range: None }
             }
         };
         if state.engines.pools.contains_key(&id.to_string()) {
@@ -95,7 +95,7 @@ impl Engine {
         if let Some(network) = state.networks.values().find(|n| has_pool(n, &id)) {
             return Err(shared_pool(&id, &network.name));
         }
-        state.addresses.plan.add_network(holder.clone(), &[spec]).map_err(Error::ipam(format!("to come with {id}")))?;
+        state.addresses.plan.add_network(holder.clone(), &[spec]).map_err(Error::ipam_in(format!("pool {id}")))?;
         let pool = PendingPool { id, taken: BTreeSet::new(), since: now() };
         state.engines.pools.insert(id.to_string(), pool.clone());
         drop(state);
@@ -140,11 +140,14 @@ impl Engine {
         }
         match address {
             Some(address) if gateway && is_reserved(&network, address) => cidr(address, length),
-            Some(address) if gateway => Err(Error::Invalid(format!(
-                "network {} has {} for its gateway, not {address}: leave --gateway out",
-                network.name,
-                own.map_or_else(|| "none".into(), |g| g.to_string())
-            ))),
+            Some(address) if gateway => Err(Error::Invalid(
+                ErrorCode::NetworkMismatch,
+                format!(
+                    "the gateway of network {} is {}, not {address}; hint: omit --gateway",
+                    network.name,
+                    own.map_or_else(|| "none".into(), |g| g.to_string())
+                ),
+            )),
             wanted => {
                 let wanted = wanted.map_or(Wanted::In(id.subnet), Wanted::Address);
                 self.with_late_store(|| self.claim_alone(engine, &network.id, wanted))
@@ -208,9 +211,12 @@ impl Engine {
                 (None, Some(address)) => claim_named(&mut state, &holder, id, address),
                 (None, None) => state.addresses.plan.claim_dynamic_in(&holder, &id.subnet),
             };
-            let claimed = claimed.map_err(Error::ipam(format!("to come with {id}")))?;
+            let claimed = claimed.map_err(Error::ipam_in(format!("pool {id}")))?;
             let Some(pool) = state.engines.pools.get_mut(&id.to_string()) else {
-                return Err(Error::Conflict(format!("pool {id} was released meanwhile")));
+                return Err(Error::Conflict(
+                    ErrorCode::Busy,
+                    format!("pool {id} was released by a concurrent request; hint: try again"),
+                ));
             };
             pool.taken.insert(claimed.address);
             (pool.clone(), claimed)
@@ -221,7 +227,7 @@ impl Engine {
 
     /// Whether the host's own way out by IPv6 is a router's link-local address.
     fn has_link_local_router(&self) -> Result<bool, Error> {
-        let routes = self.kernel.host_routes(None).map_err(Error::kernel("look at", "the host's routes"))?;
+        let routes = self.kernel.host_routes(None).map_err(Error::kernel("inspect", "the host's routes"))?;
         let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
         Ok(default.filter_map(|route| route.route.via).any(|via| via.is_ipv6() && plan::is_link_local(&via.into())))
     }
@@ -266,7 +272,7 @@ impl Engine {
             return Ok(());
         }
         let txn = pools.fold(Txn::new(), |txn, id| txn.delete(id.key()));
-        self.commit_local("forget", "the pools of a network", txn)
+        self.commit_local("delete", "the network's address pools", txn)
     }
 
     /// The same, whatever is known of them.
@@ -276,11 +282,11 @@ impl Engine {
 
     fn note_pool(&self, pool: &PendingPool) -> Result<(), Error> {
         let txn = Txn::new().put(pool.id.key(), records::json(pool));
-        self.commit_local("note pool", pool.id, txn)
+        self.commit_local("save pool", pool.id, txn)
     }
 
     fn drop_pool(&self, pool: &PendingPool) -> Result<(), Error> {
-        self.commit_local("forget pool", pool.id, Txn::new().delete(pool.id.key()))?;
+        self.commit_local("delete pool", pool.id, Txn::new().delete(pool.id.key()))?;
         let holder = pool.id.holder()?;
         let mut state = self.state();
         let Some(known) = state.engines.pools.remove(&pool.id.to_string()) else { return Ok(()) };
@@ -308,7 +314,7 @@ impl Engine {
             self.state().engines.pools.values().filter(|p| self.is_stale(p.since)).cloned().collect();
         let mut done = Vec::new();
         for pool in stale {
-            done.push(Finding::new("pool", pool.id, "no network came for this pool: released"));
+            done.push(Finding::new(FindingCode::UnusedPool, "pool", pool.id, "unused address pool"));
             if !dry_run {
                 self.drop_pool(&pool)?;
             }
@@ -333,11 +339,11 @@ fn add(state: &mut State, pool: PendingPool) {
     let spec = PoolSpec { range: pool.id.range, ..PoolSpec::new(pool.id.subnet) };
     let Ok(holder) = pool.id.holder() else { return };
     if let Err(error) = state.addresses.plan.add_network(holder.clone(), &[spec]) {
-        return tracing::warn!(pool = %pool.id, %error, "a pool is another's by now");
+        return tracing::warn!(pool = %pool.id, %error, "failed to restore an address pool");
     }
     for address in &pool.taken {
         if let Err(error) = claim_named(state, &holder, &pool.id, *address) {
-            tracing::warn!(pool = %pool.id, %address, %error, "an address of a pool is another's by now");
+            tracing::warn!(pool = %pool.id, %address, %error, "failed to restore a pool's address reservation");
         }
     }
     state.engines.pools.insert(pool.id.to_string(), pool);
@@ -353,22 +359,28 @@ fn pool_of(network: &Network, given: Option<PoolId>, ipv6: bool) -> Result<Pool,
         let own: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
         let asked = given
             .map_or_else(|| format!("no {} subnet", if ipv6 { "IPv6" } else { "IPv4" }), |id| format!("no pool {id}"));
-        return Err(Error::Invalid(format!("network {} has {asked}: it has {}", network.name, own.join(", "))));
+        return Err(Error::Invalid(
+            ErrorCode::NetworkMismatch,
+            format!("network {} has {asked} (available: {})", network.name, own.join(", ")),
+        ));
     };
     let gateway = subnet.gateway.map(|g| cidr(g, subnet.prefix.prefix_len())).transpose()?;
     Ok(Pool { id: PoolId { subnet: subnet.prefix, range: subnet.range }, gateway })
 }
 
 fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {
-    IpNet::new(address, length).map_err(|error| Error::Invalid(error.to_string()))
+    IpNet::new(address, length).map_err(|error| Error::Invalid(ErrorCode::InvalidSubnet, error.to_string()))
 }
 
 /// A pool that a network has, with the way to share it.
 fn shared_pool(id: &PoolId, network: &Name) -> Error {
-    Error::Conflict(format!(
-        "subnet {id} is used by network {network}: to share its addresses, give each network an --ip-range of its \
-         own; to join network {network} itself, add --ipam-opt network={network} -o network={network}"
-    ))
+    Error::Conflict(
+        ErrorCode::SubnetOverlap,
+        format!(
+            "subnet {id} is already used by network {network}; hint: to share the subnet, give each network its own \
+             --ip-range; to use the existing network, add --ipam-opt network={network} -o network={network}"
+        ),
+    )
 }
 
 /// Whether a network has this very pool: the engine names neither network nor parent when it asks for addresses of it.

@@ -77,7 +77,7 @@ impl Engine {
             match self.follow_lease6(&network, &endpoint, &link, held) {
                 Ok(true) => {}
                 Ok(false) => drop(silent.insert(network.id)),
-                Err(error) => tracing::info!(endpoint = %endpoint.name, %error, "no IPv6 address from a DHCP server"),
+                Err(error) => tracing::info!(endpoint = %endpoint.name, %error, "failed to obtain a DHCPv6 lease"),
             }
         }
         let (now, state) = (now(), self.state());
@@ -117,14 +117,14 @@ impl Engine {
         match self.talk(&lan, v6::Exchange::new(client, goal, xid, now(), PATIENCE))? {
             v6::Outcome::Lease(lease) => {
                 let record = Txn::new().put(lease_key(&network.id, &endpoint.id), records::json(&lease));
-                self.commit_local("keep the IPv6 lease of endpoint", &endpoint.name, record)?;
+                self.commit_local("save the DHCPv6 lease of endpoint", &endpoint.name, record)?;
                 let before = held.map(|held| held.lease.address);
                 self.put_address6(endpoint, link, before, &lease)?;
                 Ok(true)
             }
             v6::Outcome::Unanswered(reason) => {
-                let words = reason.as_deref().unwrap_or("no server answers");
-                tracing::info!(endpoint = %endpoint.name, reason = words, "no IPv6 address from a DHCP server");
+                let words = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
+                tracing::info!(endpoint = %endpoint.name, reason = words, "failed to obtain a DHCPv6 lease");
                 if let Some(held) = held {
                     self.state().endpoints.set_lease6(&endpoint.id, held.postponed(now()));
                 }
@@ -156,7 +156,7 @@ impl Engine {
         }
         ops.extend(before.filter(|before| *before != lease.address).map(|before| Op::DelAddress(single(before))));
         if !ops.is_empty() {
-            let failed = Error::kernel("give an IPv6 address to endpoint", &endpoint.name);
+            let failed = Error::kernel("assign an IPv6 address to endpoint", &endpoint.name);
             self.kernel.apply(&place(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
         }
         self.state().endpoints.set_lease6(&endpoint.id, HeldLease6::new(lease.clone(), Some(link.info.index)));
@@ -180,7 +180,7 @@ impl Engine {
             drop(state);
             match network {
                 Some(network) => self.release_lease6(&network, &endpoint)?,
-                None => self.commit_local("forget the lease of", lease.address, Txn::new().delete(entry.key))?,
+                None => self.commit_local("delete the lease for", lease.address, Txn::new().delete(entry.key))?,
             }
         }
         Ok(())
@@ -189,13 +189,13 @@ impl Engine {
     /// Gives the address of an endpoint back whose links are gone.
     pub(crate) fn release_lease6(&self, network: &Network, id: &EndpointId) -> Result<(), Error> {
         let key = lease_key(&network.id, id);
-        let Some(entry) = self.local.get(&key).map_err(Error::store("get", &key))? else { return Ok(()) };
+        let Some(entry) = self.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(()) };
         let lease: Lease6 = records::read(&entry.key, &entry.value)?;
         if let Some(lan) = self.lan_place(network) {
             let [_, xid @ ..] = xid()?.to_be_bytes();
             self.say(&lan, v6::release(&lease, xid));
         }
-        self.commit_local("forget the lease of", lease.address, Txn::new().delete(key))
+        self.commit_local("delete the lease for", lease.address, Txn::new().delete(key))
     }
 }
 

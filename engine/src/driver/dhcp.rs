@@ -12,7 +12,8 @@ use dhcp::{Conversation, Exchange, Goal, Outcome, Turn};
 use ipnet::{IpNet, Ipv4Net};
 use kernel::LanPlace;
 use model::{
-    Attachment, Driver, EndpointId, EndpointRoute, Lease, LeaseClient, LinkName, Network, NetworkId, Parent, Resolved,
+    Attachment, Driver, EndpointId, EndpointRoute, ErrorCode, Lease, LeaseClient, LinkName, Network, NetworkId, Parent,
+    Resolved,
 };
 use plan::LinkInfo;
 use std::net::IpAddr;
@@ -57,10 +58,14 @@ impl Engine {
             return Ok(None);
         }
         let (name, driver) = (resolved.name.as_str(), resolved.settings.driver);
-        let Some(link) = self.kernel.host_link(parent).map_err(Error::kernel("look at parent", parent))? else {
+        let Some(link) = self.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))?
+        else {
             return Err(no_lease(
                 name,
-                format!("parent {parent} is made with the network, so that its LAN can't be asked yet: add --subnet"),
+                format!(
+                    "cannot discover the subnet through DHCP because parent interface {parent} does not exist yet; \
+                     hint: add --subnet"
+                ),
             ));
         };
         let place = self.place_on(parent.clone(), driver);
@@ -92,8 +97,10 @@ impl Engine {
             (network, name)
         };
         let Some(mut place) = self.lan_place(&network) else { return Ok(None) };
-        let parent = self.kernel.host_link(&place.parent).map_err(Error::kernel("look at parent", &place.parent))?;
-        let parent = parent.ok_or_else(|| no_lease(&network.name, format!("parent {} is missing", place.parent)))?;
+        let parent =
+            self.kernel.host_link(&place.parent).map_err(Error::kernel("inspect parent interface", &place.parent))?;
+        let parent =
+            parent.ok_or_else(|| no_lease(&network.name, format!("parent interface {} not found", place.parent)))?;
         let named = wish.name.is_some() || at.sandbox.is_some();
         // An engine's container keeps its identifier when it is started again.
         let lasting = wish.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
@@ -148,14 +155,17 @@ impl Engine {
             if let Some(wanted) = wish.ip.filter(|wanted| *wanted != lease.address.addr()) {
                 self.say(place, dhcp::release(&lease, xid()?));
                 let server = lease.server;
-                return Err(no_lease(&network.name, format!("DHCP server {server} gives {address}, not {wanted}")));
+                return Err(no_lease(
+                    &network.name,
+                    format!("DHCP server {server} offered {address} instead of the requested {wanted}"),
+                ));
             }
             match self.decline_taken(network, place, &lease)? {
                 Some(reason) => taken = reason,
                 None => return Ok(lease),
             }
         }
-        Err(no_lease(&network.name, format!("the DHCP server gives addresses that are in use: {taken}")))
+        Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
     }
 
     /// Declines a lease whose address somebody else has; then whose it is.
@@ -173,14 +183,16 @@ impl Engine {
             state.addresses.has_claim(network, address) && !left()
         };
         let taken = match is_endpoints {
-            true => format!("address {address} is another endpoint's"),
+            true => format!("address {address} is assigned to another endpoint"),
             false => match self.refuse_taken(network, &[address]) {
                 Ok(()) => return Ok(None),
                 Err(error) => error.to_string(),
             },
         };
-        tracing::warn!(network = %network.name, %address, server = %lease.server, reason = taken, "a leased address \
-            is declined");
+        tracing::warn!(
+            network = %network.name, %address, server = %lease.server, reason = taken,
+            "declining DHCP lease"
+        );
         self.say(place, dhcp::decline(lease, xid()?));
         Ok(Some(taken))
     }
@@ -195,7 +207,7 @@ impl Engine {
     ) -> Result<(), Error> {
         let record = LeaseRecord { lease: lease.clone(), before: before.cloned() };
         let txn = Txn::new().put(lease_key(&network.id, id), records::json(&record));
-        self.commit_local("keep the lease of endpoint", id.short(), txn)
+        self.commit_local("save the lease of endpoint", id.short(), txn)
     }
 
     /// Has the lease of a new endpoint renewed from now on.
@@ -212,7 +224,7 @@ impl Engine {
         }
         self.release_lease6(network, id)?;
         let key = lease_key(&network.id, id);
-        let Some(entry) = self.local.get(&key).map_err(Error::store("get", &key))? else { return Ok(()) };
+        let Some(entry) = self.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(()) };
         let LeaseRecord { lease, before } = records::read(&entry.key, &entry.value)?;
         if let Some(before) = before {
             // A claim without its endpoint is released by the next audit.
@@ -225,13 +237,13 @@ impl Engine {
         if let Some(place) = self.lan_place(network).filter(|_| !kept) {
             self.say(&place, dhcp::release(&lease, xid()?));
         }
-        self.commit_local("forget the lease of", lease.address, Txn::new().delete(key))
+        self.commit_local("delete the lease for", lease.address, Txn::new().delete(key))
     }
 
     /// The same where no endpoint has come of it. What can't be done now is done at the next start.
     pub(crate) fn return_lease(&self, network: &Network, id: &EndpointId) {
         if let Err(error) = self.release_lease(network, id) {
-            tracing::warn!(network = %network.name, %error, "a leased address is still to be given back");
+            tracing::warn!(network = %network.name, %error, "failed to release the DHCP lease");
         }
     }
 
@@ -241,7 +253,7 @@ impl Engine {
 
     /// Carries an exchange out. It ends at once when the engine stops.
     pub(crate) fn talk<C: Conversation>(&self, place: &LanPlace, mut exchange: C) -> Result<C::Outcome, Error> {
-        let lan = self.kernel.join_lan(place).map_err(Error::kernel("ask the DHCP servers of", &place.parent))?;
+        let lan = self.kernel.join_lan(place).map_err(Error::kernel("send a DHCP request on", &place.parent))?;
         let (began, mut now) = (Instant::now(), Duration::ZERO);
         loop {
             match exchange.turn(now) {
@@ -251,7 +263,7 @@ impl Engine {
                 Turn::Wait(until) => {
                     let until = until.min(now + SLICE);
                     let heard = lan.receive(until.saturating_sub(now));
-                    match heard.map_err(Error::kernel("listen to the DHCP servers of", &place.parent))? {
+                    match heard.map_err(Error::kernel("receive DHCP replies on", &place.parent))? {
                         Some(frame) => {
                             now = now.max(began.elapsed());
                             exchange.hear(now, &frame);
@@ -269,8 +281,10 @@ impl Engine {
     pub(crate) fn say(&self, place: &LanPlace, frame: Vec<u8>) {
         match self.kernel.join_lan(place) {
             Ok(lan) => lan.send(&frame),
-            Err(error) => tracing::warn!(parent = %place.parent, %error, "the DHCP server is not told that an address \
-                is free: its lease will end by itself"),
+            Err(error) => tracing::warn!(
+                parent = %place.parent, %error,
+                "failed to notify the DHCP server; the lease will be left to expire"
+            ),
         }
     }
 }
@@ -311,7 +325,7 @@ fn mac_on_lan(
     match parent.mac.filter(|_| parent.up) {
         None => Err(no_lease(
             network,
-            format!("{name} is down, and with it the way to a DHCP server: ip link set {name} up"),
+            format!("cannot reach a DHCP server because {name} is down; hint: run `ip link set {name} up`"),
         )),
         Some(mac) => Ok(if driver.traits().has_own_mac { own } else { mac }),
     }
@@ -319,10 +333,13 @@ fn mac_on_lan(
 
 /// Refuses to mix an engine's address plan with a DHCP server's.
 pub(crate) fn not_by_plan(network: impl std::fmt::Display) -> Error {
-    Error::Invalid(format!(
-        "network {network}: a DHCP server gives its addresses: create Docker's network with --ipam-driver null, and \
-         without --subnet"
-    ))
+    Error::Invalid(
+        ErrorCode::InvalidOption,
+        format!(
+            "network {network} gets its IP addresses from a DHCP server; hint: create the Docker network with \
+             --ipam-driver null and without --subnet"
+        ),
+    )
 }
 
 pub(crate) fn xid() -> Result<u32, Error> {
@@ -338,12 +355,12 @@ pub(crate) fn in_words(outcome: &Outcome, parent: &LinkName) -> String {
     match outcome {
         Outcome::Refused { server, reason } => {
             let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
-            format!("DHCP server {server} refuses the address{reason}")
+            format!("DHCP server {server} rejected the request{reason}")
         }
         Outcome::Unanswered(Some(unusable)) => unusable.to_string(),
         _ => format!(
-            "no DHCP server on {parent} offers an address: is one there, and has it any left? What is said there: \
-             tcpdump -ni {parent} port 67"
+            "no DHCP offer received on {parent}; hint: check that the DHCP server is running and has free leases, and \
+             that the switch allows multiple MAC addresses; to debug, run `tcpdump -ni {parent} port 67`"
         ),
     }
 }

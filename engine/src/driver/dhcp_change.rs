@@ -29,7 +29,10 @@ impl Engine {
         if let Some(reason) = self.hinders_change(endpoint) {
             self.say(lan, dhcp::release(&lease, xid()?));
             let (server, address) = (lease.server, lease.address.addr());
-            return Err(no_lease(&network.name, format!("DHCP server {server} gives it {address} now, but {reason}")));
+            return Err(no_lease(
+                &network.name,
+                format!("failed to switch to address {address} from DHCP server {server}: {reason}"),
+            ));
         }
         let network = &match self.follow_subnet(network, &lease) {
             Ok(network) => network,
@@ -52,12 +55,12 @@ impl Engine {
     /// Why an endpoint can't get another address now.
     fn hinders_change(&self, endpoint: &Endpoint) -> Option<String> {
         if let Some(reason) = self.away() {
-            return Some(format!("the store is away: {reason}"));
+            return Some(format!("the store is unreachable: {reason}"));
         }
         if self.stage(&endpoint.id).is_some_and(|stage| stage != Stage::Live) {
-            return Some("its engine is just setting it up".into());
+            return Some("the container runtime is still setting up the endpoint".into());
         }
-        self.state().outbox.is_queued(&endpoint.id).then(|| "the store is still to be told of it".into())
+        self.state().outbox.is_queued(&endpoint.id).then(|| "the endpoint has not been written to the store yet".into())
     }
 
     /// What is still to be done of a change. `again`: it was begun before.
@@ -102,7 +105,7 @@ impl Engine {
             self.say(&lan, dhcp::decline(lease, xid));
         }
         if let Err(error) = self.keep_lease(network, &endpoint.id, before, None) {
-            tracing::warn!(endpoint = %endpoint.name, %error, "a lease that was declined stays on record");
+            tracing::warn!(endpoint = %endpoint.name, %error, "failed to remove a declined DHCP lease from the store");
         }
         self.state().endpoints.set_lease(&endpoint.id, HeldLease::new(before.clone()));
     }
@@ -112,7 +115,7 @@ impl Engine {
         let Some(address) = endpoint.ep_iface.addr.map(|a| IpAddr::V4(a.addr())) else { return Ok(()) };
         let claim = records::claim_key(network, address);
         // An earlier try may have come this far.
-        let there = self.store.get(&claim).map_err(Error::store("look for the claim of", address))?;
+        let there = self.store.get(&claim).map_err(Error::store("read the allocation of", address))?;
         let is_ours = there.is_some_and(|there| there.value == owner(&endpoint.id));
         {
             let mut state = self.state();
@@ -234,7 +237,8 @@ mod tests {
         let taken = [10, 9, 0, 101].into();
         host.kernel.add_neighbour(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
         let trouble = after(&host, &endpoint, 1801).1.unwrap();
-        assert!(trouble.contains("address 10.9.0.101 is in use"), "{trouble}");
+        assert_eq!(trouble.code, model::FindingCode::DhcpRenewalFailed);
+        assert!(trouble.reason.contains("10.9.0.101"), "{trouble:?}");
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24"]);
         let (lease, trouble) = after(&host, &endpoint, 1801);
         assert_eq!((lease.address.to_string(), trouble), ("10.9.0.102/24".into(), None));

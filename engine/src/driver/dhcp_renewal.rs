@@ -11,7 +11,7 @@ use crate::state::leases::{HeldLease, LeaseRecord};
 use crate::system::now;
 use crate::{Engine, Error, records};
 use dhcp::{Goal, Outcome};
-use model::{Endpoint, EndpointId, Lease, Network, NetworkId};
+use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Problem};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -71,7 +71,7 @@ impl Engine {
             };
             match network {
                 Some(network) => self.release_lease(&network, &endpoint)?,
-                None => self.commit_local("forget the lease of", lease.address, Txn::new().delete(entry.key))?,
+                None => self.commit_local("delete the lease for", lease.address, Txn::new().delete(entry.key))?,
             }
         }
         self.load_leases6()
@@ -130,10 +130,10 @@ impl Engine {
         };
         let next = match renewed {
             Ok(lease) => {
-                tracing::debug!(endpoint = %endpoint.name, address = %lease.address, "lease renewed");
+                tracing::debug!(endpoint = %endpoint.name, address = %lease.address, "DHCP lease renewed");
                 if let Err(error) = self.keep_lease(&network, id, &lease, None) {
                     // The server has it all the same: the next start asks it again.
-                    tracing::warn!(%error, "a renewed lease is not on record");
+                    tracing::warn!(%error, "failed to save the renewed DHCP lease");
                 }
                 HeldLease::new(lease)
             }
@@ -142,10 +142,13 @@ impl Engine {
                 // A change of the address may have been begun.
                 let mut next = self.state().endpoints.lease(id).cloned().unwrap_or_else(|| held.clone());
                 let over = held.lease.ends_at().filter(|end| *end <= now);
-                tracing::info!(endpoint = %endpoint.name, %error, "lease not renewed");
+                tracing::info!(endpoint = %endpoint.name, %error, "failed to renew the DHCP lease");
                 next.trouble = match (answered, over) {
-                    (true, _) => Some(error.to_string()),
-                    (false, Some(end)) => Some(format!("its lease of {} ended at {end}: {error}", held.lease.address)),
+                    (true, _) => Some(Problem::new(FindingCode::DhcpRenewalFailed, error)),
+                    (false, Some(end)) => Some(Problem::new(
+                        FindingCode::DhcpLeaseExpired,
+                        format!("DHCP lease for {} expired at {end}: {error}", held.lease.address),
+                    )),
                     (false, None) => held.trouble.clone(),
                 };
                 next.postpone(now);
@@ -154,7 +157,7 @@ impl Engine {
         };
         if next.trouble != held.trouble {
             let (notice, reason) = match &next.trouble {
-                Some(trouble) => (Notice::EndpointDegraded, vec![("reason", trouble.clone())]),
+                Some(trouble) => (Notice::EndpointDegraded, trouble.clone().into_attributes()),
                 None => (Notice::EndpointReady, Vec::new()),
             };
             self.emit(notice, id.as_str(), endpoint.name.as_str(), &reason);
@@ -196,7 +199,7 @@ impl Engine {
                 return self.change_lease(network, endpoint, &lan, &held.lease, other);
             }
             (failed, Some(place)) => in_words(&failed, &place.parent),
-            (_, None) => "it has no parent any more".into(),
+            (_, None) => "the network no longer has a parent interface".into(),
         };
         Err(Error::NoLease { network: network.name.to_string(), reason })
     }
@@ -227,7 +230,7 @@ pub(crate) mod tests {
     use dhcp::fake::{MessageType, Server};
     use lab::until;
     use model::view::Health;
-    use model::{Endpoint, Lease, Timestamp};
+    use model::{Endpoint, FindingCode, Lease, Problem, Timestamp};
     use std::sync::{Arc, Mutex};
 
     /// A host with an endpoint whose address is leased, and the server.
@@ -243,7 +246,7 @@ pub(crate) mod tests {
     }
 
     /// What becomes of the lease so many seconds after it was given.
-    pub(crate) fn after(host: &TestHost, endpoint: &Endpoint, seconds: u64) -> (Lease, Option<String>) {
+    pub(crate) fn after(host: &TestHost, endpoint: &Endpoint, seconds: u64) -> (Lease, Option<Problem>) {
         let mine = host.engine.locks.endpoint(&endpoint.id);
         let mut held = host.engine.state().endpoints.lease(&endpoint.id).unwrap().clone();
         held.lease.since = Timestamp(now().0 - seconds * 1000);
@@ -252,7 +255,10 @@ pub(crate) mod tests {
         drop(mine);
         host.engine.renew_leases();
         let view = host.engine.endpoint_view(&endpoint.id).unwrap();
-        let reason = if let Health::Degraded { reason } = view.health { Some(reason) } else { None };
+        let reason = match view.health {
+            Health::Degraded { code, reason, hint } => Some(Problem { code, reason, hint }),
+            Health::Ready => None,
+        };
         (view.lease.unwrap(), reason)
     }
 
@@ -277,8 +283,9 @@ pub(crate) mod tests {
         server.lock().unwrap().silent = true;
         assert_eq!(after(&host, &endpoint, 3500).1, None);
         let trouble = after(&host, &endpoint, 3601).1.unwrap();
-        assert!(trouble.starts_with("its lease of 10.9.0.100/24 ended at "), "{trouble}");
-        let is_told = || host.engine.check().unwrap().iter().any(|finding| finding.problem == trouble);
+        assert_eq!(trouble.code, FindingCode::DhcpLeaseExpired);
+        assert!(trouble.reason.contains("10.9.0.100/24"), "{trouble:?}");
+        let is_told = || host.engine.check().unwrap().iter().any(|finding| finding.code == trouble.code);
         assert!(is_told());
         // Also of one that Docker has.
         let handoff = model::Handoff {

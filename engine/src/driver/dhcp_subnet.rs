@@ -6,7 +6,7 @@ use crate::state::address_plan::{Newcomer, choose};
 use crate::{Engine, Error, records};
 use dhcp::Exchange;
 use ipnet::{IpNet, Ipv4Net};
-use model::{Lease, Network, Subnet};
+use model::{ErrorCode, Lease, Network, Subnet};
 use std::net::{IpAddr, Ipv4Addr};
 use store::Txn;
 
@@ -46,15 +46,20 @@ impl Engine {
                 done => {
                     done.inspect_err(|error| self.store_failed(error)).map_err(failed())?;
                     let (server, subnet) = (lease.server, lease.address.trunc());
-                    tracing::warn!(network = %network.name, %server, %subnet, "the LAN's DHCP server has another \
-                        subnet now: the network gets it, too");
+                    tracing::warn!(
+                        network = %network.name, %server, %subnet,
+                        "DHCP server is using a new subnet; adding it to the network"
+                    );
                     let mut state = self.state();
                     state.take_subnets(&changed);
                     return state.network(network.id.as_str()).cloned();
                 }
             }
         }
-        Err(Error::Conflict(format!("network {} is being changed or removed: try again", network.name)))
+        Err(Error::Conflict(
+            ErrorCode::Busy,
+            format!("network {} is being updated or removed; hint: try again", network.name),
+        ))
     }
 
     /// Those that its record has by now.
@@ -77,7 +82,7 @@ impl State {
             let added = pools.into_iter().try_for_each(|pool| self.addresses.plan.add_pool(known.name.clone(), pool));
             match added {
                 Ok(()) => known.subnets.insert(0, subnet),
-                Err(error) => tracing::error!(network = %known.name, %error, "its new subnet is not taken over"),
+                Err(error) => tracing::error!(network = %known.name, %error, "failed to add the new subnet"),
             }
         }
         self.refresh_outsiders();

@@ -2,6 +2,7 @@
 
 use crate::driver::published_ports::publications;
 use crate::parts::locks::{Lock, LockGuard};
+use crate::repair::audit::AUTO_REPAIR_HINT;
 use crate::state::State;
 use crate::state::egress::{EgressLook, owner};
 use crate::system::entropy;
@@ -10,7 +11,7 @@ use ipam::{PoolSpec, SplitPool};
 use ipnet::IpNet;
 use kernel::{Place, WayOut};
 use model::view::Finding;
-use model::{Driver, Endpoint, LinkName, Network};
+use model::{Driver, Endpoint, ErrorCode, FindingCode, LinkName, Network};
 
 use plan::egress::EgressRules;
 use plan::{Route, SeenLink};
@@ -60,14 +61,15 @@ pub(crate) fn validate_prefixes(value: &[u8]) -> Result<(), Error> {
 fn pools(chosen: Option<IpNet>) -> Result<Vec<SplitPool>, Error> {
     if let Some(pool) = chosen {
         let size = pool.prefix_len().max(BLOCK);
-        return Ok(vec![SplitPool::new(pool, size).map_err(Error::ipam("the gateway bridge"))?]);
+        return Ok(vec![SplitPool::new(pool, size).map_err(Error::ipam_in("egress pool"))?]);
     }
     let mut pools = Vec::new();
     for pool in ipam::local_default_pools().into_iter().rev() {
         let base = pool.base();
-        let blocks: Vec<IpNet> = base.subnets(pool.size()).map_err(|e| Error::Invalid(e.to_string()))?.collect();
+        let blocks: Vec<IpNet> =
+            base.subnets(pool.size()).map_err(|e| Error::Invalid(ErrorCode::InvalidConfig, e.to_string()))?.collect();
         for block in blocks.into_iter().rev() {
-            pools.push(SplitPool::new(block, pool.size()).map_err(Error::ipam("the gateway bridge"))?);
+            pools.push(SplitPool::new(block, pool.size()).map_err(Error::ipam_in("egress pool"))?);
         }
     }
     // A /16 of 172.16.0.0/12 as Docker's own bridges have, before the /20s of 192.168.0.0/16.
@@ -88,7 +90,7 @@ fn is_used(state: &State) -> bool {
 impl Engine {
     /// Reads the bridge's prefixes, if it was ever needed here.
     pub(crate) fn load_egress_prefixes(&self) -> Result<(), Error> {
-        let entry = self.local.get(KEY).map_err(Error::store("get", KEY))?;
+        let entry = self.local.get(KEY).map_err(Error::store("read", KEY))?;
         if let Some(entry) = entry {
             return self.adopt_egress_prefixes(&records::read(KEY, &entry.value)?);
         }
@@ -99,13 +101,13 @@ impl Engine {
         if prefixes == Prefixes::default() {
             return Ok(());
         }
-        self.commit_local("record", "the gateway bridge", Txn::new().put(KEY, records::json(&prefixes)))?;
+        self.commit_local("record", "the egress bridge", Txn::new().put(KEY, records::json(&prefixes)))?;
         self.adopt_egress_prefixes(&prefixes)
     }
 
     fn seen_bridge(&self) -> Result<Option<SeenLink>, Error> {
         let seen = self.kernel.observe(&Place::Host, Some(&[plan::overlay::GATEWAY_TAG]));
-        Ok(seen.map_err(Error::kernel("look at", "the gateway bridge"))?.pop())
+        Ok(seen.map_err(Error::kernel("inspect", "the egress bridge"))?.pop())
     }
 
     fn adopt_egress_prefixes(&self, prefixes: &Prefixes) -> Result<(), Error> {
@@ -159,9 +161,9 @@ impl Engine {
                         .addresses
                         .plan
                         .next_from(&pools(self.this_host.egress_pool)?, &avoid)
-                        .map_err(Error::ipam("the gateway bridge"))?,
+                        .map_err(Error::ipam_in("egress pool"))?,
                 ),
-                v6: Some(state.addresses.plan.next_default_v6(ula, &avoid).map_err(Error::ipam("the gateway bridge"))?),
+                v6: Some(state.addresses.plan.next_default_v6(ula, &avoid).map_err(Error::ipam_in("egress pool"))?),
             }
         };
         self.replace_prefixes(&prefixes)
@@ -181,7 +183,7 @@ impl Engine {
             }
         }
         let txn = Txn::new().put(KEY, records::json(prefixes));
-        self.local.commit(txn).map_err(Error::store("record", "the gateway bridge"))?;
+        self.local.commit(txn).map_err(Error::store("record", "the egress bridge"))?;
         self.adopt_egress_prefixes(prefixes)
     }
 
@@ -194,8 +196,8 @@ impl Engine {
         let hidden = self.needed_addresses().into_iter().filter(|a| own.iter().any(|prefix| prefix.contains(a)));
         let problem = |address| {
             format!(
-                "{address}, which this host needs, is within the bridge's own range: remove the containers that leave \
-                 by it, and another range is taken; --egress-pool of the daemon says which"
+                "the egress subnet contains {address}, which this host needs to reach; hint: remove the containers \
+                 that use egress so that the daemon chooses a new subnet from --egress-pool"
             )
         };
         hidden.map(problem).collect()
@@ -257,7 +259,7 @@ impl Engine {
             self.repair_bridge()?;
         }
         let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-        self.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("give overlays a way out by", &bridge))?;
+        self.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
         if stands.is_none_or(|stands| stands.published != rules.published) {
             self.note_published(&rules.published);
         }
@@ -269,7 +271,7 @@ impl Engine {
     fn repair_bridge(&self) -> Result<(), Error> {
         let Some((plan, ops)) = self.gateway_delta()? else { return Ok(()) };
         let mended = self.kernel.apply(&Place::Host, plan.link.tag, &ops);
-        mended.map(drop).map_err(Error::kernel("make", "the gateway bridge"))
+        mended.map(drop).map_err(Error::kernel("create", "the egress bridge"))
     }
 
     /// Removes the bridge and its NAT. The caller holds the lock, and knows that nobody uses the bridge.
@@ -278,7 +280,7 @@ impl Engine {
             return Ok(());
         }
         *self.way_out() = EgressLook::default();
-        let failed = || Error::kernel("remove", "the gateway bridge");
+        let failed = || Error::kernel("remove", "the egress bridge");
         let gone = self.kernel.apply(&Place::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
         gone.map_err(failed())?;
         let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
@@ -291,7 +293,7 @@ impl Engine {
             return;
         }
         if let Err(error) = self.ensure_egress_bridge(false) {
-            tracing::warn!(%error, "the rules for what leaves overlays could not be renewed");
+            tracing::warn!(%error, "failed to update egress rules");
         }
     }
 
@@ -347,7 +349,7 @@ impl Engine {
     /// The bridge and its NAT as they must be, or gone.
     pub(crate) fn reconcile_egress(&self) {
         if let Err(error) = self.ensure_egress_bridge(true) {
-            tracing::warn!(%error, "the way out of overlays could not be mended");
+            tracing::warn!(%error, "failed to repair overlay egress");
         }
     }
 
@@ -377,10 +379,10 @@ impl Engine {
         let Some(rules) = rules else { return Ok(None) };
         let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
         let seen = self.kernel.examine_way_out(&bridge, &rules);
-        let seen = seen.map_err(Error::kernel("look at the rules for", &bridge))?;
+        let seen = seen.map_err(Error::kernel("read the egress rules for", &bridge))?;
         let mut look = self.way_out();
         for reason in seen.refused.iter().filter(|reason| !look.refused.contains(reason)) {
-            tracing::warn!(reason, "overlays have no way out");
+            tracing::warn!(reason, "host firewall may be blocking overlay egress");
         }
         look.refused.clone_from(&seen.refused);
         Ok(Some(seen))
@@ -391,7 +393,7 @@ impl Engine {
         let look = || match self.look_at_way_out() {
             Ok(seen) => seen.map(|seen| seen.missing).unwrap_or_default(),
             Err(error) => {
-                tracing::warn!(%error, "the rules could not be compared");
+                tracing::warn!(%error, "failed to verify egress rules");
                 Vec::new()
             }
         };
@@ -401,7 +403,7 @@ impl Engine {
             self.way_out().tries = 0;
             return;
         }
-        tracing::info!(?missing, "rules of the way out are gone: put back");
+        tracing::info!(rules = missing.join(", "), "restoring missing egress rules");
         self.reconcile_egress();
         let stays = look().is_empty();
         let mut way_out = self.way_out();
@@ -415,14 +417,16 @@ impl Engine {
     /// What `check` finds wrong with the host's rules.
     pub(crate) fn check_way_out(&self) -> Result<Vec<Finding>, Error> {
         let seen = self.look_at_way_out()?.unwrap_or_default();
-        let missing = seen.missing.iter().map(|what| format!("{what} is missing"));
-        let problems = missing.chain(seen.refused).chain(self.hidden_by_gateway());
-        Ok(problems.map(|problem| way_out_finding(&problem)).collect())
+        let missing = seen.missing.iter().map(|rule| format!("missing {rule}; hint: {AUTO_REPAIR_HINT}"));
+        let mut findings: Vec<_> = missing.map(egress_finding(FindingCode::EgressRuleMissing)).collect();
+        findings.extend(seen.refused.into_iter().map(egress_finding(FindingCode::EgressBlocked)));
+        findings.extend(self.hidden_by_gateway().into_iter().map(egress_finding(FindingCode::EgressSubnetConflict)));
+        Ok(findings)
     }
 }
 
-fn way_out_finding(problem: &str) -> Finding {
-    Finding { object: "way out".into(), name: plan::overlay::GATEWAY_BRIDGE.into(), problem: problem.into() }
+fn egress_finding(code: FindingCode) -> impl Fn(String) -> Finding {
+    move |message| Finding::new(code, "egress", plan::overlay::GATEWAY_BRIDGE, message)
 }
 
 #[cfg(test)]

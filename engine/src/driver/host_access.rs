@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::{Engine, Error, records};
 use ipam::Family;
 use kernel::Place;
-use model::{Endpoint, HostId, Network, NetworkId};
+use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 use std::net::IpAddr;
 use store::{Entry, Txn};
@@ -109,7 +109,7 @@ impl Engine {
             let had = records.iter().find(|entry| entry.key == own);
             let had = had.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
             let name = network.name.clone();
-            let failed = || Error::store("record the host's address on network", &name);
+            let failed = || Error::store("save the host-access address of network", &name);
             let network_key = records::network_key(&network.id);
             let Some(stored) = self.store.get(&network_key).map_err(failed())? else { continue };
             self.probe_next_anew(&network);
@@ -130,7 +130,7 @@ impl Engine {
             self.store.commit(txn).map_err(failed())?;
         }
         for entry in records {
-            self.commit("forget a host's address", &entry.key, Txn::new().delete(entry.key.clone()))?;
+            self.commit("delete host-access address", &entry.key, Txn::new().delete(entry.key.clone()))?;
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ impl Engine {
     /// Brings this host's shim up to date with its endpoints.
     pub(crate) fn refresh_shim(&self, network: &Network) -> Result<(), Error> {
         let _mine = self.lock_shim(&network.id);
-        let failed = || Error::kernel("give the host access to network", &network.name);
+        let failed = || Error::kernel("set up host access to network", &network.name);
         if !self.state().networks.contains_key(&network.id) {
             // An unfinished operation is undone whose network has gone since: so must the shim.
             let gone = self.kernel.apply(&Place::Host, plan::shim_tag(&network.id), &[Op::DelLink]);
@@ -210,7 +210,7 @@ impl Engine {
                 return Ok(());
             };
             self.store_failed(&error);
-            let error = Error::store("claim the host's address on network", &network.name)(error);
+            let error = Error::store("allocate the host-access address of network", &network.name)(error);
             let other = error.conflicting_key().map(str::to_owned);
             give_back(&mut self.state(), network, &addresses, other.as_deref());
             match other {
@@ -223,12 +223,19 @@ impl Engine {
                 Some(_) => return Ok(()),
             }
         }
-        Err(Error::Conflict(format!("network {}: other hosts are quicker with every address", network.name)))
+        Err(Error::Conflict(
+            ErrorCode::Busy,
+            format!(
+                "failed to allocate a host-access address on network {}: other hosts claimed every candidate first; \
+                 hint: try again",
+                network.name
+            ),
+        ))
     }
 
     /// Takes a record away that says this host had addresses which it does not know of.
     fn release_unknown_shim(&self, network: &Network, key: &str) -> Result<(), Error> {
-        let Some(entry) = self.store.get(key).map_err(Error::store("get", key))? else { return Ok(()) };
+        let Some(entry) = self.store.get(key).map_err(Error::store("read", key))? else { return Ok(()) };
         self.release_these(&[entry], std::slice::from_ref(network), None)
     }
 
@@ -240,10 +247,12 @@ impl Engine {
             // The next list of the store tells it again.
             return;
         }
-        let kept = self.assert_shim(&network).map_err(Error::store("assert the host's address", &network.name));
+        let kept = self
+            .assert_shim(&network)
+            .map_err(Error::store("restore the host-access address of network", &network.name));
         let settled = kept.and_then(|kept| if kept { Ok(()) } else { self.forget_shim(&network) });
         if let Err(error) = settled.and_then(|()| self.refresh_shim(&network)) {
-            tracing::error!(network = %network.name, %error, "the host has no access to it for now");
+            tracing::error!(network = %network.name, %error, "failed to restore host access");
         }
     }
 
@@ -332,7 +341,7 @@ impl Engine {
             match self.store.commit(txn) {
                 Err(error) if !error.is_conflict() => {
                     self.store_failed(&error);
-                    return Err(Error::store("release the host's address on network", &network.name)(error));
+                    return Err(Error::store("release the host-access address of network", &network.name)(error));
                 }
                 _ => {}
             }

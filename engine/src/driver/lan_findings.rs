@@ -3,10 +3,9 @@
 use crate::Engine;
 use crate::parts::events::Notice;
 use crate::parts::lan::{Answers, Lan, MOMENT, Review};
-use crate::state::outsiders::answered;
 use kernel::LanPlace;
 use model::view::Finding;
-use model::{Driver, Endpoint, MacAddr, MacvlanMode, Network};
+use model::{Driver, Endpoint, FindingCode, MacAddr, MacvlanMode, Network, Problem};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,10 +36,11 @@ impl Engine {
                     .into_iter()
                     .any(|(address, mac)| !own.contains(&mac) && lan.note_suspect((address, mac)))
         });
-        for Finding { name, problem, .. } in self.conflicts(network, &examined) {
+        for Finding { code, name, problem, hint, .. } in self.conflicts(network, &examined) {
             let Some(endpoint) = examined.iter().find(|endpoint| endpoint.name.as_str() == name) else { continue };
             if lan.note_told(&problem) {
-                self.emit(Notice::EndpointConflict, endpoint.id.as_str(), &name, &[("reason", problem)]);
+                let attributes = Problem { code, reason: problem, hint }.into_attributes();
+                self.emit(Notice::EndpointConflict, endpoint.id.as_str(), &name, &attributes);
             }
         }
     }
@@ -61,16 +61,15 @@ impl Engine {
         others.retain(|answer| !is_own(answer));
         others.extend(self.ask_the_wire(network, &addresses).into_iter().filter(is_own));
         let on_lan = others.into_iter().map(|answer @ (address, mac)| {
-            let both = if is_own(&answer) { ", its own MAC address, from elsewhere" } else { "" };
-            (address, format!("{}{both}", answered(&lan.place.parent, mac)))
+            let both = if is_own(&answer) { " (duplicate MAC address)" } else { "" };
+            (address, format!("{mac} on {}{both}", lan.place.parent))
         });
         // No probe reaches the host itself.
         let state = self.state();
-        let on_host =
-            state.own_addresses_on(network).map(|(link, address)| (*address, format!("this host has it on {link}")));
+        let on_host = state.own_addresses_on(network).map(|(link, address)| (*address, format!("this host on {link}")));
         let finding = |(address, who): (IpAddr, String)| {
-            let problem = format!("address {address} has two owners: {who}: change one of them");
-            Some(Finding::new("endpoint", &owners.get(&address)?.0.name, problem))
+            let problem = format!("IP address {address} is also used by {who}; hint: change one of the two addresses");
+            Some(Finding::new(FindingCode::AddressConflict, "endpoint", &owners.get(&address)?.0.name, problem))
         };
         on_lan.chain(on_host).filter_map(finding).collect()
     }
@@ -108,10 +107,10 @@ impl Engine {
         let parent = place.parent.clone();
         let (known, options) = match (network.subnet_of(own.addr()), router) {
             (None, _) if dockers.iter().any(|pool| pool.has_block(&subnet.prefix)) => {
-                (format!("{parent} itself is in {own}"), format!("--ipam-driver trunkline --subnet {own}"))
+                (format!("this host's subnet is {own}"), format!("--ipam-driver trunkline --subnet {own}"))
             }
             (Some(_), Some(router)) if router != gateway => {
-                (format!("this host's router there is {router}"), format!("--gateway {router}"))
+                (format!("this host's gateway is {router}"), format!("--gateway {router}"))
             }
             _ => return None,
         };
@@ -120,9 +119,8 @@ impl Engine {
             return None;
         }
         let problem = format!(
-            "nobody on {parent} has its gateway {gateway}, and {known}: to reach machines there, make the network anew \
-             with {options}"
+            "gateway {gateway} does not respond on {parent} ({known}); hint: recreate the network with {options}"
         );
-        Some(Finding::new("network", &network.name, problem))
+        Some(Finding::new(FindingCode::GatewayUnreachable, "network", &network.name, problem))
     }
 }

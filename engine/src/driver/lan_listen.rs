@@ -44,8 +44,8 @@ impl Engine {
     /// Listens to a LAN for as long as the caller keeps the value.
     pub(crate) fn listen_at(&self, place: LanPlace) -> Option<Lan> {
         let parent = self.kernel.host_link(&place.parent).ok()?.filter(|parent| parent.up)?;
-        let prober = self.kernel.probe_lan(&place).map_err(Error::kernel("ask the LAN of", &place.parent));
-        let prober = prober.inspect_err(|error| tracing::info!(%error, "addresses are not probed")).ok()?;
+        let prober = self.kernel.probe_lan(&place).map_err(Error::kernel("probe the LAN on", &place.parent));
+        let prober = prober.inspect_err(|error| tracing::info!(%error, "skipping address conflict detection")).ok()?;
         Some(Lan::new(place, parent, prober))
     }
 

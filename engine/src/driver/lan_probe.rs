@@ -15,7 +15,7 @@ use crate::parts::threads;
 use crate::state::outsiders::{answered, probed_lan};
 use crate::{Engine, Error};
 use kernel::{AddressOwner, HostAddress};
-use model::{Driver, Endpoint, MacAddr, MacvlanMode, Network, NetworkId};
+use model::{Driver, Endpoint, ErrorCode, MacAddr, MacvlanMode, Network, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -207,8 +207,7 @@ impl Engine {
             state.forget_outsider(network, *address);
         }
         for (address, mac) in answers.iter().filter(|(address, _)| !again.contains(address)) {
-            tracing::info!(network = %network.name, %address, %mac, "somebody on the LAN has this address: it is \
-                passed over");
+            tracing::info!(network = %network.name, %address, %mac, "skipping IP address that is in use on the LAN");
             state.note_outsider(network, *address, answered(parent, *mac));
         }
     }
@@ -272,7 +271,10 @@ impl Engine {
         let state = self.state();
         let taken = wanted.iter().find_map(|a| Some((a, state.addresses.outsiders.has(network, *a)?)));
         taken.map_or(Ok(()), |(address, who)| {
-            Err(Error::Conflict(format!("network {}: address {address} is in use: {who}", network.name)))
+            Err(Error::Conflict(
+                ErrorCode::AddressInUse,
+                format!("network {}: address {address} is already in use: {who}", network.name),
+            ))
         })
     }
 
@@ -284,13 +286,13 @@ impl Engine {
 
     /// Looks which addresses this host has now, and which routers.
     pub(crate) fn look_at_own_addresses(&self) -> Result<(), Error> {
-        let failed = || Error::kernel("look at", "the host's addresses");
+        let failed = || Error::kernel("inspect", "the host's addresses");
         let addresses = self.kernel.host_addresses(None).map_err(failed())?;
         let links: BTreeMap<u32, String> =
             self.kernel.host_links().map_err(failed())?.into_iter().map(|link| (link.index, link.name)).collect();
         let own = |seen: HostAddress| Some((links.get(&seen.link)?.clone(), seen.address.addr()));
         let own = addresses.into_iter().filter_map(own).filter(|(_, address)| !address.is_loopback()).collect();
-        let mut routes = self.kernel.host_routes(None).map_err(Error::kernel("look at", "the host's routes"))?;
+        let mut routes = self.kernel.host_routes(None).map_err(Error::kernel("inspect", "the host's routes"))?;
         // The default route's first: a network that is to have a gateway gets the first that fits.
         routes.sort_by_key(|route| route.route.destination.prefix_len());
         let mut state = self.state();
@@ -308,9 +310,13 @@ fn is_given_out(network: &Network, address: IpAddr) -> bool {
 
 fn in_use(network: &Network, lan: &Lan, address: IpAddr, mac: MacAddr) -> Error {
     let (name, who) = (&network.name, answered(&lan.place.parent, mac));
-    Error::Conflict(format!(
-        "network {name}: address {address} is in use: {who} (a network with -o probe=false does not ask)"
-    ))
+    Error::Conflict(
+        ErrorCode::AddressInUse,
+        format!(
+            "network {name}: address {address} is already in use: {who}; hint: if this is a false positive, create the \
+             network with -o probe=false to disable conflict detection"
+        ),
+    )
 }
 
 #[cfg(test)]

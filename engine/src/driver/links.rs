@@ -5,7 +5,7 @@ use crate::place::place;
 use crate::state::overlay_namespaces::OverlayNamespace;
 use crate::{Engine, Error};
 use kernel::{Made, Place};
-use model::{Endpoint, MacAddr, Network};
+use model::{Endpoint, ErrorCode, MacAddr, Network};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Engine {
         let Some(parent) = network.parent.as_ref().filter(|_| network.settings.driver.traits().has_own_mac) else {
             return Ok(());
         };
-        let links = self.kernel.host_links().map_err(Error::kernel("list", "the host's links"))?;
+        let links = self.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
         let Some(below) = links.iter().find(|link| link.name == parent.as_str()).map(|link| link.index) else {
             return Ok(());
         };
@@ -63,10 +63,14 @@ impl Engine {
         let is_ours = |link: &LinkInfo| link.alias.as_deref().is_some_and(|alias| alias.starts_with("trunkline "));
         match links.iter().find(|link| link.mac == Some(mac) && is_on_it(link) && !is_ours(link)) {
             None => Ok(()),
-            Some(link) => Err(Error::Conflict(format!(
-                "network {}: MAC address {mac} is that of link {} of this host: give another one, or none",
-                network.name, link.name
-            ))),
+            Some(link) => Err(Error::Conflict(
+                ErrorCode::MacInUse,
+                format!(
+                    "network {}: MAC address {mac} is already used by host interface {}; hint: choose another MAC \
+                     address, or omit it",
+                    network.name, link.name
+                ),
+            )),
         }
     }
 

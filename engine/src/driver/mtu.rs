@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::state::State;
 use model::view::Finding;
-use model::{Driver, HostId, Network};
+use model::{Driver, FindingCode, HostId, Network};
 use std::collections::BTreeSet;
 
 /// VXLAN's UDP port, unless `-o vxlan_port` says otherwise (RFC 7348).
@@ -23,8 +23,8 @@ pub(crate) fn mtu_warnings(state: &State, me: &HostId, network: &Network) -> Vec
     let warning = |host: &model::Host| {
         let (name, theirs) = (&host.name, host.underlay_mtu);
         format!(
-            "host {name} takes packets of {theirs} bytes, this overlay sends up to {sent}: make it with -o mtu={fits}, \
-             or raise the MTU there"
+            "host {name} has an underlay MTU of {theirs}, but this overlay needs {sent}; hint: recreate the network \
+             with -o mtu={fits}, or raise the MTU on {name}"
         )
     };
     others().map(warning).collect()
@@ -41,7 +41,9 @@ impl Engine {
         let state = self.state();
         let used = state.networks.values().filter(|n| !state.endpoints.on(&n.id).is_empty());
         used.flat_map(|n| {
-            mtu_warnings(&state, &self.this_host.id, n).into_iter().map(|w| Finding::new("overlay", &n.name, w))
+            mtu_warnings(&state, &self.this_host.id, n)
+                .into_iter()
+                .map(|w| Finding::new(FindingCode::MtuMismatch, "overlay", &n.name, w))
         })
         .collect()
     }
@@ -63,10 +65,10 @@ impl Engine {
         }
         let enough = needed.next_power_of_two() * 2;
         let problem = format!(
-            "containers here may have {needed} neighbours, and the kernel keeps {limit} for all of them together: \
-             sysctl -w net.ipv4.neigh.default.gc_thresh3={enough} net.ipv6.neigh.default.gc_thresh3={enough}"
+            "containers on this host may need {needed} neighbor entries, but the kernel limit is {limit}; hint: run \
+             `sysctl -w net.ipv4.neigh.default.gc_thresh3={enough} net.ipv6.neigh.default.gc_thresh3={enough}`"
         );
-        vec![Finding::new("host", &self.this_host.name, problem)]
+        vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &self.this_host.name, problem)]
     }
 
     /// The UDP ports of the overlays that hosts of this store share, the lowest first; if there are none, the usual

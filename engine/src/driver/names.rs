@@ -11,7 +11,10 @@ impl Engine {
     /// on it, so that an attach does not fail for want of it: the next audit tries again.
     pub(crate) fn refresh_name_link(&self, network: &Network) {
         if let Err(error) = self.make_name_link(network) {
-            tracing::warn!(network = %network.name, %error, "its endpoints get no answers to questions for names");
+            tracing::warn!(
+                network = %network.name, %error,
+                "failed to set up the DNS interface; containers cannot resolve names"
+            );
         }
     }
 
@@ -20,7 +23,7 @@ impl Engine {
             return Ok(());
         }
         let _mine = self.locks.take([Lock::overlay_namespace(network)]);
-        let failed = || Error::kernel("give the name server a link on network", &network.name);
+        let failed = || Error::kernel("connect the DNS server to network", &network.name);
         let path = self.namespace_path(network);
         let parent = network.parent.as_ref().map(|parent| self.kernel.host_link(parent).map_err(failed()));
         let parent = parent.transpose()?.flatten();
@@ -61,7 +64,7 @@ mod tests {
     #[test]
     fn the_link_knows_the_endpoints_and_goes_with_the_last() {
         let host = TestHost::new();
-        let network = host.network("macvlan", "n", &[("parent", "eth0"), ("names", "true")]);
+        let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dns", "true")]);
         assert_eq!(link(&host, &network), None);
         let endpoints = ["a", "b"].map(|name| host.attach(&network, name));
         let seen = link(&host, &network).unwrap();
@@ -80,15 +83,16 @@ mod tests {
     #[test]
     fn one_ipvlan_network_of_a_parent_has_names() {
         let host = TestHost::new();
-        host.network("ipvlan", "n", &[("parent", "eth0"), ("names", "true")]);
+        host.network("ipvlan", "n", &[("parent", "eth0"), ("dns", "true")]);
         let second = |options: &[(&str, &str)]| {
             let options = options.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
             let (name, subnets) = ("second".into(), vec!["10.8.0.0/24".into()]);
             let spec = model::NetworkSpec { name, subnets, options, driver: "ipvlan".into(), ..Default::default() };
             host.engine.create_network(&spec).map(drop)
         };
-        let refused = second(&[("parent", "eth0"), ("names", "true")]).unwrap_err().to_string();
-        assert!(refused.contains("network n has names on eth0"), "{refused}");
+        let refused = second(&[("parent", "eth0"), ("dns", "true")]).unwrap_err();
+        assert_eq!(refused.code(), model::ErrorCode::ParentInUse, "{refused}");
+        assert!(refused.to_string().contains("dns=true"), "{refused}");
         second(&[("parent", "eth0")]).unwrap();
     }
 

@@ -5,7 +5,7 @@ use crate::place::place;
 use crate::state::overlay_namespaces::OverlayNamespace;
 use crate::{Engine, Error};
 use kernel::{Made, Place, SandboxPath};
-use model::{Driver, Endpoint, Network, NetworkId, PeersMode, Resolution};
+use model::{Driver, Endpoint, ErrorCode, Network, NetworkId, PeersMode, Resolution};
 use plan::{LinkInfo, LinkKind, LinkPlan, Op, SeenKind, SeenLink};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -91,7 +91,7 @@ impl Engine {
     }
 
     fn make_overlay_namespace(&self, network: &Network) -> Result<OverlayNamespace, Error> {
-        let failed = || Error::kernel("make the namespace of overlay", &network.name);
+        let failed = || Error::kernel("create the namespace of overlay", &network.name);
         let path = self.namespace_path(network);
         let mtu = self.overlay_mtu(network);
         // What is wrong with it is told before anything is made.
@@ -114,7 +114,10 @@ impl Engine {
             }
             // Nobody is in it: the next attach begins anew.
             if let Err(undo) = self.kernel.remove_namespace(&overlay_ns.namespace.path) {
-                tracing::error!(network = %network.name, error = %undo, "an unfinished namespace stays");
+                tracing::error!(
+                    network = %network.name, error = %undo,
+                    "failed to remove a partially created namespace"
+                );
             }
             return Err(error);
         }
@@ -123,15 +126,17 @@ impl Engine {
 
     fn repair_segment(&self, network: &Network, overlay_ns: &OverlayNamespace) -> Result<(), Error> {
         let tags = [plan::overlay::bridge_tag(network), plan::overlay::vxlan_tag(network)];
-        let seen =
-            self.kernel.observe(&overlay_ns.place(), Some(&tags)).map_err(Error::kernel("look into", "an overlay"))?;
+        let seen = self
+            .kernel
+            .observe(&overlay_ns.place(), Some(&tags))
+            .map_err(Error::kernel("inspect", "the overlay namespace"))?;
         // After the look: an endpoint that came meanwhile is not one too many.
         for plan in self.segment(network, overlay_ns.mtu)? {
             let ops = plan::delta(&plan, seen.iter().find(|s| s.info.has_tag(plan.link.tag)));
             if !ops.is_empty() {
                 let made = self.kernel.apply(&overlay_ns.place(), plan.link.tag, &ops);
                 made.map_err(|error| {
-                    self.port_taken(&plan, &error).unwrap_or_else(|| Error::kernel("make", &plan.link.alias)(error))
+                    self.port_taken(&plan, &error).unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
                 })?;
             }
         }
@@ -152,15 +157,18 @@ impl Engine {
         let links = self.kernel.host_links().unwrap_or_default();
         let names: Vec<&str> = links.iter().filter(has).map(|link| link.name.as_str()).collect();
         let owner = match names.is_empty() {
-            true => format!("another program's (ss -lunp 'sport = {}')", vxlan.port),
-            false => format!("another product's: {}", names.join(", ")),
+            true => format!("another process (see `ss -lunp 'sport = {}'`)", vxlan.port),
+            false => format!("another VXLAN interface ({})", names.join(", ")),
         };
-        Some(Error::Conflict(format!(
-            "UDP port {port} of this host, by which the overlay's packets come, is {owner}; make the network with \
-             another one: -o vxlan_port={}",
-            vxlan.port.wrapping_add(1).max(1024),
-            port = vxlan.port,
-        )))
+        Some(Error::Conflict(
+            ErrorCode::PortInUse,
+            format!(
+                "VXLAN port {port}/udp is already in use by {owner}; hint: create the network with a different port, \
+                 for example -o vxlan_port={}",
+                vxlan.port.wrapping_add(1).max(1024),
+                port = vxlan.port,
+            ),
+        ))
     }
 
     /// The commands that make an overlay's namespace and an endpoint in it, for a look beforehand.
@@ -174,9 +182,9 @@ impl Engine {
         let mtu = self.overlay_mtu(network);
         let show = |plan: &LinkPlan, place: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(place));
         let mut commands =
-            vec!["# with the first endpoint on each host:".to_owned(), format!("ip netns add {overlay}")];
+            vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
         commands.extend(self.segment(network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
-        commands.push(format!("# then for each endpoint, here the first, in namespace {sandbox}:"));
+        commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
         let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
         let overlay_ns = (PathBuf::from(&overlay), namespace);
         commands.extend(show(&plan::overlay::endpoint(network, endpoint, Some(&overlay_ns), mtu), sandbox));
@@ -231,7 +239,7 @@ impl Engine {
         let here = place(&endpoint.attachment);
         let mut plan = plan::overlay::way_out(network, endpoint, &endpoint.way_out);
         let Some(port) = plan::overlay::way_out_port(endpoint) else { return Ok(()) };
-        let failed = || Error::kernel("give a way out to endpoint", &endpoint.name);
+        let failed = || Error::kernel("set up egress for endpoint", &endpoint.name);
         let look = |place: &Place, plan: &LinkPlan| {
             self.kernel.observe(place, Some(&[plan.link.tag])).map(|mut seen| seen.pop()).map_err(failed())
         };
@@ -330,7 +338,7 @@ impl Engine {
     pub(crate) fn repair_port(&self, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let Some(overlay_ns) = self.overlay_namespace(&network.id) else { return Ok(()) };
         let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
-        let failed = || Error::kernel("mend the port of endpoint", &endpoint.name);
+        let failed = || Error::kernel("repair the bridge port of endpoint", &endpoint.name);
         let seen = self.kernel.observe(&overlay_ns.place(), Some(&[port.link.tag])).map_err(failed())?;
         let ops = plan::delta(&port, seen.first());
         if !ops.is_empty() && !seen.is_empty() {
@@ -371,7 +379,7 @@ impl Engine {
     pub(crate) fn drop_stray_namespaces(&self) {
         let found = match self.stray_namespaces() {
             Ok(found) => found,
-            Err(error) => return tracing::warn!(%error, "the overlays' namespaces could not be listed"),
+            Err(error) => return tracing::warn!(%error, "failed to list overlay namespaces"),
         };
         for path in found {
             let Some(_mine) = self.locks.try_take(Lock::namespace_file(&path)) else { continue };
@@ -385,9 +393,9 @@ impl Engine {
                 }
             };
             match removed {
-                Ok(true) => tracing::warn!(path = %path.display(), "a namespace without endpoints is removed"),
+                Ok(true) => tracing::warn!(path = %path.display(), "removed unused namespace"),
                 Ok(false) => {}
-                Err(error) => tracing::error!(path = %path.display(), %error, "it could not be removed"),
+                Err(error) => tracing::error!(path = %path.display(), %error, "failed to remove unused namespace"),
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::state::overlay_namespaces::OverlayNamespace;
 use crate::{Engine, Error};
 use kernel::MissTarget;
 use model::view::PeerView;
-use model::{MacAddr, NamespaceId, Network, NetworkId};
+use model::{ErrorCode, MacAddr, NamespaceId, Network, NetworkId};
 use plan::{PeerEntry, PeerKey, PeerOp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ impl Engine {
         add(&self.counts.peer_changes, chosen.len());
         if let Err(error) = self.kernel.program(&overlay_ns.namespace, &chosen) {
             // The audit compares everything; this is not a reason to stop here.
-            tracing::warn!(network = network.short(), %error, "peers could not be programmed");
+            tracing::warn!(network = network.short(), %error, "failed to update peer entries");
         }
     }
 
@@ -43,7 +43,7 @@ impl Engine {
             let ops = tables.retain(&id, |entry, _| known.contains(entry));
             let Some(overlay_ns) = self.overlay_namespace(&id).filter(|_| !ops.is_empty()) else { continue };
             if let Err(error) = self.kernel.program(&overlay_ns.namespace, &ops) {
-                tracing::warn!(network = id.short(), %error, "hinted peers could not be removed");
+                tracing::warn!(network = id.short(), %error, "failed to remove peer entries learned from gossip");
             }
         }
     }
@@ -69,7 +69,7 @@ impl Engine {
         if !network.settings.driver.has_stored_peers() {
             return Ok(Vec::new());
         }
-        let failed = Error::kernel("look at the peers of overlay", &network.name);
+        let failed = Error::kernel("read the peers of overlay", &network.name);
         let seen = self.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?;
         Ok(plan::peer_delta(&self.desired_peers(tables, network), &seen))
     }
@@ -119,9 +119,12 @@ impl Engine {
         match self.kernel.program(&overlay_ns.namespace, &ops) {
             Ok(()) => {
                 add(&self.counts.peer_repairs, ops.len());
-                tracing::info!(network = %network.name, entries = ops.len(), "peers were changed by hand: repaired");
+                tracing::info!(
+                    network = %network.name, entries = ops.len(),
+                    "repaired externally modified peer entries"
+                );
             }
-            Err(error) => tracing::warn!(network = %network.name, %error, "peers could not be repaired"),
+            Err(error) => tracing::warn!(network = %network.name, %error, "failed to repair peer entries"),
         }
     }
 
@@ -137,7 +140,7 @@ impl Engine {
     pub(crate) fn overlay_overrun(&self, namespace: &NamespaceId) {
         let Some((network, overlay_ns)) = self.network_of_namespace(namespace) else { return };
         if let Err(error) = self.sync_peers(&self.peer_tables(), &network, &overlay_ns) {
-            tracing::warn!(network = %network.name, %error, "peers could not be compared");
+            tracing::warn!(network = %network.name, %error, "failed to resynchronize peer entries");
         }
     }
 
@@ -194,7 +197,7 @@ impl Engine {
         tables.add(&network.id, found);
         let ops: Vec<PeerOp> = found.iter().rev().cloned().map(PeerOp::Put).collect();
         if let Err(error) = self.kernel.program(&overlay_ns.namespace, &ops) {
-            tracing::warn!(network = %network.name, %error, "a peer that was asked for could not be programmed");
+            tracing::warn!(network = %network.name, %error, "failed to add an on-demand peer entry");
         }
     }
 
@@ -225,7 +228,7 @@ impl Engine {
         for id in tables.networks() {
             let Some(overlay_ns) = self.overlay_namespace(&id) else { continue };
             if let Err(error) = self.age_peers_of(&mut tables, &id, &overlay_ns) {
-                tracing::warn!(network = id.short(), %error, "idle peers could not be removed");
+                tracing::warn!(network = id.short(), %error, "failed to remove idle peer entries");
             }
         }
     }
@@ -253,15 +256,18 @@ impl Engine {
     pub fn peers(&self, reference: &str) -> Result<Vec<PeerView>, Error> {
         let network = self.state().network(reference)?.clone();
         if !network.settings.driver.is_overlay() {
-            return Err(Error::Invalid(format!(
-                "network {} is a {} network: only overlays have peers",
-                network.name,
-                network.settings.driver.kind()
-            )));
+            return Err(Error::Invalid(
+                ErrorCode::Unsupported,
+                format!(
+                    "network {} uses the {} driver, but only overlay networks have peers",
+                    network.name,
+                    network.settings.driver.kind()
+                ),
+            ));
         }
         let seen = match self.overlay_namespace(&network.id) {
             Some(overlay_ns) => {
-                let failed = Error::kernel("look at the peers of overlay", &network.name);
+                let failed = Error::kernel("read the peers of overlay", &network.name);
                 Some(self.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?)
             }
             None => None,
@@ -299,9 +305,9 @@ fn views(engine: &Engine, network: &Network, entries: Option<&BTreeSet<PeerEntry
         for address in &peer.addresses {
             let neighbour = seen.neighbours.remove(address);
             let drift = match (neighbour, fdb) {
-                (None, _) | (_, None) if expects => Some("not in the kernel's tables".to_owned()),
-                (Some(mac), _) if mac != peer.mac => Some("another MAC address in the neighbour table".to_owned()),
-                (_, Some(vtep)) if vtep != peer.vtep => Some("another vtep in the forwarding table".to_owned()),
+                (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
+                (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
+                (_, Some(vtep)) if vtep != peer.vtep => Some("wrong VTEP in the FDB".to_owned()),
                 _ => None,
             };
             views.push(PeerView {
@@ -317,7 +323,7 @@ fn views(engine: &Engine, network: &Network, entries: Option<&BTreeSet<PeerEntry
         }
     }
     drop(state);
-    let unknown = || Some("in the kernel's tables only".to_owned());
+    let unknown = || Some("stale kernel entry".to_owned());
     for (address, mac) in seen.neighbours {
         let fdb = seen.fdb.remove(&mac);
         let (endpoint, host, vtep) = (None, None, None);

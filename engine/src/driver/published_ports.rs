@@ -5,7 +5,7 @@
 use crate::state::State;
 use crate::{Engine, Error, records};
 use ipnet::IpNet;
-use model::{Endpoint, PublishedPorts};
+use model::{Endpoint, ErrorCode, PublishedPorts};
 use plan::egress::Publication;
 use std::fs;
 use std::io::ErrorKind;
@@ -35,7 +35,7 @@ impl Engine {
             false => fs::write(&path, records::json(&published)),
         };
         if let Err(error) = written {
-            tracing::warn!(path = %path.display(), %error, "what is published could not be noted");
+            tracing::warn!(path = %path.display(), %error, "failed to save the list of published ports");
         }
     }
 
@@ -55,7 +55,10 @@ impl Engine {
         let hold = |ports: &PublishedPorts, port: u16| {
             let at = SocketAddr::new(ports.address.unwrap_or(any), port);
             self.kernel.hold_port(at, ports.protocol).map_err(|error| {
-                Error::Conflict(format!("port {port} of this host can't be published ({error}): choose another one"))
+                Error::Conflict(
+                    ErrorCode::PortInUse,
+                    format!("failed to publish host port {port}: {error}; hint: choose another port"),
+                )
             })
         };
         let each = endpoint.published.iter().flat_map(|ports| ports.host_ports().map(move |port| (ports, port)));

@@ -22,7 +22,7 @@ impl TestLink {
 impl Drop for TestLink {
     fn drop(&mut self) {
         if let Err(error) = self.kernel.remove_namespace(&self.path) {
-            tracing::warn!(%error, "what a test of the network between hosts left goes with the daemon's next start");
+            tracing::warn!(%error, "failed to remove the connectivity test namespace; will retry at the next startup");
         }
     }
 }
@@ -37,10 +37,11 @@ impl Engine {
     /// # Errors
     /// [`Error::Kernel`]: the kernel refuses it, because another product has the UDP port, say.
     pub fn open_test_link(&self, end: &TestEnd) -> Result<TestLink, Error> {
-        let failed = Error::kernel("make a test link to", end.remote);
+        let failed = Error::kernel("create a test tunnel to", end.remote);
         // The same VNI may be tested in both directions at once only if two hosts are one.
         let path = self.test_directory().join(format!("{}-{}", end.vni.get(), end.address.addr()));
-        let id = self.kernel.create_namespace(&path, true).map_err(Error::kernel("make a test link to", end.remote))?;
+        let id =
+            self.kernel.create_namespace(&path, true).map_err(Error::kernel("create a test tunnel to", end.remote))?;
         let link = TestLink { kernel: Arc::clone(&self.kernel), path: path.clone() };
         if let Some(plan) = plan::test_link(end) {
             let place = Place::Overlay(SandboxPath { path, id });

@@ -14,8 +14,8 @@ use crate::system::{entropy, now};
 use crate::{Caller, Engine, Error, records};
 use kernel::{Announcement, Made, Place};
 use model::request::{ConnectRequest, EndpointSpec};
-use model::view::{EndpointView, Reason};
-use model::{Attachment, Endpoint, EndpointId, EndpointRoute, EngineKind, Network, NetworkId};
+use model::view::EndpointView;
+use model::{Attachment, Endpoint, EndpointId, EndpointRoute, EngineKind, ErrorCode, Network, NetworkId};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -117,7 +117,7 @@ impl Engine {
                 Err(Failed { error: Error::AwayAddress { .. }, .. }) if tries == 0 && self.await_late_store() => {
                     tries += 1
                 }
-                Err(Failed { error, .. }) if tries == 0 && error.reason() == Some(Reason::PoolExhausted) => {
+                Err(Failed { error, .. }) if tries == 0 && error.is_network_full() => {
                     self.free_abandoned(network);
                     tries += 1;
                 }
@@ -159,7 +159,10 @@ impl Engine {
             }
             Err(error) => {
                 if let Err(undo) = self.withdraw_failed(&reserved) {
-                    tracing::error!(endpoint = %endpoint.name, error = %undo, "a failed attach is still to be undone");
+                    tracing::error!(
+                        endpoint = %endpoint.name, error = %undo,
+                        "failed to roll back an incomplete attach"
+                    );
                     return Err(error.into());
                 }
                 if rank_is_taken(network, endpoint, &error) {
@@ -199,8 +202,8 @@ impl Engine {
             return false;
         }
         let parent = crate::reference::words(network.parent.as_ref());
-        let who = format!("another link on {parent} has its MAC address {mac}");
-        tracing::info!(network = %network.name, address = %addr.addr(), who, "this address is passed over");
+        let who = format!("another interface on {parent} uses its MAC address {mac}");
+        tracing::info!(network = %network.name, address = %addr.addr(), reason = who, "skipping IP address");
         self.state().note_outsider(network, addr.addr().into(), who);
         true
     }
@@ -289,10 +292,10 @@ impl Engine {
             }
             drop(state);
             if fixed {
-                return Error::Conflict(format!(
-                    "network {}: address {address} is in use on another host",
-                    network.name
-                ))
+                return Error::Conflict(
+                    ErrorCode::AddressInUse,
+                    format!("network {}: address {address} is already in use on another host", network.name),
+                )
                 .into();
             }
         } else if key == records::endpoint_name_key(endpoint) {
@@ -302,7 +305,11 @@ impl Engine {
                 return Failed { error, retry: Retry::Race };
             }
             let (name, network) = (&endpoint.name, &network.name);
-            return Error::Conflict(format!("endpoint with name {name} already exists in network {network}")).into();
+            return Error::Conflict(
+                ErrorCode::EndpointExists,
+                format!("endpoint {name} already exists in network {network}"),
+            )
+            .into();
         }
         Failed { error, retry: Retry::Race }
     }
@@ -449,7 +456,10 @@ impl Engine {
     fn watch_sandbox_of(&self, endpoint: &Endpoint) {
         let Place::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
         if let Err(error) = self.kernel.watch_sandbox(&sandbox) {
-            tracing::warn!(endpoint = %endpoint.name, %error, "its namespace's end will be seen by the audit only");
+            tracing::warn!(
+                endpoint = %endpoint.name, %error,
+                "failed to watch the network namespace; falling back to periodic checks"
+            );
         }
     }
 

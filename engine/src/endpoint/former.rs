@@ -55,7 +55,7 @@ impl Engine {
         let listed = self.store.list(&former::prefix(network));
         let removed = listed.and_then(|(entries, _)| self.remove_records(entries.iter()));
         if let Err(error) = removed {
-            tracing::info!(%network, %error, "records of its former endpoints are still to be removed");
+            tracing::info!(%network, %error, "failed to remove previous address assignments");
         }
     }
 
@@ -66,7 +66,7 @@ impl Engine {
         let networks: BTreeSet<&str> = below(records::NETWORKS).map(|e| &e.key[records::NETWORKS.len()..]).collect();
         let network = |entry: &Entry| former::parse_key(&entry.key).map(|(network, _)| format!("{network}/"));
         let is_stray = |entry: &&Entry| network(entry).is_some_and(|network| !networks.contains(network.as_str()));
-        self.remove_records(below(FORMER).filter(is_stray)).map_err(Error::store("remove", "former endpoints"))
+        self.remove_records(below(FORMER).filter(is_stray)).map_err(Error::store("remove", "expired sticky addresses"))
     }
 
     fn remove_records<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Result<(), store::Error> {

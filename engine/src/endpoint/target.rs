@@ -1,8 +1,8 @@
 //! Finding the namespace that a request means.
 
-use crate::{Engine, Error, reference};
+use crate::{Engine, Error, ObjectKind, reference};
 use model::request::Target;
-use model::{Attachment, Endpoint, EndpointId, Sandbox, SandboxProcess};
+use model::{Attachment, Endpoint, EndpointId, ErrorCode, Sandbox, SandboxProcess};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,10 @@ impl Engine {
                 let sandbox = self.state().sandbox(reference)?.clone();
                 let found = self.locate_registered(&sandbox)?;
                 if found.namespace != sandbox.namespace {
-                    return Err(Error::Conflict(format!("sandbox {} is not running", sandbox.name)));
+                    return Err(Error::Conflict(
+                        ErrorCode::SandboxNotRunning,
+                        format!("sandbox {} is not running", sandbox.name),
+                    ));
                 }
                 Attachment { sandbox: Some(sandbox.id), ..found }
             }
@@ -26,7 +29,7 @@ impl Engine {
             Target::Owner(owner) => {
                 let state = self.state();
                 let found = state.endpoints.values().find(|e| e.owner.as_ref() == Some(owner));
-                let missing = || Error::NotFound { object: "endpoint", name: owner.to_string(), hint: "" };
+                let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
                 found.map(|e| e.attachment.clone()).ok_or_else(missing)?
             }
         };
@@ -38,7 +41,10 @@ impl Engine {
 
     fn locate_path(&self, path: &Path) -> Result<Attachment, Error> {
         if !path.is_absolute() {
-            return Err(Error::Invalid(format!("namespace path {} must be absolute", path.display())));
+            return Err(Error::Invalid(
+                ErrorCode::InvalidArgument,
+                format!("namespace path {} must be absolute", path.display()),
+            ));
         }
         let namespace = self.kernel.namespace(path).map_err(|e| Error::NoNamespace(Box::new(e)))?;
         Ok(Attachment { path: path.to_owned(), namespace, process: None, sandbox: None })
@@ -48,18 +54,27 @@ impl Engine {
     pub(crate) fn locate_registered(&self, sandbox: &Sandbox) -> Result<Attachment, Error> {
         let found = self.locate_process(sandbox.process.pid)?;
         if found.process != Some(sandbox.process) {
-            return Err(Error::Conflict(format!("sandbox {} is not running", sandbox.name)));
+            return Err(Error::Conflict(
+                ErrorCode::SandboxNotRunning,
+                format!("sandbox {} is not running", sandbox.name),
+            ));
         }
         Ok(found)
     }
 
     pub(crate) fn locate_process(&self, pid: u32) -> Result<Attachment, Error> {
-        let gone = || Error::NotFound { object: "process", name: pid.to_string(), hint: ": it has ended" };
-        let failed = |error: std::io::Error| Error::Invalid(format!("process {pid}: {error}"));
+        let gone = || Error::NotFound {
+            object: ObjectKind::Process,
+            name: pid.to_string(),
+            hint: "; hint: check that it is still running",
+        };
+        let failed = |error: std::io::Error| {
+            Error::Invalid(ErrorCode::IoError, format!("failed to inspect process {pid}: {error}"))
+        };
         let started = start_time(pid).map_err(failed)?.ok_or_else(gone)?;
         let path = PathBuf::from(format!("/proc/{pid}/ns/net"));
         let namespace = self.kernel.namespace(&path).map_err(|error| match start_time(pid) {
-            Ok(now) if now == Some(started) => Error::Invalid(error.to_string()),
+            Ok(now) if now == Some(started) => Error::Invalid(ErrorCode::NamespaceNotFound, error.to_string()),
             // A zombie still has a directory, but no namespaces.
             Ok(_) => gone(),
             Err(error) => failed(error),
@@ -70,8 +85,11 @@ impl Engine {
 
 impl Engine {
     pub(crate) fn find_endpoint(&self, network: &str, target: &Target) -> Result<EndpointId, Error> {
-        let not_found =
-            |name: String| Error::NotFound { object: "endpoint", name, hint: ": see `trunkline endpoint ls`" };
+        let not_found = |name: String| Error::NotFound {
+            object: ObjectKind::Endpoint,
+            name,
+            hint: "; hint: list endpoints with `trunkline endpoint ls`",
+        };
         if let Target::Sandbox(reference) = target {
             let known = self.state().network(network)?.clone();
             // Whoever asks for what is on another host is told so.
@@ -89,7 +107,7 @@ impl Engine {
             if found.is_none()
                 && let Some(reason) = elsewhere().and_then(|e| crate::state::in_use::of(&state, network, &[e]))
             {
-                return Err(Error::Conflict(reason));
+                return Err(Error::Conflict(ErrorCode::EndpointRemote, reason));
             }
             return found
                 .map(|e| e.id.clone())

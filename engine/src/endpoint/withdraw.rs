@@ -59,7 +59,7 @@ impl Engine {
         // The uppermost first: a lower link would take it along, unannounced.
         parents.iter().rev().try_for_each(|link| self.remove_host_link(LinkTag(link.group), link.name.as_str()))?;
         let txn = records::delete_parents(store::Txn::new(), parents);
-        self.local.commit(txn).map_err(Error::store("forget", "parents that nothing needs"))?;
+        self.local.commit(txn).map_err(Error::store("delete", "the records of unused parent interfaces"))?;
         let mut state = self.state();
         parents.iter().for_each(|link| drop(state.parents.remove(&link.name)));
         Ok(())
@@ -133,7 +133,7 @@ impl Engine {
     }
 
     fn remove_host_link(&self, tag: LinkTag, name: &str) -> Result<(), Error> {
-        self.kernel.apply(&Place::Host, tag, &[Op::DelLink]).map(drop).map_err(Error::kernel("remove link", name))
+        self.kernel.apply(&Place::Host, tag, &[Op::DelLink]).map(drop).map_err(Error::kernel("remove interface", name))
     }
 
     /// Forgets a sandbox, with whatever endpoints it has.

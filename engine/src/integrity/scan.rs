@@ -6,7 +6,7 @@ use crate::parts::this_host::ID;
 use crate::state::quarantine::reason;
 use crate::{Engine, Error, records};
 use model::view::Finding;
-use model::{Attachment, Endpoint, HostId};
+use model::{Attachment, Endpoint, FindingCode, HostId};
 use store::{Entry, Store, Txn};
 
 /// A record that failed validation or loading.
@@ -20,7 +20,8 @@ pub(super) struct InvalidRecord {
 impl InvalidRecord {
     /// Describes the record, followed by `suffix`.
     pub(super) fn finding(&self, suffix: &str) -> Finding {
-        Finding::new("record", self.entry.key.escape_debug(), format!("invalid record ({}){suffix}", self.reason))
+        let message = format!("invalid record ({}){suffix}", model::split_hint(&self.reason).0);
+Finding::new(FindingCode::InvalidRecord, "record", self.entry.key.escape_debug(), message)
     }
 }
 
@@ -69,7 +70,7 @@ pub(crate) fn findings(engine: &Engine) -> Result<Vec<Finding>, Error> {
 
 /// Restores an invalid host ID from this host's endpoints. Without endpoints, deletes it so that a new one is made.
 pub(crate) fn restore_host_id(local: &dyn Store) -> Result<(), Error> {
-    let stored = local.get(ID).map_err(Error::store("get", ID))?;
+    let stored = local.get(ID).map_err(Error::store("read", ID))?;
     if stored.is_none_or(|entry| String::from_utf8_lossy(&entry.value).parse::<HostId>().is_ok()) {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use crate::system::entropy;
 use crate::{Engine, Error, records};
 use kernel::Place;
 use model::view::{DryRun, NetworkCreated};
-use model::{Endpoint, Lease, Network, NetworkId, NetworkSpec, Resolved};
+use model::{Endpoint, ErrorCode, Lease, Network, NetworkId, NetworkSpec, Resolved};
 use plan::LinkPlan;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -76,8 +76,7 @@ impl Engine {
         })?;
         if let Err(error) = self.carry_out_creation(&mut draft) {
             if let Err(undo) = self.withdraw_network(&draft.network, &draft.make) {
-                tracing::error!(network = %draft.network.name, error = %undo, "a failed creation is still to be \
-                    undone");
+                tracing::error!(network = %draft.network.name, error = %undo, "failed to roll back network creation");
             }
             return Err(self.name_is_taken(&draft.network, error));
         }
@@ -95,7 +94,7 @@ impl Engine {
     fn name_is_taken(&self, network: &Network, error: Error) -> Error {
         match error.conflicting_key() {
             Some(key) if key.starts_with("network-name/") => {
-                Error::Conflict(format!("network with name {} already exists", network.name))
+                Error::Conflict(ErrorCode::NetworkExists, format!("network {} already exists", network.name))
             }
             _ => error,
         }
@@ -188,7 +187,7 @@ impl Engine {
         if let Some(plan) = self.shim_plan(&draft.network) {
             self.remove_lost_shims(&plan)?;
             let made = self.apply_beside(&Place::Host, plan.link.tag, plan::delta(&plan, None));
-            made.map_err(Error::kernel("make the host's links for network", &draft.network.name))?;
+            made.map_err(Error::kernel("create the host interfaces for network", &draft.network.name))?;
         }
         Ok(())
     }
@@ -224,7 +223,7 @@ impl Engine {
             fixed: false,
             created: network.created,
         };
-        let mut commands = vec![format!("# then for each endpoint, here the first, in namespace {SANDBOX}:")];
+        let mut commands = vec![format!("# for each endpoint (the first one is shown, in namespace {SANDBOX}):")];
         if network.settings.driver.is_overlay() {
             commands = self.sample_overlay(network, &endpoint, SANDBOX)?;
         } else {
@@ -233,7 +232,7 @@ impl Engine {
         }
         if let Some(plan) = plan::names::link(network, &self.this_host.id, &[&endpoint], None) {
             let place = plan::overlay::namespace_name(network);
-            commands.extend(["# and for the name server:".to_owned(), format!("ip netns add {place}")]);
+            commands.extend(["# for the DNS server:".to_owned(), format!("ip netns add {place}")]);
             commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(place)));
         }
         Ok(commands)
@@ -248,7 +247,7 @@ impl Engine {
             // Its address is no network's to keep free: each lease names it.
             subnet.gateway = None;
         }
-        resolved.warnings.push(format!("subnet {} is that of DHCP server {}", subnet.prefix, offer.server));
+        resolved.warnings.push(format!("using subnet {} from DHCP server {}", subnet.prefix, offer.server));
         resolved.subnets.insert(0, subnet);
     }
 }

@@ -5,7 +5,7 @@
 use crate::parts::locks::Lock;
 use crate::state::State;
 use crate::{Engine, Error};
-use model::{EngineKind, LinkName, Network, NetworkId, NetworkSpec, Parent, Resolved, Subnet};
+use model::{EngineKind, ErrorCode, LinkName, Network, NetworkId, NetworkSpec, Parent, Resolved, Subnet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -17,10 +17,14 @@ impl Engine {
     /// Makes the network of this definition, unless it is there and as defined.
     pub(crate) fn ensure_network(&self, reference: &str, spec: &NetworkSpec) -> Result<(), Error> {
         if reference != spec.name {
-            return Err(Error::Invalid(format!(
-                "the request is for network {reference}, and defines network {}: give both one name",
-                spec.name
-            )));
+            return Err(Error::Invalid(
+                ErrorCode::InvalidArgument,
+                format!(
+                    "the request is for network {reference}, but its definition is named {}; hint: use the same name \
+                     in both places",
+                    spec.name
+                ),
+            ));
         }
         let spec = &self.with_real_parent(spec)?;
         let resolved = spec.resolve()?;
@@ -38,11 +42,14 @@ impl Engine {
             match self.create_network(spec) {
                 Err(Error::Plan(refused)) if self.makes_room(&refused) => {}
                 // Made meanwhile, by another host or by somebody's hand.
-                Err(Error::Conflict(_)) if self.knows(&spec.name) => std::thread::sleep(PAUSE),
+                Err(Error::Conflict(..)) if self.knows(&spec.name) => std::thread::sleep(PAUSE),
                 made => return made.map(drop),
             }
         }
-        Err(Error::Conflict(format!("network {} is being made or removed: try again", spec.name)))
+        Err(Error::Conflict(
+            ErrorCode::Busy,
+            format!("network {} is being created or removed; hint: try again", spec.name),
+        ))
     }
 
     /// The first such network that may give way.
@@ -75,7 +82,14 @@ impl Engine {
     fn replace(&self, wanted: impl Fn(&Network) -> bool) -> bool {
         let Some(id) = self.idle_definition(wanted) else { return false };
         let removed = self.remove_network(id.as_str());
-        removed.inspect_err(|error| tracing::info!(%error, "a network does not give way to a later definition")).is_ok()
+        removed
+            .inspect_err(|error| {
+                tracing::info!(
+                    %error,
+                    "failed to replace an unused network with its new definition"
+                )
+            })
+            .is_ok()
     }
 
     fn knows(&self, name: &str) -> bool {
@@ -129,22 +143,23 @@ fn asked_parent(definition: &Resolved) -> Option<&LinkName> {
 fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName>) -> Option<String> {
     let (has, asked) = (&network.settings, &definition.settings);
     if has.driver != asked.driver {
-        return Some(format!("is {}, not {}", has.driver, asked.driver));
+        return Some(format!("its driver is {}, not {}", has.driver, asked.driver));
     }
-    let mtu = |mtu: Option<u32>| mtu.map_or_else(|| "its parent's".to_owned(), |mtu| mtu.to_string());
+    let mtu =
+        |mtu: Option<u32>| mtu.map_or_else(|| "inherited from the parent interface".to_owned(), |mtu| mtu.to_string());
     if has.mtu != asked.mtu {
         return Some(format!("its MTU is {}, not {}", mtu(has.mtu), mtu(asked.mtu)));
     }
     if has.internal != asked.internal {
-        return Some(format!("is {}internal", if has.internal { "" } else { "not " }));
+        return Some(format!("it is {}internal", if has.internal { "" } else { "not " }));
     }
     if has != asked {
-        return Some("has other options".into());
+        return Some("its options differ".into());
     }
     let own_dummy = parent.is_none() && network.has_own_dummy();
     if network.parent.as_ref() != parent && !own_dummy {
         let name = |parent: Option<&LinkName>| parent.map_or_else(|| "none".to_owned(), ToString::to_string);
-        return Some(format!("its parent is {}, not {}", name(network.parent.as_ref()), name(parent)));
+        return Some(format!("its parent interface is {}, not {}", name(network.parent.as_ref()), name(parent)));
     }
     if let Some(vni) = definition.vni.filter(|vni| network.vni != Some(*vni)) {
         return Some(format!("its VNI is {}, not {vni}", crate::reference::words(network.vni.as_ref())));
@@ -162,13 +177,13 @@ fn subnets_difference(network: &Network, definition: &Resolved) -> Option<String
     let given = network.subnets.iter().filter(|s| !chosen(s)).count();
     let same = |s: &Subnet| network.subnets.iter().find(|has| has.prefix == s.prefix);
     if given != definition.subnets.len() || !definition.subnets.iter().all(|s| same(s).is_some()) {
-        return Some(format!("has {}, not {}", listed(&network.subnets), listed(&definition.subnets)));
+        return Some(format!("its subnets are {}, not {}", listed(&network.subnets), listed(&definition.subnets)));
     }
     for asked in &definition.subnets {
         let Some(has) = same(asked) else { continue };
         if has.range != asked.range {
             let range = |s: &Subnet| s.range.map_or_else(|| s.prefix.to_string(), |r| r.to_string());
-            return Some(format!("gives out {}, not {}", range(has), range(asked)));
+            return Some(format!("its IP range is {}, not {}", range(has), range(asked)));
         }
         if asked.gateway.is_some() && has.gateway != asked.gateway {
             let words = crate::reference::words;
@@ -177,7 +192,7 @@ fn subnets_difference(network: &Network, definition: &Resolved) -> Option<String
         }
         let kept = |address: &IpAddr| has.gateway == Some(*address) || has.aux.values().any(|aux| aux == address);
         if let Some((name, address)) = asked.aux.iter().find(|(_, address)| !kept(address)) {
-            return Some(format!("does not keep {address} ({name}) free"));
+            return Some(format!("it does not reserve {address} ({name})"));
         }
     }
     None
@@ -220,6 +235,24 @@ mod tests {
     }
 
     #[test]
+    fn dns_and_names_options_are_interchangeable() {
+        for (created_with, defined_with) in [("names", "dns"), ("dns", "names")] {
+            let host = crate::test_host::TestHost::new();
+            let record = host.network("macvlan", "n", &[("parent", "eth0"), (created_with, "true")]);
+            assert_eq!(Vec::from_iter(record.options.keys()), ["names", "parent"], "older hosts reject `dns`");
+            assert_eq!(Vec::from_iter(host.engine.network("n").unwrap().options.keys()), ["dns", "parent"]);
+            let spec = |value: &str| NetworkSpec {
+                name: "n".into(),
+                subnets: vec!["10.9.0.0/24".into()],
+                options: [("parent".into(), "eth0".into()), (defined_with.into(), value.into())].into(),
+                ..NetworkSpec::default()
+            };
+            host.engine.ensure_network("n", &spec("true")).unwrap();
+            assert!(matches!(host.engine.ensure_network("n", &spec("false")), Err(Error::DefinedOtherwise { .. })));
+        }
+    }
+
+    #[test]
     fn every_difference_is_told() {
         let there = network(&definition());
         let told = |change: &dyn Fn(&mut NetworkSpec)| {
@@ -232,16 +265,19 @@ mod tests {
         assert_eq!(told(&|s| s.gateways.clear()), "", "left open");
         assert_eq!(told(&|s| s.subnets.reverse()), "");
         let option = |s: &mut NetworkSpec, key: &str, value: &str| drop(s.options.insert(key.into(), value.into()));
-        assert_eq!(told(&|s| option(s, "mtu", "1400")), "its MTU is its parent's, not 1400");
-        assert_eq!(told(&|s| option(s, "macvlan_mode", "vepa")), "is macvlan mode bridge, not macvlan mode vepa");
-        assert_eq!(told(&|s| option(s, "parent", "eth1")), "its parent is eth0, not eth1");
-        assert_eq!(told(&|s| option(s, "dad", "true")), "has other options");
-        assert_eq!(told(&|s| s.internal = true), "is not internal");
+        assert_eq!(told(&|s| option(s, "mtu", "1400")), "its MTU is inherited from the parent interface, not 1400");
+        assert_eq!(
+            told(&|s| option(s, "macvlan_mode", "vepa")),
+            "its driver is macvlan mode bridge, not macvlan mode vepa"
+        );
+        assert_eq!(told(&|s| option(s, "parent", "eth1")), "its parent interface is eth0, not eth1");
+        assert_eq!(told(&|s| option(s, "dad", "true")), "its options differ");
+        assert_eq!(told(&|s| s.internal = true), "it is not internal");
         assert_eq!(told(&|s| s.gateways = vec!["10.1.0.2".into()]), "its gateway is 10.1.0.1, not 10.1.0.2");
-        assert_eq!(told(&|s| s.ip_ranges.clear()), "gives out 10.1.0.10-10.1.0.20, not 10.1.0.0/24");
-        assert_eq!(told(&|s| drop(s.subnets.pop())), "has 10.1.0.0/24, fd00:1::/64, not 10.1.0.0/24");
+        assert_eq!(told(&|s| s.ip_ranges.clear()), "its IP range is 10.1.0.10-10.1.0.20, not 10.1.0.0/24");
+        assert_eq!(told(&|s| drop(s.subnets.pop())), "its subnets are 10.1.0.0/24, fd00:1::/64, not 10.1.0.0/24");
         let aux = |s: &mut NetworkSpec| drop(s.aux_addresses.insert("r".into(), "10.1.0.9".into()));
-        assert_eq!(told(&aux), "does not keep 10.1.0.9 (r) free");
+        assert_eq!(told(&aux), "it does not reserve 10.1.0.9 (r)");
         let router = |s: &mut NetworkSpec| {
             s.gateways.clear();
             s.aux_addresses.insert("router".into(), "10.1.0.1".into());

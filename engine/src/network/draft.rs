@@ -8,7 +8,7 @@ use crate::state::pools::ula_prefix;
 use crate::system::now;
 use crate::{Error, reference};
 use ipnet::IpNet;
-use model::{Network, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet, Vni};
+use model::{ErrorCode, Network, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet, Vni};
 use plan::parent::{self, Tenant};
 use std::net::IpAddr;
 
@@ -55,17 +55,21 @@ pub(crate) fn settle_on(
     let Resolved { name, settings, mut subnets, mut warnings, default_ipv4, default_ipv6, .. } = resolved;
     reference::refuse_id_as_name("network", &name)?;
     if state.networks.named(name.as_str()).is_some() {
-        return Err(Error::Conflict(format!("network with name {name} already exists")));
+        return Err(Error::Conflict(ErrorCode::NetworkExists, format!("network {name} already exists")));
     }
     if let Some(parent) = &looked.choice.name {
         let on_parent: Vec<&Network> = state.networks.values().filter(|n| n.parent.as_ref() == Some(parent)).collect();
         let has_names = |n: &&&Network| n.settings.names && matches!(n.settings.driver, model::Driver::Ipvlan { .. });
         // ipvlan refuses an address that another link of the parent has (ipvlan_main.c, `ipvlan_addr_busy`).
         if let Some(other) = on_parent.iter().find(has_names).filter(|_| settings.names) {
-            return Err(Error::Conflict(format!(
-                "network {} has names on {parent}, where ipvlan lets one network have them: leave option names out",
-                other.name
-            )));
+            return Err(Error::Conflict(
+                ErrorCode::ParentInUse,
+                format!(
+                    "network {} already has DNS enabled on {parent}, and ipvlan supports only one such network per \
+                     parent interface; hint: omit -o dns=true",
+                    other.name
+                ),
+            ));
         }
         let tenant = |n: &Network| Tenant { network: n.name.to_string(), driver: n.settings.driver };
         parent::share(parent, settings.driver, &on_parent.into_iter().map(tenant).collect::<Vec<_>>())?;
@@ -91,7 +95,7 @@ pub(crate) fn settle_on(
     }
     let takes_gateway = !settings.driver.is_routed() && !settings.driver.is_overlay() && !settings.internal;
     if let Some(link) = &looked.facts.down {
-        warnings.push(format!("{link} is down: the network works when it is up (ip link set {link} up)"));
+        warnings.push(format!("{link} is down, so the network has no connectivity; hint: run `ip link set {link} up`"));
     }
     if subnets.is_empty() {
         warnings.push(no_addresses(&looked.facts));
@@ -122,7 +126,7 @@ pub(crate) fn settle_on(
         settings,
         subnets,
         labels: spec.labels.clone(),
-        options: spec.options.clone(),
+        options: model::option::to_stored(&spec.options),
         in_delete: false,
         shim: Vec::new(),
         requires,
@@ -137,23 +141,25 @@ pub(crate) fn settle_on(
 fn hides(subnet: &IpNet, reached: &[IpNet]) -> Option<String> {
     let other = reached.iter().find(|other| other.contains(subnet) || subnet.contains(*other))?;
     Some(format!(
-        "subnet {subnet} overlaps {other}, where this host reaches others: an endpoint hides the machine there that \
-         has its address; without --subnet a free one is chosen"
+        "subnet {subnet} overlaps {other}, which this host already uses, so containers may be unable to reach devices \
+         there; hint: omit --subnet to select a free subnet automatically"
     ))
 }
 
 /// What to know of a network on a LAN that no subnet was named for.
 fn no_addresses(facts: &ParentFacts) -> String {
     let on_lan = facts.addresses.iter().find(|a| !plan::is_link_local(a)).map(IpNet::trunc);
-    let subnet = on_lan.map_or_else(|| "the LAN's subnet".to_owned(), |subnet| subnet.to_string());
-    format!("no --subnet: endpoints get links without addresses; add --subnet {subnet} if they are to get some")
+    let subnet = on_lan.map_or_else(|| "CIDR".to_owned(), |subnet| subnet.to_string());
+    format!("no subnet specified, so containers will not get IP addresses; hint: add --subnet {subnet}")
 }
 
 /// What to know of passthru on a link by which the host itself is reached.
 fn loses_parent(looked: &HostFacts) -> Option<String> {
     let parent = looked.choice.name.as_ref()?;
     let own = looked.facts.addresses.iter().find(|address| !plan::is_link_local(address))?.addr();
-    Some(format!("passthru takes {parent} away from this host: while an endpoint runs nobody reaches it at {own}"))
+    Some(format!(
+        "passthru mode takes over {parent}, so this host will be unreachable at {own} while a container is attached"
+    ))
 }
 
 /// What to know of subnets in which the parent itself has no address: one of them may be mistyped.
@@ -163,7 +169,9 @@ fn beside_the_lan(looked: &HostFacts, subnets: &[Subnet]) -> Option<String> {
     let mut own = looked.facts.addresses.iter().filter(|a| a.addr().is_ipv4() && !plan::is_link_local(a)).peekable();
     let lan = own.peek()?.trunc();
     let beside = !own.any(|own| subnets.iter().any(|subnet| subnet.prefix.contains(&own.addr())));
-    beside.then(|| format!("{parent} itself is in {lan}, not in {asked}: endpoints reach its LAN by a router only"))
+    beside.then(|| {
+        format!("{parent} is in subnet {lan}, not {asked}, so containers can only reach its LAN through a router")
+    })
 }
 
 /// Warns of a range that the LAN's DHCP server gives addresses from, too: this host's own leased address lies in it.
@@ -174,8 +182,8 @@ fn from_the_pool(facts: &ParentFacts, subnets: &[Subnet]) -> Option<String> {
     };
     let own = facts.leased.iter().filter(|own| own.is_ipv4()).find(|own| subnets.iter().any(|s| is_given(own, s)))?;
     Some(format!(
-        "a DHCP server gave this host {own}, and may give others what endpoints have: let --ip-range name addresses \
-         that it leaves alone"
+        "this host got {own} from a DHCP server, which may also lease container addresses to other devices; hint: set \
+         --ip-range to a range outside the DHCP pool"
     ))
 }
 
@@ -185,8 +193,8 @@ fn beside_containers(looked: &HostFacts, subnets: &[Subnet]) -> Option<String> {
     let has_own = |subnet: &&Subnet| looked.facts.addresses.iter().any(|own| subnet.prefix.contains(&own.addr()));
     let shared = subnets.iter().find(|subnet| subnet.range.is_none() && has_own(subnet))?.prefix;
     Some(format!(
-        "{parent} is a bridge for containers or virtual machines of this host: whoever made it gives out addresses of \
-         {shared}, too; let --ip-range name some that he leaves alone"
+        "{parent} is a bridge for local containers or virtual machines, and its owner may also allocate addresses from \
+         {shared}; hint: set --ip-range to a range that it does not use"
     ))
 }
 
@@ -203,7 +211,7 @@ fn adopt(looked: &HostFacts, takes_gateway: bool, subnets: &mut [Subnet], warnin
         let here = |a: &&IpAddr| subnet.prefix.contains(*a) || link_local(a);
         let unset = takes_gateway && subnet.gateway.is_none();
         if let Some(gateway) = looked.facts.gateways.iter().find(here).copied().filter(|_| unset) {
-            warnings.push(format!("gateway {gateway} is taken from {parent}'s own default route"));
+            warnings.push(format!("using gateway {gateway} from the default route on {parent}"));
             subnet.gateway = Some(gateway);
             // Kept free already, perhaps as `router`: it is now, as the gateway.
             subnet.aux.retain(|_, aux| *aux != gateway);
@@ -232,22 +240,29 @@ fn choose_vni(
         return Ok(None);
     }
     if let Some(other) = state.networks.values().find(|n| asked.is_some() && n.vni == asked) {
-        return Err(Error::Conflict(format!(
-            "VNI {} is network {}'s: choose another one, or leave vxlanid_list out",
-            words(asked.as_ref()),
-            other.name
-        )));
+        return Err(Error::Conflict(
+            ErrorCode::VniInUse,
+            format!(
+                "VNI {} is already used by network {}; hint: choose another VNI, or omit it to allocate one \
+                 automatically",
+                words(asked.as_ref()),
+                other.name
+            ),
+        ));
     }
     if let Some(vni) = asked.filter(|vni| state.unknown_links.vnis.contains(vni)) {
-        return Err(Error::Conflict(format!(
-            "VNI {vni} is in use by containers that no record knows, because this host's store was lost: end them \
-             (`trunkline check` lists them), or choose another one"
-        )));
+        return Err(Error::Conflict(
+            ErrorCode::VniInUse,
+            format!(
+                "VNI {vni} is in use by running containers that are missing from the store; hint: stop the containers \
+                 listed by `trunkline check`, or choose another VNI"
+            ),
+        ));
     }
     let first = if state.sync.shared { Vni::FIRST } else { Vni::by_chance(plan::LinkTag::of(id.as_str()).0) };
     let free = || state.free_vni(first).or_else(|| state.free_vni(Vni::FIRST));
     match asked.or_else(free) {
         Some(vni) => Ok(Some(vni)),
-        None => Err(Error::Conflict("all VNIs from 256 on are taken".into())),
+        None => Err(Error::Conflict(ErrorCode::PoolExhausted, "no free VNI is available".into())),
     }
 }

@@ -6,7 +6,7 @@
 use crate::{Engine, Error};
 use ipnet::IpNet;
 use kernel::Place;
-use model::{LinkName, Network, NetworkId, Resolved};
+use model::{ErrorCode, LinkName, Network, NetworkId, Resolved};
 use plan::LinkInfo;
 use std::collections::BTreeSet;
 use store::Txn;
@@ -71,20 +71,20 @@ impl Engine {
         if !self.is_shared() || !takes_from_host(network) || open || self.is_made_here(network)? {
             return Ok(());
         }
-        self.commit_local("note who defined network", &network.name, note_made_here(Txn::new(), network))
+        self.commit_local("record the origin of network", &network.name, note_made_here(Txn::new(), network))
     }
 
     /// Whether root made the network on this host.
     fn is_made_here(&self, network: &Network) -> Result<bool, Error> {
         let key = made_here_key(&network.id);
-        Ok(self.local.get(&key).map_err(Error::store("get", &key))?.is_some())
+        Ok(self.local.get(&key).map_err(Error::store("read", &key))?.is_some())
     }
 
     /// No link of the host but the network's own may have one of its marks. Links are found by them, changed and
     /// removed.
     fn check_marks(&self, network: &Network) -> Result<(), Error> {
         let seen = self.kernel.observe(&Place::Host, Some(&plan::host_marks(&network.id)));
-        let seen = seen.map_err(Error::kernel("look for links of network", &network.name))?;
+        let seen = seen.map_err(Error::kernel("list the interfaces of network", &network.name))?;
         let state = self.state();
         let is_own = |link: &&LinkInfo| {
             if link.has_tag(plan::shim_tag(&network.id)) {
@@ -99,18 +99,21 @@ impl Engine {
         };
         match seen.iter().map(|link| &link.info).find(|link| !is_own(link)) {
             None => Ok(()),
-            Some(link) => Err(Error::Conflict(format!(
-                "network {}: link {} of this host has the group {}, by which the network's own links are known here: \
-                 give the link another group (ip link set {} group 0), or make the network anew",
-                network.name, link.name, link.group, link.name
-            ))),
+            Some(link) => Err(Error::Conflict(
+                ErrorCode::InterfaceConflict,
+                format!(
+                    "network {}: host interface {} is in interface group {}, which identifies this network's \
+                     interfaces; hint: run `ip link set {} group 0`, or recreate the network",
+                    network.name, link.name, link.group, link.name
+                ),
+            )),
         }
     }
 
     /// passthru takes a link for one container: the host must not need it.
     fn check_spare(&self, network: &Network) -> Result<(), Error> {
         let Some(parent) = &network.parent else { return Ok(()) };
-        let failed = || Error::kernel("look at parent", parent);
+        let failed = || Error::kernel("inspect parent interface", parent);
         let links = self.kernel.host_links().map_err(failed())?;
         let mut concerned: BTreeSet<u32> =
             links.iter().filter(|link| link.name == parent.as_str()).map(|link| link.index).collect();
@@ -128,11 +131,15 @@ impl Engine {
         let addresses = self.kernel.host_addresses(None).map_err(failed())?;
         let own = addresses.iter().find(|own| concerned.contains(&own.link) && !plan::is_link_local(&own.address));
         let Some(own) = own.map(|own| own.address) else { return Ok(()) };
-        Err(Error::Conflict(format!(
-            "network {} would take {parent} from this host, whose own address {own} is there (passthru), and another \
-             host made the network: use a parent without addresses, or remove the network and make it on this host",
-            network.name
-        )))
+        Err(Error::Conflict(
+            ErrorCode::ParentInUse,
+            format!(
+                "passthru network {} was created on another host and would take over {parent}, which has this host's \
+                 address {own}; hint: use a parent interface without IP addresses, or recreate the network from this \
+                 host",
+                network.name
+            ),
+        ))
     }
 
     /// With `host_access` the host sends to the network's addresses by a link of the network's: it must be on that LAN.
@@ -146,18 +153,21 @@ impl Engine {
         let Some(subnet) = network.subnets.iter().map(|s| s.prefix).find(|prefix| !allowed(prefix)) else {
             return Ok(());
         };
-        let parent = network.parent.as_ref().map_or("its parent", LinkName::as_str);
-        Err(Error::Conflict(format!(
-            "network {} would lead this host's own packets for {subnet} to containers (host_access), and another host \
-             made the network: give this host an address of {subnet} on {parent}, or start its daemon with \
-             --host-access {subnet}",
-            network.name
-        )))
+        let parent = network.parent.as_ref().map_or("the parent interface", LinkName::as_str);
+        Err(Error::Conflict(
+            ErrorCode::PermissionDenied,
+            format!(
+                "network {} was created on another host, and its host_access option would route this host's traffic \
+                 for {subnet} to containers; hint: to allow this, assign an address in {subnet} to {parent}, or start \
+                 the daemon with --host-access {subnet}",
+                network.name
+            ),
+        ))
     }
 
     /// The prefixes that the host reaches by this link without a router.
     fn prefixes_on(&self, parent: &LinkName) -> Result<Vec<IpNet>, Error> {
-        let failed = || Error::kernel("look at parent", parent);
+        let failed = || Error::kernel("inspect parent interface", parent);
         let Some(link) = self.kernel.host_link(parent).map_err(failed())? else { return Ok(Vec::new()) };
         let addresses = self.kernel.host_addresses(Some(link.index)).map_err(failed())?;
         Ok(addresses.into_iter().map(|seen| seen.address.trunc()).collect())

@@ -5,7 +5,7 @@ use crate::system::entropy;
 use crate::{Engine, Error};
 use ipnet::IpNet;
 use kernel::{HostAddress, Kernel};
-use model::{LinkName, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet};
+use model::{ErrorCode, LinkName, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet};
 use plan::parent::{self, HostLinks};
 use plan::{LinkInfo, SeenKind};
 use std::cell::RefCell;
@@ -25,7 +25,8 @@ impl Engine {
             let vlans = given.char_indices().filter(|(_, c)| *c == '.').map(|(at, _)| at);
             for at in [given.len()].into_iter().chain(vlans).collect::<Vec<_>>() {
                 let (name, rest) = given.split_at(at);
-                let found = self.kernel.alternative_name(name).map_err(Error::kernel("look for parent", name))?;
+                let found =
+                    self.kernel.alternative_name(name).map_err(Error::kernel("look up parent interface", name))?;
                 if let Some(real) = found {
                     *given = format!("{real}{rest}");
                     break;
@@ -47,7 +48,7 @@ impl Engine {
             None => host.link(choice.name.as_ref()?),
         });
         if let Some(error) = host.error.into_inner() {
-            return Err(Error::kernel("look for the parent of network", &spec.name)(error));
+            return Err(Error::kernel("look up the parent interface of network", &spec.name)(error));
         }
         let choice = choice?;
         let own_dummy = choice.make.first().is_some_and(|first| first.lower().is_none());
@@ -75,7 +76,7 @@ impl Engine {
     /// Refuses host access to subnets that are behind a bridge of this host, such as Docker's: the host would take an
     /// address there that one of its containers has, and look for others on the parent.
     fn refuse_bridged(&self, subnets: &[Subnet], parent: Option<&LinkInfo>) -> Result<(), Error> {
-        let failed = || Error::kernel("look at", "the host's bridges");
+        let failed = || Error::kernel("inspect", "the host's bridges");
         let links = self.kernel.host_links().map_err(failed())?;
         let addresses = self.kernel.host_addresses(None).map_err(failed())?;
         // One with a network card in it is on a LAN, which may be the parent's.
@@ -88,13 +89,16 @@ impl Engine {
             let bridge = links.iter().filter(is_inner).find(|link| link.index == index);
             let meets = |prefix: &IpNet| prefix.contains(&address.trunc()) || address.contains(prefix);
             if let (Some(bridge), Some(subnet)) = (bridge, subnets.iter().find(|subnet| meets(&subnet.prefix))) {
-                return Err(Error::Conflict(format!(
-                    "subnet {} overlaps {} of {}: with host_access this host would not reach what is behind that any \
-                     more: choose another --subnet, or leave host_access out",
-                    subnet.prefix,
-                    address.trunc(),
-                    bridge.name
-                )));
+                return Err(Error::Conflict(
+                    ErrorCode::SubnetOverlap,
+                    format!(
+                        "subnet {} overlaps {} on {}, which host_access would make unreachable from this host; hint: \
+                         choose another --subnet, or omit host_access",
+                        subnet.prefix,
+                        address.trunc(),
+                        bridge.name
+                    ),
+                ));
             }
         }
         Ok(())
@@ -103,12 +107,18 @@ impl Engine {
     /// Whether the link at the bottom of a parent can carry the network; none: the network's own dummy.
     pub(crate) fn look_below(&self, lowest: Option<&LinkInfo>, resolved: &Resolved) -> Result<(), Error> {
         let (carries, whose) = match lowest {
-            Some(link) => (self.mtu_below(link)?, format!("parent {0}: ip link set {0} mtu", link.name)),
-            None => (DUMMY_MTU, "a network without a parent: at most".to_owned()),
+            Some(link) => (
+                self.mtu_below(link)?,
+                format!("parent interface {0}; hint: lower the mtu option, or run: ip link set {0} mtu", link.name),
+            ),
+            None => (DUMMY_MTU, "a network without a parent interface; hint: set mtu to at most".to_owned()),
         };
         if let Some(mtu) = resolved.settings.mtu.filter(|mtu| *mtu > carries) {
             let most = if lowest.is_some() { mtu } else { carries };
-            return Err(Error::Invalid(format!("option mtu: {mtu} is more than the {carries} of {whose} {most}")));
+            return Err(Error::Invalid(
+                ErrorCode::InvalidOption,
+                format!("mtu {mtu} exceeds the MTU ({carries}) of {whose} {most}"),
+            ));
         }
         let Some(link) = lowest.filter(|_| !resolved.settings.driver.is_overlay()) else { return Ok(()) };
         let card = self.card_below(link)?;
@@ -131,7 +141,7 @@ impl Engine {
         if !matches!(link.kind, SeenKind::Vlan(_)) {
             return Ok(link.clone());
         }
-        let links = self.kernel.host_links().map_err(Error::kernel("look below parent", &link.name))?;
+        let links = self.kernel.host_links().map_err(Error::kernel("inspect the lower interfaces of", &link.name))?;
         Ok(parent::card(link, &links).clone())
     }
 
@@ -143,7 +153,7 @@ impl Engine {
         provisioned: &BTreeMap<LinkName, ProvisionedLink>,
     ) -> Result<ParentFacts, Error> {
         let driver = resolved.settings.driver;
-        let failed = || Error::kernel("look at parent", parent);
+        let failed = || Error::kernel("inspect parent interface", parent);
         if !provisioned.contains_key(parent) {
             // Everything else would have to be described to us too: only for a link that has a master.
             let others = link.master.map(|_| self.kernel.host_links().map_err(failed())).transpose()?;
@@ -161,7 +171,7 @@ impl Engine {
     }
 
     fn parent_facts(&self, link: &LinkInfo) -> Result<ParentFacts, Error> {
-        let failed = || Error::kernel("look at parent", &link.name);
+        let failed = || Error::kernel("inspect parent interface", &link.name);
         let addresses = self.kernel.host_addresses(Some(link.index)).map_err(failed())?;
         let leased = addresses.iter().filter(|seen| seen.leased).map(|seen| seen.address.addr()).collect();
         let addresses: Vec<IpNet> = addresses.into_iter().map(|seen| seen.address).collect();
@@ -186,7 +196,7 @@ impl Engine {
     }
 
     pub(crate) fn host_prefixes(&self) -> Result<Vec<IpNet>, Error> {
-        let failed = || Error::kernel("look at", "the host's prefixes");
+        let failed = || Error::kernel("inspect", "host subnets");
         let routes = self.kernel.host_routes(None).map_err(failed())?;
         let addresses = self.kernel.host_addresses(None).map_err(failed())?;
         let prefixes = routes.into_iter().map(|r| r.route.destination).filter(|d| d.prefix_len() > 0);

@@ -14,7 +14,7 @@ impl Engine {
     /// The parent of a network that another host made, provisioned here as it was there.
     pub(crate) fn ensure_parent(&self, network: &Network) -> Result<(), Error> {
         let Some(parent) = network.parent.as_ref().filter(|_| self.is_shared()) else { return Ok(()) };
-        let failed = || Error::kernel("look at parent", parent);
+        let failed = || Error::kernel("inspect parent interface", parent);
         if self.state().parents.contains_key(parent) || self.kernel.host_link(parent).map_err(failed())?.is_some() {
             return Ok(());
         }
@@ -37,12 +37,15 @@ impl Engine {
         }
         let make = choice?.make;
         let txn = records::put_parents(store::Txn::new(), &make);
-        self.local.commit(txn).map_err(Error::store("record the parents of network", &network.name))?;
+        self.local.commit(txn).map_err(Error::store("record the parent interfaces of network", &network.name))?;
         self.state().parents.extend(make.iter().map(|l| (l.name.clone(), l.clone())));
         self.make_parents(network, &make).inspect_err(|_| {
             // Nothing stands on them: the next attach begins anew.
             if let Err(undo) = self.remove_parents(&make) {
-                tracing::error!(network = %network.name, error = %undo, "unfinished parents stay until gc");
+                tracing::error!(
+                    network = %network.name, error = %undo,
+                    "failed to remove partially created parent interfaces"
+                );
             }
         })
     }
@@ -52,16 +55,16 @@ impl Engine {
             match self.kernel.apply(&Place::Host, plan.link.tag, &plan::delta(&plan, None)) {
                 // The link below is down. The kernel sets its VLANs up with it (net/8021q/vlan.c, NETDEV_UP).
                 Err(error) if error.errno() == Some(NETWORK_DOWN) => {
-                    tracing::warn!(network = %network.name, link = %plan.link.alias, "it waits for the link below, \
-                        which is down");
+                    tracing::warn!(
+                        network = %network.name, interface = %plan.link.alias,
+                        "VLAN interface will stay down until its underlying interface is up"
+                    );
+                }
+                Err(error) if network.has_own_dummy() => {
+                    return Err(Error::IsolatedNetwork { network: network.name.to_string(), source: Box::new(error) });
                 }
                 made => {
-                    let operation = match network.has_own_dummy() {
-                        // Who forgot the parent is told of it.
-                        true => "make an internal LAN, for want of `-o parent=LINK`, for network",
-                        false => "make the host's links for network",
-                    };
-                    made.map_err(Error::kernel(operation, &network.name))?;
+                    made.map_err(Error::kernel("create the host interfaces for network", &network.name))?;
                 }
             }
         }

@@ -6,8 +6,8 @@ use crate::parts::locks::Lock;
 use crate::state::engine_networks::stands_under;
 use crate::state::phase::Phase;
 use crate::{Engine, Error, records};
-use model::Network;
 use model::view::{NetworkView, Pruned};
+use model::{ErrorCode, Network};
 
 impl Engine {
     /// Removes a network that has no endpoints, and the parents that nothing else needs. One that an engine's network
@@ -24,7 +24,7 @@ impl Engine {
             (network.clone(), reason.map(|reason| format!("network {} {reason}", network.name)))
         };
         match reason.map_or_else(|| self.held_elsewhere(&network), |reason| Ok(Some(reason)))? {
-            Some(reason) => Err(Error::Conflict(reason)),
+            Some(reason) => Err(Error::Conflict(ErrorCode::NetworkInUse, reason)),
             None => self.force_remove_network(network.id.as_str()),
         }
     }
@@ -43,7 +43,7 @@ impl Engine {
             let mut state = self.state();
             let network = state.network(network.id.as_str())?.clone();
             if let Some(reason) = crate::state::in_use::reason(&state, &network) {
-                return Err(Error::Conflict(reason));
+                return Err(Error::Conflict(ErrorCode::NetworkInUse, reason));
             }
             if state.quarantine.contains(&format!("{}{}/", records::ENDPOINTS, network.id)) {
                 return Err(Error::Conflict(format!(
@@ -104,7 +104,7 @@ impl Engine {
         let state = self.state();
         let reason = crate::state::in_use::of(&state, network, &there.iter().collect::<Vec<_>>());
         let unreadable = || format!("network {} has active endpoints ({})", network.name, joined.len());
-        Err(Error::Conflict(reason.unwrap_or_else(unreadable)))
+        Err(Error::Conflict(ErrorCode::NetworkInUse, reason.unwrap_or_else(unreadable)))
     }
 
     /// Waits for the attaches and detaches that are under way on a network: an endpoint that nobody is shown
@@ -149,7 +149,7 @@ impl Engine {
             match self.force_remove_network(network.id.as_str()) {
                 Ok(view) => pruned.removed.push(view.name),
                 // Somebody attached to it, or removed it, meanwhile.
-                Err(Error::Conflict(_) | Error::NotFound { .. }) => {}
+                Err(Error::Conflict(..) | Error::NotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -51,7 +51,7 @@ impl GossipSlot {
     /// Takes the gossip; once.
     pub(crate) fn set(&self, gossip: Box<dyn Gossip>) {
         if self.gossip.set(gossip).is_err() {
-            tracing::error!("the gossip was attached before");
+            tracing::error!("gossip is already initialized");
         }
     }
 

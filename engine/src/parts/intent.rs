@@ -154,7 +154,7 @@ impl Slot {
     }
 
     fn clear(&self) -> Result<(), Error> {
-        self.file.write_all_at(&[END], 0).map_err(failed("empty", &self.path))
+        self.file.write_all_at(&[END], 0).map_err(failed("clear", &self.path))
     }
 }
 
@@ -172,7 +172,7 @@ impl Intents {
             DirBuilder::new().recursive(true).mode(PRIVATE).create(path).map_err(failed("create", path))?;
         }
         for path in [&dir.intents, &dir.exits, &path.join(LOGS)] {
-            keep_private(path).map_err(failed("restrict", path))?;
+            keep_private(path).map_err(failed("set the permissions of", path))?;
         }
         let mut slots = dir.slots();
         for entry in fs::read_dir(&dir.intents).map_err(failed("read", &dir.intents))? {
@@ -193,7 +193,10 @@ impl Intents {
                 Err(error) => {
                     if !text.is_empty() {
                         let path = slot.path.display();
-                        tracing::warn!(%path, %error, "an intent was cut short; nothing was done for it");
+                        tracing::warn!(
+                            %path, %error,
+                            "ignoring an incomplete intent record; its operation never started"
+                        );
                     }
                     slot.remove()?;
                 }
@@ -243,7 +246,7 @@ impl Intents {
             match File::options().read(true).write(true).create_new(true).mode(PRIVATE & 0o666).open(&path) {
                 // It holds what was left behind.
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                made => return made.map(|file| Slot { path: path.clone(), file }).map_err(failed("make", &path)),
+                made => return made.map(|file| Slot { path: path.clone(), file }).map_err(failed("create", &path)),
             }
         }
     }

@@ -282,7 +282,7 @@ impl Lan {
                     self.known().proxies.remove(&key);
                 } else if self.known().proxies.insert(key) {
                     let parent = &self.place.parent;
-                    tracing::warn!(%parent, %mac, "answers for every address (proxy ARP): it is not believed");
+                    tracing::warn!(%parent, %mac, "ignoring a device that responds for every IP address (proxy ARP)");
                 }
             }
         }

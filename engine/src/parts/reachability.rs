@@ -51,7 +51,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new() -> Self {
-        let reason = "it was not asked yet".to_owned();
+        let reason = "not contacted yet".to_owned();
         Self {
             reach: Mutex::new(Reach::Away { since: Instant::now(), reason, unheard: true }),
             heard: Condvar::new(),

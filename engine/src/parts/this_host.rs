@@ -73,13 +73,11 @@ impl ThisHost {
 
 /// This host's identifier, made if its store is new.
 pub(crate) fn identity(local: &dyn Store) -> Result<HostId, Error> {
-    let failed = || Error::store("read", "this host's identifier");
+    let failed = || Error::store("read", "the host ID");
     if let Some(entry) = local.get(ID).map_err(failed())? {
         return Ok(String::from_utf8_lossy(&entry.value).parse::<HostId>()?);
     }
     let id = HostId::from_entropy(entropy()?);
-    local
-        .commit(Txn::new().absent(ID).put(ID, id.as_str()))
-        .map_err(Error::store("record", "this host's identifier"))?;
+    local.commit(Txn::new().absent(ID).put(ID, id.as_str())).map_err(Error::store("record", "the host ID"))?;
     Ok(id)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Starts a thread of the engine's.
 pub(crate) fn start(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Error> {
     let started = std::thread::Builder::new().name(name.to_owned()).spawn(work);
-    started.map_err(|error| Error::Internal(format!("thread {name} could not start: {error}")))
+    started.map_err(|error| Error::Internal(format!("failed to start thread {name}: {error}")))
 }
 
 /// The threads that work for an engine.
@@ -103,7 +103,7 @@ impl Threads {
         for thread in threads {
             let name = thread.thread().name().unwrap_or_default().to_owned();
             if thread.join().is_err() {
-                tracing::error!(name, "a thread of the engine had panicked");
+                tracing::error!(name, "background thread panicked");
             }
         }
     }

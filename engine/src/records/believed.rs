@@ -34,28 +34,28 @@ pub(crate) fn network(key: &str, value: &[u8]) -> Result<Network, Error> {
     // Hosts that share a store have a record each for their own addresses. One that was moved there from a host's own
     // store has them still: they stay claimed, and each host gets others.
     let network = Network { shim: Vec::new(), ..network };
-    check(key, key == network_key(&network.id), "it is another network's")?;
-    check(key, network.settings.advertise.count <= MOST_ANNOUNCEMENTS, "endpoints would announce themselves for ever")?;
-    check(key, network.settings.mtu.is_none_or(|mtu| MTU.contains(&mtu)), "its MTU is impossible")?;
+    check(key, key == network_key(&network.id), "the network ID does not match the key")?;
+    check(key, network.settings.advertise.count <= MOST_ANNOUNCEMENTS, "the announcement count exceeds the limit")?;
+    check(key, network.settings.mtu.is_none_or(|mtu| MTU.contains(&mtu)), "the MTU is out of range")?;
     Ok(network)
 }
 
 /// An endpoint of any host. Where its link lives is no other host's affair, and this host knows that of its own.
 pub(crate) fn endpoint(key: &str, value: &[u8]) -> Result<Endpoint, Error> {
     let endpoint = Endpoint { attachment: Attachment::elsewhere(), ..read(key, value)? };
-    check(key, key == endpoint_key(&endpoint), "it is another endpoint's")?;
+    check(key, key == endpoint_key(&endpoint), "the endpoint does not match the key")?;
     let owner = endpoint.owner.as_ref();
     let plain = owner.is_none_or(|owner| is_plain(&owner.container) && is_plain(&owner.ifname));
-    check(key, plain, "its owner's name has control characters, or is too long")?;
+    check(key, plain, "the owner name is too long or contains control characters")?;
     Ok(endpoint)
 }
 
 /// A host.
 pub(crate) fn host(key: &str, value: &[u8]) -> Result<Host, Error> {
     let host: Host = read(key, value)?;
-    check(key, key == host_key(&host.id) || key == known_key(&host.id), "it is another host's")?;
+    check(key, key == host_key(&host.id) || key == known_key(&host.id), "the host ID does not match the key")?;
     let plain = is_plain(&host.name) && is_plain(&host.version);
-    check(key, plain, "its name or version has control characters, or is too long")?;
+    check(key, plain, "the host name or version is too long or contains control characters")?;
     Ok(host)
 }
 
@@ -63,7 +63,11 @@ pub(crate) fn host(key: &str, value: &[u8]) -> Result<Host, Error> {
 pub(crate) fn removal(key: &str, value: &[u8]) -> Result<Removal, Error> {
     let removal: Removal = read(key, value)?;
     let nonce = removal.nonce.len() <= LONGEST && removal.nonce.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    check(key, nonce && is_plain(&removal.by), "who wrote it has control characters in his name, or is too long")?;
+    check(
+        key,
+        nonce && is_plain(&removal.by),
+        "the author or nonce of the host removal is too long or contains invalid characters",
+    )?;
     Ok(removal)
 }
 

@@ -7,7 +7,7 @@ use crate::place::place;
 use crate::{Engine, Error};
 use kernel::Place;
 use model::view::Finding;
-use model::{Endpoint, LinkName, ProvisionedLink};
+use model::{Endpoint, FindingCode, LinkName, Problem, ProvisionedLink};
 use std::collections::BTreeSet;
 
 impl Engine {
@@ -38,12 +38,12 @@ impl Engine {
         let mut told = BTreeSet::new();
         for network in &networks {
             if let Some(reason) = self.standing_trouble(network) {
-                found.push(Finding::new("network", &network.name, reason));
+                found.push(reason.into_finding("network", &network.name));
                 told.extend(network.parent.as_ref().map(|parent| format!("trunkline parent {parent}")));
             }
         }
         for (_, drift) in self.host_drift()?.into_iter().filter(|(_, drift)| !told.contains(&drift.plan.link.alias)) {
-            found.push(Finding::new("link", &drift.plan.link.alias, changes_here(&drift.ops)));
+            found.push(changes_here(&drift.ops).into_finding("link", &drift.plan.link.alias));
         }
         for network in networks {
             let endpoints = self.settled_endpoints(network.id.as_str());
@@ -52,7 +52,7 @@ impl Engine {
             found.extend(self.wrong_gateway(&network));
             for endpoint in endpoints {
                 let trouble = self.state().endpoints.lease(&endpoint.id).and_then(|held| held.trouble.clone());
-                found.extend(trouble.map(|trouble| Finding::new("endpoint", &endpoint.name, trouble)));
+                found.extend(trouble.map(|trouble| trouble.into_finding("endpoint", &endpoint.name)));
                 if let Some(stage) = self.stage(&endpoint.id) {
                     found.extend(self.check_handoff(&network, &endpoint, stage));
                     continue;
@@ -60,16 +60,18 @@ impl Engine {
                 if self.lacks_ports(&endpoint) {
                     let ports: Vec<String> = endpoint.published.iter().map(ToString::to_string).collect();
                     let problem = format!(
-                        "a port that it publishes ({}) is another program's, which `ss -lntup` shows: end that one, or \
-                         publish another port",
+                        "a published port ({}) is in use by another process; hint: find the process with `ss -lntup` \
+                         and stop it, or publish a different port",
                         ports.join(", ")
                     );
-                    found.push(Finding::new("endpoint", &endpoint.name, problem));
+                    found.push(Finding::new(FindingCode::PublishedPortInUse, "endpoint", &endpoint.name, problem));
                 }
                 match self.endpoint_drift(&network, &endpoint, plan::delta) {
                     Ok(None) => {}
-                    Ok(Some(drift)) => found.push(Finding::new("endpoint", &endpoint.name, changes_inside(&drift.ops))),
-                    Err(error) => found.push(Finding::new("endpoint", &endpoint.name, error)),
+                    Ok(Some(drift)) => found.push(changes_inside(&drift.ops).into_finding("endpoint", &endpoint.name)),
+                    Err(error) => {
+                        found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
+                    }
                 }
             }
         }
@@ -82,11 +84,7 @@ impl Engine {
         found.extend(self.unknown_links()?);
         found.extend(self.check_unknown_links());
         found.extend(self.check_left_links()?);
-        found.extend(
-            self.stale_intents()?
-                .iter()
-                .map(|i| Finding::new("intent", intent_name(i), "an unfinished operation: `trunkline gc` settles it")),
-        );
+        found.extend(self.stale_intents()?.iter().map(interrupted_operation).map(with_gc_hint));
         Ok(found)
     }
 
@@ -99,7 +97,7 @@ impl Engine {
     /// Links of the host that say they are ours but that no record knows. Told, never touched: an alias can
     /// be forged.
     fn unknown_links(&self) -> Result<Vec<Finding>, Error> {
-        let links = self.kernel.host_links().map_err(Error::kernel("list", "the host's links"))?;
+        let links = self.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
         let state = self.state();
         let mut tags: BTreeSet<u32> = state.parents.values().map(|p| p.group).collect();
         tags.extend(state.networks.values().map(|n| plan::shim_tag(&n.id).0));
@@ -116,9 +114,14 @@ impl Engine {
         Ok(unknown
             .map(|l| {
                 Finding::new(
+                    FindingCode::UnknownHostInterface,
                     "link",
                     &l.name,
-                    format!("marked as Trunkline's but in no record: if nothing uses it, ip link del {}", l.name),
+                    format!(
+                        "interface is labeled as managed by Trunkline but is not in the store; hint: if it is unused, \
+                         run `ip link del {}`",
+                        l.name
+                    ),
                 )
             })
             .collect())
@@ -149,8 +152,7 @@ impl Engine {
     /// The same as far as it is this host's own: what it costs does not grow with the cluster.
     fn collect_own(&self, dry_run: bool) -> Result<Vec<Finding>, Error> {
         let stale = self.stale_intents()?;
-        let mut done: Vec<Finding> =
-            stale.iter().map(|i| Finding::new("intent", intent_name(i), "an unfinished operation is undone")).collect();
+        let mut done: Vec<Finding> = stale.iter().map(interrupted_operation).collect();
         // One that can't be settled yet must not keep the others.
         let mut settled = if dry_run { Ok(()) } else { self.settle_all(&stale) };
         done.extend(self.collect_parents(dry_run)?);
@@ -174,12 +176,17 @@ impl Engine {
                 Ok(false) => {}
                 // What can't be told, for want of descriptors perhaps, is no end, and keeps none of the others.
                 Err(error) => {
-                    let error = Error::kernel("look for the sandbox of endpoint", &endpoint.name)(error);
+                    let error = Error::kernel("look up the sandbox of endpoint", &endpoint.name)(error);
                     settled = settled.and(Err(error));
                     continue;
                 }
             }
-            done.push(Finding::new("endpoint", &endpoint.name, "its sandbox is gone: released"));
+            done.push(Finding::new(
+                FindingCode::OrphanedEndpoint,
+                "endpoint",
+                &endpoint.name,
+                "network namespace no longer exists",
+            ));
             if !dry_run {
                 let _mine = self.locks.endpoint(&endpoint.id);
                 self.detach(&endpoint.id)?;
@@ -237,7 +244,7 @@ impl Engine {
             if self.state().networks.values().any(|n| n.parent.as_ref() == Some(&link.name)) {
                 continue;
             }
-            done.push(Finding::new("link", &link.name, "no network stands on this provisioned parent: removed"));
+            done.push(Finding::new(FindingCode::UnusedParent, "link", &link.name, "unused parent interface"));
             if dry_run {
                 told.push(link.name);
                 continue;
@@ -253,10 +260,10 @@ impl Engine {
             collected = self.collect_orphans(false).and(collected);
         }
         if let Err(error) = collected {
-            tracing::warn!(%error, "the audit could not take everything away that nobody owns");
+            tracing::warn!(%error, "periodic cleanup failed; will retry");
         }
         if let Err(error) = self.sync_holds() {
-            tracing::warn!(%error, "other hosts may not know which networks engines have here");
+            tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
         }
         self.age_peers();
         self.reconcile_all();
@@ -274,37 +281,47 @@ impl Engine {
     }
 }
 
-/// What differs on a link that is ours alone.
-pub(crate) fn changes_here(ops: &[plan::Op]) -> String {
-    format!("{}: the daemon mends it within a minute, or logs why it can't", changes(ops))
+/// Advice for problems that the periodic audit repairs.
+pub(crate) const AUTO_REPAIR_HINT: &str = "the daemon should repair this within a minute; if not, check its log";
+
+/// Adds the hint that `check` shows for resources that `gc` removes.
+pub(crate) fn with_gc_hint(finding: Finding) -> Finding {
+    Finding { hint: Some("run `trunkline gc` to clean up".into()), ..finding }
 }
 
-/// The same of a link in a sandbox, where only a missing one is made anew.
-fn changes_inside(ops: &[plan::Op]) -> String {
-    let is_gone = ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
-    let told = changes(ops);
-    if is_gone {
-        told
-    } else {
-        format!("{told}: changed inside its sandbox, and left so; disconnecting and connecting it undoes that")
+fn interrupted_operation(intent: &Intent<'_>) -> Finding {
+    Finding::new(FindingCode::InterruptedOperation, "intent", intent_name(intent), "operation was interrupted")
+}
+
+/// Describes drift on a managed host interface.
+pub(crate) fn changes_here(ops: &[plan::Op]) -> Problem {
+    Problem::new(FindingCode::HostInterfaceDrift, format!("{}; hint: {AUTO_REPAIR_HINT}", changes(ops)))
+}
+
+/// Describes drift on a container's interface, which the daemon repairs only if the interface is missing.
+pub(crate) fn changes_inside(ops: &[plan::Op]) -> Problem {
+    if ops.iter().any(|op| matches!(op, plan::Op::AddLink(_))) {
+        return Problem::new(FindingCode::InterfaceMissing, changes(ops));
     }
+    let hint = "to undo changes made inside the container, disconnect and reconnect it";
+    Problem::new(FindingCode::InterfaceModified, format!("{}; hint: {hint}", changes(ops)))
 }
 
 pub(crate) fn changes(ops: &[plan::Op]) -> String {
     let word = |op: &plan::Op| match op {
-        plan::Op::AddLink(_) => "the link is missing".to_owned(),
+        plan::Op::AddLink(_) => "interface is missing".to_owned(),
         plan::Op::SetSysctl(s) => format!("{} is not {}", s.key, s.value),
         plan::Op::SetMtu(mtu) => format!("MTU is not {mtu}"),
-        plan::Op::SetPort(port) => format!("it is no port of {} as it is to be", port.bridge),
-        plan::Op::PutNeighbour(neighbour) => format!("neighbour {} is missing", neighbour.address),
-        plan::Op::DelNeighbour(neighbour) => format!("neighbour {} is too many", neighbour.address),
-        plan::Op::SetAlias(_) => "its alias is gone".into(),
-        plan::Op::SetUp { .. } => "it is down or its alias is gone".into(),
+        plan::Op::SetPort(port) => format!("interface is not correctly attached to bridge {}", port.bridge),
+        plan::Op::PutNeighbour(neighbour) => format!("neighbor entry {} is missing", neighbour.address),
+        plan::Op::DelNeighbour(neighbour) => format!("unexpected neighbor entry {}", neighbour.address),
+        plan::Op::SetAlias(_) => "interface alias is missing".into(),
+        plan::Op::SetUp { .. } => "interface is down or has no alias".into(),
         plan::Op::AddAddress { address, .. } => format!("address {address} is missing"),
-        plan::Op::DelAddress(address) => format!("address {address} is too many"),
+        plan::Op::DelAddress(address) => format!("unexpected address {address}"),
         plan::Op::AddRoute(route) => format!("route {} is missing", route.destination),
-        plan::Op::DelRoute(route) => format!("route {} is too many", route.destination),
-        plan::Op::DelLink => "the link is another than planned".into(),
+        plan::Op::DelRoute(route) => format!("unexpected route {}", route.destination),
+        plan::Op::DelLink => "interface has the wrong type or settings".into(),
     };
     // A missing link lacks everything else too.
     let told = ops.iter().position(|op| matches!(op, plan::Op::AddLink(_))).map_or(ops, |at| &ops[..=at]);
@@ -320,7 +337,15 @@ fn intent_lock(intent: &Intent<'_>) -> Lock {
     }
 }
 
-fn intent_name(intent: &Intent<'_>) -> String {
+pub(crate) fn intent_kind(intent: &Intent<'_>) -> &'static str {
+    match intent {
+        Intent::Network { .. } => "network",
+        Intent::Endpoint { .. } => "endpoint",
+        Intent::Sandbox { .. } => "sandbox",
+    }
+}
+
+pub(crate) fn intent_name(intent: &Intent<'_>) -> String {
     match intent {
         Intent::Network { network, .. } => network.name.to_string(),
         Intent::Endpoint { endpoint, .. } => endpoint.name.to_string(),

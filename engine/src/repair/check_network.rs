@@ -1,12 +1,13 @@
 //! What an engine wants to know of one network: whether it could attach to it now, whether an endpoint is as it was
 //! told, and that what the engine no longer has is gone.
 
-use crate::repair::audit::changes;
-use crate::{Engine, Error};
+use crate::repair::audit::changes_inside;
+use crate::repair::reconcile::parent_down;
+use crate::{Engine, Error, ObjectKind};
 use ipnet::IpNet;
 use model::request::{CheckRequest, CollectRequest};
 use model::view::{Collected, Finding, NetworkCheck};
-use model::{Endpoint, EndpointId, Network, NetworkSpec, Parent};
+use model::{Endpoint, EndpointId, FindingCode, Network, NetworkSpec, Parent};
 
 impl Engine {
     /// Compares a network, and one endpoint of it if asked for, with the kernel.
@@ -44,7 +45,9 @@ impl Engine {
     fn check_definition(&self, definition: &NetworkSpec) -> Vec<Finding> {
         match self.plan_network(definition) {
             Err(Error::Plan(refused)) if self.may_make_room(&refused) => {}
-            Err(error) => return vec![Finding::new("network", &definition.name, error)],
+            Err(error) => {
+                return vec![Finding::new(FindingCode::NetworkDefinitionRejected, "network", &definition.name, error)];
+            }
             Ok(_) => {}
         }
         self.check_defined_parent(definition)
@@ -60,10 +63,10 @@ impl Engine {
         let Some(parent) = parent else { return Vec::new() };
         match self.kernel.host_link(&parent) {
             Ok(Some(link)) if !link.up => {
-                vec![Finding::new("parent", &parent, format!("parent {parent} is down: ip link set {parent} up"))]
+                vec![parent_down(&parent).into_finding("parent", &parent)]
             }
             Ok(_) => Vec::new(),
-            Err(error) => vec![Finding::new("parent", &parent, error)],
+            Err(error) => vec![Finding::new(FindingCode::InspectionFailed, "parent", &parent, error)],
         }
     }
 
@@ -71,13 +74,23 @@ impl Engine {
     fn check_attachable(&self, network: &Network) -> Vec<Finding> {
         let mut found = Vec::new();
         if network.in_delete {
-            found.push(Finding::new("network", &network.name, "it is being removed"));
+            found.push(Finding::new(
+                FindingCode::NetworkRemoving,
+                "network",
+                &network.name,
+                "network is being removed",
+            ));
         }
         if let Some(reason) = self.away() {
-            found.push(Finding::new("store", &self.this_host.store_name, format!("it is away: {reason}")));
+            found.push(Finding::new(
+                FindingCode::StoreUnreachable,
+                "store",
+                &self.this_host.store_name,
+                format!("store is unreachable: {reason}"),
+            ));
         }
         let parent = crate::reference::words(network.parent.as_ref());
-        found.extend(self.parent_trouble(network).map(|reason| Finding::new("parent", &parent, reason)));
+        found.extend(self.parent_trouble(network).map(|reason| reason.into_finding("parent", &parent)));
         let state = self.state();
         for (ipv6, word) in [(false, "IPv4"), (true, "IPv6")] {
             let pools = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6);
@@ -87,9 +100,10 @@ impl Engine {
             let mut pools = pools.map(|s| left(&s.prefix)).peekable();
             if pools.peek().is_some() && pools.all(|left| left == 0) {
                 found.push(Finding::new(
+                    FindingCode::PoolExhausted,
                     "pool",
                     &network.name,
-                    format!("network {} has no {word} address left", network.name),
+                    format!("network {} has no free {word} addresses", network.name),
                 ));
             }
         }
@@ -98,12 +112,12 @@ impl Engine {
 
     /// How an endpoint differs from its record.
     fn check_endpoint(&self, network: &Network, endpoint: &Endpoint) -> Result<Vec<Finding>, Error> {
-        let about = |problem: String| Finding::new("endpoint", &endpoint.name, problem);
+        let about = |code, problem: String| Finding::new(code, "endpoint", &endpoint.name, problem);
         let plan = self.endpoint_plan(network, endpoint, self.segment_of(network).as_ref());
         let here = crate::place::place(&endpoint.attachment);
         let seen = match self.kernel.observe(&here, Some(&[plan.link.tag])) {
             Ok(seen) => seen,
-            Err(error) => return Ok(vec![about(error.to_string())]),
+            Err(error) => return Ok(vec![about(FindingCode::InspectionFailed, error.to_string())]),
         };
         let seen = seen.first();
         let mut found = Vec::new();
@@ -112,11 +126,14 @@ impl Engine {
         // result.
         ops.retain(|op| !matches!(op, plan::Op::SetMtu(_)));
         if !ops.is_empty() {
-            found.push(about(changes(&ops)));
+            found.push(changes_inside(&ops).into_finding("endpoint", &endpoint.name));
         }
         if let Some(link) = seen.map(|seen| &seen.info) {
             if let Some(name) = plan.link.title.exact().filter(|name| name.as_str() != link.name) {
-                found.push(about(format!("its link is {}, not {name}", link.name)));
+                found.push(about(
+                    FindingCode::InterfaceRenamed,
+                    format!("interface {name} was renamed to {}", link.name),
+                ));
             }
             self.state().endpoints.set_link(&endpoint.id, link.into());
         }
@@ -146,7 +163,7 @@ impl Engine {
             let Ok(view) = self.endpoint_view(&id) else { continue };
             match self.detach(&id) {
                 Ok(()) => gone.push(view),
-                Err(error) => failed.push(Finding::new("endpoint", &view.name, error)),
+                Err(error) => failed.push(Finding::new(FindingCode::CleanupFailed, "endpoint", &view.name, error)),
             }
         }
         Ok(Collected { gone, failed })
@@ -154,5 +171,5 @@ impl Engine {
 }
 
 fn missing(id: &EndpointId) -> Error {
-    Error::NotFound { object: "endpoint", name: id.short().into(), hint: "" }
+    Error::NotFound { object: ObjectKind::Endpoint, name: id.short().into(), hint: "" }
 }

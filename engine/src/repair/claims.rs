@@ -4,14 +4,15 @@
 use crate::integrity::validate::validate_record;
 use crate::place::place;
 use crate::records::host_addresses;
-use crate::repair::audit::{changes, changes_here};
+use crate::repair::audit::{AUTO_REPAIR_HINT, changes, changes_here, with_gc_hint};
 use crate::state::reserved_addresses;
 use crate::{Engine, Error, records};
 use kernel::Place;
 use model::view::Finding;
-use model::{Endpoint, Network, Stage};
-use plan::{LinkPlan, PeerOp};
+use model::{Endpoint, FindingCode, Network, Stage};
+use plan::{LinkPlan, PeerEntry, PeerOp};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use store::{Entry, Txn};
 
 /// A record of the shared store that nobody stands for.
@@ -25,9 +26,10 @@ impl Engine {
     pub(crate) fn check_claims(&self) -> Result<Vec<Finding>, Error> {
         if let Some(reason) = self.away() {
             return Ok(vec![Finding::new(
+                FindingCode::StoreUnreachable,
                 "store",
                 &self.this_host.store_name,
-                format!("it is away, claims were not compared: {reason}"),
+                format!("store is unreachable, so IP allocations were not verified: {reason}"),
             )]);
         }
         // First what is known, then what is stored: what is attached in between is not known, and missed by nobody.
@@ -39,12 +41,19 @@ impl Engine {
         };
         let mut stored = BTreeSet::new();
         for prefix in prefixes {
-            let (claims, _) = self.store.list(&prefix).map_err(Error::store("list", "claims"))?;
+            let (claims, _) = self.store.list(&prefix).map_err(Error::store("list", "IP allocations"))?;
             stored.extend(claims.into_iter().map(|claim| claim.key));
         }
         let now = self.own_claims();
         let missing = known.iter().filter(|(key, owner)| !stored.contains(*key) && now.get(*key) == Some(owner));
-        let found = |(key, _)| Finding::new("claim", key, "an address in use has no claim in the store");
+        let found = |(key, _)| {
+            Finding::new(
+                FindingCode::AllocationMissing,
+                "claim",
+                key,
+                "IP address is in use but not allocated in the store",
+            )
+        };
         Ok(missing.map(found).collect())
     }
 
@@ -53,11 +62,8 @@ impl Engine {
         if self.away().is_some() {
             return Ok(Vec::new());
         }
-        let (entries, _) = self.store.list("").map_err(Error::store("list", "claims"))?;
-        let told = |Orphan { found, .. }: Orphan| {
-            Finding::new(&found.object, &found.name, format!("{}: `trunkline gc` removes it", found.problem))
-        };
-        Ok(self.orphans(&entries)?.into_iter().map(told).collect())
+        let (entries, _) = self.store.list("").map_err(Error::store("list", "IP allocations"))?;
+        Ok(self.orphans(&entries)?.into_iter().map(|orphan| with_gc_hint(orphan.found)).collect())
     }
 
     /// The claims of this host's endpoints and networks that stand, with their owners.
@@ -107,7 +113,7 @@ impl Engine {
         let is_valid = |entry: &Entry| validate_record(&entry.key, &entry.value).is_ok();
         for claim in below(records::CLAIMS).filter(|e| !owned(e) && is_valid(e)) {
             found.push(Orphan {
-                found: Finding::new("claim", &claim.key, "nobody owns this claim"),
+                found: Finding::new(FindingCode::OrphanedAllocation, "claim", &claim.key, "IP allocation has no owner"),
                 remove: Txn::new().unchanged(claim.key.clone(), claim.revision).delete(claim.key.clone()),
             });
         }
@@ -122,9 +128,14 @@ impl Engine {
             };
             let Some(network) = network.filter(|_| is_valid(entry)) else { continue };
             // It may have been detached since the list.
-            if self.store.get(&entry.key).map_err(Error::store("get", &entry.key))?.is_some() {
+            if self.store.get(&entry.key).map_err(Error::store("read", &entry.key))?.is_some() {
                 found.push(Orphan {
-                    found: Finding::new("endpoint", &endpoint.name, "recorded for this host, which does not have it"),
+                    found: Finding::new(
+                        FindingCode::OrphanedRecord,
+                        "endpoint",
+                        &endpoint.name,
+                        "endpoint is in the store but does not exist on this host",
+                    ),
                     remove: records::delete_endpoint(&network, &endpoint),
                 });
             }
@@ -137,7 +148,7 @@ impl Engine {
         if self.away().is_some() || self.state().sync.first_pending {
             return Ok(Vec::new());
         }
-        let (entries, _) = self.store.list("").map_err(Error::store("list", "claims"))?;
+        let (entries, _) = self.store.list("").map_err(Error::store("list", "IP allocations"))?;
         if !dry_run {
             self.forget_stray_former(&entries)?;
         }
@@ -151,8 +162,7 @@ impl Engine {
                     _ => {}
                 }
             }
-            let Finding { object, name, problem } = orphan.found;
-            done.push(Finding::new(&object, name, format!("{problem}: removed")));
+            done.push(orphan.found);
         }
         Ok(done)
     }
@@ -165,39 +175,53 @@ impl Engine {
         if !network.settings.driver.is_overlay() || endpoints.is_empty() {
             return Ok(Vec::new());
         }
-        let about = |problem: String| Finding::new("overlay", &network.name, problem);
+        let about = |code, problem: String| {
+            Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {AUTO_REPAIR_HINT}"))
+        };
         let Some(overlay_ns) = self.overlay_namespace(&network.id).filter(|overlay_ns| self.stands(overlay_ns)) else {
-            return Ok(vec![about("its namespace is missing".into())]);
+            return Ok(vec![about(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
         };
         let mut found = Vec::new();
         for plan in self.segment(network, overlay_ns.mtu)? {
             let title = plan.link.alias.clone();
             found.extend(
-                self.plan_drift(&overlay_ns.place(), plan)?.map(|problem| about(format!("{title}: {problem}"))),
+                self.plan_drift(&overlay_ns.place(), plan)?
+                    .map(|problem| about(FindingCode::OverlayInterfaceDrift, format!("{title}: {problem}"))),
             );
         }
         for op in self.peer_drift(&self.peer_tables(), network, &overlay_ns)? {
-            found.push(about(match op {
-                PeerOp::Put(entry) => format!("peer entry {entry:?} is missing"),
-                PeerOp::Delete(entry) => format!("peer entry {entry:?} is in the kernel's tables only"),
-            }));
+            found.push(match op {
+                PeerOp::Put(entry) => about(FindingCode::PeerEntryMissing, format!("missing {}", describe(&entry))),
+                PeerOp::Delete(entry) => about(FindingCode::PeerEntryStale, format!("stale {}", describe(&entry))),
+            });
         }
         for endpoint in endpoints {
-            found.extend(self.changed_mac(endpoint).map(|problem| Finding::new("endpoint", &endpoint.name, problem)));
-            let port = plan::overlay::port(network, endpoint, overlay_ns.mtu).map(|plan| (overlay_ns.place(), plan));
+            found.extend(
+                self.changed_mac(endpoint)
+                    .map(|problem| Finding::new(FindingCode::MacAddressChanged, "endpoint", &endpoint.name, problem)),
+            );
+            let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
+                .map(|plan| ("overlay bridge port", overlay_ns.place(), plan));
             let way_out = (!endpoint.way_out.is_empty()).then(|| {
                 let link = plan::overlay::way_out(network, endpoint, &endpoint.way_out);
-                let port = plan::overlay::way_out_port(endpoint).map(|port| (Place::Host, port));
-                [Some((place(&endpoint.attachment), link)), port]
+                let port = plan::overlay::way_out_port(endpoint).map(|port| ("egress bridge port", Place::Host, port));
+                [Some(("egress interface", place(&endpoint.attachment), link)), port]
             });
-            for (at, plan) in port.into_iter().chain(way_out.into_iter().flatten().flatten()) {
-                let title = plan.link.alias.clone();
+            for (title, at, plan) in port.into_iter().chain(way_out.into_iter().flatten().flatten()) {
                 match self.plan_drift(&at, plan) {
                     Ok(problem) => {
-                        found
-                            .extend(problem.map(|p| Finding::new("endpoint", &endpoint.name, format!("{title}: {p}"))));
+                        found.extend(problem.map(|p| {
+                            Finding::new(
+                                FindingCode::OverlayInterfaceDrift,
+                                "endpoint",
+                                &endpoint.name,
+                                format!("{title}: {p}"),
+                            )
+                        }));
                     }
-                    Err(error) => found.push(Finding::new("endpoint", &endpoint.name, error)),
+                    Err(error) => {
+                        found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
+                    }
                 }
             }
         }
@@ -210,14 +234,14 @@ impl Engine {
         let link = self.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).ok()?.pop()?.info;
         let now = link.mac.filter(|now| *now != planned)?;
         Some(format!(
-            "its MAC address was changed to {now}, so nothing reaches it: ip link set {} address {planned}, in its \
-             sandbox",
+            "MAC address was changed to {now}, so the endpoint is unreachable; hint: run `ip link set {} address \
+             {planned}` in the container",
             link.name
         ))
     }
 
     fn plan_drift(&self, at: &Place, plan: LinkPlan) -> Result<Option<String>, Error> {
-        let failed = Error::kernel("look at", &plan.link.alias);
+        let failed = Error::kernel("inspect", &plan.link.alias);
         let seen = self.kernel.observe(at, Some(&[plan.link.tag])).map_err(failed)?;
         let ops = plan::delta(&plan, seen.first());
         Ok((!ops.is_empty()).then(|| changes(&ops)))
@@ -226,26 +250,13 @@ impl Engine {
     /// Namespaces without an overlay, and the way out where nobody needs it or where it is not as it must be.
     pub(crate) fn check_strays(&self) -> Result<Vec<Finding>, Error> {
         let stray = self.stray_namespaces()?;
-        let mut found: Vec<Finding> = stray
-            .into_iter()
-            .map(|path| {
-                Finding::new(
-                    "namespace",
-                    path.display(),
-                    "no endpoint of this host needs it: `trunkline gc` removes it",
-                )
-            })
-            .collect();
+        let mut found: Vec<Finding> = stray.iter().map(|path| with_gc_hint(unused_namespace(path))).collect();
         if let Some((plan, ops)) = self.gateway_drift()? {
-            found.push(Finding::new("link", &plan.link.alias, changes_here(&ops)));
+            found.push(changes_here(&ops).into_finding("link", &plan.link.alias));
         }
         found.extend(self.check_way_out()?);
         if self.is_gateway_idle()? {
-            found.push(Finding::new(
-                "link",
-                plan::overlay::GATEWAY_BRIDGE,
-                "no endpoint needs it: `trunkline gc` removes it",
-            ));
+            found.push(with_gc_hint(unused_egress_bridge()));
         }
         Ok(found)
     }
@@ -253,13 +264,10 @@ impl Engine {
     /// Takes away what [`Engine::check_strays`] finds too many.
     pub(crate) fn collect_strays(&self, dry_run: bool) -> Result<Vec<Finding>, Error> {
         let stray = self.stray_namespaces()?;
-        let mut done: Vec<Finding> = stray
-            .iter()
-            .map(|path| Finding::new("namespace", path.display(), "no endpoint needs it: removed"))
-            .collect();
+        let mut done: Vec<Finding> = stray.iter().map(|path| unused_namespace(path)).collect();
         let idle = self.is_gateway_idle()?;
         if idle {
-            done.push(Finding::new("link", plan::overlay::GATEWAY_BRIDGE, "no endpoint needs it: removed"));
+            done.push(unused_egress_bridge());
         }
         if !dry_run {
             self.drop_stray_namespaces();
@@ -269,5 +277,20 @@ impl Engine {
             self.repair_egress_bridge();
         }
         Ok(done)
+    }
+}
+
+fn unused_namespace(path: &Path) -> Finding {
+    Finding::new(FindingCode::UnusedNamespace, "namespace", path.display(), "unused network namespace")
+}
+
+fn unused_egress_bridge() -> Finding {
+    Finding::new(FindingCode::UnusedEgressBridge, "link", plan::overlay::GATEWAY_BRIDGE, "unused egress bridge")
+}
+
+fn describe(entry: &PeerEntry) -> String {
+    match entry {
+        PeerEntry::Neighbour { address, mac, .. } => format!("neighbor entry for {address} ({mac})"),
+        PeerEntry::Fdb { mac, vtep, .. } => format!("FDB entry for {mac} (VTEP {vtep})"),
     }
 }

@@ -7,7 +7,7 @@ use crate::place::place;
 use crate::state::request::unsupported;
 use crate::{Engine, Error};
 use kernel::Place;
-use model::{Endpoint, Network, ProvisionedLink};
+use model::{Endpoint, FindingCode, LinkName, Network, Problem, ProvisionedLink};
 use plan::{LinkPlan, LinkTag, SeenLink};
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl Engine {
         }
         let tags: Vec<LinkTag> = plans.iter().map(|(_, p)| p.link.tag).collect();
         let seen =
-            self.kernel.observe(&Place::Host, Some(&tags)).map_err(Error::kernel("look at", "the host's links"))?;
+            self.kernel.observe(&Place::Host, Some(&tags)).map_err(Error::kernel("inspect", "host interfaces"))?;
         let keyed = |(key, plan)| drifts(vec![plan], &seen).pop().map(|drift| (key, drift));
         Ok(plans.into_iter().filter_map(keyed).collect())
     }
@@ -65,7 +65,7 @@ impl Engine {
     pub(crate) fn reconcile_host(&self) {
         let found = match self.host_drift() {
             Ok(found) => found,
-            Err(error) => return tracing::error!(%error, "the host's links could not be compared"),
+            Err(error) => return tracing::error!(%error, "failed to inspect host interfaces"),
         };
         for (lock, drift) in found {
             // Its making or removal may be under way, or over since the look.
@@ -113,29 +113,32 @@ impl Engine {
     }
 
     /// What is wrong with a network, after its overlay's namespace was mended.
-    fn network_trouble(&self, network: &Network) -> Option<String> {
+    fn network_trouble(&self, network: &Network) -> Option<Problem> {
         let trouble = self.standing_trouble(network);
         if trouble.is_some() || !network.settings.driver.is_overlay() {
             return trouble;
         }
-        self.reconcile_overlay(network).err().map(|error| error.to_string())
+        self.reconcile_overlay(network).err().map(repair_failed)
     }
 
     /// What is wrong with what a network stands on.
-    pub(crate) fn standing_trouble(&self, network: &Network) -> Option<String> {
-        unsupported(network).or_else(|| self.parent_trouble(network)).or_else(|| self.carrier_trouble(network))
+    pub(crate) fn standing_trouble(&self, network: &Network) -> Option<Problem> {
+        unsupported(network)
+            .map(|reason| Problem::new(FindingCode::NetworkUnsupported, reason))
+            .or_else(|| self.parent_trouble(network))
+            .or_else(|| self.carrier_trouble(network))
     }
 
     /// Endpoints attach to a parent without a carrier, and reach each other. Nobody else hears them.
-    fn carrier_trouble(&self, network: &Network) -> Option<String> {
+    fn carrier_trouble(&self, network: &Network) -> Option<Problem> {
         let parent = network.parent.as_ref().filter(|_| !network.has_own_dummy())?;
         let link = self.kernel.host_link(parent).ok()??;
-        let reason = || format!("parent {parent} has no carrier: look at its cable, or at what is at its other end");
-        (link.up && !link.carrier).then(reason)
+        let reason = || format!("parent interface {parent} has no carrier; hint: check the cable and the switch port");
+        (link.up && !link.carrier).then(|| Problem::new(FindingCode::ParentNoCarrier, reason()))
     }
 
     /// What keeps endpoints from attaching, if anything.
-    pub(crate) fn parent_trouble(&self, network: &Network) -> Option<String> {
+    pub(crate) fn parent_trouble(&self, network: &Network) -> Option<Problem> {
         let parent = network.parent.as_ref()?;
         // A network of a shared store that this host has no endpoint of may have its parent elsewhere.
         if self.is_shared() && self.state().endpoints.on(&network.id).is_empty() {
@@ -143,9 +146,15 @@ impl Engine {
         }
         match self.kernel.host_link(parent) {
             Ok(Some(link)) if link.up => None,
-            Ok(Some(_)) => Some(format!("parent {parent} is down: ip link set {parent} up")),
-            Ok(None) => Some(format!("parent {parent} is missing: endpoints attach when it appears")),
-            Err(error) => Some(error.to_string()),
+            Ok(Some(_)) => Some(parent_down(parent)),
+            Ok(None) => Some(Problem::new(
+                FindingCode::ParentMissing,
+                format!(
+                    "parent interface {parent} is missing; hint: create or reconnect it, and the network will recover \
+                     automatically"
+                ),
+            )),
+            Err(error) => Some(Problem::new(FindingCode::InspectionFailed, error)),
         }
     }
 
@@ -178,9 +187,9 @@ impl Engine {
         if place(&endpoint.attachment) == Place::Host {
             // A container engine's, and the note of where it has the link is gone. Made anew, the link would give this
             // host the container's address and routes.
-            tracing::warn!(endpoint = %endpoint.name, "it is in no sandbox, and no engine has it: it is released");
+            tracing::warn!(endpoint = %endpoint.name, "releasing endpoint that belongs to no container");
             if let Err(error) = self.detach(&endpoint.id) {
-                tracing::error!(endpoint = %endpoint.name, %error, "it is still to be released");
+                tracing::error!(endpoint = %endpoint.name, %error, "failed to release endpoint; will retry");
             }
             return;
         }
@@ -189,31 +198,33 @@ impl Engine {
             Ok(Some(drift)) => self.repair_endpoint(network, endpoint, &drift),
             Err(error) if error.is_namespace_gone() => {
                 if let Err(error) = self.detach(&endpoint.id) {
-                    tracing::error!(endpoint = %endpoint.name, %error, "its sandbox is gone; it is still to be \
-                        released");
+                    tracing::error!(
+                        endpoint = %endpoint.name, %error,
+                        "failed to release orphaned endpoint; will retry"
+                    );
                 }
                 return;
             }
-            Err(error) => Some(error.to_string()),
+            Err(error) => Some(Problem::new(FindingCode::InspectionFailed, error)),
         };
-        let reason = reason.or_else(|| self.repair_beside_link(network, endpoint).err().map(|e| e.to_string()));
+        let reason = reason.or_else(|| self.repair_beside_link(network, endpoint).err().map(repair_failed));
         self.note_fault(endpoint, reason);
     }
 
     /// Notes what is wrong with an endpoint, or that nothing is.
-    fn note_fault(&self, endpoint: &Endpoint, reason: Option<String>) {
+    fn note_fault(&self, endpoint: &Endpoint, reason: Option<Problem>) {
         if self.state().endpoints.set_fault(&endpoint.id, reason.clone()) {
             self.tell_health(ENDPOINT, endpoint.id.as_str(), endpoint.name.as_str(), reason);
         }
     }
 
-    fn tell_health(&self, kinds: HealthEvents, id: &str, name: &str, reason: Option<String>) {
+    fn tell_health(&self, kinds: HealthEvents, id: &str, name: &str, reason: Option<Problem>) {
         let kind = if reason.is_some() { kinds.degraded } else { kinds.ready };
-        let attributes: Vec<_> = reason.map(|reason| ("reason", reason)).into_iter().collect();
+        let attributes = reason.map(Problem::into_attributes).unwrap_or_default();
         self.emit(kind, id, name, &attributes);
     }
 
-    fn repair_endpoint(&self, network: &Network, endpoint: &Endpoint, drift: &Drift) -> Option<String> {
+    fn repair_endpoint(&self, network: &Network, endpoint: &Endpoint, drift: &Drift) -> Option<Problem> {
         let remade = drift.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
         match self.kernel.apply(&place(&endpoint.attachment), drift.plan.link.tag, &drift.ops) {
             Ok(link) => {
@@ -231,17 +242,28 @@ impl Engine {
                     // A link without its addresses would look whole to nobody but would be in the way.
                     let _ = self.kernel.apply(&place(&endpoint.attachment), drift.plan.link.tag, &[plan::Op::DelLink]);
                 }
-                Some(error.to_string())
+                Some(repair_failed(error))
             }
         }
     }
 }
 
+/// Describes a parent interface that is administratively down.
+pub(crate) fn parent_down(parent: &LinkName) -> Problem {
+    let message = format!("parent interface {parent} is down; hint: run `ip link set {parent} up`");
+    Problem::new(FindingCode::ParentDown, message)
+}
+
+/// Wraps the error from a failed repair.
+pub(crate) fn repair_failed(error: impl ToString) -> Problem {
+    Problem::new(FindingCode::RepairFailed, error)
+}
+
 fn repaired<T>(drift: &Drift, outcome: Result<T, impl std::fmt::Display>) {
     let link = &drift.plan.link.alias;
     match outcome {
-        Ok(_) => tracing::info!(link, changes = drift.ops.len(), "repaired"),
-        Err(error) => tracing::warn!(link, %error, "could not be repaired"),
+        Ok(_) => tracing::info!(interface = link, changes = drift.ops.len(), "repaired interface"),
+        Err(error) => tracing::warn!(interface = link, %error, "failed to repair interface"),
     }
 }
 
@@ -252,6 +274,6 @@ fn needed(state: &crate::state::State, link: &ProvisionedLink) -> bool {
 }
 
 /// How many provisioned links lie below.
-fn depth(all: &BTreeMap<model::LinkName, ProvisionedLink>, link: &ProvisionedLink) -> usize {
+fn depth(all: &BTreeMap<LinkName, ProvisionedLink>, link: &ProvisionedLink) -> usize {
     link.lower().and_then(|lower| all.get(lower)).map_or(0, |lower| 1 + depth(all, lower))
 }

@@ -1,6 +1,7 @@
 //! The start: reading the records, settling what a crash cut short, and making the kernel follow.
 
 use crate::records::former::FORMER;
+use crate::repair::audit::{intent_kind, intent_name};
 use crate::state::phase::Phase;
 use crate::state::{State, network_record, reserved_addresses};
 use crate::{Engine, Error, records};
@@ -18,17 +19,21 @@ impl Engine {
             self.release_strays()?;
         }
         for intent in self.intents.intents()? {
-            tracing::warn!(?intent, "an operation was cut short; what it left is taken away");
+            tracing::warn!(
+                object = intent_kind(&intent),
+                name = intent_name(&intent),
+                "cleaning up an interrupted operation"
+            );
             if let Err(error) = self.settle(&intent) {
                 // The intent stays: the next audit tries again.
-                tracing::error!(%error, "what a cut operation left could not be taken away yet");
+                tracing::error!(%error, "failed to clean up an interrupted operation; will retry");
             }
         }
         self.load_leases()?;
         // Not before: a network whose making was cut short has given its pools back.
         self.load_pools()?;
         if let Err(error) = self.gc_parents() {
-            tracing::error!(%error, "parents that nothing needs could not be removed yet");
+            tracing::error!(%error, "failed to remove unused parent interfaces; will retry");
         }
         self.remove_test_links();
         self.find_sandboxes();
@@ -47,7 +52,7 @@ impl Engine {
         }
         let state = self.state();
         let (networks, endpoints) = (state.networks.len(), state.endpoints.len());
-        tracing::info!(networks, endpoints, "read from the store");
+        tracing::info!(networks, endpoints, "loaded state from the store");
         Ok(())
     }
 
@@ -58,7 +63,7 @@ impl Engine {
         let (cyclic, parents): (Vec<_>, Vec<_>) =
             parents.iter().cloned().partition(|link| lies_on_itself(link, &parents));
         for link in cyclic {
-            let reason = "its lower links lead back to it".to_owned();
+            let reason = "its lower interfaces form a cycle".to_owned();
             let key = format!("{}{}/", records::PARENTS, link.name);
             self.state().quarantine.reject(&key, &Error::record(&key, &reason));
         }
@@ -85,7 +90,7 @@ impl Engine {
         for entry in &endpoints {
             load_endpoint(&mut state, entry).unwrap_or_else(|error| state.quarantine.reject(&entry.key, &error));
         }
-        for claim in self.store.list(records::CLAIMS).map_err(Error::store("list", "claims"))?.0 {
+        for claim in self.store.list(records::CLAIMS).map_err(Error::store("list", "IP allocations"))?.0 {
             if let Some((_, since)) = reserved_addresses::read_owner(&claim.value) {
                 state.load_claim(&claim.key, claim.revision, since);
             } else if is_quarantined(&state, &claim)
@@ -114,11 +119,11 @@ impl Engine {
             networks.chain(state.endpoints.values().flat_map(of_endpoint)).collect()
         };
         for key in self.stored_claims()?.into_iter().filter(|key| !known.contains(key)) {
-            let claim = self.store.get(&key).map_err(Error::store("get", &key))?;
+            let claim = self.store.get(&key).map_err(Error::store("read", &key))?;
             if claim.is_some_and(|claim| is_quarantined(&self.state(), &claim)) {
                 continue;
             }
-            tracing::warn!(key, "a claim without an owner is released");
+            tracing::warn!(key, "releasing orphaned IP allocation");
             self.commit("release claim", &key, Txn::new().delete(key.clone()))?;
         }
         Ok(())
@@ -132,7 +137,7 @@ impl Engine {
         };
         for sandbox in running {
             if let Err(error) = self.check_sandbox(&sandbox) {
-                tracing::error!(sandbox = %sandbox.name, %error, "its end could not be recorded yet");
+                tracing::error!(sandbox = %sandbox.name, %error, "failed to record the sandbox's exit; will retry");
             }
         }
     }
@@ -143,7 +148,10 @@ impl Engine {
         for place in places {
             let kernel::Place::Sandbox(sandbox) = place else { continue };
             if let Err(error) = self.kernel.watch_sandbox(&sandbox) {
-                tracing::warn!(path = %sandbox.path.display(), %error, "its end will be seen by the audit only");
+                tracing::warn!(
+                    path = %sandbox.path.display(), %error,
+                    "failed to watch the network namespace; falling back to periodic checks"
+                );
             }
         }
     }

@@ -3,8 +3,8 @@
 //! to be one machine's.
 
 use crate::{Engine, Error};
-use model::Network;
 use model::view::{Finding, NameView};
+use model::{FindingCode, Network};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,9 +26,14 @@ impl Engine {
         if self.name_followers.are_absent(TO_START) {
             let state = self.state();
             let asks = |n: &&Network| n.settings.names && !state.endpoints.on(&n.id).is_empty();
-            let problem = "its containers ask for names, and nobody answers: systemctl enable --now trunkline-dns, or \
-                           `trunkline dns`";
-            found.extend(state.ready_networks().filter(asks).map(|n| Finding::new("network", &n.name, problem)));
+            let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
+                           trunkline-dns`, or `trunkline dns` without systemd";
+            found.extend(
+                state
+                    .ready_networks()
+                    .filter(asks)
+                    .map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)),
+            );
         }
         Ok(found)
     }
@@ -41,12 +46,12 @@ fn shared(all: Vec<NameView>) -> Vec<Finding> {
         let owner = owners.get(&key(&view.network, alias)).filter(|owner| owner.name != view.name)?;
         let at = |view: &NameView| view.host.as_ref().map_or_else(String::new, |host| format!(" on host {host}"));
         let problem = format!(
-            "it is called {alias} on network {}, which is the name of another endpoint{}: who asks for it may get \
-             either",
+            "alias {alias} on network {} is also the name of another endpoint{}, so it may resolve to either; hint: \
+             change the alias or rename the other container",
             view.network,
             at(owner)
         );
-        Some(Finding::new("endpoint", &view.name, problem))
+        Some(Finding::new(FindingCode::DnsNameConflict, "endpoint", &view.name, problem))
     };
     all.iter().flat_map(|view| view.aliases.iter().filter_map(|alias| clash(view, alias))).collect()
 }

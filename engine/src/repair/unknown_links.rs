@@ -1,13 +1,14 @@
 //! Endpoints' links that no record knows: this host's store was lost, and the containers run on. They keep their
 //! network. Their addresses are given to nobody else: a network that is made keeps them free.
 
+use crate::repair::audit::with_gc_hint;
 use crate::state::egress;
 use crate::state::unknown_links::{UnknownLink, UnknownLinks};
 use crate::{Engine, Error};
 use kernel::{Place, SandboxPath};
-use model::Vni;
 use model::names::NameListener;
 use model::view::Finding;
+use model::{FindingCode, Vni};
 use plan::{LinkInfo, LinkTag, Neighbour, Op, SeenKind, SeenLink};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,8 +21,12 @@ impl Engine {
     pub(crate) fn find_unknown_links(&self) -> Result<(), Error> {
         let links = self.unknown_links_in_sandboxes()?;
         for link in &links {
-            tracing::warn!(link = link.description, addresses = ?link.addresses, "no record knows this link: was the \
-                store lost?");
+            let addresses: Vec<_> = link.addresses.iter().map(ToString::to_string).collect();
+            tracing::warn!(
+                interface = link.description,
+                addresses = addresses.join(", "),
+                "container interface is not in the store, which may have been lost or restored from a backup"
+            );
         }
         if links.is_empty() {
             return Ok(());
@@ -50,7 +55,7 @@ impl Engine {
     fn unknown_links_in_sandboxes(&self) -> Result<Vec<UnknownLink>, Error> {
         let known = self.known_tags();
         let mut found = Vec::new();
-        for sandbox in self.kernel.sandboxes().map_err(Error::kernel("look for", "links without records"))? {
+        for sandbox in self.kernel.sandboxes().map_err(Error::kernel("list", "orphaned interfaces"))? {
             // One that has ended meanwhile has no links.
             let seen = self.kernel.observe(&Place::Sandbox(sandbox.clone()), None).unwrap_or_default();
             let unknown = seen.into_iter().filter(|link| !known.contains(&link.info.group));
@@ -141,15 +146,14 @@ impl Engine {
 
     /// Links that Docker brought back from containers that no record knows: nobody came for them.
     fn left_links(&self) -> Result<Vec<LinkInfo>, Error> {
-        let links = self.kernel.host_links().map_err(Error::kernel("list", "the host's links"))?;
+        let links = self.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
         let state = self.state();
         let known: BTreeSet<u32> = state.engines.handoff.keys().map(|id| LinkTag::of(id.as_str()).0).collect();
         Ok(links.into_iter().filter(|link| is_left(link) && !known.contains(&link.group)).collect())
     }
 
     pub(crate) fn check_left_links(&self) -> Result<Vec<Finding>, Error> {
-        let told = "a container that no record knows has left it: `trunkline gc` removes it";
-        Ok(self.left_links()?.into_iter().map(|link| Finding::new("link", link.name, told)).collect())
+        Ok(self.left_links()?.iter().map(orphaned_interface).map(with_gc_hint).collect())
     }
 
     pub(crate) fn collect_left_links(&self, dry_run: bool) -> Result<Vec<Finding>, Error> {
@@ -157,9 +161,9 @@ impl Engine {
         for link in self.left_links()? {
             if !dry_run {
                 let removed = self.kernel.apply(&Place::Host, LinkTag(link.group), &[Op::DelLink]);
-                removed.map_err(Error::kernel("remove link", &link.name))?;
+                removed.map_err(Error::kernel("remove interface", &link.name))?;
             }
-            done.push(Finding::new("link", link.name, "its container is gone, and no record knows it: removed"));
+            done.push(orphaned_interface(&link));
         }
         Ok(done)
     }
@@ -171,17 +175,20 @@ impl Engine {
         let told = |link: &UnknownLink| {
             let path = link.sandbox.path.to_string_lossy();
             let process = path.strip_prefix("/proc/").and_then(|rest| rest.split_once('/')).map(|(process, _)| process);
-            let run =
-                process.map(|process| format!("; if `trunkline run` started it: `kill {process}`, and run it again"));
+            let run = process.map(|process| format!("; with `trunkline run`, use `kill {process}` and start it again"));
             let problem = format!(
-                "no record knows it, so the store was lost or an older copy put in its place: start its container anew \
-                 (Docker's: make it and its network anew{})",
+                "interface is not in the store, which may have been lost or restored from a backup; hint: restart the \
+                 container (with Docker, recreate the container and its network{})",
                 run.unwrap_or_default()
             );
-            Finding::new("link", &link.description, problem)
+            Finding::new(FindingCode::UnknownContainerInterface, "link", &link.description, problem)
         };
         state.unknown_links.links.iter().filter(|link| link.way_out.is_empty()).map(told).collect()
     }
+}
+
+fn orphaned_interface(link: &LinkInfo) -> Finding {
+    Finding::new(FindingCode::OrphanedInterface, "link", &link.name, "orphaned interface")
 }
 
 /// Whether it is a link that waits for an engine, by its name, its mark and its alias, which all three say the same.
@@ -213,6 +220,7 @@ mod tests {
     use kernel::Kernel;
     use model::EndpointId;
     use model::EngineKind::Docker;
+    use model::FindingCode;
     use model::request::{ConnectRequest, EndpointSpec, Target};
     use std::path::Path;
 
@@ -241,12 +249,12 @@ mod tests {
         host.engine.reconcile_all();
         assert_eq!((host.namespaces(), host.made_links(), host.engine.egress_prefixes()), (1, links, bridge));
         let told = host.engine.check_host().unwrap();
-        assert!(matches!(&*told, [one] if one.problem.contains("the store was lost")), "{told:?}");
+        assert!(matches!(&*told, [one] if one.code == FindingCode::UnknownContainerInterface), "{told:?}");
         assert!(host.engine.gc(false).unwrap().is_empty());
 
         let next = host.network("overlay", "n", &[]);
         assert_ne!(next.vni, network.vni);
-        assert!(publish(&host, "n", "x").unwrap_err().to_string().contains("has published that port"));
+        assert_eq!(publish(&host, "n", "x").unwrap_err().code(), model::ErrorCode::PortInUse);
         let second = host.attach(&next, "b");
         assert_ne!(second.way_out, endpoint.way_out);
         assert_ne!(second.ep_iface.addr, endpoint.ep_iface.addr);
@@ -273,7 +281,7 @@ mod tests {
         let endpoint = host.attach(&network, "a");
         host.replace_store(copy);
         let told = host.engine.check_host().unwrap();
-        assert!(matches!(&*told, [one] if one.problem.contains("an older copy")), "{told:?}");
+        assert!(matches!(&*told, [one] if one.code == FindingCode::UnknownContainerInterface), "{told:?}");
         assert_ne!(host.attach(&network, "b").ep_iface.addr, endpoint.ep_iface.addr);
     }
 
@@ -281,7 +289,7 @@ mod tests {
     #[test]
     fn name_servers_outlive_a_lost_store() {
         let mut host = TestHost::new();
-        let lan = host.network("macvlan", "lan", &[("parent", "eth0"), ("names", "true")]);
+        let lan = host.network("macvlan", "lan", &[("parent", "eth0"), ("dns", "true")]);
         let endpoint = host.attach(&lan, "a");
         let before = host.engine.name_listeners();
         assert_eq!(before.len(), 1);
@@ -303,7 +311,7 @@ mod tests {
         assert!(host.engine.check_host().unwrap().is_empty());
         host.lose_store();
         let told = host.engine.check_host().unwrap();
-        assert!(matches!(&*told, [one] if one.problem.contains("`trunkline gc` removes it")), "{told:?}");
+        assert!(matches!(&*told, [one] if one.code == FindingCode::OrphanedInterface), "{told:?}");
         assert_eq!(host.engine.gc(false).unwrap().len(), 1);
         assert_eq!(host.made_links(), [""; 0]);
     }

@@ -40,7 +40,7 @@ fn follow(engine: &Weak<Engine>, events: &Events, audit_every: Duration) {
             Ok(event) => engine.hear_all(event, events),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                tracing::error!("the kernel's notifications ended; the audit goes on");
+                tracing::error!("kernel event stream closed; falling back to periodic checks");
                 deaf = true;
             }
         }
@@ -73,7 +73,7 @@ impl Engine {
             KernelEvent::LinkGone { name, .. } => self.link_gone(&name),
             KernelEvent::AddressesChanged => {
                 if let Err(error) = self.look_at_own_addresses() {
-                    tracing::warn!(%error, "the host's own addresses are not known");
+                    tracing::warn!(%error, "failed to read the host's IP addresses");
                 }
                 self.reconcile_host();
                 self.repair_egress_bridge();
@@ -93,7 +93,7 @@ impl Engine {
             KernelEvent::OverlayOverrun(namespace) => self.overlay_overrun(&namespace),
             KernelEvent::RulesChanged => self.rules_changed(),
             KernelEvent::Overrun => {
-                tracing::warn!("notifications of the kernel were lost: comparing everything");
+                tracing::warn!("kernel events were dropped; running a full resync");
                 self.lans.close(|_| true);
                 self.audit();
                 // The end of a namespace may be among them, and its number given to another.
@@ -193,7 +193,7 @@ impl Engine {
         for (network, endpoint) in found {
             // The other end of its link may have gone with the overlay's namespace.
             if let Err(error) = self.reconcile_overlay(&network) {
-                tracing::warn!(network = %network.name, %error, "the overlay could not be mended");
+                tracing::warn!(network = %network.name, %error, "failed to repair overlay");
             }
             self.reconcile_endpoint(&network, &endpoint);
         }

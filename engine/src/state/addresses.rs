@@ -4,7 +4,7 @@ use crate::state::outsiders::Outsiders;
 use crate::state::reserved_addresses::ReservedAddress;
 use crate::{Error, records};
 use ipam::AddressSpace;
-use model::{Endpoint, Name, Network, NetworkId};
+use model::{Endpoint, ErrorCode, Name, Network, NetworkId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -54,7 +54,10 @@ impl Addresses {
             match error {
                 ipam::Error::InUse { .. } if elsewhere => {
                     let name = &network.name;
-                    Error::Conflict(format!("network {name}: address {address} is already in use on another host"))
+                    Error::Conflict(
+                        ErrorCode::AddressInUse,
+                        format!("network {name}: address {address} is already in use on another host"),
+                    )
                 }
                 error => Error::ipam(&network.name)(error),
             }
@@ -64,7 +67,7 @@ impl Addresses {
     /// Releases an address of a network in the plan.
     pub(crate) fn release(&mut self, network: &Network, address: IpAddr) {
         if let Err(error) = self.plan.release(&network.name, address) {
-            tracing::error!(network = %network.name, %address, %error, "the address was not claimed");
+            tracing::error!(network = %network.name, %address, %error, "failed to release IP address");
         }
         // Another host may have it by now.
         if let Some(other) = self.of_others.get_mut(&records::claim_key(network, address)) {
@@ -80,10 +83,10 @@ impl Addresses {
                 && let Err(error) = self.plan.release(&other.network, other.address)
             {
                 // The claim may have been taken for another network of the same LAN.
-                tracing::error!(%address, %error, "an address that is held was another network's");
+                tracing::error!(%address, %error, "failed to release IP address from its previous network");
             }
             if let Err(error) = self.plan.replay(&network.name, address.addr()) {
-                tracing::warn!(%address, %error, "an address that is held is not free");
+                tracing::warn!(%address, %error, "failed to restore IP allocation");
             }
         }
     }
@@ -117,7 +120,7 @@ impl Addresses {
         if let Some(OthersClaim { network, address, taken: true }) = self.of_others.remove(key)
             && let Err(error) = self.plan.release(&network, address)
         {
-            tracing::debug!(%network, %address, %error, "the pool of another host's claim is gone");
+            tracing::debug!(%network, %address, %error, "failed to release another host's IP allocation");
         }
     }
 

@@ -207,7 +207,7 @@ fn mine(key: &str, me: &HostId) -> Option<NetworkId> {
 }
 
 fn unreadable(error: &crate::Error) {
-    tracing::error!(%error, "a record of the shared store is left alone");
+    tracing::error!(%error, "skipping invalid record in the shared store");
 }
 
 fn network_put(state: &mut State, event: &Event, value: &[u8], changes: &mut Changes) {
@@ -231,14 +231,16 @@ fn network_put(state: &mut State, event: &Event, value: &[u8], changes: &mut Cha
     }
     if let Some(other) = alike(state, &network.id) {
         // Names of namespaces and links are made of an identifier's first digits. By chance that does not happen.
-        tracing::error!(network = %network.name, other = %other.name, "its identifier begins like another's: it is \
-            left alone");
+        tracing::error!(
+            network = %network.name, other = %other.name,
+            "skipping network because its short ID collides with another network's"
+        );
         return;
     }
     if let Err(error) = state.add_network(&network, Phase::Ready) {
         // One of ours under way has the name or the pool in memory; it loses in the store, and then this one is taken
         // over with the next list.
-        tracing::warn!(network = %network.name, %error, "a network of another host is not taken over yet");
+        tracing::warn!(network = %network.name, %error, "failed to load a network created on another host; will retry");
         state.sync.postponed_networks.insert(event.key.clone());
         return;
     }
@@ -292,7 +294,7 @@ pub(crate) fn put_gossip_key(state: &mut State, value: &[u8]) {
     state.sync.gossip_key = read_key(value);
     if state.sync.gossip_key.is_none() {
         let key = records::GOSSIP_KEY;
-        tracing::error!("{key} in the store is no key: hosts disregard each other's gossip until it is deleted");
+        tracing::error!("invalid gossip key in the store; hosts ignore each other's gossip until {key} is deleted");
     }
 }
 
@@ -330,7 +332,7 @@ fn own_put(state: &mut State, id: &EndpointId, revision: u64) {
         // Its claim was seen before it.
         state.addresses.forget_others_claim(&records::claim_key(&network, address.addr()));
         if let Err(error) = state.addresses.plan.replay(&network.name, address.addr()) {
-            tracing::error!(endpoint = %endpoint.name, %error, "its address is not free");
+            tracing::error!(endpoint = %endpoint.name, %error, "failed to restore IP allocation");
         }
     }
     for address in &endpoint.way_out {

@@ -27,7 +27,7 @@ pub(crate) fn release(space: &mut AddressSpace<Name>, address: IpNet) {
     if let Ok(owner) = owner()
         && let Err(error) = space.release(&owner, address.addr())
     {
-        tracing::debug!(%address, %error, "an address of the gateway bridge was not claimed");
+        tracing::debug!(%address, %error, "failed to release egress address");
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn replay(space: &mut AddressSpace<Name>, address: IpNet) {
     if let Ok(owner) = owner()
         && let Err(error) = space.replay(&owner, address.addr())
     {
-        tracing::warn!(%address, %error, "an endpoint's address on the gateway bridge is not free");
+        tracing::warn!(%address, %error, "failed to restore egress address allocation");
     }
 }
 

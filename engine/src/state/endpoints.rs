@@ -9,7 +9,7 @@ use crate::state::leases::HeldLease;
 use crate::state::phase::Phase;
 use ipnet::IpNet;
 use kernel::Made;
-use model::{Attachment, Endpoint, EndpointId, NamespaceId, NetworkId, SandboxId, Timestamp};
+use model::{Attachment, Endpoint, EndpointId, NamespaceId, NetworkId, Problem, SandboxId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether an endpoint's record is in the store.
@@ -38,7 +38,7 @@ struct LocalEndpoint {
     advertised: Vec<IpNet>,
     lease6: Option<HeldLease6>,
     /// What is wrong with it.
-    fault: Option<String>,
+    fault: Option<Problem>,
 }
 
 /// The endpoints of this host by their identifiers, their networks and their namespaces.
@@ -261,12 +261,12 @@ impl LocalEndpoints {
         self.all.values().filter_map(|local| Some(local.lease6.as_ref()?.next)).min()
     }
 
-    pub(crate) fn fault(&self, id: &EndpointId) -> Option<&String> {
+    pub(crate) fn fault(&self, id: &EndpointId) -> Option<&Problem> {
         self.all.get(id)?.fault.as_ref()
     }
 
     /// Notes what is wrong with an endpoint, or that nothing is. True if that is news.
-    pub(crate) fn set_fault(&mut self, id: &EndpointId, fault: Option<String>) -> bool {
+    pub(crate) fn set_fault(&mut self, id: &EndpointId, fault: Option<Problem>) -> bool {
         self.all.get_mut(id).is_some_and(|local| std::mem::replace(&mut local.fault, fault.clone()) != fault)
     }
 }

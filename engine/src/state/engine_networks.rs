@@ -32,8 +32,8 @@ pub(crate) fn stands_under(state: &State, network: &Network, podmans: &BTreeMap<
     let (engine, id, at) = bound.map(here).or_else(made).or_else(defined)?;
     let name = if engine == EngineKind::Podman { &id } else { id.get(..12).unwrap_or(&id) };
     Some(format!(
-        "stands for {engine}'s network {name}{at}: remove it there (`{engine} network rm {name}`), or, if {engine} no \
-         longer has it, run `trunkline network rm --force {}`",
+        "is in use by {engine} network {name}{at}; hint: remove it with `{engine} network rm {name}`, or run \
+         `trunkline network rm --force {}` if it no longer exists in {engine}",
         network.name
     ))
 }

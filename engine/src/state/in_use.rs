@@ -19,30 +19,29 @@ pub(crate) fn of(state: &State, network: &Network, endpoints: &[&Endpoint]) -> O
         by_host.entry(&endpoint.host).or_default().push(endpoint.name.as_str());
     }
     let me = state.this_host.as_ref().map(|(id, _)| id);
-    let parts: Vec<String> = by_host
+    let (parts, hints): (Vec<String>, Vec<String>) = by_host
         .into_iter()
         .map(|(host, names)| {
             let names = names.join(", ");
             match state.hosts.get(host) {
-                _ if me.is_none() || me == Some(host) => format!("({names}): disconnect them first"),
+                _ if me.is_none() || me == Some(host) => (format!("({names})"), "disconnect them first".to_owned()),
                 Some(known) if known.missing_since.is_none() => {
-                    format!(
-                        "on host {0} ({names}): disconnect them there, with `trunkline network disconnect` on \
-                             {0}",
-                        known.host.name
-                    )
+                    let name = &known.host.name;
+                    (format!("on host {name} ({names})"), format!("run `trunkline network disconnect` on {name}"))
                 }
                 known => {
                     let name = known.map_or(host.short(), |known| known.host.name.as_str());
                     // Its containers may run, as long as its address answers.
                     let force = if known.is_some_and(|known| !known.withdrawn) { "--force " } else { "" };
-                    format!(
-                        "on host {name} ({names}), whose daemon is away: if it does not come back, `trunkline host rm \
-                         {force}{name}` releases them"
+                    (
+                        format!("on unreachable host {name} ({names})"),
+                        format!("if {name} is permanently gone, run `trunkline host rm {force}{name}`"),
                     )
                 }
             }
         })
-        .collect();
-    (!parts.is_empty()).then(|| format!("network {} has active endpoints {}", network.name, parts.join("; and ")))
+        .unzip();
+    (!parts.is_empty()).then(|| {
+        format!("network {} has active endpoints {}; hint: {}", network.name, parts.join(" and "), hints.join("; "))
+    })
 }

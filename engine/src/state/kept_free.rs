@@ -16,13 +16,13 @@ impl State {
             all.insert((None, address), Outsider { who: who.to_owned(), strict: false });
         };
         known.services.iter().for_each(|(address, who)| keep(*address, who));
-        self.hosts.values().for_each(|host| keep(host.host.vtep, "another host's own address"));
-        known.routers.iter().for_each(|address| keep(*address, "a router of this host's"));
-        known.own.iter().for_each(|(_, address)| keep(*address, "this host's own address"));
+        self.hosts.values().for_each(|host| keep(host.host.vtep, "assigned to another host in the cluster"));
+        known.routers.iter().for_each(|address| keep(*address, "used by one of this host's gateways"));
+        known.own.iter().for_each(|(_, address)| keep(*address, "assigned to this host"));
         for network in self.networks.values() {
             for (link, address) in self.own_addresses_on(network) {
                 if let Some(subnet) = network.subnet_of(*address).filter(|_| !network.settings.driver.is_overlay()) {
-                    let who = format!("this host's own address on {link}");
+                    let who = format!("assigned to this host on {link}");
                     all.insert((Some(subnet.plan.number), *address), Outsider { who, strict: true });
                 }
             }
@@ -30,7 +30,7 @@ impl State {
         for link in self.unknown_links.links.iter().filter(|link| link.way_out.is_empty()) {
             for address in link.addresses.iter().map(ipnet::IpNet::addr) {
                 for subnet in self.networks.values().filter_map(|network| network.subnet_of(address)) {
-                    let who = format!("{}, which no record knows", link.description);
+                    let who = format!("assigned to {}, which is missing from the store", link.description);
                     all.insert((Some(subnet.plan.number), address), Outsider { who, strict: true });
                 }
             }

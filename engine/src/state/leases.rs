@@ -1,6 +1,6 @@
 //! A lease of this host's, and when its server is to be asked for more time.
 
-use model::{Lease, Timestamp};
+use model::{Lease, Problem, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The shortest time between two questions, and the longest after the lease has ended, in milliseconds.
@@ -26,7 +26,7 @@ pub(crate) struct HeldLease {
     /// When the server is to be asked next; none: the lease does not end.
     pub(crate) next: Option<Timestamp>,
     /// Why the endpoint's address may not be its own any more.
-    pub(crate) trouble: Option<String>,
+    pub(crate) trouble: Option<Problem>,
 }
 
 impl HeldLease {

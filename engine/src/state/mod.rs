@@ -50,7 +50,7 @@ use crate::state::reserved_addresses::ReservedAddress;
 use crate::state::sandboxes::Sandboxes;
 use crate::state::sync::SyncState;
 use crate::state::unknown_links::UnknownLinks;
-use crate::{Error, reference};
+use crate::{Error, ObjectKind, reference};
 use ipam::Family;
 use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, ProvisionedLink, Sandbox, Timestamp, Vni};
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ impl State {
     pub(crate) fn forget_network(&mut self, network: &Network) {
         for address in &network.shim {
             if let Err(error) = self.addresses.plan.release(&network.name, *address) {
-                tracing::error!(network = %network.name, %error, "the shim's address was not claimed");
+                tracing::error!(network = %network.name, %error, "failed to release the host access address");
             }
         }
         let on_it = self.addresses.others_claims_of(&network.name);
@@ -125,7 +125,7 @@ impl State {
         self.remote.forget_network(&network.id);
         self.former.forget_network(&network.id);
         if let Err(error) = self.addresses.plan.remove_network(&network.name) {
-            tracing::error!(network = %network.name, %error, "the network's pools stay");
+            tracing::error!(network = %network.name, %error, "failed to remove the network's address pools");
         }
         let written = self.networks.remove(&network.id).unwrap_or_default();
         for key in on_it {
@@ -198,7 +198,7 @@ impl State {
                     ReservedAddress { network: network.id, address, revision, since, fixed: false, called: None },
                 );
             }
-            Err(error) => tracing::error!(key, %error, "a claim is not taken over"),
+            Err(error) => tracing::error!(key, %error, "failed to load IP allocation"),
         }
     }
 
@@ -212,7 +212,7 @@ impl State {
                 .get(&claim.network)
                 .map(|earlier| self.addresses.plan.release(&earlier.name, claim.address));
             let now = self.networks.get(network).map(|now| self.addresses.plan.replay(&now.name, claim.address));
-            tracing::debug!(key, ?earlier, ?now, "a claim is another network's of the same LAN");
+            tracing::debug!(key, ?earlier, ?now, "moving IP allocation to another network on the same LAN");
             claim.network = network.clone();
         }
         Some(claim)
@@ -277,17 +277,17 @@ impl State {
             return Ok(network);
         }
         let all = self.ready_networks().map(|n| (n.id.as_str(), n.name.as_str(), n));
-        reference::find("network", reference, all, ": see `trunkline network ls`")
+        reference::find(ObjectKind::Network, reference, all, "; hint: list networks with `trunkline network ls`")
     }
 
     /// A sandbox by its name or identifier.
     pub(crate) fn sandbox(&self, reference: &str) -> Result<&Sandbox, Error> {
         let all = self.sandboxes.ready().map(|s| (s.id.as_str(), s.name.as_str(), s));
         reference::find(
-            "sandbox",
+            ObjectKind::Sandbox,
             reference,
             all,
-            ": see `trunkline ps -a`; containers of Docker and Podman are theirs to stop, to enter and to connect",
+            "; hint: list sandboxes with `trunkline ps -a`; use docker or podman to manage their containers",
         )
     }
 

@@ -1,7 +1,7 @@
 //! The networks that this host knows, each with its record, how far it is, and what is wrong with it, as one value.
 
 use crate::state::phase::Phase;
-use model::{Network, NetworkId};
+use model::{Network, NetworkId, Problem};
 use plan::PeerTable;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ struct KnownNetwork {
     /// The revision of its record on a shared store, as far as is known.
     revision: Option<u64>,
     /// What is wrong with it.
-    fault: Option<String>,
+    fault: Option<Problem>,
     /// What an overlay must know of the endpoints on other hosts.
     peers: PeerTable,
 }
@@ -102,12 +102,12 @@ impl KnownNetworks {
         self.all.iter_mut().for_each(|(id, known)| known.revision = revision(id));
     }
 
-    pub(crate) fn fault(&self, id: &NetworkId) -> Option<&String> {
+    pub(crate) fn fault(&self, id: &NetworkId) -> Option<&Problem> {
         self.all.get(id)?.fault.as_ref()
     }
 
     /// Notes what is wrong with a network, or that nothing is. True if that is news.
-    pub(crate) fn set_fault(&mut self, id: &NetworkId, fault: Option<String>) -> bool {
+    pub(crate) fn set_fault(&mut self, id: &NetworkId, fault: Option<Problem>) -> bool {
         self.all.get_mut(id).is_some_and(|known| std::mem::replace(&mut known.fault, fault.clone()) != fault)
     }
 

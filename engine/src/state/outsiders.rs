@@ -49,5 +49,5 @@ pub(crate) fn probed_lan(network: &Network) -> Option<&LinkName> {
 
 /// Who has an address on a LAN, for messages.
 pub(crate) fn answered(parent: &LinkName, mac: MacAddr) -> String {
-    format!("{mac} answers for it on {parent}")
+    format!("device {mac} responded on {parent}")
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use ipam::PoolSpec;
 use ipnet::{IpNet, Ipv6Net};
-use model::{AddressRange, Network, Subnet, Timestamp};
+use model::{AddressRange, ErrorCode, Network, Subnet, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,7 +30,12 @@ impl fmt::Display for PoolId {
 impl FromStr for PoolId {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::Invalid(format!("{text:?} is no pool: a prefix such as 10.1.0.0/24 expected"));
+        let wrong = || {
+            Error::Invalid(
+                ErrorCode::InvalidSubnet,
+                format!("invalid pool {text:?}: expected a subnet such as 10.1.0.0/24"),
+            )
+        };
         let (subnet, range) = text.split_once(',').map_or((text, None), |(subnet, range)| (subnet, Some(range)));
         let range = range.map(str::parse).transpose()?;
         let subnet: IpNet = subnet.parse().map_err(|_| wrong())?;

@@ -5,8 +5,8 @@ use crate::state::State;
 use ipam::Family;
 use model::request::EndpointSpec;
 use model::{
-    Attachment, Endpoint, EndpointId, EndpointInterface, EndpointRoute, LinkName, MacAddr, MacPolicy, Name, NameKind,
-    Network, Owner, PublishedPorts,
+    Attachment, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, LinkName, MacAddr, MacPolicy, Name,
+    NameKind, Network, Owner, PublishedPorts,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -37,10 +37,10 @@ impl EndpointRequest {
     pub(crate) fn read(spec: &EndpointSpec) -> Result<Self, Error> {
         let syntax = |what, text: &String, expected| model::Error::Syntax { what, text: text.clone(), expected };
         let ip = |text: &String| {
-            text.parse().map_err(|_| syntax("--ip", text, "an IPv4 address such as 192.168.1.20 expected"))
+            text.parse().map_err(|_| syntax("--ip", text, "expected an IPv4 address such as 192.168.1.20"))
         };
         let ip6 = |text: &String| {
-            text.parse().map_err(|_| syntax("--ip6", text, "an IPv6 address such as fd00:1::20 expected"))
+            text.parse().map_err(|_| syntax("--ip6", text, "expected an IPv6 address such as fd00:1::20"))
         };
         let name = (!spec.name.is_empty()).then(|| Name::new(NameKind::Endpoint, &spec.name));
         Ok(Self {
@@ -78,7 +78,10 @@ pub(crate) fn endpoint_name(
 fn read_aliases(given: &[String]) -> Result<Vec<Name>, Error> {
     if given.len() > Endpoint::MAX_ALIASES {
         let most = Endpoint::MAX_ALIASES;
-        return Err(Error::Invalid(format!("an endpoint has at most {most} aliases: {} are given", given.len())));
+        return Err(Error::Invalid(
+            ErrorCode::LimitExceeded,
+            format!("too many aliases: got {}, but the limit is {most} per endpoint", given.len()),
+        ));
     }
     given.iter().map(|alias| Ok(Name::new(NameKind::Endpoint, alias)?)).collect()
 }
@@ -92,56 +95,68 @@ pub(crate) fn check_request(
     at: &Attachment,
 ) -> Result<(), Error> {
     if network.in_delete {
-        return Err(Error::Conflict(format!("network {} is being removed", network.name)));
+        return Err(Error::Conflict(ErrorCode::Busy, format!("network {} is being removed", network.name)));
     }
     if let Some(reason) = unsupported(network) {
-        return Err(Error::Conflict(reason));
+        return Err(Error::Conflict(ErrorCode::Unsupported, reason));
     }
     let others = state.endpoints.on(&network.id);
     let passthru = network.settings.driver.traits().takes_parent;
     if let Some(other) = others.iter().find(|_| passthru) {
         let (network, other) = (&network.name, &other.name);
-        return Err(Error::Conflict(format!(
-            "network {network} is passthru and endpoint {other} has its parent: disconnect that one first"
-        )));
+        return Err(Error::Conflict(
+            ErrorCode::ParentInUse,
+            format!("passthru network {network} supports only one endpoint; hint: disconnect endpoint {other} first"),
+        ));
     }
     if let Some(mac) = wish.mac {
         if passthru {
             return Err(Error::Invalid(
-                "macvlan passthru endpoints have their parent's MAC address: leave --mac-address out".into(),
+                ErrorCode::Unsupported,
+                "macvlan passthru mode does not support custom MAC addresses; hint: omit --mac-address".into(),
             ));
         }
         if !network.settings.driver.traits().has_own_mac {
             return Err(Error::Invalid(
-                "ipvlan interfaces do not support custom mac address assignment: leave --mac-address out".into(),
+                ErrorCode::Unsupported,
+                "ipvlan does not support custom MAC addresses; hint: omit --mac-address".into(),
             ));
         }
         if let Some((other, on)) = mac_holder(state, network, mac) {
-            return Err(Error::Conflict(format!(
-                "MAC address {mac} is in use by endpoint {} on network {}",
-                other.name, on.name
-            )));
+            return Err(Error::Conflict(
+                ErrorCode::MacInUse,
+                format!("MAC address {mac} is already in use by endpoint {} on network {}", other.name, on.name),
+            ));
         }
     }
     check_published(state, network, wish, at)?;
     if others.iter().copied().chain(state.remote.on(&network.id)).any(|e| e.name == *name) {
-        return Err(Error::Conflict(format!("endpoint with name {name} already exists in network {}", network.name)));
+        return Err(Error::Conflict(
+            ErrorCode::EndpointExists,
+            format!("endpoint {name} already exists in network {}", network.name),
+        ));
     }
     if let Some(owner) = &wish.owner
         && let Some(other) = others.iter().find(|e| e.owner.as_ref() == Some(owner))
     {
         let (network, other) = (&network.name, &other.name);
-        return Err(Error::Conflict(format!("{owner} is connected to network {network} already, as endpoint {other}")));
+        return Err(Error::Conflict(
+            ErrorCode::EndpointExists,
+            format!("{owner} is already connected to network {network} as endpoint {other}"),
+        ));
     }
     // A runtime may ask for several links of one network in a container; people hardly ever mean it.
     let again = |e: &&&Endpoint| e.attachment.namespace == at.namespace && (wish.owner.is_none() || e.owner.is_none());
     if let Some(other) = others.iter().find(again) {
-        return Err(Error::Conflict(format!(
-            "{} is connected to network {} already, as endpoint {}",
-            at.path.display(),
-            network.name,
-            other.name
-        )));
+        return Err(Error::Conflict(
+            ErrorCode::EndpointExists,
+            format!(
+                "{} is already connected to network {} as endpoint {}",
+                at.path.display(),
+                network.name,
+                other.name
+            ),
+        ));
     }
     Ok(())
 }
@@ -152,27 +167,35 @@ fn check_published(state: &State, network: &Network, wish: &EndpointRequest, at:
     let Some(first) = wish.publish.first() else { return Ok(()) };
     if !plan::overlay::has_way_out(network) {
         let name = &network.name;
-        return Err(Error::Invalid(match network.settings.driver.is_overlay() {
-            true => format!("network {name} is internal, and lets nobody in: leave the published port {first} out"),
-            false => format!(
-                "network {name}: its endpoints are reached at their own addresses: leave the published port {first} out"
-            ),
-        }));
+        return Err(Error::Invalid(
+            ErrorCode::Unsupported,
+            match network.settings.driver.is_overlay() {
+                true => format!("cannot publish port {first} because network {name} is internal"),
+                false => format!(
+                    "cannot publish port {first} because network {name} is not an overlay; hint: connect to the \
+                     container's IP address directly"
+                ),
+            },
+        ));
     }
     let overlaps = |ports: &&PublishedPorts| state.unknown_links.published().any(|other| other.ports.overlaps(ports));
     if let Some(ports) = wish.publish.iter().find(overlaps) {
-        return Err(Error::Conflict(format!(
-            "{ports}: a container that no record knows has published that port: `trunkline check` lists it"
-        )));
+        return Err(Error::Conflict(
+            ErrorCode::PortInUse,
+            format!(
+                "cannot publish {ports}: the port is used by a container that is missing from the store; hint: run \
+                 `trunkline check` to identify it"
+            ),
+        ));
     }
     let elsewhere = state.endpoints.values().filter(|e| e.attachment.namespace != at.namespace);
     for endpoint in elsewhere {
         let twice = |ports: &&PublishedPorts| endpoint.published.iter().any(|other| other.overlaps(ports));
         if let Some(ports) = wish.publish.iter().find(twice) {
-            return Err(Error::Conflict(format!(
-                "{ports}: endpoint {} has published that port already",
-                endpoint.name
-            )));
+            return Err(Error::Conflict(
+                ErrorCode::PortInUse,
+                format!("cannot publish {ports}: the port is already published by endpoint {}", endpoint.name),
+            ));
         }
     }
     Ok(())
@@ -203,7 +226,7 @@ pub(crate) fn unsupported(network: &Network) -> Option<String> {
     let missing = network.unsupported();
     (!missing.is_empty()).then(|| {
         format!(
-            "network {} requires {}, which Trunkline {} does not support: upgrade Trunkline on this host",
+            "network {} requires {}, which Trunkline {} does not support; hint: upgrade Trunkline on this host",
             network.name,
             missing.join(", "),
             env!("CARGO_PKG_VERSION")

@@ -28,7 +28,7 @@ impl State {
         for (key, value) in records {
             match (former::parse_key(key), former::read(key, value)) {
                 (Some((network, name)), Ok(had)) => read.push((network, name, had)),
-                (_, Err(error)) => tracing::error!(%error, "the record of a former endpoint is left alone"),
+                (_, Err(error)) => tracing::error!(%error, "skipping invalid record of a previous address assignment"),
                 (None, _) => {}
             }
         }

@@ -2,10 +2,10 @@
 
 use crate::driver::mtu::mtu_warnings;
 use crate::state::State;
-use crate::{Engine, Error};
+use crate::{Engine, Error, ObjectKind};
 use ipnet::IpNet;
 use model::view::{EndpointView, Health, NetworkView, SandboxView, SubnetUse, WayOutView};
-use model::{Endpoint, EndpointId, EndpointRoute, HostId, Network, Sandbox};
+use model::{Endpoint, EndpointId, EndpointRoute, HostId, Network, Problem, Sandbox};
 use std::net::IpAddr;
 
 impl Engine {
@@ -66,7 +66,7 @@ impl Engine {
     pub(crate) fn endpoint_view(&self, id: &EndpointId) -> Result<EndpointView, Error> {
         let state = self.state();
         let found = state.endpoints.get(id).and_then(|e| endpoint(&state, e));
-        found.ok_or_else(|| Error::NotFound { object: "endpoint", name: id.short().into(), hint: "" })
+        found.ok_or_else(|| Error::NotFound { object: ObjectKind::Endpoint, name: id.short().into(), hint: "" })
     }
 
     /// All sandboxes, the oldest first.
@@ -105,8 +105,8 @@ impl Engine {
     }
 }
 
-fn health(fault: Option<&String>) -> Health {
-    fault.map_or(Health::Ready, |reason| Health::Degraded { reason: reason.clone() })
+fn health(fault: Option<&Problem>) -> Health {
+    fault.cloned().map_or(Health::Ready, Health::from)
 }
 
 fn network(state: &State, network: &Network) -> NetworkView {
@@ -137,7 +137,7 @@ fn network(state: &State, network: &Network) -> NetworkView {
         ipv6: network.ipv6(),
         internal: network.settings.internal || network.has_own_dummy(),
         labels: network.labels.clone(),
-        options: network.options.clone(),
+        options: model::option::from_stored(&network.options),
         host_addresses: state.shim_of(network),
         name_servers: plan::names::servers(network),
         endpoints: settled.filter_map(|e| endpoint(state, e)).collect(),

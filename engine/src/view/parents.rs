@@ -12,7 +12,7 @@ impl Engine {
     /// # Errors
     /// The kernel's links cannot be listed.
     pub fn parents(&self) -> Result<Vec<ParentView>, Error> {
-        let failed = || Error::kernel("list", "the host's links");
+        let failed = || Error::kernel("list", "host interfaces");
         let links = self.kernel.host_links().map_err(failed())?;
         let addresses = self.kernel.host_addresses(None).map_err(failed())?;
         let routes = self.kernel.host_routes(None).map_err(failed())?;
@@ -45,7 +45,10 @@ impl Engine {
         tenants.sort_by(|a, b| a.network.cmp(&b.network));
         let mut warnings = parent::caveats(link, &tenants, links, &hardware);
         if let Some(master) = links.iter().find(|l| Some(l.index) == link.master) {
-            warnings.insert(0, format!("a port of {}: use {} itself", master.name, master.name));
+            warnings.insert(
+                0,
+                format!("interface is a port of {}; hint: use {} as the parent instead", master.name, master.name),
+            );
         }
         ParentView {
             name: link.name.clone(),

@@ -3,9 +3,9 @@
 use crate::Engine;
 use crate::parts::reachability::Reach;
 use crate::system::now;
-use model::Timestamp;
 use model::view::Finding;
 use model::view::{Health, Status, StoreState};
+use model::{FindingCode, Problem, Timestamp};
 use std::time::{Duration, Instant};
 
 /// The link kinds that networks need, by IFLA_INFO_KIND, with their modules.
@@ -25,17 +25,21 @@ impl Engine {
         let module = |(kind, module): &(&str, &str)| {
             let health = match self.kernel.supports(kind) {
                 Ok(()) => Health::Ready,
-                Err(error) if error.is_missing_module() => {
-                    Health::Degraded { reason: format!("not in this kernel: modprobe {module}") }
-                }
-                Err(error) => Health::Degraded { reason: error.to_string() },
+                Err(error) if error.is_missing_module() => Problem::new(
+                    FindingCode::KernelModuleMissing,
+                    format!("not available; hint: run `modprobe {module}`"),
+                )
+                .into(),
+                Err(error) => Problem::new(FindingCode::InspectionFailed, error).into(),
             };
             ((*module).to_owned(), health)
         };
         let modules = KINDS.iter().map(module).collect();
         let (store_state, host) = (self.store_state(), self.hosts().into_iter().find(|host| host.this));
         // The same list as `check` prints: what is wrong has one sentence, wherever it is read.
-        let degraded = self.check().unwrap_or_else(|error| vec![Finding::new("check", "kernel and store", error)]);
+        let degraded = self.check().unwrap_or_else(|error| {
+            vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)]
+        });
         let networks = self.ready_networks().len();
         let state = self.state();
         Status {
@@ -61,7 +65,7 @@ impl Engine {
             Some(Reach::Away { since, reason, .. }) => StoreState::Unreachable { since: ago(since), reason },
             _ if health.reachable => StoreState::Reachable { since: ago(health.since) },
             _ => {
-                let reason = health.error.unwrap_or_else(|| format!("{} does not answer", health.endpoint));
+                let reason = health.error.unwrap_or_else(|| format!("no response from {}", health.endpoint));
                 StoreState::Unreachable { since: ago(health.since), reason }
             }
         }

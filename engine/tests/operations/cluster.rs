@@ -1,11 +1,12 @@
 //! Overlays on hosts that share a store: what stands on each of them, before any traffic, and what is left afterwards.
 
+use crate::assert_error;
 use crate::rig::cluster::Cluster;
 use crate::rig::spec;
 use kernel::{Kernel, Place};
 use lab::until;
 use model::request::EndpointSpec;
-use model::{EngineKind, VlanProtocol, VlanTag};
+use model::{EngineKind, ErrorCode, FindingCode, VlanProtocol, VlanTag};
 use plan::SeenKind;
 use trunkline_engine::{EngineEndpoint, EngineNetwork};
 
@@ -49,7 +50,7 @@ fn an_overlay_is_known_everywhere_and_its_peers_stand_before_any_traffic() {
     assert_eq!(b.namespaces(), 0, "gone with the last local endpoint");
     until("a's tables are empty", || a.peers("demonet").unwrap().is_empty());
     let error = b.engine().remove_network("demonet").unwrap_err();
-    assert!(error.to_string().contains("active endpoints"), "{error}");
+    assert_error(&error, ErrorCode::NetworkInUse, &[]);
     a.detach("demonet", "c0").unwrap();
     until("b has heard", || b.engine().endpoints().is_empty());
     b.engine().remove_network("demonet").unwrap();
@@ -137,11 +138,11 @@ fn rules_that_others_flush_come_back_and_what_cannot_is_told() {
         a.kernel.flush_rules();
         until("the rules are back", || a.kernel.masquerades().len() == 1);
     }
-    let told = || a.engine().status().degraded.iter().map(|f| f.problem.clone()).collect::<Vec<_>>();
+    let told = || a.engine().status().degraded.iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((a.findings(), told()), (vec![], vec![]));
     a.kernel.refuse_forwarding(&["somebody's chain drops it"]);
-    until("it is told", || told() == ["somebody's chain drops it"]);
-    assert_eq!(a.findings(), ["way out trunkline-gw: somebody's chain drops it"]);
+    until("it is told", || told() == [FindingCode::EgressBlocked]);
+    assert_eq!(a.findings(), ["egress trunkline-gw: somebody's chain drops it [egress_blocked]"]);
     a.kernel.refuse_forwarding(&[]);
     until("it is told no more", || told().is_empty());
     a.detach("open", "c0").unwrap();
@@ -241,8 +242,8 @@ fn a_network_that_another_hosts_engine_has_is_not_pruned() {
     let asked = EngineNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
     b.bind_network(EngineKind::Docker, &asked).unwrap();
     let pruned = a.prune_networks().unwrap();
-    assert!(pruned.removed.is_empty() && pruned.kept[0].contains("docker on host host"), "{pruned:?}");
-    assert!(a.remove_network("n").unwrap_err().to_string().contains("--force"));
+    assert!(pruned.removed.is_empty() && pruned.kept[0].contains("docker network on host host"), "{pruned:?}");
+    assert_error(&a.remove_network("n").unwrap_err(), ErrorCode::NetworkInUse, &["--force"]);
     b.unbind_network(EngineKind::Docker, &id).unwrap();
     assert_eq!(a.prune_networks().unwrap().removed, ["n"]);
 }

@@ -1,8 +1,10 @@
 //! The shared store is away, hangs, loses answers, or comes back as an older copy of itself.
 
+use crate::assert_error;
 use crate::rig::cluster::{Cluster, Condition};
 use crate::rig::spec;
 use lab::until;
+use model::ErrorCode;
 use model::request::EndpointSpec;
 use std::net::IpAddr;
 use std::path::Path;
@@ -24,7 +26,7 @@ fn what_runs_is_untouched_and_a_detach_is_settled_later() {
     a.cut();
     assert!(a.has_peer("n", &d0) && a.links_in("c0").len() == 2);
     let error = a.attach("n", "c2").unwrap_err();
-    assert!(error.kind() == Kind::Unavailable && error.to_string().contains("the store is away"), "{error}");
+    assert_error(&error, ErrorCode::StoreUnreachable, &[]);
     assert!(a.engine().create_network(&spec("overlay", "m", &[], &[])).is_err());
     assert!(a.links_in("c2").is_empty());
     a.detach("n", "c0").unwrap();
@@ -278,7 +280,7 @@ fn a_machine_that_took_an_address_while_the_store_was_away_keeps_it() {
     a.kernel.add_neighbour(&"eth0".parse().unwrap(), c0, "02:00:00:00:00:05".parse().unwrap());
     let wish = EndpointSpec { ip: Some(c0.to_string()), ..EndpointSpec::default() };
     let error = a.attach_as("n", "c2", wish.clone()).unwrap_err();
-    assert!(error.kind() == Kind::Conflict && error.to_string().contains("02:00:00:00:00:05"), "{error}");
+    assert_error(&error, ErrorCode::AddressInUse, &["02:00:00:00:00:05"]);
     assert_eq!(a.attach("n", "c3").unwrap().addresses[0].addr(), c1);
     assert_eq!(a.attach("n", "c4").unwrap_err().kind(), Kind::Unavailable);
     a.kernel.remove_neighbour(&"eth0".parse().unwrap(), c0);
@@ -406,7 +408,7 @@ fn a_lost_answer_leaks_nothing_either_way() {
             } else {
                 let error = a.attach("n", "c0").unwrap_err();
                 assert_eq!(error.kind(), Kind::Unavailable, "{case}: {error}");
-                assert!(error.to_string().starts_with("network n: the store is away (commit"), "{case}: {error}");
+                assert_error(&error, ErrorCode::StoreUnreachable, &["network n:", "commit"]);
             }
             assert!(a.links_in("c0").is_empty(), "{case}");
             // What may be nobody's, or another's by now, is not to be used.
@@ -482,7 +484,7 @@ fn a_store_that_hangs_does_not_block_what_is_local() {
         until("a deleted entry comes back", || a.has_peer("n", &d0));
         assert!(begun.elapsed() < Duration::from_millis(1500), "{:?}", begun.elapsed());
         let error = waiting.join().unwrap().unwrap_err();
-        assert!(error.to_string().contains("network n: the store is away (commit transaction: timed out)"), "{error}");
+        assert_error(&error, ErrorCode::StoreUnreachable, &["network n:", "timed out"]);
     });
     let begun = Instant::now();
     assert!(a.attach("n", "c1").is_err());
@@ -554,8 +556,11 @@ fn what_the_backend_knows_needs_no_operation_to_time_out() {
     let attach = a.attach("n", "c1").unwrap_err();
     let create = a.engine().create_network(&spec("overlay", "m", &[], &[])).unwrap_err();
     for (name, error) in [("n", attach), ("m", create)] {
-        let words = format!("network {name}: the store is away (192.168.56.2:2379: connection refused)");
-        assert!(error.to_string().starts_with(&words) && error.kind() == Kind::Unavailable, "{error}");
+        assert_error(
+            &error,
+            ErrorCode::StoreUnreachable,
+            &[&format!("network {name}:"), "192.168.56.2:2379: connection refused"],
+        );
     }
     a.detach("n", "c0").unwrap();
     assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());

@@ -1,9 +1,11 @@
 //! Hosts that go silent, die, come back, and are removed.
 
+use crate::assert_error;
 use crate::rig::cluster::{Cluster, Condition, Member, TTL};
 use lab::until;
 use model::request::EndpointSpec;
 use model::view::HostState;
+use model::{ErrorCode, FindingCode};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -64,15 +66,15 @@ fn a_silent_host_is_unknown_and_withdrawn_only_when_nothing_speaks_for_it() {
     assert!(!a.has_peer("n", &d0) && a.peers("n").unwrap().is_empty());
     // It was cut off for a moment: its containers run.
     a.kernel.set_answering(b.vtep, true);
-    let error = a.engine().remove_host(&b.name).unwrap_err().to_string();
-    assert!(error.contains("host rm --force"), "{error}");
+    let error = a.engine().remove_host(&b.name).unwrap_err();
+    assert_error(&error, ErrorCode::HostActive, &["host rm --force"]);
     until("its endpoints are back", || a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
     a.kernel.set_answering(b.vtep, false);
     until("b is failed again", || status(a, b) == Some(HostState::Failed));
     let found = a.engine().check().unwrap();
-    assert!(found.iter().any(|found| found.object == "host" && found.name == b.name), "{found:?}");
-    let error = a.engine().remove_network("n").unwrap_err().to_string();
-    assert!(error.contains(&format!("`trunkline host rm {}`", b.name)) && error.contains(d0.name.as_str()), "{error}");
+    assert!(found.iter().any(|found| found.code == FindingCode::HostUnreachable && found.name == b.name), "{found:?}");
+    let error = a.engine().remove_network("n").unwrap_err();
+    assert_error(&error, ErrorCode::NetworkInUse, &[&format!("`trunkline host rm {}`", b.name), d0.name.as_str()]);
     // Its address stays claimed.
     let wish = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
     assert_eq!(a.attach_as("n", "c1", wish).unwrap_err().kind(), Kind::Conflict);
@@ -90,7 +92,7 @@ fn a_store_that_was_away_gives_hosts_the_time_to_register_again() {
     a.cut();
     b.cut();
     // Whoever looks at once is the first to learn of it.
-    assert!(a.engine().check().unwrap().iter().any(|found| found.object == "store"));
+    assert!(a.engine().check().unwrap().iter().any(|found| found.code == FindingCode::StoreUnreachable));
     std::thread::sleep(TTL * 3);
     assert!(a.has_peer("n", &d0));
     a.heal();
@@ -112,13 +114,13 @@ fn a_removed_host_gives_everything_back_and_detaches_when_it_returns() {
     a.attach("n", "c0").unwrap();
     let d0 = b.attach("n", "d0").unwrap();
     let error = a.engine().remove_host(&b.name).unwrap_err();
-    assert!(error.to_string().contains("is alive"), "{error}");
+    assert_error(&error, ErrorCode::HostActive, &["alive"]);
     // Only its daemon ends: the container runs.
     a.kernel.set_answering(b.vtep, true);
     b.stop();
     until("b is unknown", || status(a, b) == Some(HostState::Unknown));
     let error = a.engine().remove_host(&b.name).unwrap_err();
-    assert!(error.to_string().contains("host rm --force"), "{error}");
+    assert_error(&error, ErrorCode::HostActive, &["host rm --force"]);
     a.engine().force_remove_host(&b.name).unwrap();
     until("its endpoint is gone everywhere", || {
         cluster.records().len() == 1

@@ -3,9 +3,7 @@
 use crate::rig::cluster::Cluster;
 use crate::rig::spec;
 use lab::until;
-
-const WARNING: &str = "host host2 takes packets of 1400 bytes, this overlay sends up to 1500: make it with -o \
-                       mtu=1350, or raise the MTU there";
+use model::FindingCode;
 
 #[test]
 fn it_is_told_where_it_matters_until_it_is_mended() {
@@ -18,16 +16,20 @@ fn it_is_told_where_it_matters_until_it_is_mended() {
     };
     until("the others know", || known(1400));
     let plan = spec("overlay", "n", &["10.9.0.0/24"], &[]);
-    assert_eq!(a.engine().plan_network(&plan).unwrap().warnings, [WARNING]);
-    assert_eq!(a.engine().create_network(&plan).unwrap().warnings, [WARNING]);
+    let warnings = a.engine().plan_network(&plan).unwrap().warnings;
+    let has_details = |text: &str| ["host2", "1400", "1500", "-o mtu=1350"].iter().all(|part| text.contains(part));
+    assert!(matches!(&warnings[..], [warning] if has_details(warning)), "{warnings:?}");
+    assert_eq!(a.engine().create_network(&plan).unwrap().warnings, warnings);
     cluster.await_network("n");
     let shown = |host: &crate::rig::cluster::Member| host.engine().network("n").unwrap().warnings;
-    assert_eq!((shown(a), shown(c), shown(b)), (vec![WARNING.to_owned()], vec![WARNING.to_owned()], vec![]));
+    assert_eq!((shown(a), shown(c), shown(b)), (warnings.clone(), warnings, vec![]));
     // Of no concern to a host that has nothing on it.
-    let told = || a.engine().status().degraded.into_iter().map(|f| f.problem).collect::<Vec<_>>();
+    let told = || a.engine().status().degraded.into_iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((told(), a.findings()), (vec![], vec![]));
     a.attach("n", "c0").unwrap();
-    assert_eq!((told(), a.findings()), (vec![WARNING.to_owned()], vec![format!("overlay n: {WARNING}")]));
+    assert_eq!(told(), [FindingCode::MtuMismatch]);
+    let findings = a.findings();
+    assert!(matches!(&findings[..], [one] if one.starts_with("overlay n:") && has_details(one)), "{findings:?}");
     // One that was made for it has nothing to warn of, nor have other drivers.
     let small = a.engine().create_network(&spec("overlay", "small", &["10.10.0.0/24"], &[("mtu", "1350")])).unwrap();
     let lan = a.engine().create_network(&spec("macvlan", "lan", &["192.168.56.0/24"], &[("parent", "eth0")])).unwrap();

@@ -1,8 +1,10 @@
 //! Hosts that want the same at once: exactly one gets it, and nothing is left of the others.
 
+use crate::assert_error;
 use crate::rig::cluster::{Cluster, Member};
 use crate::rig::spec;
 use lab::until;
+use model::ErrorCode;
 use model::request::EndpointSpec;
 use std::collections::BTreeSet;
 use std::thread;
@@ -78,7 +80,7 @@ fn an_address_and_a_name_have_one_owner() {
         let losers: Vec<_> = got.iter().filter_map(|g| g.as_ref().err()).collect();
         assert_eq!(losers.len(), 2);
         for error in losers {
-            assert!(error.kind() == Kind::Conflict && error.to_string().contains("10.9.0.77"), "{error}");
+            assert_error(&error, ErrorCode::AddressInUse, &["10.9.0.77"]);
         }
         cluster.assert_claims();
         cluster.converge("n");
@@ -94,7 +96,7 @@ fn an_address_and_a_name_have_one_owner() {
         let got = at_once(&cluster, |_, host| host.attach_as("n", &format!("w{round}"), wish.clone()));
         assert_eq!(got.iter().filter(|g| g.is_ok()).count(), 1);
         for error in got.iter().filter_map(|g| g.as_ref().err()) {
-            assert!(error.to_string().contains("endpoint with name web already exists"), "{error}");
+            assert_error(&error, ErrorCode::EndpointExists, &["web"]);
         }
         for (host, _) in cluster.hosts.iter().zip(&got).filter(|(_, g)| g.is_ok()) {
             host.detach("n", &format!("w{round}")).unwrap();
@@ -115,7 +117,7 @@ fn networks_made_at_once_share_neither_name_nor_subnet_nor_vni() {
     let got = at_once(&cluster, |n, host| engine(host, spec("overlay", "same", &[&format!("10.{n}.0.0/16")], &[])));
     assert_eq!(got.iter().filter(|g| g.is_ok()).count(), 1);
     for error in got.iter().filter_map(|g| g.as_ref().err()) {
-        assert!(error.to_string().contains("network with name same already exists"), "{error}");
+        assert_error(&error, ErrorCode::NetworkExists, &["same"]);
     }
     cluster.await_network("same");
     cluster.hosts[0].engine().remove_network("same").unwrap();
@@ -126,7 +128,7 @@ fn networks_made_at_once_share_neither_name_nor_subnet_nor_vni() {
     });
     assert_eq!(got.iter().filter(|g| g.is_ok()).count(), 1);
     for error in got.iter().filter_map(|g| g.as_ref().err()) {
-        assert!(error.to_string().contains("overlap"), "{error}");
+        assert_error(&error, ErrorCode::SubnetOverlap, &[]);
     }
     // The same VNI asked for.
     let vni = [("com.docker.network.driver.overlay.vxlanid_list", "777")];
@@ -135,7 +137,7 @@ fn networks_made_at_once_share_neither_name_nor_subnet_nor_vni() {
     });
     assert_eq!(got.iter().filter(|g| g.is_ok()).count(), 1);
     for error in got.iter().filter_map(|g| g.as_ref().err()) {
-        assert!(error.to_string().contains("VNI 777"), "{error}");
+        assert_error(&error, ErrorCode::VniInUse, &["777"]);
     }
     // Nothing asked for: all get what they need, and all differ.
     let got = at_once(&cluster, |n, host| {
@@ -169,7 +171,7 @@ fn a_removal_against_an_attach() {
         });
         match (&got[0], &got[1]) {
             (Err(removal), Ok(())) => {
-                assert!(removal.to_string().contains("active endpoints"), "{removal}");
+                assert_error(&removal, ErrorCode::NetworkInUse, &[]);
                 cluster.converge(&name);
                 cluster.hosts[1].detach(&name, "c").unwrap();
                 until("heard", || cluster.hosts[0].engine().endpoints().is_empty());

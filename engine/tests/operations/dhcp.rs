@@ -1,7 +1,9 @@
 //! Endpoints whose addresses come from a DHCP server on their parent's LAN.
 
+use crate::assert_error;
 use crate::rig::{Rig, spec};
 use dhcp::fake::Server;
+use model::ErrorCode;
 use model::request::EndpointSpec;
 use model::view::EndpointView;
 use std::sync::{Arc, Mutex};
@@ -32,7 +34,7 @@ fn leases(server: &Arc<Mutex<Server>>) -> usize {
 fn an_address_is_leased_kept_and_given_back() {
     let (mut rig, server) = on_a_lan();
     let told = rig.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
-    assert_eq!(told, ["subnet 192.0.2.0/24 is that of DHCP server 192.0.2.1"]);
+    assert_eq!(told, ["using subnet 192.0.2.0/24 from DHCP server 192.0.2.1"]);
     let web = join(&rig, "web").unwrap();
     let lease = web.lease.clone().unwrap();
     assert_eq!((web.addresses[0].to_string(), lease.server), ("192.0.2.100/24".into(), [192, 0, 2, 1].into()));
@@ -61,17 +63,17 @@ fn a_silent_server_is_told_and_nothing_is_left() {
     server.lock().unwrap().silent = true;
     let error = rig.create(&spec("macvlan", "n", &[], DHCP)).unwrap_err();
     assert_eq!(error.kind(), Kind::Unavailable);
-    assert!(error.to_string().starts_with("network n: no DHCP server on eth0 offers an address"), "{error}");
+    assert_error(&error, ErrorCode::DhcpNoLease, &["network n", "eth0"]);
     rig.create(&spec("macvlan", "n", &["192.0.2.0/24"], DHCP)).unwrap();
     let keys = rig.keys();
-    assert!(join(&rig, "web").unwrap_err().to_string().contains("no DHCP server on eth0"));
+    assert_error(&join(&rig, "web").unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
     assert_eq!((rig.keys(), rig.intents()), (keys, 0));
     // So is one that has no address left.
     server.lock().unwrap().silent = false;
     for name in ["a", "b", "c", "d"] {
         join(&rig, name).unwrap();
     }
-    assert!(join(&rig, "e").unwrap_err().to_string().contains("has it any left?"));
+    assert_error(&join(&rig, "e").unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
     assert_eq!(leases(&server), 4);
 }
 
@@ -107,8 +109,8 @@ fn what_is_asked_for_must_be_given() {
         rig.connect("n", name, wish).map(|view| view.addresses[0].addr().to_string())
     };
     assert_eq!(ask("a", "192.0.2.102").unwrap(), "192.0.2.102");
-    let error = ask("b", "192.0.2.7").unwrap_err().to_string();
-    assert_eq!(error, "network n: DHCP server 192.0.2.1 gives 192.0.2.100, not 192.0.2.7");
+    let error = ask("b", "192.0.2.7").unwrap_err();
+    assert_error(&error, ErrorCode::DhcpNoLease, &["server 192.0.2.1 ", "192.0.2.100", "192.0.2.7"]);
     assert_eq!(leases(&server), 1);
     // A second one of the same name asks nobody: it would be the first to the server.
     let heard = server.lock().unwrap().heard.len();
@@ -126,13 +128,14 @@ fn what_does_not_go_with_it_is_refused() {
         all.extend(options);
         rig.create(&spec(driver, "n", &[], &all)).unwrap_err().to_string()
     };
-    assert!(refused("macvlan", &[]).contains("needs a parent"));
-    assert!(refused("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]).contains("needs ipvlan_mode=l2"));
-    assert!(refused("macvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("leave one of them out"));
+    assert!(refused("macvlan", &[]).contains("-o parent="));
+    assert!(refused("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]).contains("ipvlan_mode=l2"));
+    assert!(refused("macvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("host_access"));
     assert!(refused("macvlan", &[("parent", "eth0.7")]).contains("add --subnet"));
     rig.kernel().change_host_link("eth1", |link| link.up = false);
     assert!(refused("macvlan", &[("parent", "eth1")]).contains("ip link set eth1 up"));
     let mut ranged = spec("macvlan", "n", &["192.0.2.0/24"], DHCP);
     ranged.ip_ranges = vec!["192.0.2.64/27".into()];
-    assert!(rig.create(&ranged).unwrap_err().to_string().contains("leave --ip-range out"));
+    let error = rig.create(&ranged).unwrap_err();
+    assert!(error.code() == ErrorCode::InvalidOption && error.to_string().contains("--ip-range"), "{error}");
 }

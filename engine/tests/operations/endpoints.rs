@@ -1,11 +1,12 @@
 //! Endpoints: addresses, refusals, repair, and the end of sandboxes.
 
+use crate::assert_error;
 use crate::rig::{Rig, path, spec};
 use kernel::{Kernel as _, Place};
 use lab::until;
 use model::request::{ConnectRequest, EndpointSpec, ExitReport, SandboxRequest, Target};
 use model::view::Health;
-use model::{EngineKind, MacAddr, Owner, SandboxStatus};
+use model::{EngineKind, ErrorCode, MacAddr, Owner, SandboxStatus};
 use plan::{LinkTag, SeenKind};
 use std::path::Path;
 use trunkline_engine::{Caller, Kind};
@@ -57,20 +58,20 @@ fn what_an_endpoint_cannot_have() {
     let mac = |m: &str| EndpointSpec { mac_address: Some(m.into()), ..EndpointSpec::default() };
     let ip6 = EndpointSpec { ip6: Some("fd00::1".into()), ..EndpointSpec::default() };
     let ifname = EndpointSpec { ifname: Some("a/b".into()), ..EndpointSpec::default() };
-    for (wish, kind, word) in [
-        (ip("192.168.1.1"), Kind::Conflict, "already in use"),
-        (ip("192.168.1.0"), Kind::Conflict, "already in use"),
-        (ip("192.168.1.255"), Kind::Conflict, "already in use"),
-        (ip("192.168.7.50"), Kind::Invalid, "does not belong to any of this network's subnets"),
-        (ip("fd00::1"), Kind::Invalid, "IPv4 address"),
-        (ip6, Kind::Invalid, "does not belong"),
-        (mac("zz"), Kind::Invalid, "MAC"),
-        (mac("01:00:5e:00:00:01"), Kind::Invalid, "multicast"),
-        (ifname, Kind::Invalid, "link name"),
+    for (wish, kind, code) in [
+        (ip("192.168.1.1"), Kind::Conflict, ErrorCode::AddressInUse),
+        (ip("192.168.1.0"), Kind::Conflict, ErrorCode::AddressInUse),
+        (ip("192.168.1.255"), Kind::Conflict, ErrorCode::AddressInUse),
+        (ip("192.168.7.50"), Kind::Invalid, ErrorCode::AddressOutOfRange),
+        (ip("fd00::1"), Kind::Invalid, ErrorCode::InvalidArgument),
+        (ip6, Kind::Invalid, ErrorCode::AddressOutOfRange),
+        (mac("zz"), Kind::Invalid, ErrorCode::InvalidArgument),
+        (mac("01:00:5e:00:00:01"), Kind::Invalid, ErrorCode::InvalidArgument),
+        (ifname, Kind::Invalid, ErrorCode::InvalidArgument),
     ] {
         let error = rig.connect("n", "c1", wish.clone()).unwrap_err();
         assert_eq!(error.kind(), kind, "{wish:?}: {error}");
-        assert!(error.to_string().to_lowercase().contains(&word.to_lowercase()), "{wish:?}: {error}");
+        assert_eq!(error.code(), code, "{wish:?}: {error}");
     }
     for (target, kind) in [
         (Target::Path("/etc/passwd".into()), Kind::Invalid),
@@ -94,16 +95,15 @@ fn one_endpoint_a_network_and_sandbox() {
     let named =
         EndpointSpec { name: "web".into(), mac_address: Some("02:00:00:00:00:01".into()), ..EndpointSpec::default() };
     rig.connect("n", "c1", named.clone()).unwrap();
-    assert!(
-        rig.connect("n", "c1", EndpointSpec::default())
-            .unwrap_err()
-            .to_string()
-            .contains("connected to network n already")
+    assert_error(
+        &rig.connect("n", "c1", EndpointSpec::default()).unwrap_err(),
+        ErrorCode::EndpointExists,
+        &["network n"],
     );
     let error = rig.connect("n", "c2", named.clone()).unwrap_err();
-    assert!(error.to_string().contains("MAC address"), "{error}");
+    assert_error(&error, ErrorCode::MacInUse, &["02:00:00:00:00:01"]);
     let error = rig.connect("n", "c2", EndpointSpec { mac_address: None, ..named }).unwrap_err();
-    assert_eq!(error.to_string(), "endpoint with name web already exists in network n");
+    assert_error(&error, ErrorCode::EndpointExists, &["web", "network n"]);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn ipvlan_takes_no_mac_and_l3_is_silent() {
     rig.sandbox("c1");
     let mac = EndpointSpec { mac_address: Some("02:00:00:00:00:01".into()), ..EndpointSpec::default() };
     let error = rig.connect("n", "c1", mac).unwrap_err();
-    assert!(error.to_string().starts_with("ipvlan interfaces do not support custom mac address assignment"));
+    assert_error(&error, ErrorCode::Unsupported, &["--mac-address"]);
     assert_eq!(rig.connect("n", "c1", EndpointSpec::default()).unwrap().mac, None);
     assert_eq!(rig.kernel().announced(), []);
 }
@@ -176,7 +176,7 @@ fn what_is_changed_inside_a_sandbox_stays_and_is_told() {
     rig.reopen();
     assert_eq!(rig.kernel().counts().ops, steps, "after a restart");
     let told = rig.findings();
-    assert!(told.len() == 1 && told[0].contains("MTU is not 1500") && told[0].contains("left so"), "{told:?}");
+    assert!(told.len() == 1 && told[0].contains("1500") && told[0].contains("[interface_modified]"), "{told:?}");
 }
 
 #[test]
@@ -296,8 +296,8 @@ fn host_access_leaves_the_subnets_of_bridges_alone() {
     rig.kernel().add_host_address("docker0", "172.17.0.1/16".parse().unwrap());
     let options = [("parent", "eth0"), ("host_access", "true")];
     let definition = |subnet| spec("macvlan", "n", &[subnet], &options);
-    let refused = rig.create(&definition("172.17.0.0/24")).unwrap_err().to_string();
-    assert!(refused.contains("overlaps 172.17.0.0/16 of docker0"), "{refused}");
+    let refused = rig.create(&definition("172.17.0.0/24")).unwrap_err();
+    assert_error(&refused, ErrorCode::SubnetOverlap, &["172.17.0.0/16", "docker0"]);
     // One that has a card in it is on the LAN.
     let bridge = rig.kernel().add_host_link("br0", SeenKind::Bridge);
     rig.kernel().change_host_link("eth1", |port| port.master = Some(bridge));
@@ -348,13 +348,7 @@ fn a_process_is_known_by_name_till_it_ends() {
     let view = rig.engine.create_sandbox(Caller::ROOT, &request).unwrap();
     assert_eq!((view.status.clone(), view.endpoints.len()), (SandboxStatus::Running, 1));
     assert_eq!(view.endpoints[0].sandbox.as_deref(), Some("web"));
-    assert!(
-        rig.engine
-            .create_sandbox(Caller::ROOT, &request)
-            .unwrap_err()
-            .to_string()
-            .contains("sandbox name web is in use")
-    );
+    assert_error(&rig.engine.create_sandbox(Caller::ROOT, &request).unwrap_err(), ErrorCode::SandboxExists, &["web"]);
     assert_eq!(rig.engine.remove_sandbox(Caller::ROOT, "web").unwrap_err().kind(), Kind::Conflict);
     let ended = rig.engine.sandbox_exited(Caller::ROOT, "web", &ExitReport { code: 3 }).unwrap();
     assert!(matches!(ended.status, SandboxStatus::Exited { code: Some(3), .. }));
@@ -405,7 +399,7 @@ fn an_engine_s_endpoints_are_found_by_their_owner() {
     let first = rig.connect("n", "c1", of("eth0", "a")).unwrap();
     assert_eq!(first.owner, Some(owner("eth0")));
     let again = rig.connect("n", "c1", of("eth0", "b")).unwrap_err();
-    assert!(again.to_string().contains("cni 3f9a02c1 eth0 is connected to network n already"), "{again}");
+    assert_error(&again, ErrorCode::EndpointExists, &["cni 3f9a02c1 eth0", "network n"]);
     let second = rig.connect("n", "c1", of("eth1", "b")).unwrap();
     assert_ne!(first.addresses, second.addresses);
     assert!(rig.connect("n", "c1", EndpointSpec { name: "c".into(), ..EndpointSpec::default() }).is_err());
@@ -453,8 +447,8 @@ fn a_mac_address_is_unique_on_its_parent() {
     // What an endpoint with 10.7.0.9 would have.
     let mac = || EndpointSpec { mac_address: Some("02:42:0a:07:00:09".into()), ..EndpointSpec::default() };
     let first = rig.connect("n", "c1", EndpointSpec { name: "first".into(), ..mac() }).unwrap();
-    let error = rig.connect("beside", "c2", mac()).unwrap_err().to_string();
-    assert_eq!(error, "MAC address 02:42:0a:07:00:09 is in use by endpoint first on network n");
+    let error = rig.connect("beside", "c2", mac()).unwrap_err();
+    assert_error(&error, ErrorCode::MacInUse, &["02:42:0a:07:00:09", "endpoint first", "network n"]);
     assert_eq!(rig.connect("elsewhere", "c3", mac()).unwrap().mac, first.mac, "another LAN");
     let other = rig.connect("beside", "c4", ip("10.7.0.9")).unwrap();
     assert_ne!(other.mac, first.mac);

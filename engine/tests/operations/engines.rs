@@ -4,8 +4,8 @@
 use crate::rig::{Rig, path, spec};
 use kernel::Kernel;
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, EndpointSpec, Target};
-use model::view::{EndpointView, NetworkCheck, Reason};
-use model::{EndpointRoute, EngineKind, NetworkSpec, Owner};
+use model::view::{EndpointView, NetworkCheck};
+use model::{EndpointRoute, EngineKind, ErrorCode, NetworkSpec, Owner};
 use trunkline_engine::{Engine, Error, Kind};
 
 fn definition() -> NetworkSpec {
@@ -32,7 +32,7 @@ fn check(rig: &Rig, target: Option<Target>, define: Option<NetworkSpec>) -> Resu
 }
 
 fn problems(check: &NetworkCheck) -> Vec<String> {
-    check.findings.iter().map(|f| format!("{} {}", f.object, f.problem)).collect()
+    check.findings.iter().map(|f| format!("{} {}", f.object, f.code)).collect()
 }
 
 #[test]
@@ -80,9 +80,9 @@ fn a_network_that_is_another_is_not_touched() {
     rig.create(&definition()).unwrap();
     let before = rig.keys();
     let error = attach(&rig.engine, "c1", other.clone()).unwrap_err();
-    assert_eq!((error.kind(), error.reason()), (Kind::Conflict, Some(Reason::DefinedOtherwise)), "{error}");
+    assert_eq!((error.kind(), error.code()), (Kind::Conflict, ErrorCode::NetworkMismatch), "{error}");
     let error = check(&rig, None, Some(other)).unwrap_err();
-    assert_eq!(error.reason(), Some(Reason::DefinedOtherwise), "{error}");
+    assert_eq!(error.code(), ErrorCode::NetworkMismatch, "{error}");
     let renamed = NetworkSpec { name: "m".into(), ..definition() };
     assert_eq!(attach(&rig.engine, "c1", renamed).unwrap_err().kind(), Kind::Invalid);
     assert_eq!(rig.keys(), before);
@@ -97,7 +97,7 @@ fn a_changed_definition_counts_once_nothing_uses_the_old_one() {
     let changed = || NetworkSpec { ip_ranges: vec!["192.168.1.0/25".into()], ..definition() };
     rig.sandbox("c2");
     let error = attach(&rig.engine, "c2", changed()).unwrap_err();
-    assert_eq!(error.reason(), Some(Reason::DefinedOtherwise), "in use: {error}");
+    assert_eq!(error.code(), ErrorCode::NetworkMismatch, "in use: {error}");
     rig.disconnect("n", "c1").unwrap();
     attach(&rig.engine, "c2", changed()).unwrap();
     let range = rig.engine.network("n").unwrap().subnets[0].subnet.range;
@@ -125,11 +125,11 @@ fn a_changed_definition_counts_once_nothing_uses_the_old_one() {
 fn no_network_is_made_for_what_can_t_be_attached() {
     let rig = Rig::new();
     let error = attach(&rig.engine, "nowhere", definition()).unwrap_err();
-    assert_eq!(error.reason(), Some(Reason::NoNamespace), "{error}");
+    assert_eq!(error.code(), ErrorCode::NamespaceNotFound, "{error}");
     let host = Target::Path("/proc/thread-self/ns/net".into());
     let request = ConnectRequest { target: host, endpoint: EndpointSpec::default(), define: Some(definition()) };
     let error = rig.engine.connect("n", &request).unwrap_err();
-    assert_eq!(error.reason(), Some(Reason::HostNamespace), "{error}");
+    assert_eq!(error.code(), ErrorCode::HostNamespace, "{error}");
     assert!(rig.keys().is_empty() && rig.intents() == 0);
 }
 
@@ -167,7 +167,7 @@ fn what_keeps_endpoints_from_attaching() {
     assert!(problems(&check(&rig, None, Some(definition())).unwrap()).is_empty());
     assert_eq!(check(&rig, None, None).unwrap_err().kind(), Kind::NotFound);
     let nowhere = spec("macvlan", "n", &["10.0.0.0/24"], &[("parent", "nowhere0")]);
-    assert_eq!(check(&rig, None, Some(nowhere)).unwrap().findings[0].object, "network");
+    assert_eq!(problems(&check(&rig, None, Some(nowhere)).unwrap()), ["network network_definition_rejected"]);
     rig.kernel().change_host_link("eth0", |link| link.up = false);
     assert_eq!(check(&rig, None, Some(definition())).unwrap().findings[0].object, "parent");
     rig.kernel().change_host_link("eth0", |link| link.up = true);
@@ -178,10 +178,10 @@ fn what_keeps_endpoints_from_attaching() {
     assert!(problems(&check(&rig, None, Some(one)).unwrap()).is_empty());
     rig.sandbox("c1");
     rig.connect("n", "c1", EndpointSpec::default()).unwrap();
-    assert_eq!(problems(&check(&rig, None, None).unwrap()), ["pool network n has no IPv4 address left"]);
+    assert_eq!(problems(&check(&rig, None, None).unwrap()), ["pool pool_exhausted"]);
     rig.kernel().change_host_link("eth0", |link| link.up = false);
     let told = problems(&check(&rig, None, None).unwrap());
-    assert!(told[0].starts_with("parent parent eth0 is down"), "{told:?}");
+    assert_eq!(told[0], "parent parent_down", "{told:?}");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn an_endpoint_beside_the_kernel() {
         let told = problems(&check(&rig, target(), None).unwrap());
         (!told.is_empty()).then_some(told)
     });
-    assert_eq!(told.as_deref(), Some(["endpoint the link is missing".to_owned()].as_slice()));
+    assert_eq!(told.as_deref(), Some(["endpoint interface_missing".to_owned()].as_slice()));
 }
 
 #[test]

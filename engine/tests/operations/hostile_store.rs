@@ -1,10 +1,12 @@
 //! Whoever can write to the shared store can deny networks. He can't reach beyond them: no host makes, changes or
 //! removes a link, an address or a route in its own namespace, or in a container's, because of what he writes.
 
+use crate::assert_error;
 use crate::rig::cluster::{Cluster, Member};
 use crate::rig::{path, spec};
 use kernel::{Kernel, Place};
 use lab::until;
+use model::ErrorCode;
 use serde_json::{Value, json};
 use store::Txn;
 
@@ -162,8 +164,8 @@ fn a_network_with_a_chosen_identifier_comes_and_goes_without_a_trace() {
         write(&cluster, &[(key.clone(), record)]);
         if n > 0 {
             // Who attaches to it is told.
-            let error = a.attach(&format!("forged{n}"), "x").unwrap_err().to_string();
-            assert!(error.contains("by which the network's own links are known here"), "{error}");
+            let error = a.attach(&format!("forged{n}"), "x").unwrap_err();
+            assert_error(&error, ErrorCode::InterfaceConflict, &["group 0"]);
         }
         delete(&cluster, &[&key]);
         until("it is gone", || !a.knows(&format!("forged{n}")));
@@ -212,8 +214,8 @@ fn a_network_in_anothers_place_leads_no_packets_of_the_host_to_containers() {
         lan["subnets"] = json!([{"prefix": "203.0.113.8/29"}]);
     });
     for host in &cluster.hosts {
-        let error = host.attach("lan", "x").unwrap_err().to_string();
-        assert!(error.contains("network lan") && error.contains("--host-access 203.0.113.8/29"), "{error}");
+        let error = host.attach("lan", "x").unwrap_err();
+        assert_error(&error, ErrorCode::PermissionDenied, &["network lan", "--host-access 203.0.113.8/29"]);
     }
     assert_eq!(cluster.hosts.iter().map(host_picture).collect::<Vec<_>>(), before);
     // On its own LAN the host takes nobody's address, though the network says that nobody is to be asked.
@@ -240,8 +242,8 @@ fn a_network_in_anothers_place_does_not_take_the_hosts_card() {
     let passthru = |lan: &mut Value| lan["settings"]["driver"]["mode"] = json!("passthru");
     replace(&cluster, "lan", passthru);
     for host in [a, b] {
-        let error = host.attach("lan", "x").unwrap_err().to_string();
-        assert!(error.contains("network lan would take eth0 from this host"), "{error}");
+        let error = host.attach("lan", "x").unwrap_err();
+        assert_error(&error, ErrorCode::ParentInUse, &["network lan", "eth0", "another host"]);
         assert!(host.links_in("x").is_empty());
     }
     assert_eq!([host_picture(a), host_picture(b)], before);

@@ -28,3 +28,10 @@ mod orders;
 mod probes;
 mod store_switch;
 mod versions;
+
+/// Asserts that an error has the given code, and that its message contains all of `details`.
+#[track_caller]
+fn assert_error(error: &trunkline_engine::Error, code: model::ErrorCode, details: &[&str]) {
+    assert_eq!(error.code(), code, "{error}");
+    assert!(details.iter().all(|detail| error.to_string().contains(detail)), "expected {details:?} in: {error}");
+}

@@ -1,13 +1,14 @@
 //! Networks and their parents, after moby's integration tests (TestDockerNetworkMacvlan, -Ipvlan), on the
 //! fake kernel.
 
+use crate::assert_error;
 use crate::rig::{Rig, spec};
 use ipnet::IpNet;
 use kernel::{Kernel, Place};
 use lab::until;
 use model::request::EndpointSpec;
 use model::view::Health;
-use model::{VlanProtocol, VlanTag};
+use model::{ErrorCode, FindingCode, VlanProtocol, VlanTag};
 use plan::{Hardware, SeenKind};
 use trunkline_engine::Kind;
 
@@ -66,7 +67,7 @@ fn overlap_parent_passthru_first_and_second() {
     rig.engine.remove_network("second").unwrap();
     rig.kernel().add_host_address("eth0", "10.1.0.5/24".parse().unwrap());
     let warnings = rig.create(&spec("macvlan", "first", &["10.1.0.0/24"], &passthru)).unwrap();
-    assert!(warnings.iter().any(|w| w.contains("nobody reaches it at 10.1.0.5")), "{warnings:?}");
+    assert!(warnings.iter().any(|w| w.contains("unreachable at 10.1.0.5")), "{warnings:?}");
 }
 
 #[test]
@@ -105,20 +106,20 @@ fn parents_that_cannot_carry_a_network_are_refused_before_anything_is_touched() 
     rig.kernel().add_host_link("byhand", SeenKind::Vlan(tag));
     rig.kernel().change_host_link("byhand", |l| l.lower = Some(wlan0));
     let before = rig.process.kernel.steps();
-    for (driver, name, word) in [
-        ("macvlan", "lo", "loopback"),
-        ("macvlan", "lo.5", "loopback"),
-        ("macvlan", "eth1", "port of br0"),
-        ("ipvlan", "eth1", "port of br0"),
-        ("macvlan", "wlan0", "Wi-Fi"),
-        ("macvlan", "wlan0.10", "Wi-Fi"),
-        ("macvlan", "byhand", "Wi-Fi"),
-        ("macvlan", "nosuch0", "not found"),
-        ("macvlan", "nosuch0.10", "not found"),
-        ("macvlan", "eth0.4095", "VLAN id"),
+    for (driver, name, code, word) in [
+        ("macvlan", "lo", "invalid_parent", "loopback"),
+        ("macvlan", "lo.5", "invalid_parent", "loopback"),
+        ("macvlan", "eth1", "invalid_parent", "br0"),
+        ("ipvlan", "eth1", "invalid_parent", "br0"),
+        ("macvlan", "wlan0", "invalid_parent", "Wi-Fi"),
+        ("macvlan", "wlan0.10", "invalid_parent", "Wi-Fi"),
+        ("macvlan", "byhand", "invalid_parent", "Wi-Fi"),
+        ("macvlan", "nosuch0", "parent_not_found", "nosuch0"),
+        ("macvlan", "nosuch0.10", "parent_not_found", "nosuch0"),
+        ("macvlan", "eth0.4095", "invalid_option", "4095"),
     ] {
         let error = rig.create(&spec(driver, "n", NET, &parent(name))).unwrap_err();
-        assert!(error.to_string().contains(word), "{name}: {error}");
+        assert!(error.code().as_str() == code && error.to_string().contains(word), "{name}: {error}");
     }
     assert_eq!((rig.process.kernel.steps(), rig.keys(), rig.intents()), (before, vec![], 0));
     rig.create(&spec("ipvlan", "n", NET, &parent("wlan0"))).unwrap();
@@ -129,13 +130,13 @@ fn an_mtu_that_no_link_can_have_is_refused_at_once() {
     let rig = Rig::new();
     let before = rig.process.kernel.steps();
     for (options, subnets, words) in [
-        (&[("parent", "eth0"), ("mtu", "9000")][..], NET, "9000 is more than the 1500 of parent eth0"),
-        (&[("parent", "eth0.50"), ("mtu", "9000")], NET, "9000 is more than the 1500 of parent eth0"),
-        (&[("mtu", "9000")], NET, "9000 is more than the 1500 of a network without a parent"),
-        (&[("parent", "eth0"), ("mtu", "1000")], &["fd00::/64"], "IPv6 needs an MTU of 1280"),
+        (&[("parent", "eth0"), ("mtu", "9000")][..], NET, "ip link set eth0 mtu 9000"),
+        (&[("parent", "eth0.50"), ("mtu", "9000")], NET, "ip link set eth0 mtu 9000"),
+        (&[("mtu", "9000")], NET, "at most 1500"),
+        (&[("parent", "eth0"), ("mtu", "1000")], &["fd00::/64"], "1280"),
     ] {
         let error = rig.create(&spec("macvlan", "n", subnets, options)).unwrap_err();
-        assert!(error.to_string().contains(words), "{options:?}: {error}");
+        assert_error(&error, ErrorCode::InvalidOption, &[words]);
     }
     assert_eq!((rig.process.kernel.steps(), rig.keys(), rig.intents()), (before, vec![], 0));
 }
@@ -145,11 +146,12 @@ fn names_are_unique_and_so_are_overlays_subnets() {
     let rig = Rig::new();
     rig.create(&spec("macvlan", "n", NET, &parent("eth0"))).unwrap();
     let error = rig.create(&spec("macvlan", "n", &["10.0.0.0/24"], &parent("eth0"))).unwrap_err();
-    assert_eq!((error.kind(), error.to_string()), (Kind::Conflict, "network with name n already exists".into()));
+    assert_eq!((error.kind(), error.code()), (Kind::Conflict, ErrorCode::NetworkExists));
     // An overlay can have any subnet, and so has none that is in use.
     for subnet in ["192.168.1.0/24", "192.168.1.0/25", "192.168.0.0/16"] {
         let error = rig.create(&spec("overlay", "other", &[subnet], &[])).unwrap_err();
-        assert!(error.to_string().contains("overlaps 192.168.1.0/24 of network n: choose another"), "{error}");
+        assert_eq!(error.code(), ErrorCode::SubnetOverlap, "{error}");
+        assert!(error.to_string().contains("192.168.1.0/24 of network n"), "{error}");
     }
     assert_eq!(rig.engine.networks().len(), 1);
 }
@@ -209,7 +211,7 @@ fn a_parents_own_gateway_and_address_are_taken_over_aloud() {
     let via = Some("192.168.1.254".parse().unwrap());
     rig.kernel().add_host_route("eth0", plan::Route { destination: default, via, source: None, metric: None });
     let warnings = rig.create(&spec("macvlan", "n", NET, &parent("eth0"))).unwrap();
-    assert_eq!(warnings, ["gateway 192.168.1.254 is taken from eth0's own default route"]);
+    assert_eq!(warnings, ["using gateway 192.168.1.254 from the default route on eth0"]);
     assert_eq!(rig.engine.network("n").unwrap().subnets[0].subnet.gateway, via);
     rig.sandbox("c1");
     let taken = EndpointSpec { ip: Some("192.168.1.5".into()), ..EndpointSpec::default() };
@@ -225,10 +227,7 @@ fn a_parents_own_gateway_and_address_are_taken_over_aloud() {
     assert_eq!(aux, ["eth0 192.168.1.9", "eth0-1 192.168.1.5"]);
     // One that is mistyped, or of a second LAN on the same wire.
     let warnings = rig.create(&spec("macvlan", "mistyped", &["192.168.11.0/24"], &parent("eth0"))).unwrap();
-    assert_eq!(
-        warnings,
-        ["eth0 itself is in 192.168.1.0/24, not in 192.168.11.0/24: endpoints reach its LAN by a router only"]
-    );
+    assert!(matches!(&*warnings, [one] if one.contains("192.168.1.0/24, not 192.168.11.0/24")), "{warnings:?}");
     // No --gateway and none of the parent's: none is given out.
     rig.create(&spec("macvlan", "m", &["10.9.0.0/24"], &parent("eth1"))).unwrap();
     assert_eq!(rig.engine.network("m").unwrap().subnets[0].subnet.gateway, None);
@@ -243,7 +242,7 @@ fn the_hosts_ipv6_router_is_the_gateway_by_its_link_local_address() {
     rig.kernel().add_host_route("eth0", default);
     let gateway = |name: &str| rig.engine.network(name).unwrap().subnets[0].subnet.gateway;
     let warnings = rig.create(&spec("macvlan", "n", &["2001:db8:1::/64"], &parent("eth0"))).unwrap();
-    assert_eq!(warnings[0], "gateway fe80::1 is taken from eth0's own default route");
+    assert_eq!(warnings[0], "using gateway fe80::1 from the default route on eth0");
     assert_eq!(gateway("n"), via);
     // Nobody says that the router serves a subnet in which the host has no address.
     rig.create(&spec("macvlan", "other", &["2001:db8:2::/64"], &parent("eth0"))).unwrap();
@@ -254,8 +253,7 @@ fn the_hosts_ipv6_router_is_the_gateway_by_its_link_local_address() {
 fn no_subnet_is_made_up_for_somebodys_lan() {
     let rig = Rig::new();
     rig.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
-    let told =
-        "no --subnet: endpoints get links without addresses; add --subnet 192.168.1.0/24 if they are to get some";
+    let told = "no subnet specified, so containers will not get IP addresses; hint: add --subnet 192.168.1.0/24";
     assert_eq!(rig.create(&spec("macvlan", "n", &[], &parent("eth0"))).unwrap(), [told]);
     let sandbox = rig.sandbox("c1");
     let endpoint = rig.connect("n", "c1", EndpointSpec::default()).unwrap();
@@ -298,14 +296,14 @@ fn a_vlan_of_ours_carries_what_its_card_does() {
     rig.kernel().change_host_link("eth0", |link| link.mtu = 9000);
     let jumbo = |name: &str, mtu: &str| spec("macvlan", name, &["10.1.0.0/24"], &[("parent", "eth0.40"), ("mtu", mtu)]);
     let error = rig.create(&jumbo("large", "9001")).unwrap_err();
-    assert!(error.to_string().contains("9001 is more than the 9000 of parent eth0.40"), "{error}");
+    assert_error(&error, ErrorCode::InvalidOption, &["9001", "9000", "eth0.40"]);
     rig.create(&jumbo("large", "9000")).unwrap();
     let vlan = rig.kernel().host_link(&"eth0.40".parse().unwrap()).unwrap().unwrap();
     assert_eq!(vlan.mtu, 9000);
     // Somebody else's is his to change; the message says how.
     rig.kernel().add_host_link("foo", SeenKind::Dummy);
     let error = rig.create(&spec("macvlan", "m", NET, &[("parent", "foo"), ("mtu", "9000")])).unwrap_err();
-    assert!(error.to_string().ends_with("ip link set foo mtu 9000"), "{error}");
+    assert_error(&error, ErrorCode::InvalidOption, &["ip link set foo mtu 9000"]);
 }
 
 #[test]
@@ -314,7 +312,7 @@ fn a_parent_that_is_down_is_told() {
     rig.kernel().change_host_link("eth0", |link| link.up = false);
     for name in ["eth0", "eth0.40"] {
         let warnings = rig.create(&spec("macvlan", &name.replace('.', "-"), NET, &parent(name))).unwrap();
-        assert_eq!(warnings, ["eth0 is down: the network works when it is up (ip link set eth0 up)"]);
+        assert!(matches!(&*warnings, [one] if one.contains("ip link set eth0 up")), "{warnings:?}");
     }
 }
 
@@ -352,7 +350,8 @@ fn a_gateway_that_nobody_has_is_told() {
         rig.create(&request).unwrap();
     }
     let told = rig.engine.check().unwrap();
-    let of = |name: &str| told.iter().find(|finding| finding.name == name).map(|finding| finding.problem.as_str());
+    let of = |name: &str| told.iter().find(|finding| finding.name == name).and_then(|finding| finding.hint.as_deref());
+    assert!(told.iter().all(|finding| finding.code == FindingCode::GatewayUnreachable), "{told:?}");
     assert!(of("docker").unwrap().ends_with("with --ipam-driver trunkline --subnet 192.168.1.0/24"), "{told:?}");
     assert!(of("mistyped").unwrap().ends_with("with --gateway 192.168.1.1"), "{told:?}");
     assert_eq!(told.len(), 2, "{told:?}");
@@ -363,10 +362,10 @@ fn a_missing_module_is_said_and_nothing_stays() {
     let rig = Rig::new();
     rig.kernel().lacks("vlan");
     let error = rig.create(&spec("macvlan", "n", NET, &parent("eth0.7"))).unwrap_err();
-    assert!(error.to_string().ends_with("modprobe 8021q"), "{error}");
+    assert_error(&error, ErrorCode::KernelModuleMissing, &["modprobe 8021q"]);
     assert_eq!((rig.keys(), rig.intents(), rig.host_links().len()), (vec![], 0, 3));
     let status = rig.engine.status();
-    assert!(matches!(&status.modules["8021q"], Health::Degraded { .. }));
+    assert!(matches!(&status.modules["8021q"], Health::Degraded { code: FindingCode::KernelModuleMissing, .. }));
     assert_eq!(status.modules["macvlan"], Health::Ready);
 }
 
@@ -375,7 +374,7 @@ fn a_dry_run_changes_nothing() {
     let rig = Rig::new();
     let before = rig.process.kernel.steps();
     let plan = rig.engine.plan_network(&spec("macvlan", "n", NET, &parent("eth0.100.10"))).unwrap();
-    assert!(plan.commands[4].starts_with("# then for each endpoint"), "{:?}", plan.commands);
+    assert!(plan.commands[4].starts_with("# for each endpoint"), "{:?}", plan.commands);
     assert!(plan.commands[5].starts_with("ip link add link eth0.100.10 name eth%d address 02:42:c0:a8:01:02 "));
     assert!(plan.commands[0].starts_with("ip link add link eth0 name eth0.100 "));
     assert!(plan.commands[0].ends_with("type vlan protocol 802.1Q id 100"));
@@ -441,7 +440,7 @@ fn prune_leaves_networks_in_use() {
     rig.sandbox("c1");
     rig.connect("used", "c1", EndpointSpec::default()).unwrap();
     let error = rig.engine.remove_network("used").unwrap_err();
-    assert!(error.to_string().contains("has active endpoints"), "{error}");
+    assert_error(&error, ErrorCode::NetworkInUse, &[]);
     assert_eq!(rig.engine.prune_networks().unwrap().removed, ["idle"]);
     assert_eq!(rig.host_links(), ["eth0", "eth1", "lo"]);
 }
@@ -463,7 +462,7 @@ fn addresses_of_containers_that_outlive_the_store_are_not_given_out_again() {
             rig.engine.remove_network("lan").unwrap();
             rig.create(&lan()).unwrap();
         }
-        assert!(rig.findings().iter().any(|f| f.contains("no record knows it")), "{:?}", rig.findings());
+        assert!(rig.findings().iter().any(|f| f.contains("[unknown_container_interface]")), "{:?}", rig.findings());
         rig.sandbox("b");
         let b = rig.connect("lan", "b", EndpointSpec::default()).unwrap();
         assert_eq!(b.addresses, ["192.168.7.3/24".parse().unwrap()]);

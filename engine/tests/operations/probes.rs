@@ -1,8 +1,10 @@
 //! Addresses that somebody has who did not ask the plan: nobody is given them.
 
+use crate::assert_error;
 use crate::rig::{Rig, spec};
 use lab::until;
 use model::EngineKind::Docker;
+use model::ErrorCode;
 use model::request::EndpointSpec;
 use std::time::Duration;
 use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, Kind};
@@ -43,18 +45,19 @@ fn machines_on_the_lan_keep_their_addresses() {
     assert_eq!(join(&rig, "n", None).unwrap(), "192.0.2.5");
     let error = join(&rig, "n", Some("192.0.2.4")).unwrap_err();
     assert_eq!(error.kind(), Kind::Conflict);
-    assert!(error.to_string().contains("02:00:00:00:00:04 answers for it on eth0"), "{error}");
+    assert_error(&error, ErrorCode::AddressInUse, &["02:00:00:00:00:04", "eth0"]);
     // After a restart it is asked anew, before the first endpoint comes.
     rig.reopen();
     assert_eq!(join(&rig, "n", None).unwrap(), "192.0.2.6");
     // One who comes later has an address twice: that is told.
     machine(&rig, "192.0.2.3", "02:00:00:00:00:33");
     let told = rig.findings();
-    assert!(told.len() == 1 && told[0].contains("192.0.2.3 has two owners: 02:00:00:00:00:33"), "{told:?}");
+    let is_conflict = |text: &str, ip, mac| ["[address_conflict]", ip, mac].iter().all(|part| text.contains(part));
+    assert!(told.len() == 1 && is_conflict(&told[0], "192.0.2.3", "02:00:00:00:00:33"), "{told:?}");
     // So does another cluster's container, whose MAC address follows from the same address.
     machine(&rig, "192.0.2.5", "02:42:c0:00:02:05");
     let told = rig.findings();
-    assert!(told.len() == 2 && told.iter().any(|t| t.contains("its own MAC address, from elsewhere")), "{told:?}");
+    assert!(told.len() == 2 && told.iter().any(|t| is_conflict(t, "192.0.2.5", "02:42:c0:00:02:05")), "{told:?}");
 }
 
 /// The machine announces nothing, so that only the last probe finds it.
@@ -137,8 +140,8 @@ fn docker_gets_no_machines_address_by_any_address_plan() {
     assert_eq!(made.unwrap().addr, "192.0.2.6/24".parse().ok());
     machine(&rig, "192.0.2.200", "02:00:00:00:00:c8");
     let own = EngineEndpoint { addr: "192.0.2.200/24".parse().ok(), ..EngineEndpoint::default() };
-    let error = rig.engine.create_endpoint(Docker, &network, "e2", &own).unwrap_err().to_string();
-    assert!(error.contains("02:00:00:00:00:c8 answers") && error.contains("--ipam-driver trunkline"), "{error}");
+    let error = rig.engine.create_endpoint(Docker, &network, "e2", &own).unwrap_err();
+    assert_error(&error, ErrorCode::AddressInUse, &["02:00:00:00:00:c8", "--ipam-driver trunkline"]);
 }
 
 #[test]
@@ -148,7 +151,7 @@ fn a_full_pool_has_room_when_a_machine_has_left() {
     rig.create(&spec("macvlan", "n", small, LAN)).unwrap();
     bind_docker(&rig, small);
     let ask = || rig.engine.request_address(Docker, &small[0].parse().unwrap(), None, false);
-    assert_eq!(ask().unwrap_err().reason(), Some(model::view::Reason::PoolExhausted));
+    assert_eq!(ask().unwrap_err().code(), ErrorCode::PoolExhausted);
     rig.kernel().remove_neighbour(&eth0(), "192.0.2.4".parse().unwrap());
     assert_eq!(ask().unwrap().to_string(), "192.0.2.4/29");
     rig.kernel().remove_neighbour(&eth0(), "192.0.2.6".parse().unwrap());
@@ -223,6 +226,6 @@ fn the_hosts_own_new_address_is_not_given_out() {
     rig.kernel().add_host_address("eth0", "192.0.2.3/24".parse().unwrap());
     until("the host's address is known", || in_use() > before);
     let error = join(&rig, "n", Some("192.0.2.3")).unwrap_err();
-    assert!(error.to_string().contains("this host's own address on eth0"), "{error}");
+    assert_error(&error, ErrorCode::AddressInUse, &["this host on eth0"]);
     assert_eq!(join(&rig, "n", None).unwrap(), "192.0.2.4");
 }

@@ -1,11 +1,13 @@
 //! A host that is set to a shared store which does not know what runs here, goes back to its own, and then moves over
 //! as it should. What runs has its network all the time.
 
+use crate::assert_error;
 use crate::rig::cluster::{Cluster, Member};
 use crate::rig::spec;
 use kernel::{Kernel, Place};
 use lab::until;
 use model::EngineKind::Docker;
+use model::ErrorCode;
 use store::Store;
 use store::transfer::{self, Into};
 use trunkline_engine::{EngineEndpoint, EngineNetwork, is_shared_record};
@@ -43,8 +45,8 @@ fn there_and_back_and_over() {
 
     cluster.server.restore(&[]);
     host.stop();
-    let refused = host.try_start().unwrap_err().to_string();
-    assert!(refused.contains("does not have this host's endpoints") && refused.contains("store export"), "{refused}");
+    let refused = host.try_start().unwrap_err();
+    assert_error(&refused, ErrorCode::StoreConflict, &["store export"]);
     host.restart_alone();
     assert_eq!((links(host), host.own()), (before.clone(), own.clone()), "nothing was touched");
     assert_eq!(host.findings(), [""; 0]);
@@ -61,8 +63,8 @@ fn there_and_back_and_over() {
     // What came since is not in the host's own store, which is not gone back to without it.
     let since = host.attach("n", "d").unwrap();
     host.stop();
-    let refused = host.try_start_alone().unwrap_err().to_string();
-    assert!(refused.contains(&format!("attached ({})", since.name)), "{refused}");
+    let refused = host.try_start_alone().unwrap_err();
+    assert_error(&refused, ErrorCode::StoreConflict, &[&format!("({})", since.name)]);
     host.start();
     until("the store answers", || host.reaches());
     assert_eq!(host.own().len(), own.len() + 1);

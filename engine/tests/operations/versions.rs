@@ -1,7 +1,9 @@
 //! Hosts of different versions on one store: what a later one writes, an earlier one neither obeys halfway nor loses.
 
+use crate::assert_error;
 use crate::rig::cluster::Cluster;
 use lab::until;
+use model::ErrorCode;
 use serde_json::{Value, json};
 use store::Txn;
 
@@ -27,9 +29,8 @@ fn what_a_later_version_requires_is_refused_in_words_and_kept_in_the_record() {
     cluster.await_followers();
     b.restart();
     for host in [a, b] {
-        let error = host.attach("n", "x").unwrap_err().to_string();
-        assert!(error.starts_with("network n requires encryption, which Trunkline "), "{error}");
-        assert!(error.ends_with("does not support: upgrade Trunkline on this host"), "{error}");
+        let error = host.attach("n", "x").unwrap_err();
+        assert_error(&error, ErrorCode::Unsupported, &["network n", "encryption", "upgrade"]);
         assert!(host.links_in("x").is_empty());
     }
 

@@ -385,7 +385,12 @@ impl Member {
     }
 
     pub(crate) fn findings(&self) -> Vec<String> {
-        self.engine().check().unwrap().into_iter().map(|f| format!("{} {}: {}", f.object, f.name, f.problem)).collect()
+        self.engine()
+            .check()
+            .unwrap()
+            .into_iter()
+            .map(|f| format!("{} {}: {}", f.object, f.name, f.message()))
+            .collect()
     }
 
     /// This host's own endpoints.

@@ -395,7 +395,7 @@ impl<K: Kernel + 'static> Rig<K> {
     }
 
     pub(crate) fn findings(&self) -> Vec<String> {
-        self.engine.check().unwrap().into_iter().map(|f| format!("{} {}: {}", f.object, f.name, f.problem)).collect()
+        self.engine.check().unwrap().into_iter().map(|f| format!("{} {}: {}", f.object, f.name, f.message())).collect()
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::http::{self, Head};
 use crate::method::Method;
 use crate::{ClientError, ErrorBody, call::Call, error};
+use model::ErrorCode;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -24,7 +25,7 @@ pub fn get(socket: &Path, path: &str, patience: Duration) -> io::Result<Vec<u8>>
     http::body(&mut stream, &head).take(LARGEST).read_to_end(&mut body)?;
     match head.status {
         200..300 => Ok(body),
-        status => Err(io::Error::other(format!("status {status}: {}", String::from_utf8_lossy(&body).trim()))),
+        status => Err(io::Error::other(format!("HTTP status {status}: {}", String::from_utf8_lossy(&body).trim()))),
     }
 }
 
@@ -54,14 +55,7 @@ impl Client {
         if (200..300).contains(&head.status) {
             return serde_json::from_slice(&body).map_err(|error| misread(call, &error));
         }
-        Err(match serde_json::from_slice::<ErrorBody>(&body) {
-            Ok(body) => ClientError::Refused { status: head.status, message: body.error, reason: body.reason },
-            Err(_) => ClientError::Refused {
-                status: head.status,
-                message: format!("the daemon answered {call} with status {}", head.status),
-                reason: None,
-            },
-        })
+        Err(error_response(call, head.status, &body))
     }
 
     /// Makes a call whose answer is one value a line, and hands each to `each` until that returns
@@ -77,9 +71,7 @@ impl Client {
         if !(200..300).contains(&head.status) {
             let mut body = Vec::new();
             http::body(&mut self.stream, &head).read_to_end(&mut body).map_err(|e| self.broken(&e))?;
-            let message = serde_json::from_slice::<ErrorBody>(&body).map(|body| body.error);
-            let message = message.unwrap_or_else(|_| format!("the daemon answered {call} with status {}", head.status));
-            return Err(ClientError::Refused { status: head.status, message, reason: None });
+            return Err(error_response(call, head.status, &body));
         }
         // A descriptor of its own: what waits for the answer is the reader below.
         let stream = self.stream.get_ref().try_clone().map_err(|e| self.broken(&e))?;
@@ -145,6 +137,15 @@ fn is_open(stream: &BufReader<UnixStream>) -> bool {
         read
     };
     stream.buffer().is_empty() && look().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+}
+
+/// Converts a response with an error status into an error.
+fn error_response(call: &impl Display, status: u16, body: &[u8]) -> ClientError {
+    let (message, code) = match serde_json::from_slice::<ErrorBody>(body) {
+        Ok(body) => (body.message(), body.code),
+        Err(_) => (format!("{call} failed with HTTP status {status}"), ErrorCode::InvalidResponse),
+    };
+    ClientError::Refused { status, message, code }
 }
 
 fn broken(socket: &Path, error: &io::Error) -> ClientError {

@@ -1,7 +1,7 @@
 //! What can go wrong between a client and the daemon.
 
 use crate::ErrorBody;
-use model::view::Reason;
+use model::ErrorCode;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// Nobody listens on the socket, or not to us.
-    #[error("cannot reach the daemon at {}: {}; {}", socket.display(), reason(source), remedy(source))]
+    #[error("failed to connect to the daemon at {}: {}; hint: {}", socket.display(), reason(source), remedy(source))]
     Unreachable {
         /// The socket.
         socket: PathBuf,
@@ -24,17 +24,19 @@ pub enum ClientError {
         status: u16,
         /// One line: what failed, on which object, why, what to do.
         message: String,
-        /// The same for programs, where there is more to tell than the status does.
-        reason: Option<Reason>,
+        /// The stable error code.
+        code: ErrorCode,
     },
     /// The daemon ended an answer of many lines before its time, with its own line.
     #[error("{message}")]
     Ended {
         /// One line: what is missing, and why.
         message: String,
+        /// The stable error code.
+        code: ErrorCode,
     },
     /// The connection ended before the answer did.
-    #[error("the daemon at {} ended the connection: {reason}; see its log", socket.display())]
+    #[error("lost the connection to the daemon at {}: {reason}; hint: check the daemon log", socket.display())]
     Broken {
         /// The socket.
         socket: PathBuf,
@@ -42,7 +44,10 @@ pub enum ClientError {
         reason: String,
     },
     /// The answer is none that this program knows.
-    #[error("cannot read the daemon's answer to {call}: {reason}; are client and daemon of one version?")]
+    #[error(
+        "failed to parse the daemon's response to {call}: {reason}; hint: check that the client and the daemon are \
+         the same version"
+    )]
     Answer {
         /// Method and path.
         call: String,
@@ -52,6 +57,16 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Returns the stable code of this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Refused { code, .. } | Self::Ended { code, .. } => *code,
+            Self::Unreachable { .. } if self.is_forbidden() => ErrorCode::PermissionDenied,
+            Self::Unreachable { .. } | Self::Broken { .. } => ErrorCode::DaemonUnreachable,
+            Self::Answer { .. } => ErrorCode::InvalidResponse,
+        }
+    }
+
     /// The HTTP status, if the daemon answered.
     pub fn status(&self) -> Option<u16> {
         match self {
@@ -83,22 +98,22 @@ fn reason(error: &io::Error) -> String {
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "run as root, or as a member of the socket's group, who may do all that root may"
+            "run with sudo, or join the group that owns the socket (this grants root-level access)"
         }
         // Where the package has its unit.
         _ if Path::new("/run/systemd/system").exists()
             && Path::new("/usr/lib/systemd/system/trunkline.service").exists() =>
         {
-            "start it with `systemctl start trunkline`"
+            "start the daemon with `systemctl start trunkline`"
         }
-        _ => "start it with `trunkline daemon`",
+        _ => "start the daemon with `trunkline daemon`",
     }
 }
 
 /// A value of an answer that has one a line. An error of the daemon's is its last.
 pub(crate) fn value<T: DeserializeOwned>(call: &impl ToString, line: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(line).map_err(|error| match serde_json::from_slice(line) {
-        Ok(ErrorBody { error: message, .. }) => ClientError::Ended { message },
+        Ok(body @ ErrorBody { .. }) => ClientError::Ended { message: body.message(), code: body.code },
         Err(_) => ClientError::Answer { call: call.to_string(), reason: error.to_string() },
     })
 }
@@ -124,12 +139,13 @@ mod tests {
         };
         assert_eq!(
             unreachable(2).to_string(),
-            "cannot reach the daemon at /run/x.sock: No such file or directory; start it with `trunkline daemon`"
+            "failed to connect to the daemon at /run/x.sock: No such file or directory; hint: start the daemon with \
+             `trunkline daemon`"
         );
         assert_eq!(
             unreachable(13).to_string(),
-            "cannot reach the daemon at /run/x.sock: Permission denied; \
-             run as root, or as a member of the socket's group, who may do all that root may"
+            "failed to connect to the daemon at /run/x.sock: Permission denied; \
+             hint: run with sudo, or join the group that owns the socket (this grants root-level access)"
         );
     }
 }

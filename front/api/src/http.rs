@@ -58,7 +58,7 @@ fn one_head(from: &mut impl BufRead) -> io::Result<Head> {
     let mut words = status.split(' ');
     let version = words.next().filter(|word| word.starts_with("HTTP/1."));
     let status = words.next().filter(|word| word.len() == 3).and_then(|word| word.parse().ok());
-    let (Some(version), Some(status)) = (version, status) else { return Err(invalid("it speaks no HTTP")) };
+    let (Some(version), Some(status)) = (version, status) else { return Err(invalid("invalid HTTP status line")) };
     let mut head = Head { status, length: Length::Rest, closes: version == "HTTP/1.0" };
     for _ in 0..HEADERS {
         let line = text_line(from)?;
@@ -70,13 +70,13 @@ fn one_head(from: &mut impl BufRead) -> io::Result<Head> {
             head.closes |= head.length == Length::Rest;
             return Ok(head);
         }
-        let (name, value) = line.split_once(':').ok_or_else(|| invalid("a header without a colon"))?;
+        let (name, value) = line.split_once(':').ok_or_else(|| invalid("malformed HTTP header"))?;
         let value = value.trim();
         if name.eq_ignore_ascii_case("content-length") && head.length != Length::Chunked {
-            head.length = Length::Known(value.parse().map_err(|_| invalid("a wrong Content-Length"))?);
+            head.length = Length::Known(value.parse().map_err(|_| invalid("invalid Content-Length"))?);
         } else if name.eq_ignore_ascii_case("transfer-encoding") {
             if !value.eq_ignore_ascii_case("chunked") {
-                return Err(invalid("an unknown Transfer-Encoding"));
+                return Err(invalid("unsupported Transfer-Encoding"));
             }
             head.length = Length::Chunked;
         } else if name.eq_ignore_ascii_case("connection") {
@@ -96,7 +96,7 @@ fn text_line(from: &mut impl BufRead) -> io::Result<String> {
     if line.last() == Some(&b'\r') {
         line.pop();
     }
-    String::from_utf8(line).map_err(|_| invalid("a header that is no text"))
+    String::from_utf8(line).map_err(|_| invalid("HTTP header is not valid UTF-8"))
 }
 
 /// The body that follows a head.
@@ -123,12 +123,12 @@ pub(crate) struct Body<'a, R> {
 impl<R: BufRead> Body<'_, R> {
     fn next_chunk(&mut self) -> io::Result<()> {
         if self.begun && !text_line(self.from)?.is_empty() {
-            return Err(invalid("a chunk longer than it says"));
+            return Err(invalid("HTTP chunk exceeds its declared size"));
         }
         self.begun = true;
         let line = text_line(self.from)?;
         let size = line.split(';').next().unwrap_or_default().trim();
-        self.left = u64::from_str_radix(size, 16).map_err(|_| invalid("a chunk without its length"))?;
+        self.left = u64::from_str_radix(size, 16).map_err(|_| invalid("invalid HTTP chunk size"))?;
         if self.left == 0 {
             // Trailers, and the empty line after them.
             while !text_line(self.from)?.is_empty() {}

@@ -26,7 +26,7 @@ pub mod path;
 pub use client::{Client, get};
 pub use error::ClientError;
 
-use model::view::Reason;
+use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 /// Where the daemon listens unless told otherwise.
@@ -41,12 +41,51 @@ pub const NAMES_SOCKET: &str = "names.sock";
 /// The largest request body taken, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
 
-/// The body of a failed request; or the last line of an answer that ends before its time.
+/// The body of an error response, or the last line of a stream that ended early.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ErrorBody {
-    /// One line: what failed, on which object, why, what to do.
+    /// A one-line description of what failed and why. The wording may change between versions.
     pub error: String,
-    /// Why, for programs, where there is more to tell than the status does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<Reason>,
+    /// A stable identifier for the cause.
+    #[serde(default)]
+    pub code: ErrorCode,
+    /// A suggested fix, or null if there is none.
+    #[serde(default)]
+    pub hint: Option<String>,
+}
+
+impl ErrorBody {
+    /// Creates a body from a message that may end in a hint. Replaces control characters with spaces.
+    pub fn new(code: ErrorCode, message: &str) -> Self {
+        let message = message.replace(char::is_control, " ");
+        let (error, hint) = model::split_hint(&message);
+        Self { error: error.to_owned(), code, hint }
+    }
+
+    /// Returns the error and its hint as one line.
+    pub fn message(&self) -> String {
+        model::join_hint(&self.error, self.hint.as_deref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn error_body_has_separate_code_and_hint_fields() {
+        assert_eq!(
+            json!(ErrorBody::new(ErrorCode::Busy, "a\nb; hint: c")),
+            json!({"error": "a b", "code": "busy", "hint": "c"})
+        );
+        assert_eq!(json!(ErrorBody::new(ErrorCode::Busy, "a")), json!({"error": "a", "code": "busy", "hint": null}));
+    }
+
+    #[test]
+    fn error_body_from_an_older_daemon_is_accepted() {
+        let body: ErrorBody = serde_json::from_value(json!({"error": "a", "reason": "no_namespace"})).unwrap();
+        assert_eq!(body, ErrorBody::new(ErrorCode::Unknown, "a"));
+    }
 }

@@ -1,6 +1,8 @@
 //! The API's paths, as the daemon's router writes them: `{reference}` stands for a name, an
 //! identifier (in full, or the 12 digits that listings show), percent-encoded (RFC 3986 section 2.1).
 
+/// GET: the OpenAPI document.
+pub const OPENAPI: &str = "/v1/openapi.json";
 /// GET: [`model::view::VersionView`].
 pub const VERSION: &str = "/v1/version";
 /// GET: [`model::view::Status`].

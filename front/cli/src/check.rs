@@ -10,7 +10,7 @@ use model::view::{Finding, PeerCheck};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Test the network to every other host: gossip's and VXLAN's ports, the path MTU, TCP
+    /// Test connectivity to every other host: gossip and VXLAN ports, path MTU and TCP through the tunnel
     #[arg(long)]
     peers: bool,
     #[command(flatten)]
@@ -18,48 +18,62 @@ pub(crate) struct Args {
 }
 
 impl Filtered for Finding {
-    const KEYS: &'static [&'static str] = &["object", "name"];
+    const KEYS: &'static [&'static str] = &["object", "name", "code"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
-        if key == "object" { self.object == value } else { self.name.contains(value) }
+        match key {
+            "object" => self.object == value,
+            "code" => self.code.as_str() == value,
+            _ => self.name.contains(value),
+        }
     }
 }
 
 impl Row for Finding {
-    const HEADERS: &'static [&'static str] = &["OBJECT", "NAME", "FINDING"];
-    const NONE: &'static str = "all is as declared";
+    const HEADERS: &'static [&'static str] = &["OBJECT", "NAME", "CODE", "FINDING"];
+    const NONE: &'static str = "No findings match the filter.";
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        vec![self.object.clone(), self.name.clone(), self.problem.clone()]
+        vec![self.object.clone(), self.name.clone(), self.code.to_string(), self.problem.clone()]
     }
 
     fn key(&self) -> &str {
         &self.name
     }
+
+    fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
 }
 
 impl Filtered for PeerCheck {
-    const KEYS: &'static [&'static str] = &["host", "check", "ok"];
+    const KEYS: &'static [&'static str] = &["host", "check", "ok", "code"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "host" => self.host == value,
             "check" => self.check == value,
+            "code" => self.code.is_some_and(|code| code.as_str() == value),
             _ => self.ok.to_string() == value,
         }
     }
 }
 
 impl Row for PeerCheck {
-    const HEADERS: &'static [&'static str] = &["HOST", "CHECK", "RESULT", "DETAIL"];
+    const HEADERS: &'static [&'static str] = &["HOST", "CHECK", "RESULT", "CODE", "DETAIL"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let result = if self.ok { "ok" } else { "failed" };
-        vec![self.host.clone(), self.check.clone(), result.into(), self.detail.clone()]
+        let code = self.code.map_or("-", |code| code.as_str());
+        vec![self.host.clone(), self.check.clone(), result.into(), code.into(), self.detail.clone()]
     }
 
     fn key(&self) -> &str {
         &self.check
+    }
+
+    fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
     }
 }
 
@@ -77,7 +91,44 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         return peers(args, session);
     }
     let findings = session.daemon()?.send(&call::check())?;
+    if findings.is_empty() {
+        args.listing.print_or("No configuration problems found. Connectivity was not tested.", &findings)?;
+        return Ok(0);
+    }
     args.listing.print(&findings)?;
-    // Each says itself what helps, where anything does.
-    if findings.is_empty() { Ok(0) } else { Err(Error::Problems(findings.len())) }
+    Err(Error::Problems(findings.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::filter::Filters;
+    use crate::listing::table_with_hints;
+    use model::FindingCode;
+
+    fn findings() -> [Finding; 2] {
+        [
+            Finding::new(FindingCode::ParentDown, "network", "lan", "down; hint: bring it up"),
+            Finding::new(FindingCode::UnusedPool, "pool", "p", "unused"),
+        ]
+    }
+
+    #[test]
+    fn hint_is_printed_below_its_row() {
+        let table = table_with_hints(&findings().each_ref()).unwrap();
+        let expected = [
+            "OBJECT    NAME      CODE          FINDING",
+            "network   lan       parent_down   down",
+            "  hint: bring it up",
+            "pool      p         unused_pool   unused",
+        ];
+        assert_eq!(table.lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn filter_selects_by_code() {
+        let arguments = ["code=unused_pool".to_owned()];
+        let filters = Filters::parse::<Finding>(&arguments).unwrap();
+        assert_eq!(findings().map(|finding| filters.pass(&finding)), [false, true]);
+    }
 }

@@ -36,7 +36,7 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Error> {
     found.ok_or_else(|| Error::Value {
         what: "time",
         text: text.into(),
-        expected: "seconds since 1970, a time such as 2026-11-22T01:23:45Z, or an age such as 10m expected".into(),
+        expected: "expected a timestamp (2026-11-22T01:23:45Z), Unix time or a relative time (10m)".into(),
     })
 }
 

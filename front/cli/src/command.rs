@@ -9,11 +9,12 @@ use crate::{
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 
-/// Real networks for containers and plain processes: macvlan, ipvlan, 802.1Q trunks and VXLAN overlays
+/// Connect containers and processes to your LAN, to VLANs and to multi-host overlay networks
 #[derive(Debug, Parser)]
 #[command(name = "trunkline", version, subcommand_required = true, arg_required_else_help = true)]
 pub(crate) struct Cli {
-    /// The daemon's socket; whoever may open it may do all that root may
+    /// Path to the daemon's API socket. Access to this socket is equivalent to root access [default:
+    /// /run/trunkline/trunkline.sock]
     #[arg(
         long,
         global = true,
@@ -30,54 +31,88 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the daemon
+    ///
+    /// The daemon manages networks and IP addresses and serves the API. Containers stay connected while it is stopped.
+    /// The Debian package runs it as `trunkline.service`.
+    ///
+    /// Flags override environment variables, which override the configuration file. See trunkline.toml(5).
     Daemon(Box<daemon::Args>),
-    /// Answer containers' questions for names
+    /// Run the DNS server
+    ///
+    /// The server resolves container names on networks created with `-o dns=true` and forwards all other queries to
+    /// upstream servers. A container named `web` on the network `lan` resolves as `web`, `web.lan` and
+    /// `web.lan.internal`. The Debian package runs the server as `trunkline-dns.service`.
     Dns(dns::Args),
     /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
     Network(network::Command),
-    /// Run a command in a fresh network namespace
+    /// Run a command in a new network namespace
+    ///
+    /// The command and its namespace are called a sandbox. The command is a program on this host, not a container
+    /// image, and it uses the host's file system. It keeps running when the daemon restarts, but is not restarted after
+    /// a reboot.
     Run(run::Args),
-    /// List the processes of `run`
+    /// List sandboxes (commands started with `trunkline run`)
+    ///
+    /// To see Docker, Podman and CNI containers as well, use `trunkline endpoint ls`.
     Ps(ps::Args),
-    /// Run a command in the namespace of a running process
+    /// Run a command in a running sandbox
+    ///
+    /// For a Docker or Podman container, use `docker exec` or `podman exec` instead.
     Exec(exec::Args),
-    /// Print the output of a detached process
+    /// Show the output of a detached sandbox
     Logs(logs::Args),
-    /// Stop running processes
+    /// Stop one or more sandboxes
     Stop(stop::Args),
-    /// Remove ended processes from the list
+    /// Remove one or more stopped sandboxes
     Rm(rm::Args),
-    /// Links that networks can attach to
+    /// Show parent interfaces
     #[command(subcommand, arg_required_else_help = true)]
     Parent(parent::Command),
-    /// Endpoints of all networks
+    /// Show endpoints (connections between containers and networks)
     #[command(subcommand, arg_required_else_help = true)]
     Endpoint(endpoint::Command),
-    /// The peers of an overlay: the store's view, the kernel's tables, and what differs
+    /// List the remote endpoints of an overlay network
+    ///
+    /// Each endpoint in the store is compared with the kernel's neighbor table and forwarding database (FDB). The DRIFT
+    /// column shows any difference.
     Peers(peers::Args),
-    /// Hosts that share the store
+    /// Manage the hosts in a cluster
     #[command(subcommand, arg_required_else_help = true)]
     Host(host::Command),
-    /// Carry networks, endpoints and claims from one store to another
+    /// Back up, restore or migrate the store
+    ///
+    /// The store holds networks, endpoints and IP address allocations. It is either embedded (a file on this host) or
+    /// shared between hosts (etcd or Consul).
     #[command(subcommand, arg_required_else_help = true)]
     Store(store::Command),
-    /// Print what happens, as it happens
+    /// Stream events from the daemon
     Events(events::Args),
-    /// Show the daemon at a glance
+    /// Show the status of the daemon and the store
     #[command(alias = "info")]
     Status(status::Args),
-    /// Print the versions of this program and of the daemon
+    /// Show the client and daemon versions
     Version,
-    /// Find what is broken, or test the network between hosts
+    /// Diagnose configuration problems or test connectivity between hosts
+    ///
+    /// By default, this command compares the state of this host with the store and reports each problem with a code. It
+    /// does not test connectivity between containers.
     Check(check::Args),
-    /// Clean up leftovers
+    /// Remove orphaned endpoints and other leftover resources
+    ///
+    /// This cleans up after containers that no longer exist and after interrupted operations.
     Gc(gc::Args),
-    /// Let container engines find Trunkline
+    /// Register Trunkline with Docker, Podman or a CNI runtime
+    ///
+    /// The Debian package already sets up Docker and Podman. Use this command for CNI runtimes, or if you installed
+    /// Trunkline without the package. It is safe to run more than once and never overwrites unrelated files.
+    ///
+    /// If Trunkline's systemd units are installed, `--docker` enables the plugin sockets and restarts the Trunkline
+    /// daemon, which does not interrupt container traffic. Docker is never restarted.
     Install(install::Args),
-    /// Print the completions of a shell
+    /// Generate a shell completion script
     Completions(document::CompletionArgs),
-    /// Write the man pages into a directory
+    /// Generate the man pages
     Man(document::ManArgs),
 }
 

@@ -5,7 +5,6 @@ use ::daemon::{Config, Flags};
 use std::path::Path;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "A flag wins over the environment, the environment over the file.")]
 pub(crate) struct Args {
     #[command(flatten)]
     flags: Flags,

@@ -10,7 +10,7 @@ use model::view::{EndpointView, Health};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// List the endpoints of all networks
+    /// List the endpoints of all networks, with their IP and MAC addresses
     #[command(visible_alias = "list")]
     Ls(Args),
 }
@@ -67,7 +67,7 @@ impl Row for EndpointView {
 pub(crate) fn health(health: &Health) -> String {
     match health {
         Health::Ready => "ready".into(),
-        Health::Degraded { reason } => format!("degraded: {reason}"),
+        Health::Degraded { code, reason, .. } => format!("degraded: {reason} [{code}]"),
     }
 }
 

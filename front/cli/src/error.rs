@@ -1,5 +1,6 @@
 //! What can go wrong in a command, and the exit code that tells it.
 
+use model::ErrorCode;
 use std::{io, path::PathBuf};
 
 /// A command that failed. Its message is one line.
@@ -9,7 +10,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Client(#[from] api::ClientError),
     /// The daemon answers on the socket that everybody may open alone.
-    #[error("this needs root, or a member of the group of {}, who may do all that root may", socket.display())]
+    #[error("permission denied on {}; hint: run the command with sudo", socket.display())]
     NeedsRoot {
         /// The API's socket.
         socket: PathBuf,
@@ -21,7 +22,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Dns(#[from] ::dns::Error),
     /// Writing to standard output.
-    #[error("cannot write the output: {0}")]
+    #[error("failed to write output: {0}")]
     Output(#[from] io::Error),
     /// A value of the command line that only its command can judge.
     #[error("invalid {what} {text:?}: {expected}")]
@@ -34,7 +35,7 @@ pub(crate) enum Error {
         expected: String,
     },
     /// A file, directory or device.
-    #[error("cannot {operation} {}: {source}", path.display())]
+    #[error("failed to {operation} {}: {source}", path.display())]
     File {
         /// What was tried.
         operation: &'static str,
@@ -44,13 +45,13 @@ pub(crate) enum Error {
         source: io::Error,
     },
     /// A file that is not written over.
-    #[error("{} is there already, and is not written over: remove it, or give another name", path.display())]
+    #[error("{} already exists; hint: remove it or choose another file name", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
     /// A step in making, joining or ending a process.
-    #[error("cannot {operation}: {source}")]
+    #[error("failed to {operation}: {source}")]
     Process {
         /// What was tried, on what.
         operation: String,
@@ -61,13 +62,13 @@ pub(crate) enum Error {
     #[error("{0}")]
     Preparation(String),
     /// The command does not exist.
-    #[error("cannot run {command}: command not found on this machine (its own programs are run, not images)")]
+    #[error("failed to run {command}: command not found; hint: specify a program on this host, not an image")]
     CommandNotFound {
         /// As written.
         command: String,
     },
     /// The command exists, and cannot be executed.
-    #[error("cannot run {command}: {reason}")]
+    #[error("failed to run {command}: {reason}")]
     CommandNotExecutable {
         /// As written.
         command: String,
@@ -75,7 +76,7 @@ pub(crate) enum Error {
         reason: String,
     },
     /// A sandbox whose process is not there (any more).
-    #[error("sandbox {name} does not run: {remedy}")]
+    #[error("sandbox {name} is not running; hint: {remedy}")]
     NotRunning {
         /// Its name.
         name: String,
@@ -83,13 +84,13 @@ pub(crate) enum Error {
         remedy: &'static str,
     },
     /// A sandbox without a log.
-    #[error("sandbox {name} has no log: it was not run with --detach")]
+    #[error("sandbox {name} has no log because it was started without --detach")]
     NoLog {
         /// Its name.
         name: String,
     },
     /// A sandbox that did not end when told to.
-    #[error("sandbox {name} did not end within {seconds} s of SIGKILL: its process {pid} hangs in the kernel")]
+    #[error("sandbox {name} did not exit within {seconds}s of SIGKILL: process {pid} is blocked in the kernel")]
     Hangs {
         /// Its name.
         name: String,
@@ -99,7 +100,7 @@ pub(crate) enum Error {
         seconds: u64,
     },
     /// All but the last of several failures have been printed; this is the count.
-    #[error("{failed} of {all} failed")]
+    #[error("{failed} of {all} operations failed")]
     Several {
         /// How many failed.
         failed: usize,
@@ -108,8 +109,8 @@ pub(crate) enum Error {
     },
     /// `peers --check` found differences.
     #[error(
-        "{drifted} of {all} peers of network {network} differ from the store: the daemon mends them within seconds; \
-         if not, see its log"
+        "{drifted} of {all} peers of network {network} differ from the store; hint: the daemon normally repairs this \
+         within seconds; if it does not, see `journalctl -u trunkline`"
     )]
     Drift {
         /// The overlay.
@@ -131,19 +132,19 @@ pub(crate) enum Error {
     #[error(transparent)]
     Store(#[from] store::Error),
     /// An import that was refused, or broke off.
-    #[error("cannot import: {reason}{remedy}", remedy = if reason.contains("merge") { " (--merge)" } else { "" })]
+    #[error("failed to import: {reason}")]
     Import {
         /// The store's reason.
         reason: String,
     },
     /// `install` found something else where a file of its own belongs.
-    #[error("{} is not Trunkline's: move it away first", path.display())]
+    #[error("{} already exists and was not created by Trunkline; hint: move or remove it first", path.display())]
     InTheWay {
         /// The path.
         path: PathBuf,
     },
     /// `install` without the program that it is to make known.
-    #[error("there is no {name} in {directories}: say where it is with --lib DIR")]
+    #[error("{name} not found in {directories}; hint: specify its directory with --lib DIR")]
     NoPlugin {
         /// The program.
         name: &'static str,
@@ -156,11 +157,37 @@ pub(crate) enum Error {
 }
 
 impl Error {
+    /// Returns the stable code, or `None` for a summary of failures that were already printed.
+    fn error_code(&self) -> Option<ErrorCode> {
+        Some(match self {
+            Self::Client(error) => error.code(),
+            Self::Daemon(error) => error.code(),
+            Self::Store(error) => engine::store_error_code(error),
+            Self::NeedsRoot { .. } => ErrorCode::PermissionDenied,
+            Self::Value { .. } | Self::NoLog { .. } => ErrorCode::InvalidArgument,
+            Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {
+                ErrorCode::IoError
+            }
+            Self::Exists { .. } | Self::InTheWay { .. } => ErrorCode::FileExists,
+            Self::Preparation(_) | Self::CommandNotFound { .. } | Self::CommandNotExecutable { .. } => {
+                ErrorCode::CommandFailed
+            }
+            Self::NotRunning { .. } => ErrorCode::SandboxNotRunning,
+            Self::Hangs { .. } => ErrorCode::SandboxRunning,
+            Self::Import { .. } => ErrorCode::StoreError,
+            Self::Drift { .. } => ErrorCode::CheckFailed,
+            Self::Several { .. } | Self::Underlay { .. } | Self::Problems(_) => return None,
+        })
+    }
+
     /// The line for standard error; none where the reader of our output has simply gone.
     pub(crate) fn line(&self) -> Option<String> {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => None,
-            _ => Some(crate::output::one_line(&self.to_string())),
+            _ => {
+                let line = crate::output::one_line(&self.to_string());
+                Some(self.error_code().map(|code| code.annotate(&line)).unwrap_or(line))
+            }
         }
     }
 

@@ -10,19 +10,20 @@ use std::time::Duration;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Keep printing new events (the default); --until stops
+    /// Keep streaming new events (the default unless `--until` is set)
     #[arg(long, conflicts_with = "until")]
     follow: bool,
-    /// Begin with what happened since: seconds since 1970, 2026-11-22T01:23:45Z, or an age such as 10m
+    /// Show events since this time: a timestamp such as `2026-11-22T01:23:45Z`, Unix time in seconds, or a relative
+    /// time such as `10m`
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// End there: a time as for --since, or `now`
+    /// Stop at this time: `now` or any format that `--since` accepts
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Print only what matches: object, action, id, name, or an attribute
+    /// Filter the events (`--help` lists the keys)
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// table: a line of text an event; json: an object a line
+    /// Output format; both formats print one event per line
     #[arg(long, default_value = "table")]
     format: Style,
 }

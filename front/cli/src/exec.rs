@@ -23,16 +23,16 @@ use std::process::Command;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Accepted for compatibility; no effect
+    /// Ignored; accepted for compatibility with `docker exec`
     #[arg(short, long)]
     interactive: bool,
-    /// Accepted for compatibility; no effect
+    /// Ignored; accepted for compatibility with `docker exec`
     #[arg(short, long)]
     tty: bool,
-    /// Name or identifier of a running process of `run`
+    /// Sandbox name or ID
     #[arg(value_name = "SANDBOX", add = crate::complete::running_sandboxes())]
     sandbox: String,
-    /// The command and its arguments
+    /// Command to run, followed by its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let sandbox = session.daemon()?.send(&call::sandbox(&args.sandbox))?;
     let process = Process::of(&sandbox).ok_or(Error::NotRunning {
         name: sandbox.name.clone(),
-        remedy: "run it again, or look at `trunkline ps -a`",
+        remedy: "check its exit status with `trunkline ps -a`",
     })?;
     let directory = std::env::current_dir().ok();
     let failed =
@@ -49,11 +49,11 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let namespaces = Namespaces::of(&sandbox).map_err(failed)?;
     // The files were opened by the pid: that was still the same process, or else it has ended.
     if process.has_ended() {
-        return Err(failed(io::Error::other("its process has just ended")));
+        return Err(failed(io::Error::other("the process has exited")));
     }
     if namespaces.mounts.is_none() {
         let name = &sandbox.name;
-        output::warn(&format!("the mounts of sandbox {name} are not root's: the command sees this host's files"));
+        output::warn(&format!("sandbox {name} has an untrusted mount namespace; using the host's file system"));
     }
     namespaces.enter().map_err(failed)?;
     // The change moved us to the root directory.
@@ -85,7 +85,7 @@ impl Namespaces {
         let network = open("net")?;
         let found = network.metadata()?;
         if (found.dev(), found.ino()) != (sandbox.namespace.device, sandbox.namespace.inode) {
-            return Err(io::Error::other("its process has moved to another network namespace"));
+            return Err(io::Error::other("the process has moved to another network namespace"));
         }
         let registered = sandbox.uid == 0 || sandbox.uid == rustix::process::geteuid().as_raw();
         let mounts = open("mnt")?;

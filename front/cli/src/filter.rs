@@ -23,9 +23,9 @@ impl Filters {
         let mut filters = BTreeMap::<_, Vec<_>>::new();
         for text in texts {
             let wrong = |expected| Error::Value { what: "filter", text: text.clone(), expected };
-            let (key, value) = text.split_once('=').ok_or_else(|| wrong("KEY=VALUE expected".into()))?;
+            let (key, value) = text.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE".into()))?;
             if !T::KEYS.contains(&key) {
-                return Err(wrong(format!("known keys are {}", T::KEYS.join(", "))));
+                return Err(wrong(format!("valid keys are {}", T::KEYS.join(", "))));
             }
             filters.entry(key.to_owned()).or_default().push(value.to_owned());
         }
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn wrong_filters() {
         let error = Filters::parse::<Thing>(&["colour=red".into()]).unwrap_err().to_string();
-        assert_eq!(error, "invalid filter \"colour=red\": known keys are name, label");
+        assert_eq!(error, "invalid filter \"colour=red\": valid keys are name, label");
         assert!(Filters::parse::<Thing>(&["name".into()]).is_err());
     }
 }

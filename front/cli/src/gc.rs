@@ -1,13 +1,16 @@
 //! `trunkline gc`.
 
 use crate::error::Error;
-use crate::listing::Listing;
+use crate::listing::{Format, Listing};
+use crate::output;
 use crate::session::Session;
 use api::call;
 
 #[derive(Debug, clap::Args)]
+// A filter cannot limit what the daemon removes, so accepting one in a real run would be misleading.
+#[command(mut_arg("filter", |filter| filter.requires("dry_run")))]
 pub(crate) struct Args {
-    /// Print what would be removed
+    /// Show what would be removed without removing it
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -16,6 +19,15 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let collected = session.daemon()?.send(&call::gc(args.dry_run))?;
-    args.listing.print_or("nothing is left over; `trunkline check` tells what is not as declared", &collected)?;
+    if collected.is_empty() {
+        args.listing.print_or("Nothing to clean up.", &collected)?;
+        return Ok(0);
+    }
+    args.listing.print(&collected)?;
+    if matches!(args.listing.format, Format::Table) && !args.listing.quiet {
+        let action = if args.dry_run { "Would clean up" } else { "Cleaned up" };
+        let noun = if collected.len() == 1 { "resource" } else { "resources" };
+        output::line(&format!("{action} {} {noun}.", collected.len()))?;
+    }
     Ok(0)
 }

@@ -11,10 +11,13 @@ use model::view::{HostState, HostView};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// List the hosts that share the store; `*` is the one that answers
+    /// List the hosts in the cluster
+    ///
+    /// An asterisk marks this host. The status is `alive` if the host's daemon is connected to the store, `unknown` if
+    /// it is not, and `failed` if the host itself has also stopped responding.
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Free what dead hosts held
+    /// Remove failed hosts and release their IP addresses
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
 }
@@ -27,10 +30,10 @@ pub(crate) struct ListArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
-    /// Also if only the host's daemon is away: addresses of containers that run there are given to others
+    /// Remove a host whose status is `unknown`. This releases IP addresses that its containers may still be using
     #[arg(short, long)]
     force: bool,
-    /// Names or identifiers
+    /// Host names or IDs
     #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
     hosts: Vec<String>,
 }

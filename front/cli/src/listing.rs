@@ -28,7 +28,7 @@ impl FromStr for Format {
             "json" => Ok(Self::Json),
             _ if text.starts_with("table ") => text[6..].trim_start().parse().map(Self::Columns),
             _ if text.contains("{{") => text.parse().map(Self::Template),
-            _ => Err("table, json or a template such as '{{.Name}}' expected".into()),
+            _ => Err("expected table, json or a template such as '{{.Name}}'".into()),
         }
     }
 }
@@ -36,13 +36,13 @@ impl FromStr for Format {
 /// The flags of every listing.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Listing {
-    /// Print identifiers only
+    /// Print only IDs or names
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Print only what matches
+    /// Filter the output (`--help` lists the keys)
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<String>,
-    /// table, json (one array), a template such as '{{.Name}}', or 'table {{.Name}}\t{{.Driver}}'
+    /// Output format: `table`, `json` or a template
     #[arg(long, default_value = "table")]
     pub(crate) format: Format,
 }
@@ -60,6 +60,11 @@ pub(crate) trait Row: Serialize + Filtered {
 
     /// What `-q` prints.
     fn key(&self) -> &str;
+
+    /// Returns the advice to print below the row in a table.
+    fn hint(&self) -> Option<&str> {
+        None
+    }
 }
 
 impl Listing {
@@ -85,13 +90,23 @@ impl Listing {
             }
             // A head without a table says nothing.
             Format::Table if rows.is_empty() && !none.is_empty() => output::line(none),
-            Format::Table => {
-                let now = clock::now();
-                let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
-                output::text(&output::table(T::HEADERS, &cells)?)
-            }
+            Format::Table => output::text(&table_with_hints(&rows)?),
         }
     }
+}
+
+/// Formats rows as a table. Each hint goes on its own line and does not affect the column widths.
+pub(crate) fn table_with_hints<T: Row>(rows: &[&T]) -> Result<String, Error> {
+    let now = clock::now();
+    let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
+    let table = output::table(T::HEADERS, &cells)?;
+    // The first line is the header.
+    let hints = std::iter::once(None).chain(rows.iter().map(|row| row.hint()));
+    let lines = table.lines().zip(hints).map(|(line, hint)| match hint {
+        Some(hint) => format!("{line}\n  hint: {}\n", output::one_line(hint)),
+        None => format!("{line}\n"),
+    });
+    Ok(lines.collect())
 }
 
 /// JSON as every command prints it.

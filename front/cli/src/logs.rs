@@ -12,13 +12,13 @@ use std::time::Duration;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Go on with what is printed, until the process ends
+    /// Keep streaming output until the command exits
     #[arg(short, long)]
     follow: bool,
-    /// Begin with the last lines, so many
+    /// Number of lines to show from the end of the log
     #[arg(short = 'n', long, value_name = "LINES")]
     tail: Option<usize>,
-    /// Name or identifier
+    /// Sandbox name or ID
     #[arg(value_name = "SANDBOX", add = crate::complete::sandboxes())]
     sandbox: String,
 }

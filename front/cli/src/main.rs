@@ -17,6 +17,7 @@ mod events;
 mod exec;
 mod filter;
 mod gc;
+mod help;
 mod host;
 mod install;
 mod listing;
@@ -28,6 +29,8 @@ mod parent;
 mod peers;
 mod process;
 mod ps;
+#[cfg(test)]
+mod reference;
 mod rm;
 mod run;
 mod session;
@@ -37,7 +40,7 @@ mod store;
 mod template;
 mod version;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -47,7 +50,7 @@ fn main() -> ExitCode {
     }
     // A shell that asks what may come next.
     clap_complete::CompleteEnv::with_factory(command::Cli::command).complete();
-    let cli = command::Cli::parse();
+    let cli = command::Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit());
     let failure = cli.failure();
     match command::dispatch(cli) {
         Ok(code) => ExitCode::from(code),

@@ -1,12 +1,10 @@
-//! `KEY=VALUE` arguments, and what the table of driver options gives to help, man pages and completions.
+//! `KEY=VALUE` arguments, and what the table of driver options gives to completions.
 
 use crate::error::Error;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
-use model::DriverKind;
 use model::option::{DriverOption, TABLE};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fmt::Write;
 
 /// Reads `KEY=VALUE` (or `KEY`: an empty value). The same key twice with different values is an error.
 pub(crate) fn pairs(what: &'static str, texts: &[String]) -> Result<BTreeMap<String, String>, Error> {
@@ -15,38 +13,14 @@ pub(crate) fn pairs(what: &'static str, texts: &[String]) -> Result<BTreeMap<Str
         let wrong = |expected: String| Error::Value { what, text: text.clone(), expected };
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         if key.is_empty() {
-            return Err(wrong("KEY=VALUE expected".into()));
+            return Err(wrong("expected KEY=VALUE".into()));
         }
         match found.insert(key.to_owned(), value.to_owned()) {
-            Some(other) if other != value => return Err(wrong(format!("{key} is given twice, first with {other:?}"))),
+            Some(other) if other != value => return Err(wrong(format!("{key} is already set to {other:?}"))),
             _ => {}
         }
     }
     Ok(found)
-}
-
-/// The options of the drivers that there are.
-pub(crate) fn known() -> impl Iterator<Item = &'static DriverOption> {
-    TABLE.iter().filter(|option| option.drivers.iter().any(|driver| driver.parse::<DriverKind>().is_ok()))
-}
-
-/// The driver options as the last part of a long help text.
-pub(crate) fn help() -> String {
-    let mut text = String::from("Driver options (-o KEY=VALUE):\n");
-    for option in known() {
-        // Writing to a String cannot fail.
-        let _ = writeln!(text, "  {}={}", option.key, option.values);
-        let _ = writeln!(text, "          {} ({})", option.help, drivers(option).join(", "));
-        if let Some(docker) = option.docker {
-            let _ = writeln!(text, "          also: {docker}");
-        }
-    }
-    text.push_str("\nAn option of another driver is ignored with a warning; one that no driver knows is an error.");
-    text
-}
-
-fn drivers(option: &DriverOption) -> Vec<&'static str> {
-    option.drivers.iter().copied().filter(|driver| driver.parse::<DriverKind>().is_ok()).collect()
 }
 
 /// Takes any `KEY=VALUE`, and tells completions the known ones.
@@ -64,9 +38,9 @@ impl TypedValueParser for DriverOptionParser {
     ) -> Result<String, clap::Error> {
         let given = StringValueParser::new().parse_ref(command, argument, value)?;
         // `-o parent eth0`; a switch may stand alone, as with Docker.
-        match known().find(|option| option.key == given && !option.values.contains("true")) {
+        match TABLE.iter().find(|option| option.key == given && !option.is_boolean()) {
             Some(option) => {
-                let text = format!("option {0} wants a value: -o {0}=VALUE\n", option.key);
+                let text = format!("option {0} requires a value, as in -o {0}=VALUE\n", option.key);
                 Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, text).with_cmd(command))
             }
             None => Ok(given),
@@ -74,7 +48,7 @@ impl TypedValueParser for DriverOptionParser {
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        Some(Box::new(known().flat_map(values)))
+        Some(Box::new(TABLE.iter().flat_map(values)))
     }
 }
 
@@ -96,15 +70,6 @@ mod tests {
         assert_eq!(found["a"], "1");
         assert_eq!((found["b"].as_str(), found["c"].as_str()), ("", "x=y"));
         assert!(read(&["=1"]).is_err());
-        assert_eq!(
-            read(&["a=1", "a=2"]).unwrap_err().to_string(),
-            "invalid option \"a=2\": a is given twice, first with \"1\""
-        );
-    }
-
-    #[test]
-    fn help_has_every_option() {
-        let text = help();
-        assert!(known().all(|o| text.contains(&format!("  {}=", o.key)) && text.contains(o.help)));
+        assert_eq!(read(&["a=1", "a=2"]).unwrap_err().to_string(), "invalid option \"a=2\": a is already set to \"1\"");
     }
 }

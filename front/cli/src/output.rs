@@ -107,12 +107,20 @@ pub(crate) fn text(text: &str) -> Result<(), Error> {
 /// Prints `trunkline: …` on standard error.
 pub(crate) fn complain(line: &str) {
     // Nobody is left to be told when that fails.
-    let _ = writeln!(io::stderr(), "trunkline: {}", visible(line));
+    let _ = writeln!(io::stderr(), "trunkline: {}", with_hint_line(line));
 }
 
 /// Prints `warning: …` on standard error.
 pub(crate) fn warn(line: &str) {
-    let _ = writeln!(io::stderr(), "warning: {}", visible(&one_line(line)));
+    let _ = writeln!(io::stderr(), "warning: {}", with_hint_line(line));
+}
+
+/// Sanitizes a message and moves its hint, if any, to a second line.
+fn with_hint_line(message: &str) -> String {
+    match model::split_hint(&visible(&one_line(message))) {
+        (problem, Some(hint)) => format!("{problem}\nhint: {hint}"),
+        (problem, None) => problem.to_owned(),
+    }
 }
 
 /// The text without line ends, and the kernel's words without Rust's "(os error 2)".
@@ -192,6 +200,12 @@ mod tests {
         let text = visible_json(serde_json::to_string(value).unwrap());
         assert_eq!(visible(&text), text);
         assert_eq!(serde_json::from_str::<String>(&text).unwrap(), value);
+    }
+
+    #[test]
+    fn hint_gets_its_own_sanitized_line() {
+        assert_eq!(with_hint_line("a\nb [busy]; hint: c\u{1b}"), "a b [busy]\nhint: c\\u{1b}");
+        assert_eq!(with_hint_line("a"), "a");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use model::view::ParentView;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// List the links that networks can attach to
+    /// List the host interfaces that can be used with `-o parent`
     #[command(visible_alias = "list")]
     Ls(Args),
 }
@@ -41,7 +41,7 @@ impl Row for ParentView {
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let list = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join(",") };
         let notes = match (self.provisioned, self.warnings.len()) {
-            (true, 0) => "made by trunkline".into(),
+            (true, 0) => "created by trunkline".into(),
             (false, 0) => "-".into(),
             (_, 1) => "1 warning".into(),
             (_, n) => format!("{n} warnings"),

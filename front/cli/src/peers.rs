@@ -10,12 +10,12 @@ use model::view::PeerView;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Fail if anything differs
+    /// Exit with status 1 if the kernel's tables differ from the store
     #[arg(long)]
     check: bool,
     #[command(flatten)]
     listing: Listing,
-    /// The overlay's name or identifier
+    /// Overlay network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
 }

@@ -11,7 +11,7 @@ use model::{SandboxStatus, Timestamp};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Show those that ended, too
+    /// Include sandboxes that have exited
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]

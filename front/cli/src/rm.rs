@@ -12,10 +12,10 @@ use std::time::Instant;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Kill those that run
+    /// Kill the sandbox first if it is running
     #[arg(short, long)]
     force: bool,
-    /// Names or identifiers
+    /// Sandbox names or IDs
     #[arg(required = true, value_name = "SANDBOX", add = crate::complete::sandboxes())]
     sandboxes: Vec<String>,
 }

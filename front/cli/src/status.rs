@@ -4,11 +4,11 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::{listing, output};
 use api::call;
-use model::view::{Health, MemberView, Status, StoreState};
+use model::view::{Finding, Health, MemberView, Status, StoreState};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// table (text) or json (one object)
+    /// Output format
     #[arg(long, default_value = "table")]
     format: Style,
 }
@@ -39,27 +39,40 @@ fn text(status: &Status) -> String {
     ];
     if let Some(host) = &status.host {
         let vtep = host.vtep.map_or_else(|| "none".into(), |vtep| vtep.to_string());
-        lines.insert(2, format!("Host:        {} ({}), vtep {vtep}", host.name, host.id.short()));
+        lines.insert(2, format!("Host:        {} ({}), VTEP {vtep}", host.name, host.id.short()));
     }
-    let module = |(name, health): (&String, &Health)| match health {
-        Health::Ready => format!("  {name:<10} ready"),
-        // Which networks miss it, if any do, stands below.
-        Health::Degraded { reason } => format!("  {name:<10} {reason}"),
-    };
-    lines.extend(status.modules.iter().map(module));
+    for (name, health) in &status.modules {
+        match health {
+            Health::Ready => lines.push(format!("  {name:<10} ready")),
+            Health::Degraded { code, reason, hint } => {
+                lines.push(format!("  {name:<10} {reason} [{code}]"));
+                lines.extend(hint.as_deref().map(hint_line));
+            }
+        }
+    }
     if !status.members.is_empty() {
         lines.push("Members:".into());
         let member = |m: &MemberView| format!("  {:<10} {} {}", m.name, m.address, m.status);
         lines.extend(status.members.iter().map(member));
     }
     lines.push(if status.degraded.is_empty() { "Degraded:    none".into() } else { "Degraded:".into() });
-    lines.extend(status.degraded.iter().map(|f| format!("  {} {}: {}", f.object, f.name, f.problem)));
+    for Finding { code, object, name, problem, hint } in &status.degraded {
+        lines.push(format!("  {object} {name}: {problem} [{code}]"));
+        lines.extend(hint.as_deref().map(hint_line));
+    }
     output::one_per_line(&lines)
+}
+
+fn hint_line(hint: &str) -> String {
+    format!("    hint: {hint}")
 }
 
 fn store(state: &StoreState) -> String {
     match state {
         StoreState::Reachable { since } => format!("reachable since {since}"),
-        StoreState::Unreachable { since, reason } => format!("unreachable since {since}: {reason}"),
+        // The hint is printed with the store's finding.
+        StoreState::Unreachable { since, reason } => {
+            format!("unreachable since {since}: {}", model::split_hint(reason).0)
+        }
     }
 }

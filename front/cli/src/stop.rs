@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Seconds between SIGTERM and SIGKILL
+    /// Seconds to wait after SIGTERM before sending SIGKILL
     #[arg(short, long = "timeout", visible_alias = "time", default_value_t = 10, value_name = "SECONDS")]
     timeout: u32,
-    /// Names or identifiers
+    /// Sandbox names or IDs
     #[arg(required = true, value_name = "SANDBOX", add = crate::complete::running_sandboxes())]
     sandboxes: Vec<String>,
 }
@@ -81,7 +81,7 @@ fn known(daemon: &mut Client, sandbox: &SandboxView) -> Result<(), Error> {
             Ok(_) if Instant::now() > deadline => {
                 return Err(Error::NotRunning {
                     name: sandbox.name.clone(),
-                    remedy: "the daemon has not noticed yet; see its log",
+                    remedy: "the daemon has not recorded the exit yet; see `journalctl -u trunkline`",
                 });
             }
             Ok(_) => std::thread::sleep(Duration::from_millis(5)),

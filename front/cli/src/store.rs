@@ -12,25 +12,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
-#[command(after_long_help = "\
-To move a host from its own file to a store that hosts share, while its containers run:
-  trunkline store export networks.json
-  trunkline store import --store etcd://HOST:2379 networks.json
-  restart the daemon with --store etcd://HOST:2379
-A store that other hosts use already needs `import --merge`. Networks that are there under the same name, and subnets \
-of overlays that are others' there, must be removed on one side first. And back:
-  systemctl stop trunkline.service 'trunkline*.socket'
-  trunkline store export --store etcd://HOST:2379 back.json
-  trunkline store import --replace back.json
-  start the daemon without --store
-Containers keep their networks all the while; a host that has left reaches the other hosts' containers on overlays no \
-more. What is created or removed between `export` and the daemon's start is not carried over. On the way back the \
-other hosts' networks come along; `trunkline network rm` removes those that this host does not need. The hosts that \
-stay go on to list the one that left until one of them runs `trunkline host rm --force HOST`.")]
 pub(crate) enum Command {
-    /// Write networks, endpoints and claims as lines of JSON: the running daemon's, or those of --store
+    /// Export networks, endpoints and IP address allocations as JSON Lines
+    ///
+    /// The data comes from the running daemon unless you pass `--store`, which reads that store directly.
     Export(ExportArgs),
-    /// Read what `export` wrote into a store that no daemon uses yet
+    /// Import a file created by `trunkline store export`
+    ///
+    /// This command writes to the store directly, so stop the daemon before you import into the embedded store. If the
+    /// store already contains other records, pass `--merge` or `--replace`.
     Import(ImportArgs),
 }
 
@@ -38,7 +28,7 @@ pub(crate) enum Command {
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     store: StoreFlags,
-    /// The file, which must not be there yet; default: standard output
+    /// Output file, which must not already exist [default: standard output]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -47,13 +37,14 @@ pub(crate) struct ExportArgs {
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     store: StoreFlags,
-    /// Put records beside those that are there, instead of refusing a store that holds others
+    /// Add the records to a store that is not empty
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
-    /// Remove the networks, endpoints and claims that are not in FILE, from a store that no running host uses
+    /// Delete networks, endpoints and allocations that are not in the file. All daemons that use the store must be
+    /// stopped
     #[arg(long)]
     replace: bool,
-    /// The file; default: standard input
+    /// Input file [default: standard input]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -119,7 +110,7 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
     let in_use = || ::daemon::is_in_use(store.as_ref()).map_err(|error| refused(&error.to_string()));
     if args.replace && in_use()? {
         return Err(refused(
-            "hosts use it, whose networks --replace would remove: stop their daemons first, or --merge",
+            "the store is in use by running hosts; hint: stop their daemons before using --replace, or use --merge",
         ));
     }
     let imported = match args.file.as_deref().filter(|file| *file != Path::new("-")) {
@@ -132,6 +123,6 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
     };
     let imported = imported.map_err(|error| Error::Import { reason: error.to_string() })?;
     let removed = if args.replace { format!(", {} removed", imported.removed) } else { String::new() };
-    output::line(&format!("{} records written, {} were there already{removed}", imported.written, imported.same))?;
+    output::line(&format!("{} records written, {} unchanged{removed}", imported.written, imported.same))?;
     Ok(0)
 }

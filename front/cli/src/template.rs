@@ -40,7 +40,7 @@ impl FromStr for Template {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some(start) = rest.find("{{") {
-            let end = rest[start + 2..].find("}}").map(|end| start + 2 + end).ok_or("a {{ has no }}")?;
+            let end = rest[start + 2..].find("}}").map(|end| start + 2 + end).ok_or("missing }} in template")?;
             parts.push(Part::Text(unescape(&rest[..start])));
             parts.push(action(rest[start + 2..end].trim())?);
             rest = &rest[end + 2..];
@@ -58,13 +58,13 @@ fn unescape(text: &str) -> String {
 fn action(text: &str) -> Result<Part, String> {
     let path = |text: &str| match text.strip_prefix('.') {
         Some(path) if !path.contains(char::is_whitespace) => Ok(path.to_owned()),
-        _ => Err(format!("cannot read {text:?}: a field such as .Name expected")),
+        _ => Err(format!("unsupported expression {text:?}: expected a field such as .Name")),
     };
     if let Some(rest) = text.strip_prefix("json ") {
         return path(rest.trim()).map(Part::Json);
     }
     if let Some(rest) = text.strip_prefix("index ") {
-        let (field, key) = rest.trim().split_once(' ').ok_or("index needs a field and a key")?;
+        let (field, key) = rest.trim().split_once(' ').ok_or("index requires a field and a key")?;
         return Ok(Part::Index(path(field)?, key.trim().trim_matches('"').to_owned()));
     }
     path(text).map(Part::Field)
@@ -117,7 +117,8 @@ fn lookup<'a>(value: &'a Value, path: &str) -> Result<&'a Value, Error> {
             text: format!(".{path}"),
             expected: match at.as_object() {
                 Some(object) => {
-                    format!("there are {}", object.keys().map(|k| format!(".{k}")).collect::<Vec<_>>().join(", "))
+                    let fields: Vec<_> = object.keys().map(|k| format!(".{k}")).collect();
+                    format!("valid fields are {}", fields.join(", "))
                 }
                 None => format!("{} has no fields", plain(at)),
             },
@@ -199,9 +200,12 @@ mod tests {
 
     #[test]
     fn errors() {
-        assert_eq!(render("{{.Id"), "a {{ has no }}");
-        assert_eq!(render("{{range .Subnets}}"), "cannot read \"range .Subnets\": a field such as .Name expected");
-        assert!(render("{{.Nope}}").starts_with("invalid template field \".Nope\": there are .big, .id"));
+        assert_eq!(render("{{.Id"), "missing }} in template");
+        assert_eq!(
+            render("{{range .Subnets}}"),
+            "unsupported expression \"range .Subnets\": expected a field such as .Name"
+        );
+        assert!(render("{{.Nope}}").starts_with("invalid template field \".Nope\": valid fields are .big, .id"));
         assert_eq!(render("{{.Id.X}}"), "invalid template field \".Id.X\": abc has no fields");
     }
 

@@ -12,7 +12,7 @@ fn who_fell_behind_is_told_and_fails() {
     let socket = directory.path().join("s");
     let listener = UnixListener::bind(&socket).unwrap();
     let event = r#"{"time":0,"object":"network","action":"create","id":"abc","name":"mcv","attributes":{}}"#;
-    let error = r#"{"error":"this follower fell more than 4096 events behind, and the next are lost"}"#;
+    let error = r#"{"error":"events were dropped","code":"limit_exceeded","hint":"reconnect"}"#;
     // As the daemon's test of such a follower sees it end.
     let daemon = std::thread::spawn(move || {
         let mut stream = BufReader::new(listener.accept().unwrap().0);
@@ -36,6 +36,6 @@ fn who_fell_behind_is_told_and_fails() {
     daemon.join().unwrap();
     assert_eq!(String::from_utf8(trunkline.stdout).unwrap(), format!("{event}\n"));
     let told = String::from_utf8(trunkline.stderr).unwrap();
-    assert_eq!(told, "trunkline: this follower fell more than 4096 events behind, and the next are lost\n");
+    assert_eq!(told, "trunkline: events were dropped [limit_exceeded]\nhint: reconnect\n");
     assert_eq!(trunkline.status.code(), Some(1));
 }

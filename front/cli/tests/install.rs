@@ -161,7 +161,7 @@ fn what_is_not_ours_is_left() {
     let output = install(&root, ALL);
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(1), b"".as_slice()), "{error}");
-    assert!(error.ends_with("libexec/netavark/trunkline-overlay is not Trunkline's: move it away first\n"), "{error}");
+    assert!(error.contains("libexec/netavark/trunkline-overlay already exists"), "{error}");
     assert_eq!(files(&root), before);
     let said = ok(&root, "--podman --uninstall");
     assert!(said.contains("skipped /usr/local/libexec/netavark/trunkline-overlay"), "{said}");

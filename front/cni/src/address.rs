@@ -49,7 +49,7 @@ pub fn asked(request: &Environment, config: &Config) -> Result<Vec<Asked>, Error
             return Err(Error::Unsupported {
                 key: key.to_owned(),
                 value: format!("{}, {}", first.address, next.address),
-                remedy: "a link has one address of each family: leave one of them out, or attach a second link",
+                remedy: "request at most one IPv4 and one IPv6 address, or attach a second interface",
             });
         }
         asked.push(next);
@@ -58,7 +58,7 @@ pub fn asked(request: &Environment, config: &Config) -> Result<Vec<Asked>, Error
 }
 
 fn wrong(key: &str, text: &str) -> Error {
-    Error::Config(format!("{key} {text:?}: an address such as 10.1.0.5 or fd00:1::5 expected"))
+    Error::Config(format!("{key} {text:?}: expected an IP address such as 10.1.0.5 or fd00:1::5"))
 }
 
 fn ip(text: &str) -> Option<IpAddr> {
@@ -75,7 +75,7 @@ fn read(key: String, given: &AddressConfig) -> Result<Asked, Error> {
     let gateway = given.gateway.as_deref().filter(|text| !text.is_empty()).map(|text| {
         let read = ip(text).filter(|gateway| gateway.is_ipv6() == address.is_ipv6());
         read.ok_or_else(|| {
-            Error::Config(format!("{key}.gateway {text:?}: an address of the family of {address} expected"))
+            Error::Config(format!("{key}.gateway {text:?}: expected an IP address in the same family as {address}"))
         })
     });
     Ok(Asked { key, address, subnet, gateway: gateway.transpose()? })

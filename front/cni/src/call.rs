@@ -30,7 +30,7 @@ impl<'a> Call<'a> {
     /// # Errors
     /// [`Error::Decode`].
     pub fn read(body: &'a [u8]) -> Result<Self, Error> {
-        let cut_off = || Error::Decode { what: "the call", reason: "no end of its environment".to_owned() };
+        let cut_off = || Error::Decode { what: "the CNI request", reason: "unterminated environment block".to_owned() };
         let mut start = 0;
         loop {
             let rest = &body[start..];
@@ -62,17 +62,17 @@ pub fn call(engine: &Engine, body: &[u8]) -> Answer {
         let request = Environment::read(|name| call.variable(name))?;
         let config = if request.verb == Verb::Del { Config::read_network(call.config)? } else { config? };
         verb = Some(request.verb);
-        tracing::debug!(verb = ?request.verb, container = request.container, ifname = request.ifname, "CNI");
+        tracing::debug!(verb = ?request.verb, container = request.container, ifname = request.ifname, "CNI request");
         verbs::run(engine, &request, &config)
     };
     // The thread is its connection's own, and the engine's locks outlive a panic.
     let ran = catch_unwind(AssertUnwindSafe(&mut run)).unwrap_or_else(|_| {
-        Err(Error::Internal("the engine failed; see the daemon's log, then run `trunkline check`".to_owned()))
+        Err(Error::Internal("internal error; hint: check the daemon log, then run `trunkline check`".to_owned()))
     });
     let text = ran.map_err(|error| {
-        match &error {
-            Error::Internal(reason) => tracing::error!(reason, "a CNI call failed"),
-            _ => tracing::debug!(%error, "a CNI call is refused"),
+        match error.code() {
+            Error::INTERNAL => tracing::error!(%error, "CNI request failed"),
+            _ => tracing::debug!(%error, "CNI request rejected"),
         }
         error.json(&version)
     });
@@ -88,7 +88,10 @@ mod tests {
         let call = Call::read(b"CNI_A=x=y\0B\0CNI_C=\0CNI_A=z\0\0{\"a\": \"\0\"}").unwrap();
         assert_eq!(call.config, b"{\"a\": \"\0\"}");
         assert_eq!(call.variable("CNI_A"), Some("x=y".into()));
-        assert_eq!((call.variable("CNI_C"), call.variable("B"), call.variable("CNI")), (Some("".into()), None, None));
+        assert_eq!(
+            (call.variable("CNI_C"), call.variable("B"), call.variable("CNI request")),
+            (Some("".into()), None, None)
+        );
         assert_eq!(Call::read(b"\0").unwrap().config, b"");
         for cut_off in [&b""[..], b"CNI_A=x", b"CNI_A=x\0"] {
             assert_eq!(Call::read(cut_off).unwrap_err().code(), 6);

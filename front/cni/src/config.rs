@@ -196,7 +196,7 @@ fn wrong(reason: String) -> Error {
 fn object(text: &[u8]) -> Result<Map<String, Value>, Error> {
     match serde_json::from_slice(text) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(wrong("a JSON object expected".into())),
+        Ok(_) => Err(wrong("expected a JSON object".into())),
         Err(error) => Err(wrong(error.to_string())),
     }
 }
@@ -273,7 +273,7 @@ impl Config {
     /// [`Error::Config`] if the runtime does not say: without a word of it everything would go.
     pub fn attached(&self) -> Result<&[Attachment], Error> {
         let given = self.valid_attachments.as_ref().or(self.attachments.as_ref());
-        let given = given.ok_or_else(|| Error::Config("GC needs cni.dev/valid-attachments".into()))?;
+        let given = given.ok_or_else(|| Error::Config("GC requires cni.dev/valid-attachments".into()))?;
         Ok(given.as_deref().unwrap_or_default())
     }
 }

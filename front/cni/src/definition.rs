@@ -33,7 +33,9 @@ pub fn definition(config: &Config, asked: &[Asked]) -> Result<Option<NetworkSpec
     };
     let overlay = driver == "overlay";
     if !overlay && !spec.options.contains_key("parent") {
-        return Err(Error::Config("master is missing: name the link to attach to, or a network with network".into()));
+        return Err(Error::Config(
+            "master is missing; hint: set `master` to the parent interface, or `network` to an existing network".into(),
+        ));
     }
     let dhcp = is_dhcp(&ipam);
     if dhcp {
@@ -97,11 +99,15 @@ fn add_subnet(spec: &mut NetworkSpec, wanted: Wanted, has_usual_gateway: bool) {
 fn refuse_missing(ipam: &Ipam) -> Result<(), Error> {
     let missing = match ipam.kind.as_deref().unwrap_or_default() {
         "" if ipam.routes.as_ref().is_none_or(Vec::is_empty) => return Ok(()),
-        "" => "ipam.routes need an address: name ipam.subnet too",
-        "static" => "ipam has no address: name one in ipam.addresses, or by the runtime, as 10.1.0.5/24",
-        "whereabouts" => "ipam.range is missing: name the prefix, such as 10.1.0.0/24",
+        "" => "ipam.routes requires an IP address; hint: set ipam.subnet",
+        "static" => {
+            "static IPAM requires an IP address; hint: set ipam.addresses, or have the container runtime pass an \
+             address such as 10.1.0.5/24"
+        }
+        "whereabouts" => "ipam.range is missing; hint: set it to a subnet such as 10.1.0.0/24",
         _ => {
-            "ipam.subnet is missing: name the prefix, such as 10.1.0.0/24; for a link without an address leave ipam out"
+            "ipam.subnet is missing; hint: set it to a subnet such as 10.1.0.0/24, or remove `ipam` to create an \
+             interface without an IP address"
         }
     };
     Err(Error::Config(missing.into()))
@@ -113,10 +119,14 @@ fn refuse_unsupported(config: &Config) -> Result<(), Error> {
         return Err(Error::UnknownKeys(config.unknown.clone()));
     }
     if config.link_in_container == Some(true) {
-        return unsupported("linkInContainer", "true".into(), "the parent must be a link of the host");
+        return unsupported("linkInContainer", "true".into(), "use a parent interface in the host's network namespace");
     }
     if let Some(length) = config.bcqueuelen.filter(|length| *length > 0) {
-        return unsupported("bcqueuelen", length.to_string(), "leave it out: the kernel's own length is used");
+        return unsupported(
+            "bcqueuelen",
+            length.to_string(),
+            "remove the field to use the kernel's default queue length",
+        );
     }
     let kind = config.ipam.as_ref().and_then(|ipam| ipam.kind.as_deref()).unwrap_or_default();
     match kind {
@@ -124,8 +134,8 @@ fn refuse_unsupported(config: &Config) -> Result<(), Error> {
         _ => unsupported(
             "ipam.type",
             kind.into(),
-            "leave ipam.type out and name ipam.subnet, rangeStart and rangeEnd: Trunkline has the address plan \
-             itself, one for all hosts that share a store",
+            "remove ipam.type and set ipam.subnet, rangeStart and rangeEnd to use Trunkline's built-in IPAM, which \
+             covers all hosts that share a store",
         ),
     }
 }
@@ -148,7 +158,8 @@ fn refuse_both(name: &str, config: &Config, ipam: &Ipam) -> Result<(), Error> {
     ];
     match given.iter().find(|(_, given)| *given) {
         Some((key, _)) => Err(Error::Config(format!(
-            "network {name} has its own settings: leave {key} out, or network if the configuration is to define one"
+            "{key} cannot be set for existing network {name}; hint: remove `{key}`, or remove `network` to define a \
+             new network"
         ))),
         None => Ok(()),
     }
@@ -160,7 +171,7 @@ fn options(config: &Config, driver: &str) -> Result<BTreeMap<String, String>, Er
     if let [Some(a), Some(b)] = vlans
         && a != b
     {
-        return Err(Error::Config(format!("vlan is {a} and vlanId is {b}: leave one of them out")));
+        return Err(Error::Config(format!("vlan {a} conflicts with vlanId {b}; hint: set only one of them")));
     }
     let mode = format!("{driver}_mode");
     for (key, value) in [
@@ -171,10 +182,10 @@ fn options(config: &Config, driver: &str) -> Result<BTreeMap<String, String>, Er
     ] {
         let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
         if driver == "overlay" && key == mode {
-            return Err(Error::Config(format!("an overlay has no mode: leave {value:?} out")));
+            return Err(Error::Config(format!("overlay networks do not support mode {value:?}; hint: remove `mode`")));
         }
         if let Some(other) = options.insert(key.to_owned(), value.clone()).filter(|other| *other != value) {
-            return Err(Error::Config(format!("options.{key} is {other:?}, and elsewhere it is {value:?}")));
+            return Err(Error::Config(format!("options.{key} {other:?} conflicts with the top-level value {value:?}")));
         }
     }
     Ok(options)
@@ -220,7 +231,9 @@ fn subnets(config: &Config, ipam: &Ipam, asked: &[Asked]) -> Result<Vec<Wanted>,
 fn prefix_of(asked: &Asked) -> Result<Wanted, Error> {
     let missing = || {
         let Asked { key, address, .. } = asked;
-        Error::Config(format!("{key} {address}: add its prefix length, as {address}/24, or name ipam.subnet"))
+        Error::Config(format!(
+            "{key} {address} has no prefix length; hint: use CIDR notation such as {address}/24, or set ipam.subnet"
+        ))
     };
     let subnet = asked.subnet.ok_or_else(missing)?;
     let read = ReadRange { subnet, range: None, gateway: asked.gateway, excluded: Vec::new() };
@@ -236,19 +249,21 @@ fn check_families(sets: &[Vec<Wanted>]) -> Result<(), Error> {
             return Err(Error::Unsupported {
                 key: set[n].key.clone(),
                 value: subnet.to_string(),
-                remedy: "a network has one range of each subnet: make it one from rangeStart to rangeEnd",
+                remedy: "use a single range (rangeStart to rangeEnd) per subnet",
             });
         }
         let family = one.read.subnet.addr().is_ipv6();
         if subnets.iter().any(|subnet| subnet.addr().is_ipv6() != family) {
-            return Err(Error::Config("ranges of both families in one set: give each family a set of its own".into()));
+            return Err(Error::Config(
+                "a range set cannot mix IPv4 and IPv6; hint: use a separate set for each address family".into(),
+            ));
         }
         if seen.contains(&family) {
             return Err(Error::Unsupported {
                 key: one.key.clone(),
                 value: subnets.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-                remedy: "a link has one address of each family: put the ranges of a family into one set of \
-                         ipam.ranges, or attach a second link",
+                remedy: "an interface gets one IP address per family, so put all ranges of a family in one \
+                         ipam.ranges set, or attach a second interface",
             });
         }
         seen.push(family);

@@ -47,12 +47,12 @@ impl Environment {
     pub fn read(get: impl Fn(&str) -> Option<OsString>) -> Result<Self, Error> {
         let text = |name: &str| {
             let value = get(name).unwrap_or_default().into_string();
-            value.map_err(|_| Error::Environment(format!("environment variable {name} is no text")))
+            value.map_err(|_| Error::Environment(format!("environment variable {name} is not valid UTF-8")))
         };
         let command = text("CNI_COMMAND")?;
         let verb = Verb::ALL.into_iter().find(|(_, word)| *word == command).map(|(verb, _)| verb);
         let known = || Verb::ALL.map(|(_, word)| word).join(", ");
-        let unknown = || format!("unknown CNI_COMMAND {command:?}: {}, VERSION are known", known());
+        let unknown = || format!("unknown CNI_COMMAND {command:?}: expected one of {}, VERSION", known());
         let verb = verb.ok_or_else(|| Error::Environment(unknown()))?;
         let needed: &[&str] = match verb {
             Verb::Add | Verb::Check => &["CNI_CONTAINERID", "CNI_NETNS", "CNI_IFNAME"],
@@ -66,7 +66,10 @@ impl Environment {
             }
         }
         if !missing.is_empty() {
-            return Err(Error::Environment(format!("{command} needs {} in the environment", missing.join(", "))));
+            return Err(Error::Environment(format!(
+                "missing environment variables for {command}: {}",
+                missing.join(", ")
+            )));
         }
         let netns = get("CNI_NETNS").map(PathBuf::from).filter(|path| !path.as_os_str().is_empty());
         let (container, ifname) = match needed {
@@ -81,9 +84,8 @@ impl Environment {
     }
 
     fn check(&self) -> Result<(), Error> {
-        let wrong = |name: &str, value: &str, rule: &str| {
-            Err(Error::Environment(format!("invalid {name} {value:?} in the environment: {rule}")))
-        };
+        let wrong =
+            |name: &str, value: &str, rule: &str| Err(Error::Environment(format!("invalid {name} {value:?}: {rule}")));
         if !is_name(&self.container) {
             return wrong("CNI_CONTAINERID", &self.container, NAME_RULE);
         }
@@ -92,7 +94,7 @@ impl Environment {
         }
         match &self.netns {
             Some(path) if !path.is_absolute() => {
-                wrong("CNI_NETNS", &path.to_string_lossy(), "an absolute path expected")
+                wrong("CNI_NETNS", &path.to_string_lossy(), "must be an absolute path")
             }
             _ => Ok(()),
         }
@@ -100,7 +102,8 @@ impl Environment {
 }
 
 /// What names of networks and containers look like (section "Section 1", `utils.go`).
-pub(crate) const NAME_RULE: &str = "a letter or digit, then letters, digits, '_', '.' or '-' expected";
+pub(crate) const NAME_RULE: &str =
+    "must start with a letter or digit and contain only letters, digits, '_', '.' and '-'";
 
 pub(crate) fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -128,7 +131,7 @@ impl Arguments {
     pub fn read(text: &str) -> Result<Self, Error> {
         let mut read = Self::default();
         for pair in text.split(';').map(str::trim).filter(|pair| !pair.is_empty()) {
-            let wrong = || Error::Environment(format!("invalid CNI_ARGS: {pair:?} is no KEY=VALUE"));
+            let wrong = || Error::Environment(format!("invalid CNI_ARGS entry {pair:?}: expected KEY=VALUE"));
             let (key, value) = pair.split_once('=').ok_or_else(wrong)?;
             let list = || value.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect();
             match key {
@@ -155,7 +158,7 @@ mod tests {
     fn what_each_verb_needs() {
         assert_eq!(read(&[("CNI_IFNAME", "eth0")]).unwrap_err().code(), 4);
         let error = read(&[("CNI_COMMAND", "ADD"), ("CNI_IFNAME", "eth0")]).unwrap_err();
-        assert_eq!(error.to_string(), "ADD needs CNI_CONTAINERID, CNI_NETNS in the environment");
+        assert_eq!(error.to_string(), "missing environment variables for ADD: CNI_CONTAINERID, CNI_NETNS");
         assert_eq!(error.code(), 4);
         let del = [("CNI_COMMAND", "DEL"), ("CNI_CONTAINERID", "c"), ("CNI_IFNAME", "eth0"), ("CNI_NETNS", "")];
         assert_eq!(read(&del).unwrap().netns, None);

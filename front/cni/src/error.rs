@@ -2,17 +2,20 @@
 
 use crate::Version;
 use engine::Kind;
-use model::view::Reason;
+use model::ErrorCode;
 use serde_json::json;
 
 /// What went wrong.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A `cniVersion` that is not spoken.
-    #[error("incompatible CNI version {0}: {all} are supported", all = Version::ALL.map(Version::word).join(", "))]
+    #[error(
+        "incompatible CNI version {0}; hint: set cniVersion to one of {all}",
+        all = Version::ALL.map(Version::word).join(", ")
+    )]
     Version(String),
     /// A verb that the configuration's version does not have.
-    #[error("{verb} needs a configuration of CNI version {least} or later, not {given}")]
+    #[error("{verb} requires CNI version {least} or later, but the configuration uses {given}")]
     TooOld {
         /// The verb.
         verb: String,
@@ -22,7 +25,7 @@ pub enum Error {
         least: Version,
     },
     /// A key whose value would mean something that is not done.
-    #[error("unsupported field {key}: {value}: {remedy}")]
+    #[error("unsupported field {key}: {value}; hint: {remedy}")]
     Unsupported {
         /// The key, from the top.
         key: String,
@@ -32,7 +35,7 @@ pub enum Error {
         remedy: &'static str,
     },
     /// Keys that nobody here knows.
-    #[error("unsupported {}: Trunkline does not know what to do for it: leave it out", fields(.0))]
+    #[error("unsupported {}; hint: check the spelling, and remove fields that Trunkline does not support", fields(.0))]
     UnknownKeys(Vec<String>),
     /// The container is not known: nothing of it need be cleaned up.
     #[error("unknown container: {0}")]
@@ -41,7 +44,7 @@ pub enum Error {
     #[error("{0}")]
     Environment(String),
     /// Reading or writing.
-    #[error("cannot {what}: {reason}")]
+    #[error("failed to {what}: {reason}")]
     Io {
         /// What was tried.
         what: String,
@@ -49,7 +52,7 @@ pub enum Error {
         reason: String,
     },
     /// What can't be read.
-    #[error("cannot read {what}: {reason}")]
+    #[error("failed to parse {what}: {reason}")]
     Decode {
         /// What it is.
         what: &'static str,
@@ -59,12 +62,14 @@ pub enum Error {
     /// The configuration.
     #[error("invalid network configuration: {0}")]
     Config(String),
-    /// The namespace.
-    #[error("{0}")]
-    Namespace(String),
-    /// It may go well later.
-    #[error("{0}")]
-    TryAgain(String),
+    /// An engine error.
+    #[error("{source}")]
+    Engine {
+        /// The numeric CNI error code.
+        cni_code: u32,
+        /// The cause.
+        source: Box<engine::Error>,
+    },
     /// Nothing can be attached now.
     #[error("{0}")]
     Unavailable(String),
@@ -87,46 +92,79 @@ fn fields(keys: &[String]) -> String {
 }
 
 impl Error {
+    pub(crate) const UNKNOWN_CONTAINER: u32 = 3;
+    const INVALID_CONFIG: u32 = 7;
+    const INVALID_NETNS: u32 = 8;
+    const TRY_AGAIN: u32 = 11;
+    pub(crate) const NOT_AVAILABLE: u32 = 50;
+    const REJECTED: u32 = 100;
+    pub(crate) const INTERNAL: u32 = 999;
+
+    /// Wraps an engine error with a numeric CNI error code.
+    pub(crate) fn engine(cni_code: u32, source: engine::Error) -> Self {
+        Self::Engine { cni_code, source: Box::new(source) }
+    }
+
+    /// Returns Trunkline's stable code, which is shown in the message.
+    pub fn error_code(&self) -> ErrorCode {
+        match self {
+            Self::Engine { source, .. } => source.code(),
+            Self::Version(_) | Self::TooOld { .. } | Self::Unsupported { .. } => ErrorCode::Unsupported,
+            Self::UnknownKeys(_) => ErrorCode::UnknownOption,
+            Self::Unknown(_) => ErrorCode::EndpointNotFound,
+            Self::Environment(_) => ErrorCode::InvalidArgument,
+            Self::Io { .. } => ErrorCode::IoError,
+            Self::Decode { .. } | Self::Config(_) => ErrorCode::InvalidConfig,
+            Self::Unavailable(_) | Self::Limited(_) | Self::Refused(_) | Self::Drift(_) => ErrorCode::CheckFailed,
+            Self::Internal(_) => ErrorCode::Internal,
+        }
+    }
+
     /// The specification's code; from 100 on ours: 100 refused, 101 not as it was. 8 and 999 are `types.go`'s.
     pub fn code(&self) -> u32 {
         match self {
             Self::Version(_) | Self::TooOld { .. } => 1,
             Self::Unsupported { .. } | Self::UnknownKeys(_) => 2,
-            Self::Unknown(_) => 3,
+            Self::Unknown(_) => Self::UNKNOWN_CONTAINER,
             Self::Environment(_) => 4,
             Self::Io { .. } => 5,
             Self::Decode { .. } => 6,
-            Self::Config(_) => 7,
-            Self::Namespace(_) => 8,
-            Self::TryAgain(_) => 11,
-            Self::Unavailable(_) => 50,
+            Self::Config(_) => Self::INVALID_CONFIG,
+            Self::Engine { cni_code, .. } => *cni_code,
+            Self::Unavailable(_) => Self::NOT_AVAILABLE,
             Self::Limited(_) => 51,
-            Self::Refused(_) => 100,
+            Self::Refused(_) => Self::REJECTED,
             Self::Drift(_) => 101,
-            Self::Internal(_) => 999,
+            Self::Internal(_) => Self::INTERNAL,
         }
     }
 
     /// One line: what failed, on which object, why; and no escape sequence that a configuration smuggled in.
     fn line(&self) -> String {
-        self.to_string().replace(char::is_control, " ")
+        self.error_code().annotate(&self.to_string()).replace(char::is_control, " ")
     }
 
     /// As the runtime reads it. `version` is the configuration's, as it was given.
     pub fn json(&self, version: &str) -> String {
-        json!({ "cniVersion": version, "code": self.code(), "msg": self.line() }).to_string()
+        let line = self.line();
+        let (message, hint) = model::split_hint(&line);
+        let mut error = json!({ "cniVersion": version, "code": self.code(), "msg": message });
+        if let Some(hint) = hint {
+            error["details"] = format!("hint: {hint}").into();
+        }
+        error.to_string()
     }
 }
 
 impl From<engine::Error> for Error {
     fn from(error: engine::Error) -> Self {
-        let line = error.to_string();
-        match (error.reason(), error.kind()) {
-            (Some(Reason::HostNamespace | Reason::NoNamespace), _) => Self::Namespace(line),
-            (Some(Reason::DefinedOtherwise), _) | (_, Kind::Invalid | Kind::NotFound) => Self::Config(line),
-            (_, Kind::Unavailable) => Self::TryAgain(line),
-            (_, Kind::Internal) => Self::Internal(line),
-            (_, Kind::Conflict | Kind::Forbidden) => Self::Refused(line),
-        }
+        let cni_code = match (error.code(), error.kind()) {
+            (ErrorCode::HostNamespace | ErrorCode::NamespaceNotFound, Kind::Invalid) => Self::INVALID_NETNS,
+            (ErrorCode::NetworkMismatch, _) | (_, Kind::Invalid | Kind::NotFound) => Self::INVALID_CONFIG,
+            (_, Kind::Unavailable) => Self::TRY_AGAIN,
+            (_, Kind::Internal) => Self::INTERNAL,
+            (_, Kind::Conflict | Kind::Forbidden) => Self::REJECTED,
+        };
+        Self::engine(cni_code, error)
     }
 }

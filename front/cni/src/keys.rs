@@ -204,7 +204,10 @@ fn spell_below(value: &mut Value, keys: &Keys, at: &str, unknown: &mut Vec<Strin
 fn put(object: &mut Map<String, Value>, key: &str, value: Value, path: &str) -> Result<(), Error> {
     match object.insert(key.to_owned(), value) {
         Some(other) if object.get(key) != Some(&other) => {
-            let reason = format!("{path} is there twice, as {other} and otherwise: leave one of them out");
+            let reason = format!(
+                "duplicate field {path} conflicts with the value {other}; hint: field names are case-insensitive, so \
+                 remove one of them"
+            );
             Err(Error::Decode { what: "the network configuration", reason })
         }
         _ => Ok(()),

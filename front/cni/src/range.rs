@@ -30,7 +30,7 @@ impl ReadRange {
             |text: &Option<String>| text.as_deref().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned);
         let (subnet, first, last) = match (given(&range.subnet), given(&range.range)) {
             (Some(_), Some(_)) => {
-                return Err(Error::Config(format!("{key}: subnet and range are both given: leave one out")));
+                return Err(Error::Config(format!("{key}: subnet and range are mutually exclusive")));
             }
             (None, Some(text)) => whereabouts(key, &text)?,
             (subnet, None) => (strict(key, &subnet.unwrap_or_default())?, None, None),
@@ -39,20 +39,20 @@ impl ReadRange {
             let Some(text) = text else { return Ok(None) };
             let read = text.parse::<IpAddr>().ok().filter(|a| subnet.contains(a));
             read.map(Some)
-                .ok_or_else(|| Error::Config(format!("{key}.{name} {text:?}: an address of {subnet} expected")))
+                .ok_or_else(|| Error::Config(format!("{key}.{name} {text:?}: expected an IP address in {subnet}")))
         };
         let first = address("rangeStart", given(&range.range_start))?.or(first);
         let last = address("rangeEnd", given(&range.range_end))?.or(last);
         let gateway = given(&range.gateway).map(|text| {
             let read = text.parse::<IpAddr>().ok().filter(|a| a.is_ipv6() == subnet.addr().is_ipv6());
             read.ok_or_else(|| {
-                Error::Config(format!("{key}.gateway {text:?}: an address of the family of {subnet} expected"))
+                Error::Config(format!("{key}.gateway {text:?}: expected an IP address in the same family as {subnet}"))
             })
         });
         // The subnet's own first and last address are given to nobody anyway.
         let (first, last) = (first.unwrap_or(subnet.network()), last.unwrap_or(subnet.broadcast()));
         let span = AddressRange::span(first, last)
-            .ok_or_else(|| Error::Config(format!("{key}: rangeStart {first} comes after rangeEnd {last}")))?;
+            .ok_or_else(|| Error::Config(format!("{key}: rangeStart {first} is greater than rangeEnd {last}")))?;
         let (span, excluded) = exclude(key, span, range.exclude.as_deref().unwrap_or_default())?;
         let range = Some(span).filter(|range| *range != AddressRange::Prefix(subnet));
         Ok(Self { subnet, range, gateway: gateway.transpose()?, excluded })
@@ -63,18 +63,17 @@ impl ReadRange {
 fn strict(key: &str, text: &str) -> Result<IpNet, Error> {
     let subnet: IpNet = text
         .parse()
-        .map_err(|_| Error::Config(format!("{key}.subnet {text:?}: a prefix such as 10.1.0.0/16 expected")))?;
+        .map_err(|_| Error::Config(format!("{key}.subnet {text:?}: expected a subnet such as 10.1.0.0/16")))?;
     if subnet != subnet.trunc() {
-        return Err(Error::Config(format!("{key}.subnet {subnet}: it should be {}", subnet.trunc())));
+        return Err(Error::Config(format!("{key}.subnet {subnet} has host bits set; hint: use {}", subnet.trunc())));
     }
     Ok(subnet)
 }
 
 /// whereabouts' range: `10.1.0.7/16`, all of the prefix, or `10.1.0.5-10.1.0.9/16`.
 fn whereabouts(key: &str, text: &str) -> Result<(IpNet, Option<IpAddr>, Option<IpAddr>), Error> {
-    let wrong = || {
-        Error::Config(format!("{key}.range {text:?}: a prefix such as 10.1.0.0/16, or 10.1.0.5-10.1.0.9/16 expected"))
-    };
+    let wrong =
+        || Error::Config(format!("{key}.range {text:?}: expected a range such as 10.1.0.0/16 or 10.1.0.5-10.1.0.9/16"));
     let Some((first, last)) = text.split_once('-') else {
         return text.parse::<IpNet>().map(|net| (net.trunc(), None, None)).map_err(|_| wrong());
     };
@@ -89,12 +88,12 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(Addre
     for text in prefixes {
         let read = text.trim().parse::<IpNet>().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
         let hole = read.map_err(|_| {
-            Error::Config(format!("{key}.exclude {text:?}: a prefix such as 10.1.0.16/28, or an address expected"))
+            Error::Config(format!("{key}.exclude {text:?}: expected an IP address or a subnet such as 10.1.0.16/28"))
         })?;
         holes.push(hole.trunc());
     }
     let (mut first, mut last) = (range.first(), range.last());
-    let nothing = || Error::Config(format!("{key}.exclude leaves nothing of {range}"));
+    let nothing = || Error::Config(format!("{key}.exclude covers the entire range {range}"));
     // One may reach into the next.
     while let Some(hole) = holes.iter().find(|hole| hole.contains(&first)) {
         first = step(hole.broadcast(), true).filter(|next| *next <= last).ok_or_else(nothing)?;
@@ -110,8 +109,8 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(Addre
                 return Err(Error::Unsupported {
                     key: format!("{key}.exclude"),
                     value: hole.to_string(),
-                    remedy: "at most 256 addresses can be left out in the midst of a range: use rangeStart and \
-                             rangeEnd",
+                    remedy: "exclude at most 256 addresses from the middle of a range, or narrow the range with \
+                             rangeStart and rangeEnd",
                 });
             }
             between.push(next);

@@ -38,7 +38,7 @@ pub(crate) fn file(path: &Path) -> Result<String, Error> {
         // Held without being opened, then looked at, then opened: that alone starts a watchdog, or rewinds a tape.
         let held = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         if FileType::from_raw_mode(fstat(&held)?.st_mode) != FileType::RegularFile {
-            return Err(io::Error::other("no plain file"));
+            return Err(io::Error::other("not a regular file"));
         }
         let at_once = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
         let file = File::from(open(format!("/proc/self/fd/{}", held.as_raw_fd()), at_once, Mode::empty())?);

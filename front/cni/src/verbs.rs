@@ -59,17 +59,17 @@ fn del(engine: &Engine, request: &Environment, config: &Config) -> Result<(), Er
 /// CHECK: the record and the runtime's own result beside the kernel.
 fn check(engine: &Engine, request: &Environment, config: &Config, version: Version) -> Result<(), Error> {
     version.at_least(Version::V040, "CHECK")?;
-    let kept = config.earlier()?.ok_or_else(|| Error::Config("CHECK needs prevResult".into()))?;
+    let kept = config.earlier()?.ok_or_else(|| Error::Config("CHECK requires prevResult".into()))?;
     let target = Some(Target::Owner(owner(&request.container, &request.ifname)));
     let asked = CheckRequest { target, define: None };
     let found = engine.check_network(config.network_name()?, &asked).map_err(|error| match error.kind() {
-        Kind::NotFound => Error::Unknown(error.to_string()),
+        Kind::NotFound => Error::engine(Error::UNKNOWN_CONTAINER, error),
         _ => error.into(),
     })?;
     let sandbox = request.netns.clone().unwrap_or_default().to_string_lossy().into_owned();
     let endpoint = found.endpoint.ok_or_else(|| Error::Unknown(request.container.clone()))?;
     let told = comparison::differences(&kept, &request.ifname, &sandbox, &endpoint, &found.findings);
-    if told.is_empty() { Ok(()) } else { Err(Error::Drift(told.join("; "))) }
+    if told.is_empty() { Ok(()) } else { Err(Error::Drift(comparison::combine(&told))) }
 }
 
 /// STATUS: the daemon, the parent and the pool, now.
@@ -81,11 +81,11 @@ fn status(engine: &Engine, request: &Environment, config: &Config, version: Vers
         // The first address will bring it.
         Err(error) if waits && error.kind() == Kind::NotFound => return Ok(()),
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => {
-            return Err(Error::Unavailable(error.to_string()));
+            return Err(Error::engine(Error::NOT_AVAILABLE, error));
         }
         found => found?,
     };
-    let told = found.findings.iter().map(|f| f.problem.as_str()).collect::<Vec<_>>().join("; ");
+    let told = comparison::combine(&found.findings.iter().map(Finding::message).collect::<Vec<_>>());
     // Without its parent, what is attached hears nobody.
     let cut = |f: &Finding| matches!(f.object.as_str(), "parent" | "overlay");
     match found.findings.as_slice() {
@@ -103,8 +103,8 @@ fn gc(engine: &Engine, config: &Config, version: Version) -> Result<(), Error> {
     match engine.collect_endpoints(config.network_name()?, &asked) {
         Ok(collected) if collected.failed.is_empty() => Ok(()),
         Ok(collected) => {
-            let told: Vec<_> = collected.failed.iter().map(|f| format!("{}: {}", f.name, f.problem)).collect();
-            Err(Error::Refused(told.join("; ")))
+            let told: Vec<_> = collected.failed.iter().map(|f| format!("{}: {}", f.name, f.message())).collect();
+            Err(Error::Refused(comparison::combine(&told)))
         }
         Err(error) if error.kind() == Kind::NotFound => Ok(()),
         Err(error) => Err(error.into()),

@@ -86,18 +86,20 @@ fn route(n: usize, route: &RouteConfig) -> Result<EndpointRoute, Error> {
             return Err(Error::Unsupported {
                 key: format!("ipam.routes[{n}].{key}"),
                 value: value.to_string(),
-                remedy: "leave it out",
+                remedy: "remove the field",
             });
         }
     }
     let text = route.dst.as_deref().unwrap_or_default();
     let destination = text
         .parse::<IpNet>()
-        .map_err(|_| Error::Config(format!("ipam.routes[{n}].dst {text:?}: a prefix such as 0.0.0.0/0 expected")))?;
+        .map_err(|_| Error::Config(format!("ipam.routes[{n}].dst {text:?}: expected a prefix such as 0.0.0.0/0")))?;
     let gateway = route.gw.as_deref().filter(|text| !text.is_empty()).map(|text| {
         let read = text.parse::<IpAddr>().ok().filter(|gw| gw.is_ipv6() == destination.addr().is_ipv6());
         read.ok_or_else(|| {
-            Error::Config(format!("ipam.routes[{n}].gw {text:?}: an address of the family of {destination} expected"))
+            Error::Config(format!(
+                "ipam.routes[{n}].gw {text:?}: expected an IP address in the same family as {destination}"
+            ))
         })
     });
     Ok(EndpointRoute { destination: destination.trunc(), gateway: gateway.transpose()?, metric: route.priority })

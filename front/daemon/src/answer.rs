@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use engine::Kind as ErrorKind;
-use model::view::Reason;
+use model::ErrorCode;
 use serde::Serialize;
 
 /// A request that was not carried out.
@@ -13,12 +13,26 @@ use serde::Serialize;
 pub(crate) struct Failure {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
-    pub(crate) reason: Option<Reason>,
+    pub(crate) code: ErrorCode,
 }
 
 impl Failure {
+    /// Creates a failure with the default code for its HTTP status.
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), reason: None }
+        let code = match status {
+            StatusCode::FORBIDDEN => ErrorCode::PermissionDenied,
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => ErrorCode::UnknownRoute,
+            StatusCode::PAYLOAD_TOO_LARGE => ErrorCode::RequestTooLarge,
+            StatusCode::SERVICE_UNAVAILABLE => ErrorCode::LimitExceeded,
+            _ if status.is_client_error() => ErrorCode::InvalidRequest,
+            _ => ErrorCode::Internal,
+        };
+        Self { status, message: message.into(), code }
+    }
+
+    /// Overrides the default code.
+    pub(crate) fn with_code(self, code: ErrorCode) -> Self {
+        Self { code, ..self }
     }
 
     /// The request itself is wrong.
@@ -44,15 +58,15 @@ impl From<engine::Error> for Failure {
             ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
         if status == StatusCode::INTERNAL_SERVER_ERROR {
-            tracing::error!(%error, "a request failed");
+            tracing::error!(%error, "request failed");
         }
-        Self { reason: error.reason(), ..Self::new(status, error.to_string()) }
+        Self { status, message: error.to_string(), code: error.code() }
     }
 }
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        json(self.status, &ErrorBody { error: self.line(), reason: self.reason })
+        json(self.status, &ErrorBody::new(self.code, &self.message))
     }
 }
 
@@ -61,7 +75,7 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     match serde_json::to_vec(value) {
         Ok(body) => (status, [(header::CONTENT_TYPE, "application/json")], Body::from(body)).into_response(),
         Err(error) => {
-            tracing::error!(%error, "an answer is not expressible as JSON");
+            tracing::error!(%error, "failed to serialize the response");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }

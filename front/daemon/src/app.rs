@@ -11,7 +11,7 @@ use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
+use axum::routing::{MethodRouter, delete, get, post};
 use axum::{Extension, Router};
 use engine::{Caller, Engine};
 use model::NetworkSpec;
@@ -48,32 +48,41 @@ pub fn router(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Router {
     routes(App { engine, membership: None, metrics: Arc::default(), public: None, stopping })
 }
 
+/// Returns every path of the API with its handlers. A test compares this list with the OpenAPI document.
+pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
+    vec![
+        (path::OPENAPI, get(openapi)),
+        (path::VERSION, get(version)),
+        (path::STATUS, get(status)),
+        (path::NETWORKS, get(networks).post(create_network)),
+        (path::PRUNE, post(prune_networks)),
+        (path::NETWORK, get(network).delete(remove_network)),
+        (path::CONNECT, post(connect)),
+        (path::DISCONNECT, post(disconnect)),
+        (path::CHECK_NETWORK, post(check_network)),
+        (path::PEERS, get(peers)),
+        (path::HOSTS, get(hosts)),
+        (path::HOST, delete(remove_host)),
+        (path::ENDPOINTS, get(endpoints)),
+        (path::NAMES, get(names)),
+        (path::SANDBOXES, get(sandboxes).post(create_sandbox)),
+        (path::SANDBOX, get(sandbox).delete(remove_sandbox)),
+        (path::EXITED, post(sandbox_exited)),
+        (path::PARENTS, get(parents)),
+        (path::EVENTS, get(events::stream)),
+        (path::CHECK, post(check)),
+        (path::CHECK_PEERS, post(check_peers)),
+        (path::GC, post(gc)),
+        (path::EXPORT, get(records)),
+        (path::METRICS, get(metrics)),
+        (path::CNI, post(cni::call)),
+    ]
+}
+
 pub(crate) fn routes(app: App) -> Router {
-    Router::new()
-        .route(path::VERSION, get(version))
-        .route(path::STATUS, get(status))
-        .route(path::NETWORKS, get(networks).post(create_network))
-        .route(path::PRUNE, post(prune_networks))
-        .route(path::NETWORK, get(network).delete(remove_network))
-        .route(path::CONNECT, post(connect))
-        .route(path::DISCONNECT, post(disconnect))
-        .route(path::CHECK_NETWORK, post(check_network))
-        .route(path::PEERS, get(peers))
-        .route(path::HOSTS, get(hosts))
-        .route(path::HOST, delete(remove_host))
-        .route(path::ENDPOINTS, get(endpoints))
-        .route(path::NAMES, get(names))
-        .route(path::SANDBOXES, get(sandboxes).post(create_sandbox))
-        .route(path::SANDBOX, get(sandbox).delete(remove_sandbox))
-        .route(path::EXITED, post(sandbox_exited))
-        .route(path::PARENTS, get(parents))
-        .route(path::EVENTS, get(events::stream))
-        .route(path::CHECK, post(check))
-        .route(path::CHECK_PEERS, post(check_peers))
-        .route(path::GC, post(gc))
-        .route(path::EXPORT, get(records))
-        .route(path::METRICS, get(metrics))
-        .route(path::CNI, post(cni::call))
+    handlers()
+        .into_iter()
+        .fold(Router::new(), |router, (path, handlers)| router.route(path, handlers))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .layer(DefaultBodyLimit::max(MAX_BODY))
@@ -124,10 +133,10 @@ impl App {
             Ok(Ok(value)) => Ok(json(status, &value)),
             Ok(Err(failure)) => Err(failure),
             Err(_) => {
-                tracing::error!("the engine panicked");
+                tracing::error!("request handler panicked");
                 Err(Failure::new(
                     StatusCode::INTERNAL_SERVER_ERROR,
-                    "the engine failed; see the daemon's log, then run `trunkline check`",
+                    "internal error; hint: check the daemon log, then run `trunkline check`",
                 ))
             }
         }
@@ -138,7 +147,9 @@ impl App {
 pub(crate) fn metrics_only(app: App) -> Router {
     Router::new()
         .route(path::METRICS, get(metrics))
-        .fallback(async || Failure::new(StatusCode::NOT_FOUND, format!("only {} is served here", path::METRICS)))
+        .fallback(async || {
+            Failure::new(StatusCode::NOT_FOUND, format!("not found; hint: this port serves only {}", path::METRICS))
+        })
         .with_state(app)
 }
 
@@ -149,10 +160,9 @@ fn reference(path: Reference) -> Result<String, Failure> {
 /// A request's body, whole.
 pub(crate) fn bytes(payload: Payload) -> Result<Bytes, Failure> {
     payload.map_err(|error| match error.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => Failure::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the request's body is larger than {MAX_BODY} bytes: send less"),
-        ),
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format!("request body exceeds the limit of {MAX_BODY} bytes"))
+        }
         status => Failure::new(status, error.body_text()),
     })
 }
@@ -163,6 +173,10 @@ fn payload<T: DeserializeOwned>(payload: Payload) -> Result<T, Failure> {
 
 fn dry_run(query: Option<&str>) -> Result<bool, Failure> {
     body::switch(&body::query(query, &["dry_run"])?, "dry_run")
+}
+
+pub(crate) async fn openapi() -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], crate::openapi::DOCUMENT.as_str()).into_response()
 }
 
 pub(crate) async fn version(State(app): State<App>) -> Answer {
@@ -190,7 +204,9 @@ async fn create_network(State(app): State<App>, RawQuery(query): RawQuery, body:
     }
 }
 
-async fn prune_networks(State(app): State<App>) -> Answer {
+async fn prune_networks(State(app): State<App>, RawQuery(query): RawQuery) -> Answer {
+    // Ignoring `dry_run`, which other routes accept, would remove networks unexpectedly.
+    body::query(query.as_deref(), &[])?;
     app.call(|engine| Ok(engine.prune_networks()?))
 }
 
@@ -310,9 +326,12 @@ async fn gc(State(app): State<App>, RawQuery(query): RawQuery) -> Answer {
 }
 
 async fn unknown_path(uri: Uri) -> Failure {
-    Failure::new(StatusCode::NOT_FOUND, format!("no such path: {}; this daemon serves /v1", uri.path()))
+    Failure::new(
+        StatusCode::NOT_FOUND,
+        format!("path {} not found; hint: GET /v1/openapi.json lists all API routes", uri.path()),
+    )
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> Failure {
-    Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("{} does not take {method}", uri.path()))
+    Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed for {}", uri.path()))
 }

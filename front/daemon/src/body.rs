@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     // serde would take an array for a struct, its items for the fields in order.
     if body.trim_ascii_start().first() == Some(&b'[') {
-        return Err(Failure::invalid("invalid request: the body: invalid type: array, expected an object"));
+        return Err(Failure::invalid("invalid request: body: invalid type: array, expected an object"));
     }
     serde_json::from_slice(body).map_err(|error| {
         let text = error.to_string();
         let reason = text.split(" at line ").next().unwrap_or(&text).replace('\n', " ");
         let place = match field_at(body, offset(body, error.line(), error.column())) {
             Some(field) => format!("field {field}"),
-            None => "the body".to_owned(),
+            None => "body".to_owned(),
         };
         Failure::invalid(match error.classify() {
             serde_json::error::Category::Data => format!("invalid request: {place}: {reason}"),
             // serde_json calls it a fault of syntax when a choice has not exactly one field.
             _ if serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok() => {
-                format!("invalid request: near {place}: an object with exactly one field expected")
+                format!("invalid request: near {place}: expected an object with exactly one field")
             }
-            _ => format!("the request's body is not JSON: {text}"),
+            _ => format!("request body is not valid JSON: {text}"),
         })
     })
 }
@@ -34,8 +34,11 @@ pub(crate) fn query(query: Option<&str>, known: &[&'static str]) -> Result<BTree
     for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         let Some(key) = known.iter().find(|k| **k == key) else {
-            let expected = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            return Err(Failure::invalid(format!("unknown query parameter {key:?}: {expected} expected")));
+            if known.is_empty() {
+                return Err(Failure::invalid(format!("unknown query parameter {key:?}: this route takes none")));
+            }
+            let expected = known.join(", ");
+            return Err(Failure::invalid(format!("unknown query parameter {key:?} (supported: {expected})")));
         };
         found.insert(*key, value.to_owned());
     }
@@ -48,7 +51,7 @@ pub(crate) fn switch(query: &BTreeMap<&'static str, String>, key: &str) -> Resul
         None | Some("false" | "0") => Ok(false),
         Some("" | "true" | "1") => Ok(true),
         Some(other) => {
-            Err(Failure::invalid(format!("invalid query parameter {key}={other:?}: true or false expected")))
+            Err(Failure::invalid(format!("invalid query parameter {key}={other:?}: expected true or false")))
         }
     }
 }
@@ -156,7 +159,7 @@ mod tests {
         for (target, place) in [(r#"{"pid":1,"path":"/x"}"#, "target.pid"), ("5", "target"), ("{}", "target")] {
             assert_eq!(
                 wrong::<model::request::DisconnectRequest>(&format!(r#"{{"target":{target}}}"#)),
-                format!("invalid request: near field {place}: an object with exactly one field expected")
+                format!("invalid request: near field {place}: expected an object with exactly one field")
             );
         }
     }
@@ -164,13 +167,13 @@ mod tests {
     #[test]
     fn unknown_fields_and_no_json() {
         let error = wrong::<NetworkSpec>(r#"{"nam":"a"}"#);
-        assert!(error.starts_with("invalid request: the body: unknown field `nam`, expected one of `name`"), "{error}");
+        assert!(error.starts_with("invalid request: body: unknown field `nam`, expected one of `name`"), "{error}");
         assert_eq!(
             wrong::<NetworkSpec>("{\"name\":"),
-            "the request's body is not JSON: EOF while parsing a value at line 1 column 8"
+            "request body is not valid JSON: EOF while parsing a value at line 1 column 8"
         );
-        assert!(wrong::<NetworkSpec>("").starts_with("the request's body is not JSON"));
-        assert!(wrong::<NetworkSpec>("[]").starts_with("invalid request: the body: invalid"));
+        assert!(wrong::<NetworkSpec>("").starts_with("request body is not valid JSON"));
+        assert!(wrong::<NetworkSpec>("[]").starts_with("invalid request: body: invalid"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::gossip::Membership;
 use axum::http::StatusCode;
 use engine::Engine;
 use model::view::{HostView, PeerCheck};
+use model::{ErrorCode, FindingCode, Problem};
 use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
@@ -27,13 +28,14 @@ pub(crate) fn open(engine: &Engine) -> impl Fn(&TestEnd) -> Result<Tunnel, Strin
 
 /// Tests the way to each of the other hosts.
 pub(crate) fn peers(engine: &Engine, membership: Option<&Membership>) -> Result<Vec<PeerCheck>, Failure> {
-    let unavailable = |reason: &str| Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason);
+    let unavailable =
+        |reason: &str| Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason).with_code(ErrorCode::Unsupported);
     let hosts = engine.hosts();
     let here = hosts.iter().find(|host| host.this).and_then(|host| Some((host.vtep?, host.underlay_mtu)));
     let (Some(membership), Some((vtep, mtu))) = (membership, here) else {
         return Err(unavailable(
-            "cannot test other hosts: this one shares its store with none; start the daemon with --store \
-             etcd://HOST:PORT or consul://HOST:PORT",
+            "testing other hosts requires a shared store; hint: start the daemon with --store etcd://HOST:PORT or \
+             consul://HOST:PORT",
         ));
     };
     let ports = &engine.vxlan_ports();
@@ -57,20 +59,23 @@ fn one(
     host: &HostView,
 ) -> Vec<PeerCheck> {
     let view = |outcome: Outcome| {
-        let (ok, detail) = match outcome.result {
-            Ok(detail) => (true, detail),
-            Err(reason) => (false, reason),
+        let (code, detail, hint) = match outcome.result {
+            Ok(detail) => (None, detail, None),
+            Err(Problem { code, reason, hint }) => (Some(code), reason, hint),
         };
-        PeerCheck { host: host.name.clone(), check: outcome.check.into(), ok, detail }
+        PeerCheck { host: host.name.clone(), check: outcome.check.into(), ok: code.is_none(), code, detail, hint }
     };
+    let failure = |check, code, message: &str| vec![view(Outcome { check, result: Err(Problem::new(code, message)) })];
     let (Some(vtep), Some(gossip)) = (host.vtep, host.gossip) else {
-        let detail = "the store has no address of it: see its log".to_owned();
-        return vec![PeerCheck { host: host.name.clone(), check: "gossip-tcp".into(), ok: false, detail }];
+        let message = "host has not registered an address; hint: check its daemon log";
+        return failure("gossip-tcp", FindingCode::PeerAddressMissing, message);
     };
     if vtep.is_ipv4() != here.is_ipv4() {
-        let detail =
-            format!("its vtep is {vtep}, this host's {here}: give both addresses of one family with --advertise");
-        return vec![PeerCheck { host: host.name.clone(), check: "vxlan".into(), ok: false, detail }];
+        let message = format!(
+            "remote VTEP {vtep} and local VTEP {here} use different address families; hint: use --advertise to select \
+             the same family on both hosts"
+        );
+        return failure("vxlan", FindingCode::PeerAddressFamilyMismatch, &message);
     }
     let mtu = host.underlay_mtu.unwrap_or(USUAL_MTU).min(mtu);
     let Some((port, more)) = ports.split_first() else { return Vec::new() };

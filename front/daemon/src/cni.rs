@@ -19,7 +19,7 @@ const FAILED: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 pub(crate) async fn call(State(app): State<App>, by: Extension<Caller>, body: Payload) -> Response {
     // Runtimes start their plugins as root; a call names namespaces by their paths.
     if !by.is_root() {
-        return Failure::new(StatusCode::FORBIDDEN, "CNI's calls are for root alone").into_response();
+        return Failure::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root").into_response();
     }
     let body = match bytes(body) {
         Ok(body) => body,

@@ -167,8 +167,7 @@ impl Config {
             ("keyring", keyring.as_ref().map(|s| &s.place)),
         ];
         if let ((name, Some(place)), true) = (first(&gossip), store.path().is_some()) {
-            let reason = "hosts gossip about what they share: give the store that they share, too, with --store \
-                          etcd://HOST:PORT or consul://HOST:PORT";
+            let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
             return Err(setting(name, place, reason.into()));
         }
         Ok(Self {
@@ -205,7 +204,7 @@ fn first<'a>(settings: &[(&'static str, Option<&'a String>)]) -> (&'static str, 
 }
 
 fn prefixes(given: Setting<Vec<String>>) -> Result<Vec<IpNet>, Error> {
-    let wrong = |text: &str| format!("{text:?} is no prefix: 192.168.5.0/24 expected, for example");
+    let wrong = |text: &str| format!("{text:?} is not a subnet; hint: use CIDR notation, such as 192.168.5.0/24");
     let prefix = |text: &String| text.parse().map_err(|_| setting("host_access", &given.place, wrong(text)));
     given.value.iter().map(prefix).collect()
 }
@@ -214,19 +213,20 @@ fn prefixes(given: Setting<Vec<String>>) -> Result<Vec<IpNet>, Error> {
 const DNS_PORT: u16 = 53;
 
 fn name_listeners(given: Setting<Vec<String>>) -> Result<Vec<SocketAddr>, Error> {
-    let expected = "an address of this host expected, such as 192.168.1.10 or 127.0.0.1:5300";
+    let expected = "use an IP address of this host, such as 192.168.1.10 or 127.0.0.1:5300";
     let read = |text: &String| {
         let address = text.parse().or_else(|_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, DNS_PORT)));
         // All addresses would be a container's, too, and those that another name server has.
         let address = address.ok().filter(|at| !at.ip().is_unspecified() && at.port() != 0);
-        address.ok_or_else(|| setting("dns_listen", &given.place, format!("{text:?}: {expected}")))
+        let reason = || format!("{text:?} is not a valid listen address; hint: {expected}");
+        address.ok_or_else(|| setting("dns_listen", &given.place, reason()))
     };
     given.value.iter().map(read).collect()
 }
 
 /// A range that leaves room for the bridge and some endpoints.
 fn egress_pool(text: &str) -> Result<IpNet, String> {
-    let wrong = || format!("{text:?} is no IPv4 range of at least 16 addresses: 100.64.0.0/16 expected, for example");
+    let wrong = || format!("{text:?} is not an IPv4 subnet of size /28 or larger, such as 100.64.0.0/16");
     let pool: IpNet = text.parse().map_err(|_| wrong())?;
     if pool.addr().is_ipv4() && pool.prefix_len() <= 28 { Ok(pool.trunc()) } else { Err(wrong()) }
 }
@@ -235,7 +235,7 @@ fn log_format(text: &str) -> Result<LogFormat, String> {
     match text {
         "text" => Ok(LogFormat::Text),
         "json" => Ok(LogFormat::Json),
-        _ => Err(format!("{text:?} is no format: text or json expected")),
+        _ => Err(format!("{text:?} is not a log format; hint: use text or json")),
     }
 }
 
@@ -244,15 +244,16 @@ fn host_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     match (1..=128).contains(&text.len()) && text.chars().all(fits) {
         true => Ok(text.into()),
-        false => Err(format!("{text:?} is no host's name: 1 to 128 letters, digits, '-', '.' and '_' expected")),
+        false => Err(format!("{text:?} is not a valid host name; hint: use 1-128 letters, digits, '-', '.' or '_'")),
     }
 }
 
 /// This machine's name.
 fn own_name() -> Result<String, Error> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    host_name(&name)
-        .map_err(|_| setting("host_name", "the kernel", format!("{name:?} is no name: set one with --host-name")))
+    host_name(&name).map_err(|_| {
+        setting("host_name", "the kernel", format!("{name:?} is not a valid host name; hint: set host_name"))
+    })
 }
 
 fn join(given: Setting<Vec<String>>) -> Result<Setting<Vec<String>>, Error> {
@@ -261,7 +262,7 @@ fn join(given: Setting<Vec<String>>) -> Result<Setting<Vec<String>>, Error> {
         Some(wrong) => Err(setting(
             "join",
             &given.place,
-            format!("{wrong:?} names no host: HOST, HOST:PORT or [IPV6]:PORT expected"),
+            format!("{wrong:?} is not a valid host; hint: use HOST, HOST:PORT or [IPV6]:PORT"),
         )),
     }
 }
@@ -270,7 +271,7 @@ fn join(given: Setting<Vec<String>>) -> Result<Setting<Vec<String>>, Error> {
 fn readable(name: &str, file: Setting<PathBuf>) -> Result<Setting<PathBuf>, Error> {
     match std::fs::File::open(&file.value).and_then(|f| f.metadata()) {
         Ok(found) if found.is_file() => Ok(file),
-        Ok(_) => Err(setting(name, &file.place, format!("{} is no file", file.value.display()))),
-        Err(error) => Err(setting(name, &file.place, format!("cannot read {}: {error}", file.value.display()))),
+        Ok(_) => Err(setting(name, &file.place, format!("{} is not a regular file", file.value.display()))),
+        Err(error) => Err(setting(name, &file.place, format!("failed to read {}: {error}", file.value.display()))),
     }
 }

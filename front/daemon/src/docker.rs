@@ -60,7 +60,7 @@ fn handle(
         }
         Ok(Answer::Unknown) => StatusCode::NOT_FOUND.into_response(),
         Err(_) => {
-            tracing::error!(plugin = plugin.name(), method = uri.path(), "the engine panicked");
+            tracing::error!(plugin = plugin.name(), method = uri.path(), "request handler panicked");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }

@@ -64,7 +64,7 @@ pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> Result<JoinHandle<(
                 }
                 Err(reason) if !complained => {
                     complained = true;
-                    tracing::warn!(socket = %socket.display(), reason, "Docker does not tell its containers' names");
+                    tracing::warn!(socket = %socket.display(), reason, "failed to get container names from Docker");
                 }
                 Err(_) => {}
             }
@@ -91,7 +91,7 @@ pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> Result<JoinHandle<(
         }
     };
     let started = thread::Builder::new().name("docker-names".into()).spawn(work);
-    started.map_err(|source| Error::Server { operation: "ask Docker for names", source })
+    started.map_err(|source| Error::Server { operation: "start the Docker container name watcher", source })
 }
 
 /// Names those of these endpoints whose containers Docker has in its list; which they are.

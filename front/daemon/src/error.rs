@@ -1,5 +1,6 @@
 //! What keeps the daemon from starting, or ends it.
 
+use model::ErrorCode;
 use std::{io, path::PathBuf};
 
 /// A daemon that cannot run.
@@ -16,7 +17,7 @@ pub enum Error {
         reason: String,
     },
     /// A configuration file that cannot be read as one.
-    #[error("cannot read the configuration {}: {reason}", path.display())]
+    #[error("failed to read configuration file {}: {reason}", path.display())]
     File {
         /// The file.
         path: PathBuf,
@@ -24,27 +25,32 @@ pub enum Error {
         reason: String,
     },
     /// Another daemon has the socket.
-    #[error("a daemon already listens on {}: stop it, or give this one its own --socket, --state-dir and \
-             --run-dir", path.display())]
+    #[error(
+        "another daemon is already listening on {}; hint: stop it, or use a different --socket, --state-dir and \
+         --run-dir",
+        path.display()
+    )]
     SocketInUse {
         /// The socket.
         path: PathBuf,
     },
     /// Something else has the socket's place.
-    #[error("cannot listen on {}: a file that is no socket is there; remove it or choose another \
-             --socket", path.display())]
+    #[error(
+        "failed to listen on {}: the file exists and is not a socket; hint: remove it or use a different --socket",
+        path.display()
+    )]
     NotASocket {
         /// The file.
         path: PathBuf,
     },
     /// The service manager passed something that is not one listening unix socket.
-    #[error("cannot use the socket of the service manager: {reason}")]
+    #[error("systemd socket activation failed: {reason}")]
     Activation {
         /// What is wrong with it.
         reason: String,
     },
     /// A file, directory or socket that cannot be made or used.
-    #[error("cannot {operation} {}: {source}", path.display())]
+    #[error("failed to {operation} {}: {source}", path.display())]
     Io {
         /// What was tried.
         operation: &'static str,
@@ -54,7 +60,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The server's threads, signals or accept loop.
-    #[error("cannot {operation}: {source}")]
+    #[error("failed to {operation}: {source}")]
     Server {
         /// What was tried.
         operation: &'static str,
@@ -62,7 +68,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel's interface.
-    #[error("cannot open rtnetlink: {0}")]
+    #[error("failed to open a netlink socket: {0}")]
     Kernel(#[from] kernel::Error),
     /// The store; also when another daemon holds it.
     #[error(transparent)]
@@ -73,6 +79,20 @@ pub enum Error {
     /// The engine's recovery.
     #[error(transparent)]
     Engine(Box<engine::Error>),
+}
+
+impl Error {
+    /// Returns the stable code of this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Setting { .. } | Self::File { .. } => ErrorCode::InvalidConfig,
+            Self::Io { .. } => ErrorCode::IoError,
+            Self::Kernel(_) => ErrorCode::KernelError,
+            Self::Store(error) => engine::store_error_code(error),
+            Self::Engine(error) => error.code(),
+            _ => ErrorCode::DaemonFailed,
+        }
+    }
 }
 
 impl From<engine::Error> for Error {

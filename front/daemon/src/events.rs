@@ -13,8 +13,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use engine::{Follower, News};
 use hyper::body::Frame;
-use model::Timestamp;
 use model::view::Event;
+use model::{ErrorCode, Timestamp};
 use serde::Serialize;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -35,7 +35,7 @@ pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) ->
     let since = match query.get("since") {
         None => None,
         Some(text) => Some(text.parse().map(Timestamp).map_err(|_| {
-            Failure::invalid(format!("invalid query parameter since={text:?}: milliseconds since 1970 expected"))
+            Failure::invalid(format!("invalid query parameter since={text:?}: expected a Unix time in milliseconds"))
         })?),
     };
     let (past, live) = if follow {
@@ -81,7 +81,8 @@ impl HttpBody for Lines {
 fn live(follower: Follower) -> Result<Receiver<Bytes>, Failure> {
     let (lines, outlet) = channel(READY);
     let started = std::thread::Builder::new().name("events".into()).spawn(move || forward(follower, &lines));
-    started.map_err(|error| Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot follow events: {error}")))?;
+    started
+        .map_err(|error| Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to stream events: {error}")))?;
     Ok(outlet)
 }
 
@@ -107,10 +108,10 @@ fn forward(mut follower: Follower, lines: &Sender<Bytes>) {
 fn behind() -> ErrorBody {
     let kept = engine::EVENTS_KEPT;
     let error = format!(
-        "this follower fell more than {kept} events behind, and the next are lost: begin again, with --since for \
-         those that are kept"
+        "events were dropped because the client fell more than {kept} events behind; hint: reconnect with --since to \
+         replay the events that are still buffered"
     );
-    ErrorBody { error, reason: None }
+    ErrorBody::new(ErrorCode::LimitExceeded, &error)
 }
 
 fn line(value: &impl Serialize) -> Bytes {

@@ -110,7 +110,7 @@ impl Running {
         drop(self.stop);
         for thread in self.threads {
             if thread.join().is_err() {
-                tracing::error!("a thread of the gossip had panicked");
+                tracing::error!("gossip thread panicked");
             }
         }
     }
@@ -144,7 +144,7 @@ impl Hearing {
             if let Some(vtep) = self.engine.vtep().filter(|vtep| *vtep != self.vtep)
                 && let Err(error) = self.move_to(vtep)
             {
-                tracing::warn!(%vtep, %error, "gossip: not at this host's new address yet");
+                tracing::warn!(%vtep, %error, "gossip: failed to switch to this host's new IP address; will retry");
                 if ended(stopped, REJOIN) {
                     return;
                 }
@@ -175,7 +175,7 @@ impl Hearing {
             Event::Query(query) => self.answer(&query),
             Event::Member { change, member } => self.tell_of(change, &member),
             Event::NameTaken { address } => {
-                tracing::error!(%address, "gossip: another host has this host's name: give each its own --host-name");
+                tracing::error!(%address, "gossip: duplicate host name; hint: give each host a unique --host-name");
             }
             Event::Missed(count) => tracing::warn!(count, "gossip: events were dropped"),
             _ => {}
@@ -184,17 +184,17 @@ impl Hearing {
 
     fn tell_of(&self, change: Change, member: &Member) {
         let word = match change {
-            Change::Failed => "does not answer any more",
+            Change::Failed => "is unreachable",
             Change::Leave => "left",
-            Change::Reap => "is forgotten",
+            Change::Reap => "was removed",
             Change::Join => "joined",
-            Change::Update => "changed its tags",
+            Change::Update => "updated its tags",
         };
         let Member { name, address, .. } = member;
         // Listeners can be invented by the thousand.
         match self.membership.is_host(name) {
-            true => tracing::info!(member = %name, %address, "gossip: a member {word}"),
-            false => tracing::debug!(member = %name, %address, "gossip: a listener {word}"),
+            true => tracing::info!(member = %name, %address, "gossip: member {word}"),
+            false => tracing::debug!(member = %name, %address, "gossip: external member {word}"),
         }
     }
 

@@ -6,6 +6,7 @@
 //! - `body`: bytes to requests, with errors that name the field.
 //! - `answer`: the engine's answers and errors to HTTP.
 //! - `app`: the routes. `events`: the one route that streams.
+//! - `openapi`: the OpenAPI document.
 //! - `public`: what everybody may ask, on a socket of its own.
 //! - `docker`: Docker's plugins, on sockets of their own. `cni`: CNI's calls, on the API's.
 //! - `checks`: tests of the underlay to other hosts. `export`: what hosts share. `metrics`: for Prometheus.
@@ -32,6 +33,7 @@ mod listen;
 mod logs;
 mod metrics;
 mod names;
+mod openapi;
 mod output;
 mod public;
 mod publish;

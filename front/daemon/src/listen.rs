@@ -39,7 +39,7 @@ impl SocketFile {
         if std::fs::symlink_metadata(&self.path).is_ok_and(same)
             && let Err(error) = std::fs::remove_file(&self.path)
         {
-            tracing::warn!(socket = %self.path.display(), %error, "cannot remove the socket");
+            tracing::warn!(socket = %self.path.display(), %error, "failed to remove the socket");
         }
     }
 }
@@ -73,8 +73,8 @@ pub(crate) fn inherited() -> Result<Inherited, Error> {
         };
         if again {
             return Err(wrong(format!(
-                "socket {name:?} is one too many: one for the API is expected, and one each with FileDescriptorName= \
-                 {PUBLIC}, {}",
+                "unexpected extra socket {name:?}; hint: pass one API socket and at most one socket for each of \
+                 these FileDescriptorName= values: {PUBLIC}, {}",
                 Plugin::ALL.map(Plugin::descriptor).join(", ")
             )));
         }
@@ -94,11 +94,11 @@ pub(crate) fn refuse_live(path: &Path) -> Result<(), Error> {
 pub(crate) fn tcp(address: &Setting<SocketAddr>) -> Result<TcpListener, Error> {
     TcpListener::bind(address.value).map_err(|error| {
         let remedy = match error.kind() {
-            std::io::ErrorKind::AddrInUse => "; give another port",
-            std::io::ErrorKind::AddrNotAvailable => "; give an address of this host",
+            std::io::ErrorKind::AddrInUse => "; hint: use a different port",
+            std::io::ErrorKind::AddrNotAvailable => "; hint: use an IP address that is assigned to this host",
             _ => "",
         };
-        setting("metrics", &address.place, format!("cannot listen on {}: {error}{remedy}", address.value))
+        setting("metrics", &address.place, format!("failed to listen on {}: {error}{remedy}", address.value))
     })
 }
 
@@ -127,8 +127,8 @@ pub(crate) fn bind(path: &Path, mode: u32) -> Result<Socket, Error> {
     clear(path, refuse_live)?;
     // bind(2) makes the file with the mode 0777 less the process's mask, which lets nobody else in (`service::run`).
     let listener = UnixListener::bind(path).map_err(failed("listen on"))?;
-    std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed("set the mode of"))?;
-    Ok(Socket { listener, own: Some(SocketFile::at(path).map_err(failed("look at"))?) })
+    std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed("set permissions on"))?;
+    Ok(Socket { listener, own: Some(SocketFile::at(path).map_err(failed("stat"))?) })
 }
 
 fn adopt(raw: RawFd) -> Result<UnixListener, Error> {
@@ -139,11 +139,13 @@ fn adopt(raw: RawFd) -> Result<UnixListener, Error> {
         let own = rustix::process::pidfd_open(rustix::process::getpid(), PidfdFlags::empty())?;
         rustix::process::pidfd_getfd(own, raw, PidfdGetfdFlags::empty())
     };
-    let fd = duplicate().map_err(|error| wrong(format!("descriptor {raw}: {error}")))?;
+    let fd = duplicate().map_err(|error| wrong(format!("file descriptor {raw}: {error}")))?;
     let unix = rustix::net::getsockname(&fd).is_ok_and(|a| a.address_family() == rustix::net::AddressFamily::UNIX);
     let listens = rustix::net::sockopt::socket_acceptconn(&fd).unwrap_or(false);
     if !unix || !listens {
-        return Err(wrong(format!("descriptor {raw} is no listening unix socket; use ListenStream=/path")));
+        return Err(wrong(format!(
+            "file descriptor {raw} is not a listening Unix socket; hint: use ListenStream=/path"
+        )));
     }
     Ok(UnixListener::from(fd))
 }

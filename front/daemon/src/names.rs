@@ -63,7 +63,7 @@ pub(crate) fn bind(path: &Path) -> Result<Socket, Error> {
         Ok(socket.into())
     };
     let listener = listen().map_err(failed("listen on"))?;
-    Ok(Socket { listener, own: Some(SocketFile::at(path).map_err(failed("look at"))?) })
+    Ok(Socket { listener, own: Some(SocketFile::at(path).map_err(failed("stat"))?) })
 }
 
 /// The number of a user in passwd(5), where all of a system's own users are.
@@ -107,7 +107,7 @@ pub(crate) fn start(
 async fn accept(listener: UnixListener, source: Arc<Source>, clients: &mut Vec<JoinHandle<()>>) {
     let listener = match tokio::net::UnixListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "no name server can be told of endpoints"),
+        Err(error) => return tracing::error!(%error, "failed to listen for connections from the DNS server"),
     };
     loop {
         let started = match listener.accept().await {
@@ -115,7 +115,7 @@ async fn accept(listener: UnixListener, source: Arc<Source>, clients: &mut Vec<J
             Err(error) => Err(error),
         };
         if let Err(error) = started {
-            tracing::warn!(%error, "a name server could not be served");
+            tracing::warn!(%error, "failed to accept a connection from the DNS server");
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -124,7 +124,7 @@ async fn accept(listener: UnixListener, source: Arc<Source>, clients: &mut Vec<J
 fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<()>>) -> io::Result<()> {
     clients.retain(|client| !client.is_finished());
     if clients.len() >= CLIENTS {
-        return Err(io::Error::other(format!("there are {CLIENTS} already")));
+        return Err(io::Error::other(format!("connection limit of {CLIENTS} reached")));
     }
     stream.set_nonblocking(false)?;
     set_socket_timeout(&stream, Timeout::Send, Some(PATIENCE))?;
@@ -132,7 +132,7 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
     let work = move || match tell(&stream, &source, follower) {
         // It went.
         Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {}
-        Err(error) => tracing::warn!(%error, "a name server does not listen: it is to connect anew"),
+        Err(error) => tracing::warn!(%error, "failed to send an update to the DNS server; disconnecting it"),
         Ok(()) => {}
     };
     clients.push(thread::Builder::new().name("names-client".into()).spawn(work)?);
@@ -180,7 +180,7 @@ fn tell_listeners(
                 // A namespace may be on its way out, and an address of the host's may come later.
                 if place == Place::Host && complained.insert(listener.address) {
                     let address = listener.address;
-                    tracing::warn!(%address, %error, "the name server cannot listen there (dns_listen): it waits");
+                    tracing::warn!(%address, %error, "failed to bind the dns_listen address; will retry");
                 }
                 continue;
             }

@@ -22,7 +22,7 @@ pub(crate) async fn keep_ends(directory: PathBuf) {
         let files = std::fs::read_dir(&directory).into_iter().flatten().flatten();
         for file in files.map(|entry| entry.path()) {
             if let Err(error) = shorten(&file) {
-                tracing::warn!(file = %file.display(), %error, "a process's output can't be shortened");
+                tracing::warn!(file = %file.display(), %error, "failed to truncate the sandbox log");
             }
         }
     }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 const FRESH: Duration = Duration::from_secs(1);
 
 /// What was left out, where a text must stand.
-const ROOT_KNOWS: &str = "ask as root for more";
+const ROOT_KNOWS: &str = "run with sudo for details";
 
 /// The status that was told last, and when.
 #[derive(Debug, Default)]
@@ -45,6 +45,7 @@ pub(crate) fn routes(app: App) -> Router {
 fn routes_in_turn(app: App, turns: Turns) -> Router {
     let app = App { public: Some(Arc::default()), ..app };
     Router::new()
+        .route(path::OPENAPI, get(app::openapi))
         .route(path::VERSION, get(app::version))
         .route(path::STATUS, get(status))
         .route(path::NETWORKS, get(app::networks))
@@ -62,8 +63,8 @@ fn routes_in_turn(app: App, turns: Turns) -> Router {
 pub(crate) fn refused() -> Failure {
     Failure::new(
         StatusCode::FORBIDDEN,
-        "this needs root, or a member of the API socket's group, who may do all that root may; everybody may ask for \
-         the status, networks, endpoints, names and metrics",
+        "permission denied; hint: run with sudo (unprivileged users can only read the status, networks, endpoints, \
+         DNS names and metrics)",
     )
 }
 
@@ -109,7 +110,7 @@ impl Public for Health {
         match self {
             Self::Ready => Self::Ready,
             // The reason may name files.
-            Self::Degraded { .. } => Self::Degraded { reason: ROOT_KNOWS.into() },
+            Self::Degraded { code, .. } => Self::Degraded { code, reason: ROOT_KNOWS.into(), hint: None },
         }
     }
 }
@@ -196,7 +197,7 @@ impl Public for HostView {
 
 impl Public for Finding {
     fn public(self) -> Self {
-        Self { object: self.object, name: self.name, problem: ROOT_KNOWS.into() }
+        Self { code: self.code, object: self.object, name: self.name, problem: ROOT_KNOWS.into(), hint: None }
     }
 }
 
@@ -237,6 +238,14 @@ mod tests {
     use kernel::fake::FakeKernel;
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
+
+    #[test]
+    fn redaction_keeps_the_code_and_drops_the_reason_and_hint() {
+        let problem = model::Problem::new(model::FindingCode::RepairFailed, "/secret is missing; hint: create /secret");
+        let redacted = model::Problem::new(problem.code, ROOT_KNOWS);
+        assert_eq!(Health::from(problem.clone()).public(), redacted.clone().into());
+        assert_eq!(problem.into_finding("network", "lan").public(), redacted.into_finding("network", "lan"));
+    }
 
     #[test]
     fn every_call_waits_for_its_turn() {

@@ -35,7 +35,7 @@ pub(crate) fn start(listener: TcpListener, app: App) -> io::Result<JoinHandle<()
         runtime.block_on(async {
             let listener = match tokio::net::TcpListener::from_std(listener) {
                 Ok(listener) => listener,
-                Err(error) => return tracing::error!(%error, "metrics cannot be served"),
+                Err(error) => return tracing::error!(%error, "failed to start the metrics server"),
             };
             tokio::select! {
                 () = serve(listener, app::metrics_only(app)) => {}
@@ -53,7 +53,7 @@ async fn serve(listener: tokio::net::TcpListener, routes: Router) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection for metrics could not be accepted");
+                tracing::warn!(%error, "failed to accept a metrics connection");
                 sleep(PAUSE).await;
                 continue;
             }

@@ -8,6 +8,7 @@ use crate::serve::{Limits, Server};
 use crate::service::Signals;
 use axum::Router;
 use axum::http::StatusCode;
+use model::ErrorCode;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -18,7 +19,8 @@ const TIME: Duration = Duration::from_secs(5);
 /// An error in the words of the API, and in those of Docker's plugins.
 #[derive(Clone, Serialize)]
 struct Refusal {
-    error: String,
+    #[serde(flatten)]
+    api: api::ErrorBody,
     #[serde(rename = "Err")]
     docker: String,
 }
@@ -27,8 +29,9 @@ struct Refusal {
 /// once if none were passed.
 pub fn refuse(reason: &str) {
     let Ok(passed) = listen::inherited() else { return };
-    let line = format!("the daemon cannot start: {}", reason.replace(char::is_control, " "));
-    let refusal = Refusal { error: line.clone(), docker: line };
+    let line = format!("the daemon failed to start: {}", reason.replace(char::is_control, " "));
+    let code = ErrorCode::DaemonFailed;
+    let refusal = Refusal { api: api::ErrorBody::new(code, &line), docker: code.annotate(&line) };
     let routes = Router::new().fallback(async move || json(StatusCode::SERVICE_UNAVAILABLE, &refusal));
     let api = passed.api.map(|socket| (socket.listener, Limits::API));
     let public = passed.public.map(|socket| (socket.listener, Limits::PUBLIC));

@@ -126,7 +126,7 @@ fn runtime(waiting: &Waiting) -> Option<Runtime> {
     while !waiting.is_over() {
         match Builder::new_current_thread().enable_io().enable_time().build() {
             Ok(runtime) => return Some(runtime),
-            Err(error) => tracing::warn!(%error, "connections cannot be served"),
+            Err(error) => tracing::warn!(%error, "failed to start a connection worker"),
         }
         thread::sleep(PAUSE);
     }
@@ -143,7 +143,7 @@ fn serve(runtime: &Runtime, connection: Connection<'_>) {
         }
     });
     if let Err(error) = served {
-        tracing::warn!(%error, "a connection could not be served");
+        tracing::warn!(%error, "failed to serve a connection");
     }
 }
 
@@ -180,7 +180,7 @@ async fn converse(stream: UnixStream, place: &Place<'_>) -> io::Result<()> {
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended early");
+        tracing::debug!(%error, "connection closed unexpectedly");
     }
     Ok(())
 }

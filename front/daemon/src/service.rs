@@ -75,7 +75,7 @@ fn services() -> Vec<(IpAddr, String)> {
         let address = line.trim().strip_prefix("nameserver")?.trim().split('%').next()?;
         address.parse().ok()
     });
-    let named = |address: IpAddr| (address, "a name server of this host".to_owned());
+    let named = |address: IpAddr| (address, "this host's DNS server".to_owned());
     servers.filter(|address: &IpAddr| !address.is_loopback()).map(named).collect()
 }
 
@@ -93,11 +93,11 @@ fn serve(config: &Config, world: World, listeners: Listeners, names: UnixListene
     let server = |operation| move |source| Error::Server { operation, source };
     // For signals; connections have threads of their own.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(server("start the server"))?;
+    let runtime = runtime.map_err(server("start the async runtime"))?;
     // Before the recovery, so that a signal during it is not lost.
     let signals = {
         let _inside = runtime.enter();
-        Signals::new().map_err(server("handle signals"))?
+        Signals::new().map_err(server("install signal handlers"))?
     };
     raise_descriptors();
     let mut settings = EngineConfig::new(&config.run_dir);
@@ -123,7 +123,7 @@ fn serve(config: &Config, world: World, listeners: Listeners, names: UnixListene
     let (stop, stopping) = watch::channel(false);
     let source =
         names::Source { engine: Arc::clone(&engine), kernel: Arc::clone(&kernel), own: config.dns_listen.clone() };
-    let names = names::start(names, source, stopping.clone()).map_err(server("serve names"));
+    let names = names::start(names, source, stopping.clone()).map_err(server("start the DNS update thread"));
     let names = names.inspect_err(|_| engine.stop())?;
     let docker = config.docker_socket.clone().map(|socket| docker_names::start(Arc::clone(&engine), socket));
     let docker = docker.transpose().inspect_err(|_| engine.stop())?;
@@ -138,7 +138,7 @@ fn serve(config: &Config, world: World, listeners: Listeners, names: UnixListene
     engine.stop();
     for thread in std::iter::once(names).chain(docker) {
         if thread.join().is_err() {
-            tracing::error!("a thread that tells or learns names panicked");
+            tracing::error!("DNS update thread panicked");
         }
     }
     tracing::info!("stopped");
@@ -166,9 +166,9 @@ async fn accept(
     let public = listeners.public.map(|listener| (listener, public::routes(app.clone()), Limits::PUBLIC));
     let api = (listeners.api, app::routes(app.clone()), Limits::API);
     let all = std::iter::once(api).chain(public).chain(plugins).collect();
-    let connections = Server::start(all, app.stopping.clone()).map_err(server("serve connections"))?;
+    let connections = Server::start(all, app.stopping.clone()).map_err(server("start the API server"))?;
     let publishing = listeners.metrics.map(|listener| publish::start(listener, app.clone()));
-    let publishing = publishing.transpose().map_err(server("serve metrics"))?;
+    let publishing = publishing.transpose().map_err(server("start the metrics server"))?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         socket = %config.socket.display(),
@@ -189,7 +189,7 @@ async fn accept(
     tokio::join!(stopped, connections.ended());
     // It has the engine too, whose store is closed by the last who has it.
     if publishing.is_some_and(|thread| thread.join().is_err()) {
-        tracing::error!("the thread that serves metrics panicked");
+        tracing::error!("metrics thread panicked");
     }
     Ok(())
 }
@@ -215,7 +215,7 @@ impl Signals {
 /// Tells the service manager, if there is one (sd_notify(3)).
 fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "cannot tell the service manager");
+        tracing::warn!(%error, "failed to notify systemd");
     }
 }
 
@@ -225,7 +225,7 @@ fn raise_descriptors() {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = rustix::process::setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, "the limit on open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
 
@@ -235,6 +235,6 @@ fn directory(path: &Path, mode: u32) -> Result<(), Error> {
     if path.is_dir() {
         return Ok(());
     }
-    std::fs::create_dir_all(path).map_err(failed("make the directory"))?;
-    std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed("set the mode of"))
+    std::fs::create_dir_all(path).map_err(failed("create directory"))?;
+    std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed("set permissions on"))
 }

@@ -15,8 +15,8 @@ pub(crate) fn vtep(config: &Config, kernel: &dyn Kernel) -> Result<Option<IpAddr
         Some(advertise) => chosen(advertise, kernel).map(Some),
         None => match found(&config.store.servers()) {
             None if config.is_shared() => {
-                let reason = "this host has no address by which the store or anything else is reached: give one with \
-                              --advertise LINK or --advertise IP, or configure a route";
+                let reason = "failed to detect this host's IP address: no route to the store and no default route; \
+                              hint: add a route, or set --advertise to an interface or IP address";
                 Err(setting("advertise", "the defaults", reason.into()))
             }
             found => Ok(found),
@@ -30,18 +30,22 @@ fn chosen(advertise: &Setting<Advertise>, kernel: &dyn Kernel) -> Result<IpAddr,
         // Only the kernel knows for sure which addresses are this host's.
         Advertise::Address(address) => match UdpSocket::bind(SocketAddr::new(*address, 0)) {
             Ok(_) => Ok(*address),
-            Err(error) => Err(wrong(format!("{address} is none of this host's addresses ({error}): see `ip address`"))),
+            Err(error) => Err(wrong(format!(
+                "{address} is not assigned to this host: {error}; hint: list addresses with `ip address`"
+            ))),
         },
         Advertise::Link(link) => {
             let failed = |error: kernel::Error| wrong(error.to_string());
             let there = kernel.host_link(link).map_err(failed)?;
-            let there = there.ok_or_else(|| wrong(format!("there is no link {link}: see `ip link`")))?;
+            let there = there
+                .ok_or_else(|| wrong(format!("interface {link} not found; hint: list interfaces with `ip link`")))?;
             let addresses = kernel.host_addresses(Some(there.index)).map_err(failed)?;
             let mut addresses: Vec<IpAddr> = addresses.into_iter().map(|seen| seen.address.addr()).collect();
             addresses.retain(|address| is_reachable(*address));
             addresses.sort_by_key(IpAddr::is_ipv6);
-            let reason =
-                || format!("link {link} has no address that others could send to: give it one, or name another");
+            let reason = || {
+                format!("interface {link} has no routable IP address; hint: assign one, or use a different interface")
+            };
             addresses.first().copied().ok_or_else(|| wrong(reason()))
         }
     }
@@ -104,9 +108,9 @@ mod tests {
         kernel.add_physical("eth0");
         assert_eq!(chosen(&advertise("127.0.0.1"), &kernel).unwrap(), IpAddr::from([127, 0, 0, 1]));
         let error = |text: &str| chosen(&advertise(text), &kernel).unwrap_err().to_string();
-        assert!(error("192.0.2.77").contains("192.0.2.77 is none of this host's addresses"), "{}", error("192.0.2.77"));
-        assert!(error("eth0").contains("link eth0 has no address"), "{}", error("eth0"));
-        assert!(error("eth7").contains("there is no link eth7"), "{}", error("eth7"));
+        assert!(error("192.0.2.77").contains("192.0.2.77 is not assigned to this host"), "{}", error("192.0.2.77"));
+        assert!(error("eth0").contains("eth0 has no routable"), "{}", error("eth0"));
+        assert!(error("eth7").contains("eth7 not found"), "{}", error("eth7"));
     }
 
     #[test]

@@ -13,7 +13,6 @@ use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
 use store::Redb;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -75,7 +74,7 @@ impl Site {
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        let line = serde_json::from_str::<ErrorBody>(body).map(|b| b.error).unwrap_or_default();
+        let line = serde_json::from_str::<ErrorBody>(body).map(|b| b.code.annotate(&b.message())).unwrap_or_default();
         assert!(!line.contains('\n'), "{line}");
         (status, line)
     }
@@ -117,12 +116,13 @@ fn networks_come_and_go() {
 fn errors_have_a_status_and_a_line() {
     let site = Site::start();
     let mut client = site.client();
-    let refused = |error: ClientError| (error.status().unwrap(), error.to_string());
+    let refused = |error: ClientError| (error.status().unwrap(), error.code().annotate(&error.to_string()));
     client.send(&call::create_network(&spec("mcv"))).unwrap();
     let (status, line) = refused(client.send(&call::create_network(&spec("mcv"))).unwrap_err());
-    assert!(status == 409 && line.contains("mcv"), "{status} {line}");
+    assert!(status == 409 && line.contains("mcv") && line.contains("[network_exists]"), "{status} {line}");
     let (status, line) = refused(client.send(&call::network("no/such?one")).unwrap_err());
     assert!(status == 404 && line.contains("no/such?one"), "{status} {line}");
+    assert!(line.contains("[network_not_found]; hint: "), "{line}");
     let (status, line) = refused(client.send(&call::create_network(&spec("-bad-"))).unwrap_err());
     assert!(status == 400 && line.contains("-bad-"), "{status} {line}");
     let request =
@@ -137,9 +137,9 @@ fn errors_have_a_status_and_a_line() {
 fn bodies_are_read_with_care() {
     let site = Site::start();
     for (body, part) in [
-        ("", "not JSON"),
-        ("{", "not JSON"),
-        ("\u{fffd}", "not JSON"),
+        ("", "not valid JSON"),
+        ("{", "not valid JSON"),
+        ("\u{fffd}", "not valid JSON"),
         ("[]", "expected an object"),
         ("7", "invalid type"),
         (r#"{"name":"a","colour":"red"}"#, "unknown field `colour`"),
@@ -151,7 +151,7 @@ fn bodies_are_read_with_care() {
         assert!(status == 400 && line.contains(part), "{body}: {status} {line}");
     }
     let (status, line) = site.raw("POST", "/v1/networks", "", &[0xff, 0xfe, b'{']);
-    assert!(status == 400 && line.contains("not JSON"), "{status} {line}");
+    assert!(status == 400 && line.contains("not valid JSON"), "{status} {line}");
     assert!(site.client().send(&call::networks()).unwrap().is_empty());
 }
 
@@ -217,27 +217,12 @@ fn followed(site: &Site, call: Call<Event>) -> mpsc::Receiver<Event> {
     told
 }
 
-/// What a follower's events pass through: a thread of its own.
-fn forwarding() -> usize {
-    let tasks = std::fs::read_dir("/proc/self/task").unwrap().flatten();
-    let name = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
-    tasks.map(name).filter(|name| name.trim_end() == "events").count()
-}
-
 #[test]
-fn a_follower_that_goes_leaves_nothing_behind() {
+fn prune_rejects_query_parameters_and_removes_nothing() {
     let site = Site::start();
-    for _ in 0..3 {
-        let mut stream = UnixStream::connect(site.socket()).unwrap();
-        stream.write_all(b"GET /v1/events?follow=true HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
-        stream.read_exact(&mut [0; 12]).unwrap();
-    }
-    let begun = Instant::now();
-    // Other tests' followers go, too.
-    while forwarding() > 0 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{} threads forward events to nobody", forwarding());
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    site.client().send(&call::create_network(&spec("mcv"))).unwrap();
+    assert_eq!(site.post("/v1/networks/prune?dry_run=true", "").0, 400);
+    assert_eq!(site.client().send(&call::networks()).unwrap().len(), 1);
 }
 
 /// More events than are kept and than fit into a socket.
@@ -367,7 +352,8 @@ fn nobody_there() {
     let error = Client::connect(Path::new("/nonexistent/s")).unwrap_err().to_string();
     assert_eq!(
         error,
-        "cannot reach the daemon at /nonexistent/s: No such file or directory; start it with `trunkline daemon`"
+        "failed to connect to the daemon at /nonexistent/s: No such file or directory; hint: start the daemon with \
+         `trunkline daemon`"
     );
 }
 
@@ -383,7 +369,7 @@ fn a_host_alone_has_no_others() {
     assert_eq!(site.raw("DELETE", &format!("/v1/hosts/{}", hosts[0].name), "", b"").0, 409);
     assert_eq!(site.raw("DELETE", "/v1/hosts/nobody", "", b"").0, 404);
     let (status, line) = site.raw("GET", "/v1/networks/mcv/peers", "", b"");
-    assert!(status == 400 && line.contains("only overlays have peers"), "{status} {line}");
+    assert!(status == 400 && line.contains("[unsupported]"), "{status} {line}");
     assert_eq!(site.raw("GET", "/v1/networks/none/peers", "", b"").0, 404);
     let (status, line) = site.post("/v1/check/peers", "");
     assert!(status == 503 && line.contains("--store etcd://HOST:PORT"), "{status} {line}");

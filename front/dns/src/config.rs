@@ -11,7 +11,7 @@ const PORT: u16 = 53;
 /// The flags of `trunkline dns`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Flags {
-    /// The domain of all names, besides their short forms: web.NETWORK.internal
+    /// DNS domain for container names, as in `CONTAINER.NETWORK.DOMAIN`
     #[arg(
         long,
         env = "TRUNKLINE_DNS_DOMAIN",
@@ -20,7 +20,8 @@ pub struct Flags {
         default_value = "internal"
     )]
     pub domain: Domain,
-    /// Whom to ask for all other names, or for those of a domain [default: the host's servers, of /etc/resolv.conf]
+    /// Upstream DNS servers, separated by commas. Prefix a server with `DOMAIN=` to use it only for that domain
+    /// [default: the servers in `/etc/resolv.conf`]
     #[arg(
         long,
         env = "TRUNKLINE_DNS_SERVER",
@@ -29,7 +30,7 @@ pub struct Flags {
         value_delimiter = ','
     )]
     pub server: Vec<Server>,
-    /// The directory of a copy of all names, for a start without the daemon
+    /// Directory for cached DNS records, which let the server start while the daemon is down
     #[arg(
         long,
         env = "TRUNKLINE_DNS_STATE_DIR",
@@ -38,7 +39,7 @@ pub struct Flags {
         default_value = "/var/lib/trunkline-dns"
     )]
     pub state_dir: PathBuf,
-    /// The daemon's socket for name servers
+    /// Path to the socket on which the daemon publishes DNS records
     #[arg(
         long,
         env = "TRUNKLINE_NAMES_SOCKET",
@@ -67,7 +68,7 @@ impl FromStr for Server {
             None => (None, text),
         };
         let found = address.parse().or_else(|_| address.parse().map(|ip: IpAddr| SocketAddr::new(ip, PORT)));
-        let address = found.map_err(|_| format!("{address:?} is no address such as 192.168.1.1 or [fd00::1]:5353"))?;
+        let address = found.map_err(|_| format!("{address:?} is not a valid IP, IP:PORT or [IPV6]:PORT"))?;
         Ok(Self { domain, address })
     }
 }

@@ -21,7 +21,7 @@ impl SavedNames {
     /// The copy in a directory, which is made unless it is there.
     pub(crate) fn open(directory: &Path) -> Result<Self, Error> {
         let made = fs::create_dir_all(directory);
-        made.map_err(|source| Error::Io { operation: "make the directory", path: directory.into(), source })?;
+        made.map_err(|source| Error::Io { operation: "create directory", path: directory.into(), source })?;
         Ok(Self { path: directory.join("names.jsonl") })
     }
 
@@ -61,7 +61,7 @@ impl SavedNames {
             let (copy, known) = (Arc::clone(&self), Arc::clone(&service));
             let written = tokio::task::spawn_blocking(move || copy.write(&known)).await;
             if let Ok(Err(error)) = written {
-                tracing::warn!(%error, "after a start without the daemon some names will be missing");
+                tracing::warn!(%error, "failed to save the DNS record cache");
             }
             tokio::time::sleep(PAUSE).await;
         }

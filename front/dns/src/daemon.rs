@@ -39,15 +39,15 @@ pub(crate) fn follow(socket: &Path, service: Arc<Service>, runtime: Handle) -> i
         loop {
             match open(&socket) {
                 Ok(daemon) => {
-                    tracing::info!("the daemon is there");
+                    tracing::info!("connected to the daemon");
                     is_away = false;
                     let reason = listen(&daemon, &service, &runtime).err().map(|error| error.to_string());
-                    tracing::info!(reason, "the daemon is gone: names stay as they are");
+                    tracing::info!(reason, "disconnected from the daemon; serving cached DNS records");
                 }
                 Err(error) if !is_away => {
                     is_away = true;
                     let socket = socket.display();
-                    tracing::warn!(%socket, %error, "the daemon cannot be reached: names are those of the last time");
+                    tracing::warn!(%socket, %error, "failed to connect to the daemon; serving cached DNS records");
                 }
                 Err(_) => {}
             }
@@ -74,7 +74,7 @@ fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Res
         match serde_json::from_slice(&buffer[..length]) {
             Ok(news) => take_over(news, sockets, service, runtime, &mut heard),
             // A later daemon's word.
-            Err(error) => tracing::debug!(%error, "the daemon says something that is not known here"),
+            Err(error) => tracing::debug!(%error, "ignoring an unknown message from the daemon"),
         }
     }
 }
@@ -112,7 +112,7 @@ fn take_over(
         NameNews::EndpointGone(id) => service.change().remove(&id),
         NameNews::Listener(at) => {
             if let Err(error) = open_listener(&at, sockets, service, runtime) {
-                tracing::warn!(address = %at.address, network = at.network, %error, "no questions are heard there");
+                tracing::warn!(address = %at.address, network = at.network, %error, "failed to listen for DNS queries");
             }
             if let Some(heard) = heard {
                 heard.listeners.insert(at);
@@ -129,7 +129,7 @@ fn take_over(
             }
             let all = service.listeners.list();
             all.iter().filter(|at| !listeners.contains(at)).for_each(|at| service.listeners.close(at));
-            tracing::info!(endpoints = endpoints.len(), listeners = listeners.len(), "all names are known");
+            tracing::info!(endpoints = endpoints.len(), listeners = listeners.len(), "DNS records synchronized");
         }
     }
 }
@@ -145,6 +145,6 @@ fn open_listener(at: &NameListener, sockets: Vec<OwnedFd>, service: &Arc<Service
             listeners::open(service, runtime, at, udp, tcp)
         }
         Err(_) if service.listeners.contains(at) => Ok(()),
-        Err(_) => Err(io::Error::new(ErrorKind::AddrInUse, "another program has the address and the port")),
+        Err(_) => Err(io::Error::new(ErrorKind::AddrInUse, "address already in use by another process")),
     }
 }

@@ -6,7 +6,11 @@ use std::{io, path::PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The copy of the names, or its directory.
-    #[error("cannot {operation} {}: {source}; choose another --state-dir, or give it to this user", path.display())]
+    #[error(
+        "failed to {operation} {}: {source}; hint: make the directory writable by this user, or use a different \
+         --state-dir",
+        path.display()
+    )]
     Io {
         /// What was tried.
         operation: &'static str,
@@ -16,7 +20,7 @@ pub enum Error {
         source: io::Error,
     },
     /// Threads, signals or the event loop.
-    #[error("cannot {operation}: {source}")]
+    #[error("failed to {operation}: {source}")]
     Start {
         /// What was tried.
         operation: &'static str,

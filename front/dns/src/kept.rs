@@ -37,7 +37,7 @@ fn read(name: &str) -> Option<NameListener> {
 pub(crate) fn keep(at: &NameListener, udp: &UdpSocket, tcp: &TcpListener) {
     let state = [NotifyState::FdStore, NotifyState::FdName(&name(at))];
     if let Err(error) = sd_notify::notify_with_fds(&state, &[udp.as_fd(), tcp.as_fd()]) {
-        tracing::debug!(address = %at.address, %error, "the service manager does not keep the sockets");
+        tracing::debug!(address = %at.address, %error, "failed to save sockets in the systemd file descriptor store");
     }
 }
 

@@ -36,16 +36,16 @@ pub fn run(flags: &Flags, kept: Vec<(String, OwnedFd)>) -> Result<(), Error> {
     let copy = Arc::new(SavedNames::open(&flags.state_dir)?);
     // Every answer takes some microseconds: one thread is enough for tens of thousands in a second.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(failed("start the server"))?;
+    let runtime = runtime.map_err(failed("start the async runtime"))?;
     let service = Arc::new(Service::new(flags, copy.read()?));
     for (at, udp, tcp) in kept::listeners(kept) {
         let opened = listeners::open(&service, runtime.handle(), &at, udp, tcp);
-        opened.map_err(failed("listen with the sockets that were kept"))?;
+        opened.map_err(failed("listen on the sockets restored by systemd"))?;
     }
     daemon::follow(&flags.names_socket, Arc::clone(&service), runtime.handle().clone())
-        .map_err(failed("follow the daemon"))?;
+        .map_err(failed("subscribe to updates from the daemon"))?;
     runtime.block_on(async {
-        let stop = |kind| signal(kind).map_err(failed("handle signals"));
+        let stop = |kind| signal(kind).map_err(failed("install signal handlers"));
         let (mut term, mut int) = (stop(SignalKind::terminate())?, stop(SignalKind::interrupt())?);
         // Without a service manager there is nobody to tell.
         let _ = sd_notify::notify(&[NotifyState::Ready]);

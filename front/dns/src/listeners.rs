@@ -77,7 +77,7 @@ async fn datagrams(service: Arc<Service>, at: NameListener, socket: Arc<tokio::n
         let (question, from) = match socket.recv_from(&mut buffer).await {
             Ok((length, from)) => (&buffer[..length], from),
             Err(error) => {
-                tracing::debug!(address = %at.address, %error, "a question could not be received");
+                tracing::debug!(address = %at.address, %error, "failed to receive a DNS query");
                 sleep(PAUSE).await;
                 continue;
             }
@@ -107,7 +107,7 @@ async fn tell(socket: &tokio::net::UdpSocket, answer: Option<Vec<u8>>, to: Socke
     if let Some(answer) = answer
         && let Err(error) = socket.send_to(&answer, to).await
     {
-        tracing::debug!(%to, %error, "an answer could not be sent");
+        tracing::debug!(%to, %error, "failed to send a DNS response");
     }
 }
 
@@ -125,7 +125,7 @@ async fn connections(service: Arc<Service>, at: NameListener, listener: tokio::n
                 });
             }
             Err(error) => {
-                tracing::debug!(address = %at.address, %error, "a connection could not be accepted");
+                tracing::debug!(address = %at.address, %error, "failed to accept a connection");
                 sleep(PAUSE).await;
             }
         }

@@ -66,8 +66,8 @@ impl Upstream {
             let asked = async { if stream { by_tcp(server, question).await } else { by_udp(server, question).await } };
             match timeout(PATIENCE, asked).await {
                 Ok(Ok(answer)) => return Some(answer),
-                Ok(Err(error)) => tracing::debug!(%server, %error, "a name server cannot be asked"),
-                Err(_) => tracing::debug!(%server, "a name server does not answer"),
+                Ok(Err(error)) => tracing::debug!(%server, %error, "failed to query the upstream DNS server"),
+                Err(_) => tracing::debug!(%server, "upstream DNS server timed out"),
             }
             self.first.store((turn + 1) % servers.len().max(1), Ordering::Relaxed);
         }
@@ -112,7 +112,7 @@ async fn by_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let answer = receive(&mut stream).await?;
     match answers(&answer, &asked) {
         true => Ok(numbered_as(answer, question)),
-        false => Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is to another question")),
+        false => Err(io::Error::new(io::ErrorKind::InvalidData, "DNS response does not match the query")),
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn wanted(asked: RequestPool) -> PoolRequest {
 }
 
 pub(crate) fn pool(text: &str) -> Result<PoolId, Error> {
-    let none = || Error::Value { field: "PoolID", value: text.into(), expected: "pool of Trunkline's" };
+    let none = || Error::Value { field: "PoolID", value: text.into(), expected: "Trunkline pool ID" };
     let id = text.strip_prefix(SPACE).and_then(|rest| rest.strip_prefix('/')).ok_or_else(none)?;
     id.parse().map_err(|_| none())
 }

@@ -87,8 +87,8 @@ pub fn call(engine: &Engine, plugin: Plugin, method: &str, body: &[u8]) -> Answe
     let Some(outcome) = outcome else { return Answer::Unknown };
     tracing::debug!(plugin = plugin.name(), method, body = %String::from_utf8_lossy(body), ok = outcome.is_ok());
     outcome.unwrap_or_else(|error| {
-        let error = error.to_string().replace(char::is_control, " ");
-        tracing::warn!(plugin = plugin.name(), method, error, "refused");
+        let error = error.code().annotate(&error.to_string()).replace(char::is_control, " ");
+        tracing::warn!(plugin = plugin.name(), method, error, "Docker request failed");
         match plugin {
             Plugin::Network(_) => answer(&wire::NetworkError { err: error }),
             Plugin::Ipam => answer(&wire::IpamError { error }),
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_request_that_docker_repeats_is_told_from_one_for_nothing() {
-        assert!(read::<wire::Reference>(b"").unwrap_err().to_string().ends_with("try again"));
+        assert!(matches!(read::<wire::Reference>(b""), Err(Error::NoBody)));
         assert!(read::<wire::Reference>(b"{}").is_ok());
     }
 }

@@ -100,8 +100,9 @@ pub(crate) fn network(kind: DriverKind, asked: CreateNetwork) -> Result<EngineNe
     };
     // The pool of a network that was named for its addresses alone.
     if existing.is_none() && asked.ipv4.iter().any(|data| data.space == SPACE && data.pool == ANY) {
-        let told = "--ipam-opt network=NAME lends that network's addresses alone: to join it add -o network=NAME";
-        return Err(engine::Error::Invalid(told.into()).into());
+        let told =
+            "--ipam-opt network=NAME only selects the address pool; hint: add -o network=NAME to join that network";
+        return Err(engine::Error::Invalid(model::ErrorCode::InvalidOption, told.into()).into());
     }
     for data in asked.ipv4.into_iter().chain(asked.ipv6) {
         subnet(&mut spec, data)?;
@@ -110,7 +111,7 @@ pub(crate) fn network(kind: DriverKind, asked: CreateNetwork) -> Result<EngineNe
 }
 
 fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
-    let prefix = |field, text: &str| parsed::<IpNet>(field, text, "address with a prefix length");
+    let prefix = |field, text: &str| parsed::<IpNet>(field, text, "IP address in CIDR notation");
     // Docker's null driver gives this for no subnet.
     if data.pool.is_empty() || prefix("Pool", &data.pool)?.prefix_len() == 0 {
         return Ok(());
@@ -146,7 +147,7 @@ fn create_endpoint(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Ans
     }
     let interface = asked.interface;
     let ifname = match asked.options.get(IFNAME) {
-        Some(Value::String(name)) => Some(parsed(IFNAME, name, "name for a link")?),
+        Some(Value::String(name)) => Some(parsed(IFNAME, name, "interface name")?),
         _ => None,
     };
     let named = match asked.options.get(MAC) {
@@ -174,8 +175,8 @@ pub(crate) fn wish(interface: &Interface) -> Result<EngineEndpoint, Error> {
         if text.is_empty() { Ok(None) } else { parsed(field, text, expected).map(Some) }
     }
     Ok(EngineEndpoint {
-        addr: given("Address", &interface.address, "IPv4 address with a prefix length")?,
-        addrv6: given("AddressIPv6", &interface.address_ipv6, "IPv6 address with a prefix length")?,
+        addr: given("Address", &interface.address, "IPv4 address in CIDR notation")?,
+        addrv6: given("AddressIPv6", &interface.address_ipv6, "IPv6 address in CIDR notation")?,
         mac: given("MacAddress", &interface.mac, "MAC address")?,
         ifname: None,
     })

@@ -1,5 +1,6 @@
 //! What a plugin refuses, in one line.
 
+use model::ErrorCode;
 use std::path::PathBuf;
 
 /// A verb that failed.
@@ -7,21 +8,22 @@ use std::path::PathBuf;
 pub enum Error {
     /// The program's file has none of the drivers' names.
     #[error(
-        "{} is no driver's name: install this program as trunkline-macvlan, trunkline-ipvlan or trunkline-overlay \
-         (`trunkline install --podman`)", program.display()
+        "failed to determine the driver from the executable name {}; hint: run `trunkline install --podman` to \
+         install the plugin as trunkline-macvlan, trunkline-ipvlan and trunkline-overlay",
+        program.display()
     )]
     Program {
         /// Its name.
         program: PathBuf,
     },
     /// Not a verb of the plugin API, or without the namespace that it needs.
-    #[error("{given:?} is nothing that netavark asks for: create, setup PATH, teardown PATH or info expected")]
+    #[error("unknown command {given:?}: expected create, setup PATH, teardown PATH or info")]
     Verb {
         /// The arguments.
         given: String,
     },
     /// The document on standard input.
-    #[error("cannot read what netavark sent for {verb}: {reason}")]
+    #[error("failed to parse the {verb} request from netavark: {reason}")]
     Input {
         /// For which verb.
         verb: &'static str,
@@ -29,7 +31,7 @@ pub enum Error {
         reason: String,
     },
     /// A network that another driver is to make.
-    #[error("network {name} is one of driver {given:?}, and this is {driver}")]
+    #[error("network {name} uses driver {given:?}, but this plugin is {driver}")]
     Driver {
         /// The network.
         name: String,
@@ -50,11 +52,25 @@ pub enum Error {
     #[error(transparent)]
     Daemon(#[from] api::ClientError),
     /// The handlers of signals, or standard output.
-    #[error("cannot {operation}: {source}")]
+    #[error("failed to {operation}: {source}")]
     Process {
         /// What was tried.
         operation: &'static str,
         /// The kernel's reason.
         source: std::io::Error,
     },
+}
+
+impl Error {
+    /// Returns the stable code of this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Program { .. } => ErrorCode::InvalidConfig,
+            Self::Verb { .. } | Self::Input { .. } => ErrorCode::InvalidRequest,
+            Self::Driver { .. } => ErrorCode::NetworkMismatch,
+            Self::Unsupported { .. } => ErrorCode::Unsupported,
+            Self::Daemon(error) => error.code(),
+            Self::Process { .. } => ErrorCode::IoError,
+        }
+    }
 }

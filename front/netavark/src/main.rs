@@ -74,7 +74,7 @@ fn outlive_signals() -> Result<(), Error> {
     let flag = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         let handled = signal_hook::flag::register(signal, Arc::clone(&flag));
-        handled.map_err(|source| Error::Process { operation: "handle signals", source })?;
+        handled.map_err(|source| Error::Process { operation: "install signal handlers", source })?;
     }
     Ok(())
 }

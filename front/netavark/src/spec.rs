@@ -49,14 +49,16 @@ fn refuse_ipam(network: &Network, has_parent: bool) -> Result<(), String> {
     match ipam_driver(network) {
         "" | "host-local" | IPAM_DRIVER | DHCP => Ok(()),
         NO_IPAM if !has_parent || driver(&network.driver) == Some(DriverKind::Overlay) => {
-            Err("links without addresses need a parent: name it with -o parent=LINK, or leave --ipam-driver out".into())
+            Err("--ipam-driver none requires a macvlan or ipvlan network with a parent interface; hint: add -o \
+                 parent=INTERFACE, or remove --ipam-driver"
+                .into())
         }
         NO_IPAM if network.subnets.iter().flatten().next().is_some() => {
-            Err("--ipam-driver none gives no addresses: leave it or --subnet out".into())
+            Err("--ipam-driver none cannot be combined with --subnet".into())
         }
         NO_IPAM => Ok(()),
         other => {
-            Err(format!("--ipam-driver {other} is not known: leave it out, for Trunkline gives out the addresses"))
+            Err(format!("unsupported --ipam-driver {other}; hint: remove the flag to use Trunkline's built-in IPAM"))
         }
     }
 }
@@ -117,7 +119,9 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<Wanted, Error> {
     if let Some(name) = bound {
         return match options.keys().next() {
             None => Ok(Wanted::Bound { name, internal: network.internal == Some(true) }),
-            Some(key) => Err(unsupported(format!("network {name} is bound as it is: leave option {key} out"))),
+            Some(key) => Err(unsupported(format!(
+                "cannot change the settings of existing network {name}; hint: remove option {key}"
+            ))),
         };
     }
     let outside = options.remove(GATEWAY).map(|gateway| outside(&gateway)).transpose().map_err(unsupported)?;
@@ -157,7 +161,7 @@ pub fn with_gateways(definition: &NetworkSpec, planned: &[model::Subnet]) -> Net
 }
 
 fn outside(gateway: &str) -> Result<IpAddr, String> {
-    gateway.parse().map_err(|_| format!("option {GATEWAY}: {gateway:?} is no address"))
+    gateway.parse().map_err(|_| format!("option {GATEWAY}: {gateway:?} is not a valid IP address"))
 }
 
 /// The subnets' gateways; one outside of them is that of its family.
@@ -168,7 +172,7 @@ fn gateways(subnets: &[Subnet], outside: Option<IpAddr>) -> impl Iterator<Item =
 
 fn rename(options: &mut BTreeMap<String, String>, key: &str, value: String) -> Result<(), String> {
     match options.insert(key.to_owned(), value.clone()) {
-        Some(other) if other != value => Err(format!("{key} is given twice, as {other:?} and as {value:?}")),
+        Some(other) if other != value => Err(format!("conflicting values for {key}: {other:?} and {value:?}")),
         _ => Ok(()),
     }
 }
@@ -177,7 +181,7 @@ fn range(subnet: IpNet, range: LeaseRange) -> Result<AddressRange, String> {
     let first = range.start_ip.unwrap_or(subnet.network());
     let last = range.end_ip.unwrap_or(subnet.broadcast());
     let found = AddressRange::span(first, last).filter(|range| range.is_in(&subnet));
-    found.ok_or_else(|| format!("{first} to {last} is no range of addresses in {subnet}"))
+    found.ok_or_else(|| format!("{first} to {last} is not a valid IP range in {subnet}"))
 }
 
 /// The subnets of a network, as Podman keeps them.
@@ -208,14 +212,14 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let unsupported = |reason: String| Error::Unsupported { name: attachment.network.name.clone(), reason };
     let wishes = &attachment.network_options;
     if let Some(key) = wishes.options.iter().flatten().map(|(key, _)| key).next() {
-        return Err(unsupported(format!("{key:?} is no option of an attachment: leave it out")));
+        return Err(unsupported(format!("unsupported per-container network option {key:?}")));
     }
     let (mut ip, mut ip6) = (None, None);
     for address in wishes.static_ips.iter().flatten() {
         let place = if address.is_ipv4() { &mut ip } else { &mut ip6 };
         if let Some(first) = place.replace(address.to_string()) {
             return Err(unsupported(format!(
-                "{first} and {address} are asked for: an endpoint has one address of each family"
+                "cannot assign both {first} and {address}; hint: request at most one IPv4 and one IPv6 address"
             )));
         }
     }
@@ -244,7 +248,7 @@ pub fn publishes(network: &Network) -> bool {
 fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
     let mut published = Vec::new();
     for mapping in attachment.port_mappings.iter().flatten() {
-        let refuse = || format!("port {}: {:?} can't be published", mapping.host_port, mapping);
+        let refuse = || format!("failed to publish port {}: invalid mapping {:?}", mapping.host_port, mapping);
         let address = match mapping.host_ip.as_str() {
             "" => None,
             text => Some(text.parse::<IpAddr>().map_err(|_| refuse())?).filter(|address| !address.is_unspecified()),
@@ -265,7 +269,7 @@ fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
 fn metric(attachment: &Attachment) -> Result<Option<u32>, String> {
     let asked = attachment.network.options.as_ref().and_then(|options| options.get(METRIC));
     if let Some(text) = asked {
-        return text.parse().map(Some).map_err(|_| format!("option {METRIC}: {text:?} is no number"));
+        return text.parse().map(Some).map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"));
     }
     let number = attachment.network_options.interface_name.strip_prefix("eth").and_then(|n| n.parse::<u32>().ok());
     Ok(number.map(|number| number.saturating_add(1)))
@@ -275,11 +279,11 @@ fn metric(attachment: &Attachment) -> Result<Option<u32>, String> {
 fn is_without_default_route(network: &Network) -> Result<bool, String> {
     match network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)).map(String::as_str) {
         None | Some("" | "0" | "false") => Ok(false),
-        Some("1" | "true") if driver(&network.driver) == Some(DriverKind::Overlay) => Err(format!(
-            "an overlay without a default route is made with --internal, not with option {NO_DEFAULT_ROUTE}"
-        )),
+        Some("1" | "true") if driver(&network.driver) == Some(DriverKind::Overlay) => {
+            Err(format!("overlay networks do not support option {NO_DEFAULT_ROUTE}; hint: use --internal instead"))
+        }
         Some("1" | "true") => Ok(true),
-        Some(text) => Err(format!("option {NO_DEFAULT_ROUTE}: {text:?} is neither true nor false")),
+        Some(text) => Err(format!("option {NO_DEFAULT_ROUTE}: expected true or false, got {text:?}")),
     }
 }
 
@@ -290,11 +294,14 @@ fn routes(network: &Network) -> Result<Option<Vec<EndpointRoute>>, String> {
     let Some(first) = asked.first() else { return Ok(without_default.then(Vec::new)) };
     let routed = network.options.iter().flatten().any(|(key, value)| key.ends_with("mode") && value.starts_with("l3"));
     if network.driver != file_name(DriverKind::Macvlan) && (routed || network.driver != file_name(DriverKind::Ipvlan)) {
-        return Err(format!("its routes are Trunkline's, so that there can be none to {}", first.destination));
+        return Err(format!(
+            "cannot add a route to {}: static routes require a macvlan or ipvlan l2 network",
+            first.destination
+        ));
     }
     if let Some(route) = asked.iter().find(|r| r.route_type.as_deref().is_some_and(|kind| kind != "unicast")) {
         let kind = route.route_type.as_deref().unwrap_or_default();
-        return Err(format!("the route to {} cannot be of type {kind:?}: only unicast is", route.destination));
+        return Err(format!("route to {} has unsupported type {kind:?}: expected unicast", route.destination));
     }
     let asked = asked.iter().map(|r| EndpointRoute {
         destination: r.destination.trunc(),

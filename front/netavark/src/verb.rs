@@ -61,7 +61,7 @@ impl Plugin<'_> {
             Wanted::Bound { name, internal } => {
                 let found = daemon.send(&call::network(name))?;
                 if let Some(other) = self.is_other(&network, *internal, &found) {
-                    let reason = format!("network {name} is bound as it is: {other}");
+                    let reason = format!("cannot change the settings of existing network {name}; hint: {other}");
                     return Err(Error::Unsupported { name: network.name, reason });
                 }
                 found
@@ -73,14 +73,14 @@ impl Plugin<'_> {
     /// What of a network that is to be bound is not as Podman has it, in words that tell what to do.
     fn is_other(&self, network: &Network, internal: bool, found: &NetworkView) -> Option<String> {
         if found.driver != self.driver {
-            return Some(format!("create it with -d {}", spec::file_name(found.driver)));
+            return Some(format!("use -d {}", spec::file_name(found.driver)));
         }
         if internal && !found.internal {
-            return Some("leave --internal out, for it is not".into());
+            return Some("remove --internal".into());
         }
         let mut given = network.subnets.iter().flatten().map(|s| s.subnet.trunc());
         let other = given.find(|prefix| !found.subnets.iter().any(|s| s.subnet.prefix == *prefix));
-        other.map(|prefix| format!("leave subnet {prefix} out"))
+        other.map(|prefix| format!("remove --subnet {prefix}"))
     }
 
     /// Attaches the namespace at `path`. A network of Podman's that Trunkline no longer has is made again.
@@ -98,8 +98,8 @@ impl Plugin<'_> {
         let endpoint = attach(&mut self.connect()?, wanted.name(), request)?;
         if attachment.port_mappings.iter().flatten().next().is_some() && !spec::publishes(&attachment.network) {
             let why = match self.driver {
-                DriverKind::Overlay => "it is internal",
-                _ => "its containers are reached at their own addresses",
+                DriverKind::Overlay => "the network is internal",
+                _ => "containers are directly reachable at their own IP addresses",
             };
             eprintln!("warning: network {}: published ports have no effect: {why}", attachment.network.name);
         }
@@ -194,7 +194,7 @@ fn kept(mut document: Map<String, Value>, network: &NetworkView) -> Value {
 
 /// A failure as netavark reads it: one line, and no escape sequence that came with a document's text.
 pub fn failure(error: &Error) -> Value {
-    json!({ "error": error.to_string().replace(char::is_control, " ") })
+    json!({ "error": error.code().annotate(&error.to_string()).replace(char::is_control, " ") })
 }
 
 /// A document as netavark reads it.
@@ -203,5 +203,5 @@ pub fn failure(error: &Error) -> Value {
 /// None: these documents have texts for keys. serde's type says that there may be some.
 pub fn write(document: &impl Serialize) -> Result<String, Error> {
     serde_json::to_string(document)
-        .map_err(|error| Error::Process { operation: "write the answer", source: error.into() })
+        .map_err(|error| Error::Process { operation: "write the response", source: error.into() })
 }

@@ -30,15 +30,16 @@ impl Answer {
         let mut head = httparse::Response::new(&mut headers);
         let start = match head.parse(received) {
             Ok(httparse::Status::Complete(start)) => start,
-            Ok(httparse::Status::Partial) if received.len() > LARGEST => return Err(misread("a head without an end")),
+            Ok(httparse::Status::Partial) if received.len() > LARGEST => return Err(misread("headers are too large")),
             Ok(httparse::Status::Partial) => return Ok(None),
             Err(error) => return Err(misread(format!("{error}"))),
         };
         let success = match head.code {
             Some(200) => true,
             Some(422) => false,
+            Some(503) => return Err(Error::NotStarted),
             Some(404) => return Err(Error::Older),
-            status => return Err(misread(format!("status {}", status.unwrap_or_default()))),
+            status => return Err(misread(format!("HTTP status {}", status.unwrap_or_default()))),
         };
         let body = start..start + length(head.headers)?;
         Ok((body.end <= received.len()).then_some(Self { success, body }))
@@ -50,17 +51,17 @@ fn length(headers: &[httparse::Header<'_>]) -> Result<usize, Error> {
     let mut told = None;
     for header in headers {
         if header.name.eq_ignore_ascii_case("transfer-encoding") {
-            return Err(misread("a body in an encoding of its own"));
+            return Err(misread("unsupported Transfer-Encoding"));
         }
         if header.name.eq_ignore_ascii_case("content-length") {
             let digits = core::str::from_utf8(header.value).ok().and_then(|text| text.parse().ok());
-            let length = digits.filter(|length| *length <= LARGEST).ok_or_else(|| misread("a wrong length"))?;
+            let length = digits.filter(|length| *length <= LARGEST).ok_or_else(|| misread("invalid Content-Length"))?;
             if told.replace(length).is_some() {
-                return Err(misread("two lengths"));
+                return Err(misread("duplicate Content-Length"));
             }
         }
     }
-    told.ok_or_else(|| misread("no length"))
+    told.ok_or_else(|| misread("missing Content-Length"))
 }
 
 fn misread(reason: impl Into<String>) -> Error {
@@ -93,12 +94,13 @@ mod tests {
         for (text, reason) in [
             ("SSH-2.0-x\r\n", "invalid HTTP version"),
             ("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", "older"),
+            ("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n", "failed to start"),
             ("HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n", "status 500"),
-            ("HTTP/1.1 200 OK\r\n\r\n", "no length"),
-            ("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n", "two lengths"),
-            ("HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n", "a wrong length"),
-            ("HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", "a wrong length"),
-            ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "encoding"),
+            ("HTTP/1.1 200 OK\r\n\r\n", "missing Content-Length"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n", "duplicate Content-Length"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n", "invalid Content-Length"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", "invalid Content-Length"),
+            ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "Transfer-Encoding"),
         ] {
             let error = Answer::read(text.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");

@@ -65,7 +65,7 @@ impl Configuration {
     pub fn read(text: &[u8]) -> Result<Self, Error> {
         // serde would take an array for a struct, its items for the fields in order.
         if text.trim_ascii_start().first() != Some(&b'{') {
-            return Err(Error::Configuration("a JSON object expected".into()));
+            return Err(Error::Configuration("expected a JSON object".into()));
         }
         serde_json::from_slice(text).map_err(|error| Error::Configuration(alloc::format!("{error}")))
     }

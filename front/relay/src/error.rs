@@ -8,19 +8,19 @@ use serde::Serialize;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Standard input.
-    #[error("cannot read the network configuration: {}", reason(*.0))]
+    #[error("failed to read the network configuration: {}", reason(*.0))]
     Input(Errno),
     /// More than the daemon takes.
-    #[error("invalid network configuration: with the variables it is larger than {largest} bytes")]
+    #[error("invalid network configuration: the configuration and CNI variables exceed {largest} bytes")]
     TooLarge {
         /// What it takes.
         largest: usize,
     },
     /// Of the configuration not even the way to the daemon can be read.
-    #[error("cannot read the network configuration: {0}")]
+    #[error("failed to parse the network configuration: {0}")]
     Configuration(String),
     /// Nobody listens on the socket, or not to us.
-    #[error("cannot reach the daemon at {socket}: {}; {}", reason(*errno), remedy(*errno))]
+    #[error("failed to connect to the daemon at {socket}: {}; hint: {}", reason(*errno), remedy(*errno))]
     Unreachable {
         /// The socket.
         socket: String,
@@ -28,18 +28,26 @@ pub enum Error {
         errno: Errno,
     },
     /// The connection ended before the answer did.
-    #[error("the daemon at {socket} ended the connection: {}; see its log", errno.map_or("no whole answer", reason))]
+    #[error(
+        "lost the connection to the daemon at {socket}: {}; hint: check the daemon log",
+        errno.map_or("incomplete response", reason)
+    )]
     Broken {
         /// The socket.
         socket: String,
         /// The kernel's reason; none: it was closed.
         errno: Option<Errno>,
     },
+    /// The daemon rejects all requests because its startup failed.
+    #[error("the daemon failed to start; hint: run `trunkline status` to see why")]
+    NotStarted,
     /// The daemon does not know of such calls.
-    #[error("the daemon is older than this plugin: restart it")]
+    #[error("the running daemon is older than this plugin; hint: restart the daemon")]
     Older,
     /// The answer is none that this program knows.
-    #[error("cannot read the daemon's answer: {0}; are plugin and daemon of one version?")]
+    #[error(
+        "failed to parse the daemon's response: {0}; hint: check that the plugin and the daemon are the same version"
+    )]
     Answer(String),
 }
 
@@ -50,9 +58,25 @@ struct Told<'a> {
     version: &'a str,
     code: u32,
     msg: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    details: Option<String>,
 }
 
 impl Error {
+    /// Returns the name of the matching `model::ErrorCode`. This crate is `no_std` and cannot depend on `model`.
+    fn error_code(&self) -> &'static str {
+        match self {
+            Self::Input(_) => "io_error",
+            Self::TooLarge { .. } => "request_too_large",
+            Self::Configuration(_) => "invalid_config",
+            Self::Unreachable { errno: Errno::ACCESS | Errno::PERM, .. } => "permission_denied",
+            Self::Unreachable { .. } | Self::Broken { .. } => "daemon_unreachable",
+            Self::NotStarted => "daemon_failed",
+            Self::Older => "unknown_route",
+            Self::Answer(_) => "invalid_response",
+        }
+    }
+
     /// Whether the daemon is away: nothing is known of the call.
     pub fn is_away(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Broken { .. })
@@ -64,8 +88,8 @@ impl Error {
             Self::Input(_) => 5,
             Self::Configuration(_) | Self::Answer(_) => 6,
             Self::TooLarge { .. } => 7,
-            Self::Unreachable { .. } | Self::Broken { .. } | Self::Older if verb == b"STATUS" => 50,
-            Self::Unreachable { .. } | Self::Broken { .. } | Self::Older => 11,
+            Self::Unreachable { .. } | Self::Broken { .. } | Self::Older | Self::NotStarted if verb == b"STATUS" => 50,
+            Self::Unreachable { .. } | Self::Broken { .. } | Self::Older | Self::NotStarted => 11,
         }
     }
 
@@ -73,8 +97,13 @@ impl Error {
     /// configuration's, as it was given.
     pub fn json(&self, verb: &[u8], version: &str) -> String {
         let line = alloc::format!("{self}").replace(char::is_control, " ");
+        let (problem, details) = match line.split_once("; hint: ") {
+            Some((problem, hint)) => (problem, Some(alloc::format!("hint: {hint}"))),
+            None => (line.as_str(), None),
+        };
+        let message = alloc::format!("{problem} [{}]", self.error_code());
         // A struct of texts and a number can always be expressed.
-        serde_json::to_string(&Told { version, code: self.code(verb), msg: &line }).unwrap_or_default()
+        serde_json::to_string(&Told { version, code: self.code(verb), msg: &message, details }).unwrap_or_default()
     }
 }
 
@@ -85,22 +114,22 @@ fn reason(errno: Errno) -> &'static str {
         Errno::CONNREFUSED => "Connection refused",
         Errno::ACCESS | Errno::PERM => "Permission denied",
         Errno::NOTDIR => "Not a directory",
-        Errno::NAMETOOLONG | Errno::INVAL => "its path is too long for a socket",
-        Errno::PROTOTYPE => "it is no stream socket",
+        Errno::NAMETOOLONG | Errno::INVAL => "Socket path too long",
+        Errno::PROTOTYPE => "Not a stream socket",
         Errno::MFILE | Errno::NFILE => "Too many open files",
         Errno::CONNRESET => "Connection reset by peer",
         Errno::PIPE => "Broken pipe",
-        Errno::BADF => "it is closed",
+        Errno::BADF => "Bad file descriptor",
         Errno::ISDIR => "Is a directory",
         Errno::IO => "Input/output error",
         Errno::NOMEM | Errno::NOBUFS => "Cannot allocate memory",
-        _ => "the system refuses",
+        _ => "Unexpected system error",
     }
 }
 
 fn remedy(errno: Errno) -> &'static str {
     match errno {
-        Errno::ACCESS | Errno::PERM => "run as root, or as a member of the socket's group",
-        _ => "start it with `trunkline daemon`",
+        Errno::ACCESS | Errno::PERM => "run the plugin as root",
+        _ => "start the daemon with `systemctl start trunkline` or `trunkline daemon`",
     }
 }

@@ -16,7 +16,7 @@ use rustix::stdio;
 use trunkline_relay::Standard;
 
 #[cfg(not(panic = "abort"))]
-compile_error!("without std it is built to be shipped: -p trunkline-relay --no-default-features --profile plugin");
+compile_error!("build the no_std binary with: -p trunkline-relay --no-default-features --profile plugin");
 
 /// Where the kernel begins (fs/binfmt_elf.c, `create_elf_tables`): nothing is set but the stack, which the ABI's
 /// functions want aligned to 16 bytes, and without a frame above it.
@@ -81,7 +81,7 @@ impl Iterator for Texts {
 #[panic_handler]
 fn panic(_: &PanicInfo<'_>) -> ! {
     // SAFETY: as above.
-    let _ = rustix::io::write(unsafe { stdio::stderr() }, b"trunkline-cni: a fault of its own\n");
+    let _ = rustix::io::write(unsafe { stdio::stderr() }, b"trunkline-cni: internal error\n");
     exit(1)
 }
 

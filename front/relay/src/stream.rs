@@ -73,7 +73,7 @@ pub(crate) fn ask(path: &str, request: &[u8]) -> Result<(Answer, Vec<u8>), Error
     let mut received = Vec::with_capacity(ROOM);
     loop {
         if received.len() > 2 * answer::LARGEST {
-            return Err(Error::Answer("it does not end".into()));
+            return Err(Error::Answer("response is too large".into()));
         }
         received.reserve(ROOM);
         // Who waits in recv is woken up for nothing when the daemon has read the request (net/unix/af_unix.c,

@@ -45,7 +45,8 @@ fn carry_out(call: &mut Call, version: &mut String, standard: Standard<'_>) -> R
         }
         Err(error) if error.is_away() && is_gone(call) => {
             let container = String::from_utf8_lossy(call.variable("CNI_CONTAINERID"));
-            let line = format!("trunkline-cni: {error}; it will find that {container} is gone");
+            let line =
+                format!("trunkline-cni: deferred the cleanup of {container} until the daemon is running: {error}");
             standard.tell(&(line.replace(char::is_control, " ") + "\n"));
             Ok(true)
         }
@@ -79,7 +80,7 @@ fn versions(version: &str) -> String {
 fn about(program: &[u8]) -> String {
     let name = program.rsplit(|byte| *byte == b'/').next().filter(|name| !name.is_empty());
     format!(
-        "{} {}: CNI plugin of Trunkline; CNI versions {}\n",
+        "{} {}: CNI plugin for Trunkline; supported CNI versions: {}\n",
         String::from_utf8_lossy(name.unwrap_or(b"trunkline-cni")),
         env!("CARGO_PKG_VERSION"),
         VERSIONS.join(", ")

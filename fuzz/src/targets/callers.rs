@@ -66,15 +66,15 @@ pub(super) fn request(input: &[u8]) {
         return;
     }
     SITE.with(|site| {
-        assert!(site.is_some(), "no engine");
+        assert!(site.is_some(), "failed to start the test engine");
         let Some(site) = site else { return };
         if let Some((status, answer)) = site.others.ask(None, method, path, body.as_bytes()) {
-            assert!(!String::from_utf8_lossy(&answer).contains(SECRET), "{head} tells what is root's");
-            assert!(status != 200 || method == "GET" || method == "HEAD", "{head} was carried out");
+            assert!(!String::from_utf8_lossy(&answer).contains(SECRET), "{head} leaked root-only data");
+            assert!(status != 200 || method == "GET" || method == "HEAD", "{head} succeeded without authorization");
         }
         site.others.ask(Some(MEMBER), method, path, body.as_bytes());
         let job = site.engine.sandbox("job");
         let there = job.is_ok_and(|job| job.status == SandboxStatus::Running && job.endpoints.len() == 1);
-        assert!(there, "{head} reached a process of root's");
+        assert!(there, "{head} affected a process owned by root");
     });
 }

@@ -35,7 +35,7 @@ pub(super) fn config(input: &[u8]) {
         return;
     };
     let Some(defined) = told(definition::definition(&config, &asked)) else { return };
-    assert!(!name.is_empty(), "a network without a name");
+    assert!(!name.is_empty(), "network name is empty");
     if let Some(definition) = &defined {
         assert_eq!(definition.name, name);
         assert!(definition.ip_ranges.len() <= definition.subnets.len(), "{definition:?}");
@@ -98,7 +98,7 @@ fn endpoint() -> EndpointView {
 pub(super) fn environment(input: &[u8]) {
     let body: Vec<u8> = input.iter().map(|byte| if *byte == b'\n' { 0 } else { *byte }).collect();
     let Some(call) = told(Call::read(&body)) else { return };
-    assert!(body.ends_with(call.config), "a configuration that nobody sent");
+    assert!(body.ends_with(call.config), "parsed configuration is not part of the input");
     let Some(request) = told(Environment::read(|name| call.variable(name))) else { return };
     let _ = told(Arguments::read(&request.arguments));
     if matches!(request.verb, Verb::Add | Verb::Check | Verb::Del) {
@@ -118,7 +118,7 @@ pub(super) fn way(input: &[u8]) {
             assert_eq!(way.socket.map(Into::into), config.socket);
         }
         (Err(error), config) => {
-            assert!(config.is_err(), "the way cannot be read of what is a configuration: {error}");
+            assert!(config.is_err(), "the CNI shim rejected a valid configuration: {error}");
         }
         (Ok(_), Err(_)) => {}
     }
@@ -131,7 +131,7 @@ pub(super) fn answer(input: &[u8]) {
         Ok(Some(answer)) => {
             assert!(answer.body.end <= input.len() && answer.body.start <= answer.body.end, "{answer:?}");
             let less = relay::answer::Answer::read(&input[..answer.body.end - 1]);
-            assert!(matches!(less, Ok(None)), "{less:?}, though {answer:?}");
+            assert!(matches!(less, Ok(None)), "truncated response parsed as {less:?}; full response: {answer:?}");
             assert_eq!(relay::answer::Answer::read(&input[..answer.body.end]).ok().flatten(), Some(answer));
         }
         Err(error) => {

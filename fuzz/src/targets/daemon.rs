@@ -20,7 +20,10 @@ thread_local! {
 pub(super) fn config(input: &[u8]) {
     PLACE.with(|place| {
         let path = place.as_ref().map(|place| place.path().join("trunkline.toml"));
-        assert!(path.as_ref().is_some_and(|path| std::fs::write(path, input).is_ok()), "no temporary directory");
+        assert!(
+            path.as_ref().is_some_and(|path| std::fs::write(path, input).is_ok()),
+            "failed to write a temporary file"
+        );
         tell(Config::load(&Flags { config: path, ..Flags::default() }, None, |_| None));
     });
     let text = String::from_utf8_lossy(input).into_owned();
@@ -41,8 +44,8 @@ fn tell(result: Result<Config, Error>) {
             one_line(&text);
         }
         Ok(config) => {
-            assert!(!config.local.as_os_str().is_empty(), "no store");
-            assert!(!format!("{:?}", config.store).contains("secret-of-the-target"), "a secret is shown");
+            assert!(!config.local.as_os_str().is_empty(), "store path is empty");
+            assert!(!format!("{:?}", config.store).contains("secret-of-the-target"), "debug output leaks a secret");
         }
     }
 }
@@ -80,7 +83,7 @@ fn request<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) {
             one_line(&line);
             // Behind the path of the field, whose names are the input's own.
             let object = input.trim_ascii_start().starts_with(b"{");
-            assert!(!object || serde_json::from_slice::<T>(input).is_err(), "{kind} was refused: {line}");
+            assert!(!object || serde_json::from_slice::<T>(input).is_err(), "valid {kind} was rejected: {line}");
         }
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn records(input: &[u8]) {
 fn with_run_dir<T>(body: impl FnOnce(&Path) -> T) -> T {
     PLACE.with(|place| {
         let path = place.as_ref().map(TempDir::path).unwrap_or(Path::new(""));
-        assert!(path.is_dir(), "no temporary directory");
+        assert!(path.is_dir(), "failed to create a temporary directory");
         // What the last input left; nothing is there the first time.
         for file in fs::read_dir(path.join("intents")).into_iter().flatten().flatten() {
             let _ = fs::remove_file(file.path());

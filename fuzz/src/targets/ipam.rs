@@ -92,7 +92,7 @@ pub(super) fn space(input: &[u8]) {
         let before = space.clone();
         if let Err(error) = call(&mut choices, &mut space) {
             refused(error);
-            assert_eq!(space, before, "a call that failed changed something");
+            assert_eq!(space, before, "a failed call modified the address space");
         }
     }
     check(&space);
@@ -157,7 +157,7 @@ fn given(
     let before = space.clone();
     let claim = claim(space)?;
     assert!(claim.subnet.contains(&claim.address), "{} is outside {}", claim.address, claim.subnet);
-    assert_eq!(before.holder(claim.address), None, "{} was in use", claim.address);
+    assert_eq!(before.holder(claim.address), None, "{} was already in use", claim.address);
     assert_eq!(space.holder(claim.address), Some(::ipam::Holder::Endpoint(network)));
     assert_eq!(claim.cidr().addr(), claim.address);
     let used = |space: &Space| space.counts(&network, &claim.subnet).map(|counts| counts.in_use);

@@ -114,7 +114,7 @@ fn parsed<T: FromStr<Err = model::Error> + Display + PartialEq + Debug>(text: &s
         }
         Ok(value) => {
             let written = value.to_string();
-            assert_eq!(written.parse::<T>().as_ref(), Ok(&value), "{text:?} was written as {written:?}");
+            assert_eq!(written.parse::<T>().as_ref(), Ok(&value), "{text:?} does not round-trip through {written:?}");
             Some(value)
         }
     }
@@ -129,8 +129,8 @@ fn document<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) -
         Ok(value) => {
             let again = serde_json::to_vec(&value).and_then(|written| serde_json::from_slice::<T>(&written));
             match again {
-                Ok(again) => assert_eq!(again, value, "{kind} changed on its way"),
-                Err(error) => assert!(error.to_string().is_empty(), "{kind} is not read back: {error}: {value:?}"),
+                Ok(again) => assert_eq!(again, value, "{kind} changed after a round trip"),
+                Err(error) => assert!(error.to_string().is_empty(), "failed to deserialize {kind}: {error}: {value:?}"),
             }
             Some(value)
         }

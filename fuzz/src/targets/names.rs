@@ -11,14 +11,14 @@ use model::{
 pub(super) fn name(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let results = [NameKind::Network, NameKind::Endpoint, NameKind::Sandbox].map(|kind| Name::new(kind, &text));
-    assert!(results.iter().all(|r| r.is_ok() == results[0].is_ok()), "kinds differ");
+    assert!(results.iter().all(|r| r.is_ok() == results[0].is_ok()), "name types disagree on validity");
     for result in results {
         match result {
             Err(error) => refused(error),
             Ok(name) => {
                 assert_eq!(name.as_str(), text);
                 // A name is a part of the store's keys and of file names.
-                assert!(!text.contains('/') && text != "." && text != "..", "{text:?} is a path");
+                assert!(!text.contains('/') && text != "." && text != "..", "path {text:?} was accepted as a name");
                 assert!(text.is_ascii() && (1..=Name::MAX).contains(&text.len()));
                 assert_eq!(Name::try_from(name.to_string()), Ok(name));
             }
@@ -39,7 +39,7 @@ pub(super) fn link_name(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Some(name) = parsed::<LinkName>(&text) {
         assert_eq!(name.as_str(), text);
-        assert!(kernel_takes(&text) && !text.contains('%'), "the kernel would not take {text:?} as it is");
+        assert!(kernel_takes(&text) && !text.contains('%'), "{text:?} is not a valid kernel interface name");
     }
 }
 
@@ -97,7 +97,10 @@ pub(super) fn parent(input: &[u8]) {
             assert!(vlan.is_none() && link.is_none(), "an option was dropped");
             steps.iter().for_each(check);
             assert!(steps.len() <= 2 && steps.last().is_none_or(|last| last.name == name));
-            assert!(steps.windows(2).all(|pair| pair[1].lower == pair[0].name), "a step hangs in the air");
+            assert!(
+                steps.windows(2).all(|pair| pair[1].lower == pair[0].name),
+                "interface is not stacked on the previous one"
+            );
             assert!(steps.iter().all(|s| s.name.as_str().starts_with(&format!("{}.", s.lower))));
         }
         Ok(Parent::Vlan(step)) => {

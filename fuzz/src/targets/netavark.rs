@@ -21,7 +21,7 @@ pub(super) fn network(input: &[u8]) {
     let kind = spec::driver(&network.driver).unwrap_or(DriverKind::Macvlan);
     match spec::network(kind, &network) {
         Err(error) => refused(&error),
-        Ok(Wanted::Bound { name, .. }) => assert!(!name.is_empty(), "bound to nothing"),
+        Ok(Wanted::Bound { name, .. }) => assert!(!name.is_empty(), "network name is empty"),
         Ok(Wanted::Defined(definition)) => {
             let asked = network.subnets.iter().flatten();
             assert_eq!(definition.subnets.len(), asked.clone().count());

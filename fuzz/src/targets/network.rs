@@ -19,10 +19,10 @@ pub(super) fn options(input: &[u8]) {
                 for (key, value) in &taken {
                     let known = option::TABLE.iter().find(|o| o.key == *key);
                     assert!(known.is_some_and(|o| o.drivers.contains(&driver.to_string().as_str())), "{key}");
-                    assert!(given.values().any(|v| v == value), "{key} is made up");
+                    assert!(given.values().any(|v| v == value), "value of {key} is not in the input");
                 }
                 // Under its two names an option may be there twice, with one value.
-                assert!(taken.len() + warnings.len() <= given.len(), "options multiply");
+                assert!(taken.len() + warnings.len() <= given.len(), "output has more options than the input");
             }
         }
     }
@@ -45,13 +45,13 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
     assert_eq!(resolved.name.as_str(), spec.name);
     for subnet in &resolved.subnets {
         let prefix = subnet.prefix;
-        assert_eq!(prefix, prefix.trunc(), "host bits");
+        assert_eq!(prefix, prefix.trunc(), "subnet has host bits set");
         let family = |gateway: std::net::IpAddr| gateway.is_ipv6() == subnet.is_ipv6();
-        assert!(subnet.gateway.is_none_or(family), "a gateway of another family than {prefix}");
-        assert!(subnet.range.is_none_or(|range| range.is_in(&prefix)), "a range outside {prefix}");
-        assert!(subnet.aux.values().all(|address| prefix.contains(address)), "an aux-address outside {prefix}");
+        assert!(subnet.gateway.is_none_or(family), "gateway address family does not match {prefix}");
+        assert!(subnet.range.is_none_or(|range| range.is_in(&prefix)), "IP range is outside {prefix}");
+        assert!(subnet.aux.values().all(|address| prefix.contains(address)), "auxiliary address is outside {prefix}");
         let met = resolved.subnets.iter().filter(|s| s.prefix.contains(&prefix) || prefix.contains(&s.prefix));
-        assert_eq!(met.count(), 1, "{prefix} overlaps another");
+        assert_eq!(met.count(), 1, "{prefix} overlaps another subnet");
     }
     // Nothing that was asked for is lost.
     let count = |of: fn(&model::Subnet) -> usize| resolved.subnets.iter().map(of).sum::<usize>();
@@ -64,7 +64,7 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
     let settings = &resolved.settings;
     assert!(settings.mtu.is_none_or(|mtu| (68..=65_535).contains(&mtu)));
     let number = |value: &String| value.bytes().all(|b| b.is_ascii_digit());
-    assert!(spec.options.get("mtu").is_none_or(number), "a number with a sign");
+    assert!(spec.options.get("mtu").is_none_or(number), "a signed number was accepted");
     assert!(settings.advertise.count <= 3 && (100..=2000).contains(&settings.advertise.interval_ms));
     assert!(!settings.host_access || resolved.parent != Parent::None);
 }

@@ -28,8 +28,12 @@ pub(super) fn question(input: &[u8]) {
     for (asker, stream) in [(inside, false), (inside, true), (Asker::Outside, false)] {
         match TABLE.with(|table| reply(table, &Domain::default(), input, asker, stream)) {
             Reply::Answer(answer) => {
-                assert_eq!(answer[..2], input[..2], "another question's number");
-                assert!(answer.len() <= if stream { 65_535 } else { 1232 }, "{} bytes", answer.len());
+                assert_eq!(answer[..2], input[..2], "response ID does not match the query ID");
+                assert!(
+                    answer.len() <= if stream { 65_535 } else { 1232 },
+                    "response is too large: {} bytes",
+                    answer.len()
+                );
                 // No answer is taken for a question: two servers would never stop.
                 assert_eq!(
                     TABLE.with(|table| reply(table, &Domain::default(), &answer, asker, stream)),
@@ -39,7 +43,7 @@ pub(super) fn question(input: &[u8]) {
             Reply::Forward => {
                 assert!(asker != Asker::Outside);
                 let answer = failure(input).unwrap_or_default();
-                assert!(answers(&answer, input), "no answer to a question that nobody else answers");
+                assert!(answers(&answer, input), "response does not match the query");
             }
             Reply::Silence => {}
         }

@@ -37,7 +37,7 @@ fn settle(serf: &mut Serf) {
         }
         serf.handle_timeout(now);
     }
-    assert!(sent < 10_000, "{sent} datagrams");
+    assert!(sent < 10_000, "too many datagrams sent: {sent}");
     assert!(serf.members().len() <= 128);
     let snapshot = serf.snapshot();
     assert_eq!(Snapshot::decode(&snapshot.encode()), Ok(snapshot));
@@ -163,7 +163,7 @@ pub(super) fn forged(input: &[u8]) {
     assert!(members(&pair), "{:?}", pair.hosts[0].members());
     let now = pair.now;
     pair.hosts[0].handle_datagram(now, host(66), input);
-    assert!(members(&pair), "at once: {:?}", pair.hosts[0].members());
+    assert!(members(&pair), "wrong membership immediately after the input: {:?}", pair.hosts[0].members());
     pair.run(Duration::from_secs(2));
     pair.join();
     for n in 0..2 {
@@ -171,9 +171,9 @@ pub(super) fn forged(input: &[u8]) {
         let now = pair.now;
         assert!(pair.hosts[n].user_event(now, &name, b"", false).is_ok());
         pair.run(Duration::from_secs(1));
-        assert!(pair.heard[1 - n].contains(&name), "host {n} is not heard");
+        assert!(pair.heard[1 - n].contains(&name), "event from host {n} was not received");
     }
-    assert!(members(&pair), "later: {:?}", pair.hosts[0].members());
+    assert!(members(&pair), "wrong final membership: {:?}", pair.hosts[0].members());
 }
 
 /// A stream that somebody opens to a member, or the answer to one of its own; in pieces.

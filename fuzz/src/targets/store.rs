@@ -14,7 +14,7 @@ pub(super) fn address(input: &[u8]) {
             assert_eq!(
                 again.as_ref().map(ToString::to_string),
                 Ok(written.clone()),
-                "{text:?} was written as {written:?}"
+                "{text:?} does not round-trip through {written:?}"
             );
             if let Address::Etcd(servers) | Address::Consul(servers) = &address {
                 assert!(
@@ -23,7 +23,7 @@ pub(super) fn address(input: &[u8]) {
                 );
                 if let Some((user, _)) = &servers.login {
                     assert!(!user.is_empty());
-                    assert!(!written.contains('@'), "a password is shown: {written:?}");
+                    assert!(!written.contains('@'), "output leaks a password: {written:?}");
                 }
             }
         }

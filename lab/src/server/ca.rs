@@ -27,7 +27,7 @@ pub struct Certificate {
 impl TestCa {
     /// A new one.
     pub fn new() -> Result<Self, Error> {
-        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let ca = Self { directory };
         let made = ca.files("ca");
         // Two authorities of one name would be taken for one whose signature is broken.
@@ -53,7 +53,7 @@ impl TestCa {
         let names = if names.is_empty() { format!("DNS:{name}") } else { names.join(",") };
         let lines =
             format!("subjectAltName={names}\nextendedKeyUsage=serverAuth,clientAuth\nbasicConstraints=CA:FALSE\n");
-        fs::write(&extensions, lines).map_err(Error::io("write a certificate's extensions"))?;
+        fs::write(&extensions, lines).map_err(Error::io("write the certificate extensions"))?;
         let subject = format!("/CN={name}");
         let arguments =
             ["req", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-subj", &subject];
@@ -72,11 +72,11 @@ impl TestCa {
     fn openssl(&self, arguments: &[&str]) -> Result<(), Error> {
         let mut openssl = Command::new("openssl");
         openssl.args(arguments);
-        let output = command::run("this machine", openssl)?;
+        let output = command::run("the local host", openssl)?;
         if output.success() {
             return Ok(());
         }
-        let (host, stderr) = ("this machine".to_owned(), output.stderr.trim().replace('\n', "; "));
+        let (host, stderr) = ("the local host".to_owned(), output.stderr.trim().replace('\n', "; "));
         Err(Error::Failed { command: output.command, host, status: output.status, stderr })
     }
 }

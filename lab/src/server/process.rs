@@ -33,7 +33,7 @@ pub struct Server<'h> {
 
 impl<'h> Server<'h> {
     pub(super) fn new(site: Site<'h>, program: PathBuf) -> Result<Self, Error> {
-        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("make a temporary directory"))?;
+        let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         Ok(Self { site, program, arguments: Vec::new(), directory, child: None })
     }
 
@@ -57,8 +57,8 @@ impl<'h> Server<'h> {
     /// Starts it; it is not ready yet.
     pub(super) fn launch(&mut self) -> Result<(), Error> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path());
-        let log = log.map_err(Error::io("open a server's log"))?;
-        let errors = log.try_clone().map_err(Error::io("open a server's log"))?;
+        let log = log.map_err(Error::io("open the server log"))?;
+        let errors = log.try_clone().map_err(Error::io("open the server log"))?;
         let mut command = self.command(&self.program, &self.arguments);
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         let program = self.program.display().to_string();
@@ -75,7 +75,7 @@ impl<'h> Server<'h> {
                 return Ok(());
             }
             if let Some(child) = &mut self.child
-                && let Some(status) = child.try_wait().map_err(Error::io("wait for a server"))?
+                && let Some(status) = child.try_wait().map_err(Error::io("wait for the server"))?
             {
                 self.child = None;
                 let (program, host, log) = (self.program.clone(), self.host(), self.tail());
@@ -132,21 +132,21 @@ impl<'h> Server<'h> {
     /// Sends it a signal.
     pub(super) fn signal(&self, signal: Signal) -> Result<(), Error> {
         let gone = || io::Error::from_raw_os_error(libc::ESRCH);
-        let child = self.child.as_ref().ok_or_else(gone).map_err(Error::io("signal a server"))?;
+        let child = self.child.as_ref().ok_or_else(gone).map_err(Error::io("signal the server"))?;
         // The child is not reaped yet: the pid is still its.
-        kill_process(Pid::from_child(child), signal).map_err(Error::io("signal a server"))
+        kill_process(Pid::from_child(child), signal).map_err(Error::io("signal the server"))
     }
 
     /// Ends it by a signal, and waits until it is gone.
     pub(super) fn end(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
         self.signal(signal)?;
         let gone = || io::Error::from_raw_os_error(libc::ESRCH);
-        let mut child = self.child.take().ok_or_else(gone).map_err(Error::io("end a server"))?;
-        child.wait().map_err(Error::io("wait for a server"))
+        let mut child = self.child.take().ok_or_else(gone).map_err(Error::io("stop the server"))?;
+        child.wait().map_err(Error::io("wait for the server"))
     }
 
     fn host(&self) -> String {
-        self.site.host.map_or("this machine", |host| host.name()).to_owned()
+        self.site.host.map_or("the local host", |host| host.name()).to_owned()
     }
 
     fn log_path(&self) -> PathBuf {

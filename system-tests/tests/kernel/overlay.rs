@@ -317,7 +317,7 @@ fn a_namespace_of_ours() {
         assert!(kernel.observe(&overlay.place(), None).unwrap_err().is_namespace_gone());
         assert!(kernel.program(&overlay.path, &[]).unwrap_err().is_namespace_gone());
         let error = kernel.create_namespace(std::path::Path::new("/proc/self/nosuch/ov"), true).unwrap_err();
-        assert_eq!(error.to_string(), "make directory /proc/self/nosuch: No such file or directory");
+        assert_eq!(error.to_string(), "create directory /proc/self/nosuch: No such file or directory");
     });
 }
 

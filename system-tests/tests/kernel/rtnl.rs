@@ -243,7 +243,10 @@ fn the_same_link_twice_is_refused() {
         let add = [Op::AddLink(link(5, BRIDGE, Some("eth9")))];
         kernel.apply(&sandbox.place(), LinkTag(5), &add).unwrap();
         let error = kernel.apply(&sandbox.place(), LinkTag(5), &add).unwrap_err();
-        assert_eq!(error.to_string(), "link add eth%d (macvlan on eth9): File exists: eth0 is this link already");
+        assert_eq!(
+            error.to_string(),
+            "link add eth%d (macvlan on eth9): File exists: interface already exists as eth0"
+        );
         assert_eq!(kernel.observe(&sandbox.place(), Some(&[LinkTag(5)])).unwrap().len(), 1);
     });
 }
@@ -268,7 +271,7 @@ fn errors_in_the_kernels_words() {
         assert_eq!(error.step(), Some(3));
 
         let error = kernel.apply(&place, LinkTag(99), &[Op::SetMtu(1400)]).unwrap_err();
-        assert_eq!(error.to_string(), "link set group 99 mtu 1400: no link of group 99");
+        assert_eq!(error.to_string(), "link set group 99 mtu 1400: no interface found in group 99");
 
         // A passthru link beside another: the driver gives no words.
         let alone = [Op::AddLink(link(4, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
@@ -290,7 +293,10 @@ fn what_is_not_ours_is_left_alone() {
         ip("link add eth9 type ifb");
         ip("link set eth9 group 11");
         let error = kernel.apply(&Place::Host, LinkTag(11), &[Op::DelLink]).unwrap_err();
-        assert_eq!(error.to_string(), "link del eth9: eth9 carries group 11 but is a ifb link, not one of ours");
+        assert_eq!(
+            error.to_string(),
+            "link del eth9: ifb interface eth9 is in group 11 but is not managed by Trunkline"
+        );
         assert!(kernel.host_link(&"eth9".parse().unwrap()).unwrap().is_some());
     });
 }
@@ -591,12 +597,12 @@ fn no_descriptor_stays() {
 fn a_path_that_is_none() {
     on_a_host(|kernel| {
         for (path, reason) in [
-            ("/proc/self/ns/mnt", "a namespace of another type"),
-            ("/dev/null", "no namespace file"),
+            ("/proc/self/ns/mnt", "wrong namespace type"),
+            ("/dev/null", "wrong file type"),
             ("/nosuch", "No such file or directory (os error 2)"),
         ] {
             let error = kernel.namespace(Path::new(path)).unwrap_err();
-            assert_eq!(error.to_string(), format!("{path} is no network namespace: {reason}"));
+            assert_eq!(error.to_string(), format!("{path} is not a network namespace: {reason}"));
         }
         // The path leads to another namespace by now.
         let (sandbox, other) = (Sandbox::new(kernel), Sandbox::new(kernel));

@@ -89,55 +89,52 @@ fn networks() {
         // Names.
         ("-o parent=eth0 bad/name", vec!["network name \"bad/name\""]),
         ("-o parent=eth0 .hidden", vec!["network name \".hidden\""]),
-        ("-o parent=eth0 --subnet 10.1.0.0/24 mcv", vec!["network with name mcv already exists"]),
+        ("-o parent=eth0 --subnet 10.1.0.0/24 mcv", vec!["[network_exists]", "mcv"]),
         // Prefixes.
         ("-o parent=eth0 --subnet 10.1.0.0/33 n", vec!["invalid subnet \"10.1.0.0/33\"", "expected"]),
         ("-o parent=eth0 --subnet lan n", vec!["invalid subnet \"lan\"", "192.168.1.0/24"]),
-        ("-o parent=eth0 --subnet 10.1.0.1/24 n", vec!["invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"]),
+        ("-o parent=eth0 --subnet 10.1.0.1/24 n", vec!["[invalid_subnet]", "10.1.0.1/24", "10.1.0.0/24"]),
         (
             "-o parent=eth0 --subnet 10.1.0.0/24 --gateway 10.2.0.1 n",
-            vec!["no matching subnet for gateway 10.2.0.1", "-o onlink=true"],
+            vec!["[invalid_subnet]", "gateway 10.2.0.1", "-o onlink=true"],
         ),
         ("-o parent=eth0 --subnet 10.1.0.0/24 --gateway gw n", vec!["invalid gateway \"gw\""]),
-        (
-            "-o parent=eth0 --subnet 10.1.0.0/24 --ip-range 10.0.0.0/8 n",
-            vec!["no matching subnet for range 10.0.0.0/8"],
-        ),
+        ("-o parent=eth0 --subnet 10.1.0.0/24 --ip-range 10.0.0.0/8 n", vec!["[invalid_subnet]", "range 10.0.0.0/8"]),
         ("-o parent=eth0 --subnet 10.1.0.0/24 --aux-address a=10.2.0.1 n", vec!["aux-address 10.2.0.1"]),
         ("-o parent=eth0 --subnet 10.1.0.0/24 --aux-address a n", vec!["aux-address"]),
         ("-o parent=eth0 --subnet 10.1.0.0/24 --subnet 10.1.0.0/25 n", vec!["10.1.0.0/24 and 10.1.0.0/25"]),
         ("-o parent=eth0 --subnet 10.1.0.0/24 --gateway 10.1.0.1 --gateway 10.1.0.2 n", vec!["10.1.0.1, 10.1.0.2"]),
-        ("-d overlay --subnet 192.168.1.0/24 n", vec!["192.168.1.0/24 of network mcv", "choose another subnet"]),
-        ("-d overlay --subnet 192.168.0.0/16 n", vec!["192.168.1.0/24 of network mcv", "choose another subnet"]),
+        ("-d overlay --subnet 192.168.1.0/24 n", vec!["192.168.1.0/24 of network mcv", "[subnet_overlap]"]),
+        ("-d overlay --subnet 192.168.0.0/16 n", vec!["192.168.1.0/24 of network mcv", "[subnet_overlap]"]),
         // Drivers and options.
         ("-d bridge n", vec!["unknown driver \"bridge\"", "macvlan, ipvlan or overlay"]),
         ("-o parent=eth0 -o macvlan_mod=bridge n", vec!["\"macvlan_mod\"", "did you mean macvlan_mode?"]),
         ("-o parnet=eth0 n", vec!["\"parnet\"", "did you mean parent?"]),
-        ("-o parent=eth0 -o zzz=1 n", vec!["unknown option \"zzz\" for driver macvlan"]),
+        ("-o parent=eth0 -o zzz=1 n", vec!["[unknown_option]", "\"zzz\"", "macvlan"]),
         ("-o parent=eth0 -o macvlan_mode=brigde n", vec!["\"brigde\"", "macvlan_mode"]),
         ("-o parent=eth0 -o mtu=large n", vec!["\"large\"", "mtu", "68"]),
-        ("-o parent=eth0 -o mtu=9000 n", vec!["mtu: 9000 is more than the 1500 of parent eth0"]),
-        ("-o parent=eth0.50 -o mtu=9000 n", vec!["mtu: 9000 is more than the 1500 of parent eth0"]),
-        ("-o mtu=9000 n", vec!["mtu: 9000 is more than the 1500 of a network without a parent"]),
-        ("-o parent=eth0 -o mtu=1000 --subnet fd00:9::/64 n", vec!["IPv6 needs an MTU of 1280 or more"]),
-        ("-o parent=eth0 -o vlan=5000 n", vec!["between 1 and 4094", "5000"]),
-        ("-o vlan=50 n", vec!["need a parent"]),
+        ("-o parent=eth0 -o mtu=9000 n", vec!["[invalid_option]", "9000", "1500", "eth0"]),
+        ("-o parent=eth0.50 -o mtu=9000 n", vec!["[invalid_option]", "9000", "1500", "eth0"]),
+        ("-o mtu=9000 n", vec!["[invalid_option]", "9000", "1500"]),
+        ("-o parent=eth0 -o mtu=1000 --subnet fd00:9::/64 n", vec!["[invalid_option]", "1280"]),
+        ("-o parent=eth0 -o vlan=5000 n", vec!["[invalid_option]", "4094", "5000"]),
+        ("-o vlan=50 n", vec!["[invalid_option]", "-o parent="]),
         ("-o parent=eth0 -o advertise_addr_nmsgs=9 n", vec!["advertise_addr_nmsgs", "0 to 3"]),
         ("-o parent=eth0 -o =1 n", vec!["KEY=VALUE"]),
         // Parents.
-        ("-o parent=lo n", vec!["loopback", "name the network card, such as eth0"]),
-        ("-o parent=port n", vec!["parent port cannot carry macvlan", "a port of br0"]),
-        ("-o parent=vlan-less n", vec!["parent vlan-less cannot carry macvlan", "use the link below it"]),
-        ("-o parent=eth1 --subnet 10.1.0.0/24 n", vec!["parent eth1 cannot take macvlan", "network taken"]),
+        ("-o parent=lo n", vec!["[invalid_parent]", "loopback"]),
+        ("-o parent=port n", vec!["[invalid_parent]", "interface port", "br0"]),
+        ("-o parent=vlan-less n", vec!["[invalid_parent]", "vlan-less", "type macvlan"]),
+        ("-o parent=eth1 --subnet 10.1.0.0/24 n", vec!["[parent_in_use]", "eth1", "network taken"]),
         (
             "-o parent=eth0 -o macvlan_mode=passthru --subnet 10.1.0.0/24 n",
-            vec!["parent eth0 cannot take", "network mcv"],
+            vec!["[parent_in_use]", "eth0", "network mcv"],
         ),
-        ("-d ipvlan -o parent=eth0 --subnet 10.1.0.0/24 n", vec!["parent eth0 cannot take ipvlan", "network mcv"]),
+        ("-d ipvlan -o parent=eth0 --subnet 10.1.0.0/24 n", vec!["[parent_in_use]", "eth0", "network mcv"]),
         // By another name it is the same link.
-        ("-o parent=enp0s3 --subnet 10.1.0.0/24 n", vec!["parent eth1 cannot take macvlan", "network taken"]),
-        ("-o parent=eth7 n", vec!["parent eth7 was not found on this host"]),
-        ("-o parent=eth/7 n", vec!["link name \"eth/7\""]),
+        ("-o parent=enp0s3 --subnet 10.1.0.0/24 n", vec!["[parent_in_use]", "eth1", "network taken"]),
+        ("-o parent=eth7 n", vec!["[parent_not_found]", "eth7"]),
+        ("-o parent=eth/7 n", vec!["[invalid_argument]", "\"eth/7\""]),
         ("-o parent=eth0.abc n", vec!["eth0.abc"]),
     ]
     .into_iter()
@@ -151,13 +148,13 @@ fn networks() {
             site.refuse(&format!("network create --dry-run {line}"), parts);
         }
         site.refuse_words(&["network", "create", "-o", "parent=eth0", ""], &["network name \"\""]);
-        site.refuse("network rm nothing", &["network nothing not found"]);
-        site.refuse("network rm mcv", &["network mcv has active endpoints", "disconnect them first"]);
-        site.refuse("network ls --filter colour=red", &["invalid filter \"colour=red\"", "known keys are"]);
+        site.refuse("network rm nothing", &["[network_not_found]", "nothing"]);
+        site.refuse("network rm mcv", &["[network_in_use]\nhint: ", "mcv"]);
+        site.refuse("network ls --filter colour=red", &["invalid filter \"colour=red\"", "valid keys"]);
         // Several at once: a line each, and one for all.
         let output = site.cli("network rm nothing mcv");
         assert_eq!(output.code(), Some(1));
-        assert_eq!(output.stderr.lines().count(), 3, "{output}");
+        assert_eq!(output.messages().len(), 3, "{output}");
         // An inspection that finds some tells them.
         let output = site.cli("network inspect mcv nothing");
         assert_eq!(output.code(), Some(1), "{output}");
@@ -177,10 +174,10 @@ fn endpoints() {
             ("/etc/passwd", vec!["/etc/passwd"]),
             ("/proc/self/ns/mnt", vec!["/proc/self/ns/mnt"]),
             ("/no/such/file", vec!["/no/such/file", "No such file"]),
-            (&dead, vec!["process", &dead, "it has ended"]),
+            (&dead, vec!["[process_not_found]", &dead]),
             ("4194304", vec!["process 4194304"]),
-            (&own, vec!["the host's own network namespace"]),
-            ("nobody", vec!["sandbox nobody not found"]),
+            (&own, vec!["[host_namespace]"]),
+            ("nobody", vec!["[sandbox_not_found]", "nobody"]),
         ] {
             site.refuse(&format!("network connect mcv {target}"), &parts);
         }
@@ -188,27 +185,27 @@ fn endpoints() {
             ("--ip 300.1.1.1", vec!["invalid --ip \"300.1.1.1\"", "expected"]),
             ("--ip fd00::1", vec!["invalid --ip \"fd00::1\""]),
             ("--ip6 192.168.1.30", vec!["invalid --ip6 \"192.168.1.30\""]),
-            ("--ip6 fd00::1", vec!["Invalid address fd00::1", "this network's subnets"]),
-            ("--ip 192.168.2.1", vec!["Invalid address 192.168.2.1", "192.168.1.0/24"]),
-            ("--ip 192.168.1.20", vec!["address 192.168.1.20 is already in use", "endpoint"]),
-            ("--ip 192.168.1.1", vec!["address 192.168.1.1 is already in use", "gateway"]),
-            ("--ip 192.168.1.9", vec!["address 192.168.1.9 is already in use", "nas"]),
-            ("--ip 192.168.1.255", vec!["address 192.168.1.255 is already in use", "broadcast"]),
+            ("--ip6 fd00::1", vec!["[address_out_of_range]", "fd00::1"]),
+            ("--ip 192.168.2.1", vec!["[address_out_of_range]", "192.168.2.1", "192.168.1.0/24"]),
+            ("--ip 192.168.1.20", vec!["address 192.168.1.20", "[address_in_use]", "endpoint"]),
+            ("--ip 192.168.1.1", vec!["address 192.168.1.1", "[address_in_use]", "gateway"]),
+            ("--ip 192.168.1.9", vec!["address 192.168.1.9", "[address_in_use]", "nas"]),
+            ("--ip 192.168.1.255", vec!["address 192.168.1.255", "[address_in_use]", "broadcast"]),
             ("--mac-address 02:42", vec!["invalid MAC address \"02:42\""]),
             ("--mac-address 01:00:5e:00:00:01", vec!["invalid MAC address \"01:00:5e:00:00:01\""]),
-            ("--mac-address 02:00:00:00:00:20", vec!["MAC address 02:00:00:00:00:20 is in use by endpoint"]),
-            ("--ifname eth0/1", vec!["invalid link name \"eth0/1\""]),
+            ("--mac-address 02:00:00:00:00:20", vec!["[mac_in_use]", "02:00:00:00:00:20"]),
+            ("--ifname eth0/1", vec!["[invalid_argument]", "\"eth0/1\""]),
             ("--ifname lo", vec!["lo"]),
         ] {
             site.refuse(&format!("network connect {flags} mcv {path}"), &parts);
         }
         let own = site.host.mac("eth0").unwrap();
-        site.refuse(&format!("network connect --mac-address {own} mcv {path}"), &["is that of link eth0"]);
+        site.refuse(&format!("network connect --mac-address {own} mcv {path}"), &["[mac_in_use]", "eth0"]);
         assert_eq!(fresh.links().unwrap(), ["lo"]);
-        site.refuse(&format!("network connect nothing {path}"), &["network nothing not found"]);
-        site.refuse(&site.connect_line("mcv", "", attached), &["is connected to network mcv already"]);
-        site.refuse(&format!("network disconnect mcv {path}"), &["endpoint", "on network mcv not found"]);
-        site.refuse("network disconnect mcv nobody", &["endpoint nobody on network mcv not found"]);
+        site.refuse(&format!("network connect nothing {path}"), &["[network_not_found]", "nothing"]);
+        site.refuse(&site.connect_line("mcv", "", attached), &["[endpoint_exists]", "mcv"]);
+        site.refuse(&format!("network disconnect mcv {path}"), &["[endpoint_not_found]", "mcv"]);
+        site.refuse("network disconnect mcv nobody", &["[endpoint_not_found]", "nobody"]);
     });
 }
 
@@ -216,19 +213,19 @@ fn endpoints() {
 fn processes() {
     changes_nothing(|site, _| {
         for (line, parts) in [
-            ("run --net nothing -- true", vec!["network nothing not found"]),
-            ("run --net mcv --ip 192.168.1.20 -- true", vec!["192.168.1.20 is already in use"]),
+            ("run --net nothing -- true", vec!["[network_not_found]", "nothing"]),
+            ("run --net mcv --ip 192.168.1.20 -- true", vec!["192.168.1.20", "[address_in_use]"]),
             // The first network is given back when the second fails.
-            ("run --net mcv --net nothing -- true", vec!["network nothing not found"]),
-            ("run -d --net mcv --net nothing -- true", vec!["network nothing not found"]),
+            ("run --net mcv --net nothing -- true", vec!["[network_not_found]", "nothing"]),
+            ("run -d --net mcv --net nothing -- true", vec!["[network_not_found]", "nothing"]),
             ("run --ip 192.168.1.30 -- true", vec!["invalid --ip \"192.168.1.30\"", "--network"]),
             ("run --name a/b --net mcv -- true", vec!["sandbox name \"a/b\""]),
             ("run -e =x -- true", vec!["KEY=VALUE"]),
             ("run -u nobody-there -- true", vec!["nobody-there"]),
-            ("exec nobody -- true", vec!["sandbox nobody not found"]),
-            ("logs nobody", vec!["sandbox nobody not found"]),
-            ("stop nobody", vec!["sandbox nobody not found"]),
-            ("rm nobody", vec!["sandbox nobody not found"]),
+            ("exec nobody -- true", vec!["[sandbox_not_found]", "nobody"]),
+            ("logs nobody", vec!["[sandbox_not_found]", "nobody"]),
+            ("stop nobody", vec!["[sandbox_not_found]", "nobody"]),
+            ("rm nobody", vec!["[sandbox_not_found]", "nobody"]),
             ("events --since yesterday", vec!["\"yesterday\"", "expected"]),
         ] {
             site.refuse(line, &parts);
@@ -270,8 +267,8 @@ fn ask(site: &Site, method: &str, path: &str, body: &[u8]) -> (u16, String) {
     let answer = String::from_utf8_lossy(&answer).into_owned();
     let status = answer.split(' ').nth(1).unwrap_or_else(|| panic!("{answer}")).parse().unwrap();
     let (_, json) = answer.split_once("\r\n\r\n").unwrap();
-    let json: Value = serde_json::from_str(json).unwrap_or_else(|_| panic!("{answer}"));
-    (status, json["error"].as_str().unwrap_or_else(|| panic!("{json}")).to_owned())
+    let body: api::ErrorBody = serde_json::from_str(json).unwrap_or_else(|_| panic!("{answer}"));
+    (status, body.code.annotate(&body.message()))
 }
 
 #[test]
@@ -279,34 +276,28 @@ fn requests() {
     let large = format!(r#"{{"name":"n","labels":{{"a":"{}"}}}}"#, "x".repeat(1 << 20));
     changes_nothing(|site, _| {
         for (method, path, body, status, part) in [
-            ("POST", "/v1/networks", large.as_str(), 413, "larger than 1048576 bytes"),
+            ("POST", "/v1/networks", large.as_str(), 413, "[request_too_large]"),
             ("POST", "/v1/networks", r#"{"nam":"n"}"#, 400, "unknown field `nam`"),
             ("POST", "/v1/networks", r#"{"name":7}"#, 400, "field name: invalid type: integer `7`"),
             ("POST", "/v1/networks", r#"{"name":"n","ipv6":"yes"}"#, 400, "field ipv6: invalid type"),
             ("POST", "/v1/networks", r#"{"name":"n","subnets":["10.0.0.0/24",5]}"#, 400, "field subnets[1]"),
-            ("POST", "/v1/networks", r#"{"name":"n""#, 400, "is not JSON"),
+            ("POST", "/v1/networks", r#"{"name":"n""#, 400, "is not valid JSON"),
             ("POST", "/v1/networks", "[]", 400, "array"),
-            ("POST", "/v1/networks", "", 400, "is not JSON"),
+            ("POST", "/v1/networks", "", 400, "is not valid JSON"),
             ("POST", "/v1/networks?dryrun=true", r#"{"name":"n"}"#, 400, "unknown query parameter \"dryrun\""),
             ("POST", "/v1/networks", r#"{"name":"n","name":"m"}"#, 400, "duplicate field `name`"),
             ("POST", "/v1/networks/mcv/connect", r#"{"target":{"pid":"1"}}"#, 400, "field target.pid"),
-            (
-                "POST",
-                "/v1/networks/mcv/connect",
-                r#"{"target":{"pid":1,"path":"/x"}}"#,
-                400,
-                "near field target.pid: an object with exactly one field expected",
-            ),
-            ("POST", "/v1/networks/mcv/connect", r#"{"target":{"path":"relative"}}"#, 400, "must be absolute"),
+            ("POST", "/v1/networks/mcv/connect", r#"{"target":{"pid":1,"path":"/x"}}"#, 400, "near field target.pid"),
+            ("POST", "/v1/networks/mcv/connect", r#"{"target":{"path":"relative"}}"#, 400, "[invalid_argument]"),
             ("POST", "/v1/networks/mcv/connect", "{}", 400, "missing field `target`"),
             ("POST", "/v1/sandboxes", r#"{"name":"s","pid":0}"#, 404, "process 0"),
             ("POST", "/v1/sandboxes", r#"{"name":"s","pid":-1}"#, 400, "field pid"),
-            ("DELETE", "/v1/networks/nothing", "", 404, "network nothing not found"),
-            ("DELETE", "/v1/networks/mcv", "", 409, "has active endpoints"),
-            ("DELETE", "/v1/networks", "", 405, "/v1/networks does not take DELETE"),
-            ("GET", "/v1/no-such-thing", "", 404, "no such path: /v1/no-such-thing"),
-            ("GET", "/networks", "", 404, "no such path"),
-            ("GET", "/v1/networks/%ff", "", 400, ""),
+            ("DELETE", "/v1/networks/nothing", "", 404, "[network_not_found]"),
+            ("DELETE", "/v1/networks/mcv", "", 409, "[network_in_use]"),
+            ("DELETE", "/v1/networks", "", 405, "[unknown_route]"),
+            ("GET", "/v1/no-such-thing", "", 404, "[unknown_route]"),
+            ("GET", "/networks", "", 404, "[unknown_route]"),
+            ("GET", "/v1/networks/%ff", "", 400, "[invalid_request]"),
             ("GET", "/v1/events?since=now", "", 400, "since"),
             ("POST", "/v1/gc?dry_run=perhaps", "", 400, "dry_run"),
         ] {

@@ -185,10 +185,10 @@ fn connect_by_pid_by_path_and_by_name() {
     ping_both((&bare, "192.168.1.30"), (&router, "192.168.1.1"));
     assert_eq!(bare.mac("eth0").unwrap().to_string(), "02:00:00:00:00:30");
     // The same namespace by another word.
-    site.refuse(&site.connect_line("mcv", "", &bare), &["is connected to network mcv already"]);
+    site.refuse(&site.connect_line("mcv", "", &bare), &["[endpoint_exists]", "mcv"]);
     site.disconnect("mcv", &bare);
     assert_eq!(bare.links().unwrap(), ["lo"]);
-    site.refuse(&format!("network disconnect mcv {pid}"), &["endpoint of net:[", "on network mcv not found"]);
+    site.refuse(&format!("network disconnect mcv {pid}"), &["[endpoint_not_found]", "net:[", "mcv"]);
     site.ok(&site.connect_line("mcv", "--ifname lan7 --ip6 fd00:1::31", &bare));
     assert!(ip(&bare, "-o address show lan7").contains("fd00:1::31/64"));
     site.ok(&format!("network disconnect mcv {pid}"));

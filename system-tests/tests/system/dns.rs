@@ -42,8 +42,8 @@ fn names_on_a_lan() {
     let (_switch, host, _other) = lan();
     let mut site = Site::start(&host);
     let mut server = NameServer::start(&site.daemon, &["--server", "192.0.2.1"]).unwrap();
-    site.create("-o parent=eth0 -o names=true --subnet 192.168.1.0/24 lan");
-    site.create("-o parent=eth0 -o names=true --subnet 10.9.0.0/24 back");
+    site.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
+    site.create("-o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
     site.ok("run -d --net lan --ip 192.168.1.20 --name web sleep 3600");
     site.ok("run -d --net back --net lan --name both sleep 3600");
     site.ok("run -d --net back --ip 10.9.0.30 --network-alias primary --name db sleep 3600");
@@ -98,7 +98,7 @@ fn names_on_a_lan_with_ipv6_alone() {
     let sites = [&host, &other].map(Site::start);
     let _servers = sites.each_ref().map(|site| NameServer::start(&site.daemon, &["--server", "192.0.2.1"]).unwrap());
     for (site, address) in sites.iter().zip(["fd00:1::10", "fd00:1::20"]) {
-        site.create("-o parent=eth0 -o names=true --subnet fd00:1::/64 lan");
+        site.create("-o parent=eth0 -o dns=true --subnet fd00:1::/64 lan");
         site.ok(&format!("run -d --net lan --ip6 {address} --name web sleep 3600"));
         site.ok("run -d --net lan --name ask sleep 3600");
     }
@@ -118,9 +118,9 @@ fn names_on_a_lan_with_ipv6_alone() {
 fn a_network_without_a_name_server() {
     let (_switch, host, _other) = lan();
     let site = Site::start(&host);
-    site.create("-o parent=eth0 -o names=true --subnet 192.168.1.0/24 lan");
+    site.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
     site.ok("run -d --net lan --name web sleep 3600");
-    until!(site.cli("check").stdout.contains("systemctl enable --now trunkline-dns"));
+    until!(site.cli("check").stdout.contains("dns_not_running"));
     let _server = NameServer::start(&site.daemon, &[]).unwrap();
     until!(site.cli("check").success());
 }
@@ -133,7 +133,7 @@ fn names_across_hosts() {
     let cluster = Cluster::start(&underlay, &etcd);
     let _servers: Vec<NameServer<'_>> =
         cluster.daemons.iter().map(|daemon| NameServer::start(daemon, &[]).unwrap()).collect();
-    cluster.ok(0, "network create -d overlay --internal -o names=true --subnet 10.9.0.0/24 --subnet fd00:9::/64 net");
+    cluster.ok(0, "network create -d overlay --internal -o dns=true --subnet 10.9.0.0/24 --subnet fd00:9::/64 net");
     cluster.knows_network(1, "net");
     cluster.ok(0, "run -d --net net --ip 10.9.0.10 --name a sleep 3600");
     cluster.ok(1, "run -d --net net --ip 10.9.0.11 --ip6 fd00:9::11 --name b sleep 3600");
@@ -188,7 +188,7 @@ fn a_flood_of_questions_that_nobody_answers() {
     let silent = host.enter(|| UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
     let upstream = silent.local_addr().unwrap().to_string();
     let server = NameServer::start(&site.daemon, &["--server", &upstream]).unwrap();
-    site.create("-o parent=eth0 -o names=true --subnet 192.168.1.0/24 lan");
+    site.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
     for name in ["a", "b"] {
         site.ok(&format!("run -d --net lan --name {name} sleep 3600"));
     }

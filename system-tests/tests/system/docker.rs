@@ -21,7 +21,7 @@ fn containers_on_the_lan() {
     pair.ping("c0", "192.168.1.254");
     router.run("ping", ["-c", "1", "192.168.1.40"]).unwrap();
     pair.check();
-    pair.refuse("run --rm --net mcv --ip 192.168.1.40 busybox true", &["192.168.1.40", "in use"]);
+    pair.refuse("run --rm --net mcv --ip 192.168.1.40 busybox true", &["192.168.1.40", "[address_in_use]"]);
     pair.docker("rm -f c0 c1");
     assert_eq!(pair.endpoints().len(), 0);
     pair.docker("network rm mcv");
@@ -80,18 +80,18 @@ fn what_is_refused_says_why() {
     let pair = Pair::start(&host);
     pair.refuse(
         &format!("{MACVLAN} --subnet 10.8.0.0/24 -o parnt=eth0 n"),
-        &["unknown option", "did you mean parent?"],
+        &["[unknown_option]", "did you mean parent?"],
     );
     pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o macvlan_mode=l2 n"), &["macvlan_mode", "passthru"]);
     pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth7 n"), &["eth7"]);
-    pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o network=absent n"), &["network absent not found"]);
-    pair.refuse(&format!("{MACVLAN} --ipam-opt network=absent n"), &["network absent not found"]);
+    pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o network=absent n"), &["[network_not_found]", "absent"]);
+    pair.refuse(&format!("{MACVLAN} --ipam-opt network=absent n"), &["[network_not_found]", "absent"]);
     assert_eq!(pair.ok("network ls -q"), "");
     // A pool whose network was refused is free again.
     pair.docker(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 one"));
     pair.refuse(
         &format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 two"),
-        &["is used by network", "--ipam-opt network="],
+        &["[subnet_overlap]", "--ipam-opt network="],
     );
     // With ranges of their own they share it.
     pair.docker(&format!(
@@ -102,7 +102,7 @@ fn what_is_refused_says_why() {
         pair.inside("c2", "ip address show eth0").contains("10.8.0.65/24")
             || pair.inside("c2", "ip address show eth0").contains("10.8.0.64/24")
     );
-    pair.refuse("run --rm --net one --ip 10.8.0.126 busybox true", &["in use", "gateway"]);
+    pair.refuse("run --rm --net one --ip 10.8.0.126 busybox true", &["[address_in_use]", "gateway"]);
     pair.refuse("run --rm --net one --ip 10.9.0.126 busybox true", &["10.9.0.126"]);
     pair.docker("rm -f c2");
     pair.docker("network rm one two");
@@ -122,11 +122,11 @@ fn dockers_own_addresses_and_networks_that_exist() {
     pair.ping("c0", "192.168.1.254");
     // What it gives out is claimed in ours.
     let address = pair.docker("inspect -f {{.NetworkSettings.Networks.own.IPAddress}} c0");
-    pair.refuse(&format!("run --rm --net own --ip {address} busybox true"), &["in use"]);
+    pair.refuse(&format!("run --rm --net own --ip {address} busybox true"), &["[address_in_use]"]);
     let sandbox = lab::Host::new("sandbox").unwrap();
     let path = sandbox.path().display().to_string();
     let taken = pair.daemon.cli(["network", "connect", "--ip", &address, "own", &path]).unwrap();
-    assert!(!taken.success() && taken.stderr.contains("in use"), "{taken}");
+    assert!(!taken.success() && taken.stderr.contains("[address_in_use]"), "{taken}");
     // A network of ours, by Docker's null driver and by our address plan; both stand for it, and leave it.
     pair.ok("network create -d macvlan --subnet 10.6.0.0/24 --gateway 10.6.0.254 -o parent=eth0 lan");
     pair.docker("network create -d trunkline-macvlan --ipam-driver null -o network=lan null");
@@ -165,7 +165,7 @@ fn networks_of_stopped_containers_stay() {
     pair.docker("stop -t 0 c0 c1");
     let pruned = pair.daemon.cli(["network", "prune"]).unwrap();
     assert_eq!((pruned.success(), &*pruned.stdout), (true, "Deleted Networks:\nidle\n"), "{pruned}");
-    assert!(pruned.stderr.contains("kept: network lan stands for docker's network"), "{pruned}");
+    assert!(pruned.stderr.contains("network lan is in use by docker"), "{pruned}");
     let refused = pair.daemon.cli(["network", "rm", "lan"]).unwrap();
     assert!(!refused.success() && refused.stderr.contains("docker network rm"), "{refused}");
     pair.docker("start c0 c1");
@@ -344,8 +344,8 @@ fn containers_by_their_names() {
     let dockerd = Dockerd::start_with(&host, &["--host", &format!("unix://{socket}")]).unwrap();
     let pair = Pair { host: &host, daemon, dockerd };
     let _server = NameServer::start(&pair.daemon, &[]).unwrap();
-    pair.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o names=true lan"));
-    pair.ok("network create -o parent=eth0 -o names=true --subnet 10.9.0.0/24 back");
+    pair.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan"));
+    pair.ok("network create -o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
     pair.sleeper("--net lan --ip 192.168.1.40 --network-alias db --network-alias postgres", "project-db-1");
     pair.sleeper("--net lan --dns 169.254.53.53", "web");
     let asks = |name: &str| pair.try_docker(&format!("exec web ping -c 1 -W 1 {name}")).success();
@@ -363,7 +363,7 @@ fn containers_by_their_names() {
 
 /// Docker has such networks from version 28 on: before, it does not know the flag.
 fn names_with_ipv6_alone(pair: &Pair<'_>) {
-    let create = format!("{MACVLAN} --ipv4=false --ipv6 --subnet fd00:1::/64 -o parent=eth0 -o names=true lan6");
+    let create = format!("{MACVLAN} --ipv4=false --ipv6 --subnet fd00:1::/64 -o parent=eth0 -o dns=true lan6");
     if !pair.docker("network create --help").contains("--ipv4") {
         return pair.refuse(&create, &["unknown flag: --ipv4"]);
     }

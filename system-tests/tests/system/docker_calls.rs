@@ -92,7 +92,7 @@ fn life(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
         "Interface": { "Address": "10.1.0.7/24", "AddressIPv6": "", "MacAddress": "" } });
     let endpoint = plugins.ask(MACVLAN, "NetworkDriver.CreateEndpoint", endpoint);
     assert_eq!(endpoint["Interface"], json!({ "MacAddress": "02:42:0a:01:00:07" }), "nothing that was given");
-    assert!(plugins.refused(IPAM, "IpamDriver.RequestAddress", &address).contains("in use"));
+    assert!(plugins.refused(IPAM, "IpamDriver.RequestAddress", &address).contains("[address_in_use]"));
     let socket = plugins.daemon.run_dir().join("public.sock").display().to_string();
     let names = host.run("curl", ["-s", "--unix-socket", &socket, "http://daemon/v1/names"]).unwrap().stdout;
     assert_eq!(serde_json::from_str::<Value>(&names).unwrap()[0]["aliases"], json!(["web"]));
@@ -201,9 +201,9 @@ fn discovery_and_nonsense() {
     for method in ["Leave", "DeleteEndpoint", "DeleteNetwork"] {
         assert_eq!(plugins.once(MACVLAN, &format!("NetworkDriver.{method}"), &unknown), json!({}), "gone before");
     }
-    assert!(plugins.refused(MACVLAN, "NetworkDriver.Join", &unknown).contains("not found"));
-    assert!(plugins.refused(MACVLAN, "NetworkDriver.CreateEndpoint", &unknown).contains("not found"));
-    assert!(plugins.refused(MACVLAN, "NetworkDriver.Join", &json!("x")).contains("cannot be read"));
+    assert!(plugins.refused(MACVLAN, "NetworkDriver.Join", &unknown).contains("_not_found]"));
+    assert!(plugins.refused(MACVLAN, "NetworkDriver.CreateEndpoint", &unknown).contains("[network_not_found]"));
+    assert!(plugins.refused(MACVLAN, "NetworkDriver.Join", &json!("x")).contains("[invalid_request]"));
     assert!(plugins.refused(IPAM, "IpamDriver.RequestPool", &json!({ "SubPool": "10.1.0.0/25" })).contains("--subnet"));
     assert!(plugins.refused(IPAM, "IpamDriver.RequestPool", &json!({ "Pool": "10.1.0.1/24" })).contains("10.1.0.1/24"));
     assert!(

@@ -52,7 +52,7 @@ fn the_overlay_document_by_docker() {
     // An internal network has one link and no way out.
     assert!(!docker1.inside("C2", "ip route").contains("default"));
     // An address that one host has the other one's Docker is refused.
-    docker1.refuse("run --rm --net demonet --ip 192.168.0.100 busybox true", &["192.168.0.100", "in use"]);
+    docker1.refuse("run --rm --net demonet --ip 192.168.0.100 busybox true", &["192.168.0.100", "[address_in_use]"]);
     // The store has each endpoint with its host.
     let endpoints = docker1.json("endpoint ls");
     let at = |address: &str| {

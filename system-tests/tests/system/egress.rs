@@ -121,11 +121,11 @@ fn ports_that_trunkline_publishes() {
     assert!(d.enter(|| greets("192.168.56.11:8080")).unwrap(), "another container");
     assert!(c.enter(|| greets("192.168.56.11:8080")).unwrap(), "the container itself");
     cluster.ok(0, "check");
-    cluster.refused(0, "run --net net -p 8080:81 true", &["8080:81/tcp", "endpoint c has published that port already"]);
-    cluster.refused(0, "run --net closed -p 8081:80 true", &["network closed is internal"]);
+    cluster.refused(0, "run --net net -p 8080:81 true", &["8080:81/tcp", "[port_in_use]", "endpoint c"]);
+    cluster.refused(0, "run --net closed -p 8081:80 true", &["[unsupported]", "closed"]);
     // Neither side takes the other's ports.
     let server = host.enter(|| TcpListener::bind("0.0.0.0:8022").unwrap()).unwrap();
-    cluster.refused(0, "run --net net -p 8022:22 true", &["port 8022 of this host", "in use"]);
+    cluster.refused(0, "run --net net -p 8022:22 true", &["[port_in_use]", "8022"]);
     drop(server);
     let taken = host.enter(|| TcpListener::bind("0.0.0.0:8080").map(drop)).unwrap();
     assert_eq!(taken.unwrap_err().kind(), std::io::ErrorKind::AddrInUse);
@@ -150,11 +150,14 @@ fn a_port_that_was_taken_while_the_daemon_was_away() {
     daemon.stop().unwrap();
     let other = host.enter(|| TcpListener::bind("0.0.0.0:8080").unwrap()).unwrap();
     daemon.launch().unwrap();
-    let degraded = |daemon: &TestDaemon<'_>| ok(daemon, "status").contains("is another program's");
+    let degraded = |daemon: &TestDaemon<'_>| ok(daemon, "status").contains("[published_port_in_use]");
     until!(degraded(&daemon));
     assert!(daemon.log().contains("WARN"), "{}", daemon.log());
     let found = daemon.cli(["check"]).unwrap();
-    assert!(!found.success() && found.stdout.contains("(8080:80/tcp) is another program's"), "{found}");
+    assert!(
+        !found.success() && ["published_port_in_use", "8080:80/tcp"].iter().all(|part| found.stdout.contains(part)),
+        "{found}"
+    );
     // It is kept again as soon as that program ends, long before the next audit.
     drop(other);
     let start = Instant::now();
@@ -173,7 +176,7 @@ fn a_host_that_has_no_address_yet() {
     ok("run -d --net net --ip 10.9.0.10 --name c sleep 3600");
     ok("run -d --net net --name d sleep 3600");
     ok("exec d ping -c 1 -W 5 10.9.0.10");
-    assert_eq!(daemon.cli(["check"]).unwrap().stdout, "all is as declared\n");
+    assert_eq!(daemon.ok(["check", "--format", "json"]).unwrap().trim(), "[]");
     // The way out is there as soon as the host has one.
     host.wire("eth0", &router, "eth0").unwrap();
     host.add_address("eth0", "192.168.56.11/24").unwrap();

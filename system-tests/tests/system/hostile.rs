@@ -317,7 +317,7 @@ fn packets_within_an_overlay_reach_whom_they_are_for() {
     }
     // Who changes his own address is reached no more, and that is told.
     x.exec("ip link set eth0 address 02:00:00:00:00:77");
-    until!(cluster.cli(0, "check").stdout.contains("02:00:00:00:00:77"));
+    until!(cluster.cli(0, "check --filter code=mac_address_changed").stdout.contains("02:00:00:00:00:77"));
 }
 
 /// An overlay's gateway routes between its subnets. Nobody else says in its name where packets are to go.

@@ -46,10 +46,10 @@ fn what_an_operator_sees() {
     until!(cluster.ok(0, "status").contains("h1         192.168.56.12:7946 alive"));
 
     // Somebody's entry: the daemon says so until it is mended.
-    cluster.refused(0, "host rm h0", &["h0", "this host"]);
-    cluster.refused(0, "host rm h1", &["h1", "alive"]);
-    cluster.refused(0, "host rm nobody", &["nobody", "host ls"]);
-    cluster.refused(0, "peers nothing", &["nothing"]);
+    cluster.refused(0, "host rm h0", &["[host_active]", "h0", "local host"]);
+    cluster.refused(0, "host rm h1", &["[host_active]", "h1", "alive"]);
+    cluster.refused(0, "host rm nobody", &["[host_not_found]", "nobody", "host ls"]);
+    cluster.refused(0, "peers nothing", &["[network_not_found]", "nothing"]);
 }
 
 #[test]
@@ -68,11 +68,12 @@ fn the_underlay_is_tested() {
         let table = format!("table ip f {{ chain c {{ type filter hook input priority 0; {rules}; }}; }}");
         underlay.hosts[1].run("nft", [table]).unwrap();
     };
+    let is_blocked = |text: &str, port| text.lines().any(|line| line.contains("vxlan_blocked") && line.contains(port));
     filter("udp dport 4789 drop");
     let output = cluster.cli(0, "check --peers");
     assert_eq!(output.code(), Some(1), "{output}");
     assert_eq!(rows_with(&output.stdout, &["vxlan", "failed"]), 1, "{output}");
-    assert!(output.stdout.contains("UDP port 4789: open it"), "{output}");
+    assert!(is_blocked(&output.stdout, "4789"), "{output}");
     assert!(output.stderr.contains("3 of 5 checks between hosts failed"), "{output}");
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
 
@@ -82,11 +83,12 @@ fn the_underlay_is_tested() {
     }
     let both = cluster.ok(0, "check --peers");
     for port in [4789, 4790] {
-        assert_eq!(both.matches(&format!("packets arrive at 192.168.56.12 UDP port {port}")).count(), 1, "{both}");
+        let rows = both.lines().filter(|line| line.contains("192.168.56.12") && line.ends_with(&format!(" {port}")));
+        assert_eq!(rows.count(), 1, "{both}");
     }
     filter("udp dport 4790 drop");
     let output = cluster.cli(0, "check --peers");
-    assert!(output.stdout.contains("UDP port 4790: open it"), "{output}");
+    assert!(is_blocked(&output.stdout, "4790"), "{output}");
     assert!(output.stderr.contains("1 of 6 checks between hosts failed"), "{output}");
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
     for name in ["usual", "moved"] {
@@ -95,7 +97,7 @@ fn the_underlay_is_tested() {
 
     underlay.hosts[1].run("ip", ["link", "set", "eth0", "mtu", "1400"]).unwrap();
     let output = cluster.cli(0, "check --peers");
-    assert!(output.stdout.contains("of 1400 do") && output.stdout.contains("-o mtu=1350"), "{output}");
+    assert!(output.stdout.contains("path_mtu_too_small") && output.stdout.contains("-o mtu=1350"), "{output}");
 }
 
 /// As after a renewal by DHCP; its daemon and its containers run on.
@@ -196,9 +198,9 @@ fn move_to(underlay: &Underlay, store: &str) {
     let file = directory.path().join("records").display().to_string();
     ok(&daemon, &format!("store export {file}"));
     let refused = daemon.cli(["store", "export", &file]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("is there already"), "{refused}");
+    assert!(!refused.success() && refused.stderr.contains("already exists"), "{refused}");
     let written = ok(&daemon, &format!("store import --store {store} {file}"));
-    assert!(written.contains("records written, 0 were there already"), "{written}");
+    assert!(written.contains("records written, 0 unchanged"), "{written}");
     // Again: nothing is there twice.
     assert!(ok(&daemon, &format!("store import --store {store} {file}")).starts_with("0 records written"));
     fs::write(&settings, format!("host_name = 'h0'\nadvertise = 'eth0'\nstore = '{store}'\n")).unwrap();
@@ -206,7 +208,7 @@ fn move_to(underlay: &Underlay, store: &str) {
     assert!(ping.wait_for(20));
     assert!(ok(&daemon, "status").contains(&format!("{store} (reachable")));
     assert_eq!(ok(&daemon, "endpoint ls --format json"), before);
-    assert_eq!(ok(&daemon, "check"), "all is as declared");
+    assert_eq!(ok(&daemon, "check --format json"), "[]");
     nothing_lost(ping);
 
     // The other host joins what was one host's own.
@@ -225,15 +227,15 @@ fn move_to(underlay: &Underlay, store: &str) {
     let (file, own) = (format!("{file}-back"), format!("redb:{}/trunkline.redb", daemon.state_dir().display()));
     ok(&daemon, &format!("store export {file}"));
     let refused = daemon.cli(["store", "import", "--replace", "--store", store, &file]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("hosts use it"), "{refused}");
+    assert!(!refused.success() && refused.stderr.contains("in use by running hosts"), "{refused}");
     daemon.stop().unwrap();
     let refused = daemon.cli(["store", "import", "--merge", "--store", &own, &file]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("the store has others of these"), "{refused}");
+    assert!(!refused.success() && refused.stderr.contains("conflicting records"), "{refused}");
     ok(&daemon, &format!("store import --replace --store {own} {file}"));
     fs::write(&settings, "host_name = 'h0'\nadvertise = 'eth0'\n").unwrap();
     daemon.launch().unwrap();
     assert_eq!(ok(&daemon, "endpoint ls --format {{.name}}"), "b");
-    assert_eq!(ok(&daemon, "check"), "all is as declared");
+    assert_eq!(ok(&daemon, "check --format json"), "[]");
     // Into a file that is not there yet, too.
     ok(&daemon, &format!("store import --store redb:{}/new.redb {file}", directory.path().display()));
 }
@@ -304,7 +306,7 @@ fn a_daemon_starts_while_its_store_is_away() {
     assert!(cluster.ok(0, "status").contains("unreachable since "));
     assert!(cluster.ok(0, "parent ls").contains("eth0"));
     assert_eq!(cluster.ok(0, "network ls -q"), "");
-    cluster.refused(0, "network create -d overlay net", &["net", "store"]);
+    cluster.refused(0, "network create -d overlay net", &["[store_unreachable]", "net"]);
     etcd.members[0].launch().unwrap();
     until!(cluster.ok(0, "status").contains("reachable since ") && cluster.standing(0, 0) == "alive");
     until!(cluster.cli(0, "network create -d overlay --internal net").success());
@@ -323,10 +325,10 @@ fn settings_that_are_refused() {
         ("--store etcd://me:secret@192.168.56.5", vec!["--store-password-file"]),
         ("--store etcd://192.168.56.5 --store-ca /no/ca.pem", vec!["setting store_ca", "/no/ca.pem", "No such file"]),
         ("--store etcd://192.168.56.5 --store-ca /etc/hostname", vec!["/etc/hostname"]),
-        ("--store etcd://192.168.56.5 --advertise eth7", vec!["setting advertise", "there is no link eth7"]),
-        ("--store etcd://192.168.56.5 --advertise lo", vec!["setting advertise", "link lo has no address that others"]),
-        ("--store etcd://192.168.56.5 --advertise 192.168.56.99", vec!["none of this host's addresses"]),
-        ("--store etcd://10.77.0.1", vec!["setting advertise", "--advertise LINK"]),
+        ("--store etcd://192.168.56.5 --advertise eth7", vec!["setting advertise", "eth7 not found"]),
+        ("--store etcd://192.168.56.5 --advertise lo", vec!["setting advertise", "lo has no routable"]),
+        ("--store etcd://192.168.56.5 --advertise 192.168.56.99", vec!["not assigned to this host"]),
+        ("--store etcd://10.77.0.1", vec!["setting advertise", "set --advertise"]),
         ("--store etcd://192.168.56.5 --bind 192.168.56.11:70000", vec!["setting bind", "IP:PORT"]),
         ("--store etcd://192.168.56.5", vec!["192.168.56.11:7946", "in use", "--bind"]),
         ("--store etcd://192.168.56.5 --keyring /no/keys", vec!["setting keyring", "/no/keys"]),
@@ -343,7 +345,7 @@ fn settings_that_are_refused() {
         });
         let output = host.output(&program, words).unwrap();
         assert_eq!(output.code(), Some(1), "{output}");
-        let line = output.stderr.lines().last().unwrap_or_default();
+        let line = output.messages().pop().unwrap_or_default();
         assert!(
             line.starts_with("trunkline: ") && parts.iter().all(|part| line.contains(part)),
             "{parts:?} in {output}"

@@ -70,7 +70,7 @@ fn ranges_beside_a_dhcp_server() {
     ] {
         site::ip(&host, &format!("address change 192.168.1.5/24 {lifetime} dev eth0"));
         let said = site.create_warned(&format!("-o parent=eth0 --subnet 192.168.1.0/24 {range} lan"));
-        assert_eq!(said.contains("a DHCP server gave this host 192.168.1.5"), told, "{lifetime} {range}: {said}");
+        assert_eq!(said.contains("192.168.1.5 from a DHCP server"), told, "{lifetime} {range}: {said}");
         site.ok("network rm lan");
     }
 }
@@ -98,11 +98,8 @@ fn tables_and_templates() {
     let host = host(&switch);
     let site = Site::start(&host);
     let said = site.create_warned("-o parent=eth0 -o ipvlan_mode=l3 --subnet 192.168.1.0/24 --label tier=front mcv");
-    for part in [
-        "option ipvlan_mode belongs to driver ipvlan and is ignored",
-        "gateway 192.168.1.1 is taken from eth0's own default route",
-    ] {
-        assert!(said.contains(&format!("warning: {part}\n")), "{said}");
+    for part in ["ignoring option ipvlan_mode", "using gateway 192.168.1.1 from the default route on eth0"] {
+        assert!(said.contains(&format!("warning: {part}")), "{said}");
     }
     let id = site.ok("network inspect -f {{.Id}} mcv");
     assert_eq!(
@@ -195,13 +192,15 @@ fn completions_and_man_pages() {
     host.run("bash", [std::ffi::OsStr::new("-n"), file.path().as_os_str()]).unwrap();
     let pages = tempfile::tempdir().unwrap();
     host.run(&program, [std::ffi::OsStr::new("man"), pages.path().as_os_str()]).unwrap();
-    for page in ["trunkline.1", "trunkline-network-create.1", "trunkline-run.1", "trunkline-daemon.1"] {
+    for page in
+        ["trunkline.1", "trunkline-network-create.1", "trunkline-run.1", "trunkline-daemon.1", "trunkline.toml.5"]
+    {
         let text = std::fs::read_to_string(pages.path().join(page)).unwrap();
         assert!(text.contains(".TH "), "{page}");
     }
     let away = host.output(&program, ["--socket", "/nonexistent/socket", "network", "ls"]).unwrap();
     assert!(away.code() == Some(1) && away.stderr.contains("/nonexistent/socket"), "{away}");
-    assert_eq!(away.stderr.lines().count(), 1, "{away}");
+    assert_eq!(away.messages().len(), 1, "{away}");
 }
 
 /// As bash asks for the last word.
@@ -245,10 +244,10 @@ fn nothing_is_guessed() {
     for length in [1, 2, 6, 11, 13, 63] {
         let (network, process) = (&network[..length], &process[..length]);
         for line in [format!("network rm {network}"), format!("stop {process}"), format!("rm -f {process}")] {
-            site.refuse(&line, &["not found"]);
+            site.refuse(&line, &["_not_found]"]);
         }
-        site.refuse(&format!("run --net {network} true"), &["not found"]);
-        site.refuse(&format!("network disconnect lan {process}"), &["not found"]);
+        site.refuse(&format!("run --net {network} true"), &["[network_not_found]"]);
+        site.refuse(&format!("network disconnect lan {process}"), &["[endpoint_not_found]"]);
     }
     site.refuse("network rm lna", &["did you mean lan?"]);
     site.refuse("exec wbe true", &["did you mean web?"]);
@@ -264,27 +263,30 @@ fn what_is_wrong_is_told_alike() {
     host.wire("lan0", &other, "eth0").unwrap();
     let site = Site::start(&host);
     site.create("-o parent=lan0 --subnet 10.1.0.0/24 lan");
-    assert_eq!(site.ok("check"), "all is as declared");
-    for (change, finding, state) in [
-        ("other", "parent lan0 has no carrier: look at its cable, or at what is at its other end", "no carrier"),
-        ("host", "parent lan0 is down: ip link set lan0 up", "down"),
-    ] {
+    assert_eq!(site.ok("check"), "No configuration problems found. Connectivity was not tested.");
+    for (change, code, hint, state) in
+        [("other", "parent_no_carrier", "cable", "no carrier"), ("host", "parent_down", "ip link set lan0 up", "down")]
+    {
         if change == "other" {
             other.set_down("eth0").unwrap()
         } else {
             host.set_down("lan0").unwrap()
         }
         let output = site.cli("check");
-        assert!(output.code() == Some(1) && output.stdout.contains(finding), "{output}");
+        assert!(output.code() == Some(1) && output.stdout.contains(code), "{output}");
         assert_eq!(output.stderr, "trunkline: check found 1 problem\n");
-        assert!(site.ok("status").contains(&format!("network lan: {finding}")));
+        assert_eq!(site.degraded(), [format!("lan {code}")]);
+        for text in [&output.stdout, &site.ok("status")] {
+            let next = text.lines().skip_while(|line| !line.contains(code)).nth(1).unwrap();
+            assert!(next.trim_start().starts_with("hint: ") && next.contains(hint), "{text}");
+        }
         assert!(site.ok("parent ls --filter name=lan0").contains(state));
         let events = || site.ok("events --since 1h --until now --filter action=degraded");
-        while !events().contains(finding) {}
+        while !events().contains(code) {}
     }
     other.set_up("eth0").unwrap();
     host.set_up("lan0").unwrap();
-    assert_eq!(site.ok("check"), "all is as declared");
+    site.check();
 }
 
 #[test]
@@ -303,11 +305,11 @@ fn daily_words() {
                 trunkline network disconnect lan blue; code=$?; ip netns del blue; exit $code";
     let output = site.daemon.shell(line).unwrap();
     assert!(output.success() && output.stdout.contains("192.168.1."), "{output}");
-    site.refuse("network connect lan green", &["green not found"]);
+    site.refuse("network connect lan green", &["[sandbox_not_found]", "green"]);
     // What is tried first.
     site.refuse("network create --parent eth0 n", &["write -o parent=eth0"]);
-    site.refuse("run --net host true", &["needs no `trunkline run`"]);
-    site.refuse("run -p 80:80 true", &["needs a network"]);
-    site.refuse("run -v /a:/b true", &["sees this host's files"]);
+    site.refuse("run --net host true", &["host networking"]);
+    site.refuse("run -p 80:80 true", &["--network NAME"]);
+    site.refuse("run -v /a:/b true", &["--volume"]);
     assert_eq!(site.cli("run --nmae web true").code(), Some(2));
 }

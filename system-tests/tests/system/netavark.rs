@@ -241,18 +241,15 @@ fn a_network_that_is_bound() {
     );
     assert_eq!(site.trunkline("network ls -q").lines().count(), 1);
     let create = |extra: Value, part: &str| site.refuse("trunkline-macvlan", &["create"], &bound(extra), part);
-    create(json!({"options": {"network": "none-such"}}), "network none-such not found");
-    create(
-        json!({"subnets": [{"subnet": "10.0.0.0/8"}]}),
-        "network lan is bound as it is: leave subnet 10.0.0.0/8 out",
-    );
-    create(json!({"network_interface": "eth1"}), "bound as it is: leave option parent out");
-    create(json!({"internal": true}), "bound as it is: leave --internal out");
+    create(json!({"options": {"network": "none-such"}}), "[network_not_found]");
+    create(json!({"subnets": [{"subnet": "10.0.0.0/8"}]}), "remove --subnet 10.0.0.0/8");
+    create(json!({"network_interface": "eth1"}), "remove option parent");
+    create(json!({"internal": true}), "remove --internal");
     let mut overlay = bound(json!({}));
     overlay["driver"] = json!("trunkline-overlay");
-    site.refuse("trunkline-overlay", &["create"], &overlay, "create it with -d trunkline-macvlan");
+    site.refuse("trunkline-overlay", &["create"], &overlay, "-d trunkline-macvlan");
     // Without `-o network` it must be the same as that of its name, if there is one.
-    site.refuse("trunkline-macvlan", &["create"], &network("lan", json!({})), "network lan is there already");
+    site.refuse("trunkline-macvlan", &["create"], &network("lan", json!({})), "[network_mismatch]");
     site.ok("trunkline-macvlan", &["teardown", &path], &attachment("c1", &made, json!({})));
     site.trunkline("network rm lan");
 }
@@ -285,11 +282,11 @@ fn a_network_with_routes() {
         site.refuse(driver, &["setup", "/nonexistent"], &attachment("c2", &network, json!({})), part);
     };
     let odd = json!({"routes": [{"destination": "10.9.0.0/16", "route_type": "blackhole"}]});
-    refuse(network("n", odd), "cannot be of type \"blackhole\"");
-    refuse(network("n", json!({"driver": "trunkline-overlay", "routes": routes})), "there can be none to 10.9.0.0/16");
+    refuse(network("n", odd), "type \"blackhole\"");
+    refuse(network("n", json!({"driver": "trunkline-overlay", "routes": routes})), "route to 10.9.0.0/16");
     refuse(
         network("n", json!({"driver": "trunkline-ipvlan", "options": {"mode": "l3s"}, "routes": routes})),
-        "none to 10.9.0.0/16",
+        "route to 10.9.0.0/16",
     );
 }
 
@@ -327,34 +324,34 @@ fn what_is_refused() {
     let (_switch, host) = lan();
     let mut site = Site::new(&host);
     let refuse = |document: Value, part: &str| site.refuse("trunkline-macvlan", &["create"], &document, part);
-    refuse(json!({}), "cannot read what netavark sent for create: missing field `name`");
+    refuse(json!({}), "missing field `name`");
     refuse(
         network("n", json!({"driver": "trunkline-ipvlan"})),
-        "driver \"trunkline-ipvlan\", and this is trunkline-macvlan",
+        "driver \"trunkline-ipvlan\", but this plugin is trunkline-macvlan",
     );
     refuse(network("n", json!({"options": {"perent": "eth0"}})), "parent");
-    refuse(network("n", json!({"network_interface": "eth1"})), "parent is given twice, as \"eth0\" and as \"eth1\"");
+    refuse(network("n", json!({"network_interface": "eth1"})), "parent: \"eth0\" and \"eth1\"");
     refuse(network("n", json!({"options": {"parent": "nonexistent"}})), "nonexistent");
     let ranged = json!({"subnets": [{"subnet": "10.0.0.0/24", "lease_range": {"start_ip": "10.0.0.10",
         "end_ip": "10.0.1.20"}}]});
-    refuse(network("n", ranged), "10.0.0.10 to 10.0.1.20 is no range of addresses in 10.0.0.0/24");
+    refuse(network("n", ranged), "10.0.0.10 to 10.0.1.20 is not a valid IP range in 10.0.0.0/24");
     let made = site.create(&network("mcv", json!({})));
     let container = Host::new("container").unwrap();
     let path = container.path().display().to_string();
     let setup = |wishes: Value, part: &str| {
         site.refuse("trunkline-macvlan", &["setup", &path], &attachment("c", &made, wishes), part)
     };
-    setup(json!({"static_ips": ["192.168.1.5", "192.168.1.6"]}), "an endpoint has one address of each family");
+    setup(json!({"static_ips": ["192.168.1.5", "192.168.1.6"]}), "192.168.1.5 and 192.168.1.6");
     setup(json!({"static_ips": ["10.9.9.9"]}), "10.9.9.9");
-    setup(json!({"options": {"vrf": "red"}}), "\"vrf\" is no option of an attachment");
+    setup(json!({"options": {"vrf": "red"}}), "option \"vrf\"");
     setup(json!({"static_mac": "01:00:00:00:00:00"}), "01:00:00:00:00:00");
     setup(json!({"interface_name": "a/b"}), "a/b");
     let whole = attachment("c", &made, json!({}));
     site.refuse("trunkline-macvlan", &["setup", "/run/netns/nonexistent"], &whole, "/run/netns/nonexistent");
     assert_eq!(container.links().unwrap(), ["lo"]);
-    site.refuse("trunkline-macvlan", &["setup"], &whole, "create, setup PATH, teardown PATH or info expected");
+    site.refuse("trunkline-macvlan", &["setup"], &whole, "create, setup PATH, teardown PATH or info");
     site.refuse("trunkline-macvlan", &["check", &path], &whole, "\"check ");
-    site.refuse("trunkline-else", &["create"], &whole, "trunkline-else is no driver's name");
+    site.refuse("trunkline-else", &["create"], &whole, "trunkline-else");
     let published = {
         let mut whole = whole.clone();
         whole["port_mappings"] =
@@ -370,7 +367,7 @@ fn what_is_refused() {
     assert_eq!(site.ok("trunkline-macvlan", &["info"], &Value::Null), info);
     assert_eq!(site.ok("trunkline-macvlan", &[], &Value::Null), info);
     site.daemon.stop().unwrap();
-    site.refuse("trunkline-macvlan", &["teardown", &path], &whole, "start it with `trunkline daemon`");
+    site.refuse("trunkline-macvlan", &["teardown", &path], &whole, "[daemon_unreachable]");
     site.daemon.launch().unwrap();
     site.ok("trunkline-macvlan", &["teardown", &path], &whole);
 }

@@ -54,7 +54,7 @@ fn vni_port_and_mtu_as_asked_for() {
     let options = "--internal --subnet 10.9.0.0/24 -o com.docker.network.driver.overlay.vxlanid_list=5000 \
                    -o vxlan_port=4790 -o mtu=1300";
     let cluster = two(&underlay, &etcd, options);
-    cluster.refused(1, "network create -d overlay -o vxlanid_list=5000 other", &["5000", "net"]);
+    cluster.refused(1, "network create -d overlay -o vxlanid_list=5000 other", &["[vni_in_use]", "5000", "net"]);
     with_processes(&cluster, ["", ""]);
     let shown = cluster.inside(1, "net", "ip -d link show vxlan0").stdout;
     assert!(["vxlan id 5000", "dstport 4790", "mtu 1300"].iter().all(|word| shown.contains(word)), "{shown}");
@@ -150,17 +150,17 @@ fn names_and_addresses_are_one_plan() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = two(&underlay, &etcd, "--internal --subnet 10.9.0.0/29");
-    cluster.refused(1, "network create -d overlay --subnet 10.7.0.0/24 net", &["net", "already exists"]);
+    cluster.refused(1, "network create -d overlay --subnet 10.7.0.0/24 net", &["net", "[network_exists]"]);
     cluster.refused(1, "network create -d overlay --subnet 10.9.0.0/16 wider", &["10.9.0.0"]);
     cluster.ok(0, "run -d --net net --name x1 sleep 3600");
     cluster.converge("net", 1);
-    cluster.refused(1, "network rm net", &["net", "active endpoints"]);
+    cluster.refused(1, "network rm net", &["net", "[network_in_use]"]);
     cluster.refused(1, "run -d --net net --ip 10.9.0.2 --name x2 sleep 3600", &["10.9.0.2"]);
     // Five addresses: one is the gateway's, one is taken.
     for n in 0..4 {
         cluster.ok(usize::from(n % 2 == 0), &format!("run -d --net net --name y{n} sleep 3600"));
     }
-    cluster.refused(1, "run -d --net net --name z sleep 3600", &["no available IPv4 addresses", "net"]);
+    cluster.refused(1, "run -d --net net --name z sleep 3600", &["[pool_exhausted]", "net"]);
     cluster.ok(0, "rm -f x1");
     until!(cluster.cli(1, "run -d --net net --name z sleep 3600").success());
     cluster.converge("net", 5);
@@ -242,9 +242,13 @@ fn a_way_out_without_nft() {
     let before = (underlay.hosts[0].links().unwrap(), forwards());
     daemon.ok("network create -d overlay --subnet 10.9.0.0/24 net".split(' ')).unwrap();
     let refused = daemon.cli("run -d --net net --name c /bin/sleep 3600".split(' ')).unwrap();
-    let told = "nft: not installed: apt install nftables";
+    let told = "apt install nftables";
     assert!(!refused.success() && refused.stderr.contains(told), "{refused}");
-    assert!(!daemon.log().contains("still to be undone"), "{}", daemon.log());
+    assert!(
+        !["failed to roll back", "failed to clean up"].iter().any(|text| daemon.log().contains(text)),
+        "{}",
+        daemon.log()
+    );
     assert_eq!(daemon.ok(["endpoint", "ls", "-q"]).unwrap(), "");
     assert_eq!((underlay.hosts[0].links().unwrap(), forwards()), before);
     daemon.ok(["check"]).unwrap();

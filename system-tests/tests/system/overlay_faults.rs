@@ -37,8 +37,8 @@ fn store_stopped() {
     let ping = cluster.ping(0, "c0", "10.9.0.11", 300);
     etcd.members[0].stop().unwrap();
     until!(cluster.ok(0, "status --format json").contains("unreachable"));
-    cluster.refused(0, "run -d --net net --name new sleep 3600", &["net", "store", "away"]);
-    cluster.refused(1, "network create -d overlay other", &["store", "away"]);
+    cluster.refused(0, "run -d --net net --name new sleep 3600", &["net", "[store_unreachable]"]);
+    cluster.refused(1, "network create -d overlay other", &["[store_unreachable]"]);
     // A detach works, and the address is this host's to use again.
     cluster.ok(0, "rm -f gone");
     cluster.ok(0, "run -d --net net --ip 10.9.0.50 --name again sleep 3600");
@@ -132,7 +132,7 @@ fn store_restored_from_an_old_snapshot() {
     cluster.converge("net", 7);
     nothing_lost(ping);
     nothing_lost(late);
-    cluster.refused(1, "run -d --net net --ip 10.9.0.100 --name twice sleep 3600", &["10.9.0.100", "in use"]);
+    cluster.refused(1, "run -d --net net --ip 10.9.0.100 --name twice sleep 3600", &["10.9.0.100", "[address_in_use]"]);
 }
 
 /// Both sides change things while a host is off the wire for so long.
@@ -329,7 +329,7 @@ fn one_address_claimed_by_two_hosts_at_once() {
         let won = outputs.iter().filter(|output| output.success()).count();
         assert_eq!(won, 1, "round {round}: {outputs:?}");
         let loser = outputs.iter().find(|output| !output.success()).unwrap();
-        assert!(loser.stderr.contains("10.9.0.77") && loser.stderr.contains("in use"), "{loser}");
+        assert!(loser.stderr.contains("10.9.0.77") && loser.stderr.contains("[address_in_use]"), "{loser}");
         drop(sandboxes);
         cluster.converge("net", 0);
     }

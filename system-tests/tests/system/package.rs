@@ -172,7 +172,7 @@ fn its_sockets_start_it() {
 fn its_name_server() {
     let (_switch, host, router) = lan();
     let rig = Rig::installed(&host, &router);
-    rig.ok("trunkline network create --subnet 192.168.1.0/24 -o parent=eth0 -o names=true lan");
+    rig.ok("trunkline network create --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan");
     rig.ok("trunkline run -d --name web --net lan --ip 192.168.1.20 -- sleep 100000");
     let processes: serde_json::Value = serde_json::from_str(&rig.ok("trunkline ps --format json")).unwrap();
     let pid = processes[0]["pid"].to_string();
@@ -200,7 +200,7 @@ fn the_hosts_resolver_asks_its_name_server() {
     rig.ok("printf '[Resolve]\nDNS=127.0.0.1:5300\nDomains=~internal\n' > /etc/systemd/resolved.conf.d/trunkline.conf");
     rig.ok("systemctl restart systemd-resolved");
     rig.ok("ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf");
-    rig.ok("trunkline network create --subnet 192.168.1.0/24 -o parent=eth0 -o names=true lan");
+    rig.ok("trunkline network create --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan");
     rig.ok("trunkline run -d --name web --net lan --ip 192.168.1.20 -- sleep 100000");
     let asked = "getent ahostsv4 web.lan.internal";
     until!(rig.machine.ok(asked).is_ok_and(|found| found.starts_with("192.168.1.20 ")));
@@ -238,11 +238,11 @@ fn a_daemon_that_cannot_start_says_so() {
     rig.ok("cp /etc/trunkline/trunkline.toml /root && echo 'metrcs = \"x\"' >> /etc/trunkline/trunkline.toml");
     assert!(rig.machine.ok("systemctl restart trunkline.service").is_err());
     let status = rig.machine.ok("trunkline status").unwrap_err().to_string();
-    assert!(status.contains("the daemon cannot start") && status.contains("metrcs"), "{status}");
+    assert!(status.contains("the daemon failed to start") && status.contains("metrcs"), "{status}");
     let socket = rig.machine.here("/run/docker/plugins/trunkline-macvlan.sock").display().to_string();
     let asked = ["-sS", "-X", "POST", "--unix-socket", &socket, "http://plugin/Plugin.Activate"];
     let answer = host.run("curl", asked).unwrap().stdout;
-    assert!(answer.contains("\"Err\":\"the daemon cannot start") && answer.contains("metrcs"), "{answer}");
+    assert!(answer.contains("\"Err\":\"the daemon failed to start") && answer.contains("metrcs"), "{answer}");
     rig.ping();
     // It is tried again and again: who has mended the file need do no more.
     rig.ok("cp /root/trunkline.toml /etc/trunkline");

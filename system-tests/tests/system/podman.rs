@@ -188,8 +188,8 @@ fn containers_by_their_names() {
     let (_switch, host, _router) = lan();
     let engine = Engine::start(&host, &[]);
     let _server = NameServer::start(&engine.daemon, &[]).unwrap();
-    engine.ok(&format!("{MCV} -o names=true"));
-    engine.ok("network create -d trunkline-macvlan -o parent=eth0 -o names=true --subnet fd00:1::/64 six");
+    engine.ok(&format!("{MCV} -o dns=true"));
+    engine.ok("network create -d trunkline-macvlan -o parent=eth0 -o dns=true --subnet fd00:1::/64 six");
     engine.run("web", "--network mcv --network-alias www");
     engine.run("db", "--network six");
     // What `podman exec` starts does not have the container's files here, because Podman itself is in a chroot.
@@ -295,7 +295,7 @@ fn the_daemon_and_the_containers_end() {
     engine.daemon.kill9().unwrap();
     engine.ping("a", "192.168.1.21");
     // Without the daemon nothing starts, and Podman says why.
-    engine.refuse("run --rm --network mcv busybox sleep 1", "cannot reach the daemon");
+    engine.refuse("run --rm --network mcv busybox sleep 1", "[daemon_unreachable]");
     // What ends meanwhile is gone for Podman; its address is free when the daemon is back.
     let _ = engine.podman.podman(["rm", "-f", "-t", "0", "b"]).unwrap();
     engine.daemon.launch().unwrap();

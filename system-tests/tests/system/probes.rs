@@ -78,10 +78,11 @@ fn the_hosts_service_addresses_count_on_the_lan() {
     ip(&host, "address add 192.168.1.201/32 dev lo");
     let site = Site::start(&host);
     site.create(NETWORK);
-    site.refuse("run --rm --net mcv --ip 192.168.1.201 true", &["this host's own address on lo"]);
+    site.refuse("run --rm --net mcv --ip 192.168.1.201 true", &["[address_in_use]", "this host on lo"]);
     let _sandbox = attach(&site, 2, 2);
     ip(&host, "address add 192.168.1.2/32 dev lo");
-    lab::until!(site.cli("check").stdout.contains("192.168.1.2 has two owners: this host has it on lo"));
+    let conflicts = || site.cli("check --filter code=address_conflict").stdout;
+    lab::until!(conflicts().lines().any(|line| line.contains("192.168.1.2 ") && line.contains(" lo")));
 }
 
 #[test]
@@ -103,15 +104,16 @@ fn without_a_carrier_owners_are_remembered_and_conflicts_are_told_afterwards() {
     let _first = attach(&site, 3, 2);
     ip(&host, "link set far down");
     lab::until!(site.degraded().iter().any(|finding| finding.contains("mcv")));
-    site.refuse("run --rm --net mcv --ip 192.168.1.2 true", &["answers for it on eth0"]);
+    site.refuse("run --rm --net mcv --ip 192.168.1.2 true", &["[address_in_use]", "on eth0"]);
     let _unknown = ["--ip 192.168.1.200", "--ip 192.168.1.201"].map(|flags| site.attach("mcv", flags));
     ip(&host, "link set far up");
     let events = || site.ok("events --since 1h --until 0s");
-    lab::until!(events().contains("192.168.1.200 has two owners"));
-    lab::until!(events().contains("192.168.1.201 has two owners"));
+    let has_conflict = |ip| events().lines().any(|line| line.contains("address_conflict") && line.contains(ip));
+    lab::until!(has_conflict("192.168.1.200"));
+    lab::until!(has_conflict("192.168.1.201"));
     // A machine that comes later is told of when it speaks.
     ip(&machine, "address add 192.168.1.3/24 dev eth0");
     let _unanswered = machine.run("ping", ["-c1", "-W1", "-I", "192.168.1.3", "192.168.1.99"]);
-    lab::until!(events().contains("192.168.1.3 has two owners"));
-    assert_eq!(events().matches("two owners").count(), 3);
+    lab::until!(has_conflict("192.168.1.3"));
+    assert_eq!(events().matches("address_conflict").count(), 3);
 }

@@ -123,7 +123,7 @@ fn name_servers_behind_a_resolver_of_the_hosts() {
 fn name_servers_stay_when_the_hosts_change() {
     let (_switch, host) = host();
     let site = with_network(&host);
-    site.create("--subnet 10.7.0.0/24 -o parent=eth0 -o names=true named");
+    site.create("--subnet 10.7.0.0/24 -o parent=eth0 -o dns=true named");
     let line = "unshare -m sh -ec 'mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/resolve; cp -a /etc /run/etc
         echo nameserver 127.0.0.53 > /run/stub
         ln -sf /run/stub /run/etc/resolv.conf; mount --bind /run/etc /etc
@@ -169,9 +169,9 @@ fn open_files_of_the_caller_are_not_the_commands() {
 fn a_refusal_leaves_nothing() {
     let (_switch, host) = host();
     let site = with_network(&host);
-    site.refuse("run --net nope true", &["nope"]);
+    site.refuse("run --net nope true", &["[network_not_found]", "nope"]);
     site.refuse("run -d --net mcv --ip 10.0.0.1 sleep 1000", &["10.0.0.1"]);
-    site.refuse("run --net mcv --net nope sleep 1000", &["nope"]);
+    site.refuse("run --net mcv --net nope sleep 1000", &["[network_not_found]", "nope"]);
     site.refuse("run --ip 192.168.1.9 true", &["--network"]);
     assert!(sandboxes(&site).is_empty());
     assert_eq!(site.ok("endpoint ls -q"), "");
@@ -194,11 +194,11 @@ fn detached() {
     assert_eq!(site.ok("exec web cat /sys/class/net/eth0/carrier"), "1");
     assert_eq!(site.cli("exec -it web false").code(), Some(1));
     assert_eq!(site.cli("exec web no-such-command").code(), Some(127));
-    site.refuse("run -d --net mcv --name web sleep 1", &["web"]);
-    site.refuse("rm web", &["web", "stop"]);
+    site.refuse("run -d --net mcv --name web sleep 1", &["[sandbox_exists]", "web"]);
+    site.refuse("rm web", &["[sandbox_running]", "web"]);
     assert_eq!(site.ok("stop web"), "web");
     assert_eq!(status(&site, "web")["code"], 143);
-    site.refuse("exec web true", &["web", "does not run"]);
+    site.refuse("exec web true", &["web", "not running"]);
     assert_eq!(site.ok("rm web"), "web");
     assert!(sandboxes(&site).is_empty());
     assert_eq!(std::fs::read_dir(site.daemon.run_dir().join("log")).unwrap().count(), 0);

@@ -110,6 +110,6 @@ fn networks_over_tls_with_certificates_and_a_login() {
         let status = ok(&daemon, "status").to_lowercase();
         assert!(status.contains("unreachable") && status.contains(&reason.to_lowercase()), "{reason}:\n{status}");
         let output = daemon.cli("network create -d overlay more".split(' ')).unwrap();
-        assert_eq!((output.code(), output.stderr.lines().count()), (Some(1), 1), "{output}");
+        assert_eq!((output.code(), output.messages().len()), (Some(1), 1), "{output}");
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of an underlay that is well, and of those that are not, between hosts of the lab.
 
 use lab::Host;
+use model::FindingCode;
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -53,8 +54,11 @@ fn failed(outcomes: &[Outcome]) -> Vec<&'static str> {
     outcomes.iter().filter(|outcome| outcome.result.is_err()).map(|outcome| outcome.check).collect()
 }
 
-fn reason(outcomes: &[Outcome], check: &str) -> String {
-    outcomes.iter().find(|outcome| outcome.check == check).unwrap().result.clone().unwrap_err()
+/// Asserts that a check failed with the given code, and returns its message including the hint.
+fn reason(outcomes: &[Outcome], check: &str, code: FindingCode) -> String {
+    let problem = outcomes.iter().find(|outcome| outcome.check == check).unwrap().result.clone().unwrap_err();
+    assert_eq!(problem.code, code, "{outcomes:?}");
+    model::join_hint(&problem.reason, problem.hint.as_deref())
 }
 
 #[test]
@@ -72,8 +76,8 @@ fn a_narrow_way() {
     // As on ways where the routers' complaints are filtered.
     let outcomes = found(&a, &b);
     assert_eq!(failed(&outcomes), ["path-mtu"], "{outcomes:?}");
-    let reason = reason(&outcomes, "path-mtu");
-    assert!(reason.contains("of 1450 do") && reason.contains("-o mtu=1400"), "{reason}");
+    let reason = reason(&outcomes, "path-mtu", FindingCode::PathMtuTooSmall);
+    assert!(reason.contains("1450") && reason.contains("-o mtu=1400"), "{reason}");
 }
 
 #[test]
@@ -83,7 +87,7 @@ fn a_closed_port() {
     router.run("nft", [rules]).unwrap();
     let outcomes = found(&a, &b);
     assert_eq!(failed(&outcomes), ["vxlan", "path-mtu", "transfer"], "{outcomes:?}");
-    assert!(reason(&outcomes, "vxlan").contains("UDP port 4789: open it"), "{outcomes:?}");
+    assert!(reason(&outcomes, "vxlan", FindingCode::VxlanBlocked).contains("4789"), "{outcomes:?}");
 }
 
 #[test]
@@ -104,7 +108,7 @@ fn a_transfer_that_is_broken() {
     router.run("nft", [rules]).unwrap();
     let outcomes = found(&a, &b);
     assert_eq!(failed(&outcomes), ["transfer"], "{outcomes:?}");
-    assert!(reason(&outcomes, "transfer").contains("ethtool -K"), "{outcomes:?}");
+    assert!(reason(&outcomes, "transfer", FindingCode::VxlanTransferFailed).contains("ethtool -K"), "{outcomes:?}");
 }
 
 #[test]
@@ -112,7 +116,9 @@ fn a_daemon_that_does_not_answer() {
     let [a, _router, _b] = hosts();
     let peer = Peer { vtep: HERE[1], gossip: SocketAddr::new(HERE[1], 7946), mtu: 1500, port: 4789 };
     let outcomes = a.enter(|| examine(HERE[0], &peer, |_: &[u8]| None, &|end| open(&a, end))).unwrap();
-    assert_eq!(failed(&outcomes).len(), 5, "{outcomes:?}");
+    let codes: Vec<_> = outcomes.into_iter().map(|outcome| outcome.result.unwrap_err().code).collect();
+    assert_eq!(codes[..2], [FindingCode::GossipTcpUnreachable, FindingCode::GossipUdpUnreachable]);
+    assert_eq!(codes[2..], [FindingCode::PeerTestSkipped; 3]);
 }
 
 /// Whoever has recorded the request of a test gets no second one, nor more than one transfer.

@@ -117,7 +117,8 @@ fn others_name_their_own_processes_only() {
     let pid = &job["pid"];
     let (status, answer) = post(&site, "/v1/sandboxes", &json!({"name": "old-job", "pid": pid}));
     assert_eq!(status, 403, "{answer}");
-    assert!(answer["error"].as_str().unwrap().contains(&format!("process {pid} is not user {MEMBER}'s")), "{answer}");
+    assert_eq!(answer["code"], "permission_denied", "{answer}");
+    assert!(answer["error"].as_str().unwrap().contains(&format!("process {pid}")), "{answer}");
     for target in [json!({"pid": pid}), json!({"path": format!("/proc/{pid}/ns/net")}), json!({"sandbox": "job"})] {
         for verb in ["connect", "disconnect"] {
             let (status, answer) = post(&site, &format!("/v1/networks/lan/{verb}"), &json!({"target": target}));
@@ -134,7 +135,7 @@ fn others_name_their_own_processes_only() {
     assert_eq!((status, &answer["uid"]), (201, &json!(MEMBER)), "{answer}");
     let output = site.cli("exec web id -u");
     assert_eq!(output.stdout, "0\n", "{output}");
-    assert!(output.stderr.contains("the mounts of sandbox web are not root's"), "{output}");
+    assert!(output.stderr.contains("web has an untrusted mount namespace"), "{output}");
     assert_eq!(site.ok("rm -f web"), "web");
     own.wait().unwrap();
     assert_eq!(site.json("ps --format json")[0]["id"], job["id"]);
@@ -328,11 +329,11 @@ fn nobody_names_his_own_like_roots() {
     let mut own = prepared(&site, MEMBER);
     for id in [&job[..12], &job] {
         let (status, answer) = post(&site, "/v1/sandboxes", &json!({"name": id, "pid": own.id()}));
-        assert!(status == 400 && answer["error"].as_str().unwrap().contains("are an identifier"), "{status} {answer}");
+        assert!(status == 400 && answer["code"] == "invalid_argument", "{status} {answer}");
     }
     for id in [&network[..12], &network] {
         let (status, answer) = post(&site, "/v1/networks", &json!({"name": id, "driver": "macvlan"}));
-        assert!(status == 400 && answer["error"].as_str().unwrap().contains("are an identifier"), "{status} {answer}");
+        assert!(status == 400 && answer["code"] == "invalid_argument", "{status} {answer}");
     }
     own.kill().unwrap();
     own.wait().unwrap();
@@ -381,7 +382,7 @@ fn everybody_may_see_names_and_nothing_more() {
     for words in ["ps", "logs web", "events", "check", "gc", "network rm lan", "rm -f web", "store export", "run true"]
     {
         let refused = ask(words);
-        assert!(!refused.success() && refused.stderr.contains("needs root"), "{words}: {refused}");
+        assert!(!refused.success() && refused.stderr.contains("permission_denied"), "{words}: {refused}");
     }
     // All that is served, and nothing in it that is not for everybody.
     let public = site.daemon.run_dir().join("public.sock");
@@ -408,7 +409,7 @@ fn everybody_may_see_names_and_nothing_more() {
     }
     for method in ["POST", "DELETE", "PUT"] {
         let line = format!("curl -s -X {method} --unix-socket {} http://x/v1/networks/lan", public.display());
-        assert!(as_user(&site, STRANGER, &line).stdout.contains("needs root"), "{method}");
+        assert!(as_user(&site, STRANGER, &line).stdout.contains("permission_denied"), "{method}");
     }
     site.ok("network inspect lan");
 }

@@ -18,7 +18,7 @@ pub enum Error {
         extack: Option<String>,
     },
     /// The kernel knows no links of this kind.
-    #[error("{op}: this kernel has no {kind} links: modprobe {module}")]
+    #[error("{op}: the kernel does not support {kind} interfaces; hint: load the module with `modprobe {module}`")]
     MissingModule {
         /// What was asked.
         op: String,
@@ -28,13 +28,15 @@ pub enum Error {
         module: String,
     },
     /// IPv6 was switched off when the kernel started, for all namespaces.
-    #[error("{op}: this host's kernel was started without IPv6 (ipv6.disable=1): use a network without IPv6 subnets")]
+    #[error(
+        "{op}: IPv6 is disabled on the kernel command line (ipv6.disable=1); hint: use a network without IPv6 subnets"
+    )]
     NoIpv6 {
         /// What was asked.
         op: String,
     },
     /// The namespace has ended; its path is gone, or names another one by now.
-    #[error("network namespace {} ({id}) is gone", path.display())]
+    #[error("network namespace {} ({id}) no longer exists", path.display())]
     NamespaceGone {
         /// Where it was.
         path: PathBuf,
@@ -42,7 +44,7 @@ pub enum Error {
         id: NamespaceId,
     },
     /// A file that is no network namespace, or cannot be opened.
-    #[error("{} is no network namespace: {reason}", path.display())]
+    #[error("{} is not a network namespace: {reason}", path.display())]
     NotANamespace {
         /// The file.
         path: PathBuf,
@@ -50,7 +52,7 @@ pub enum Error {
         reason: String,
     },
     /// No link carries our mark.
-    #[error("{op}: no link of group {}", tag.0)]
+    #[error("{op}: no interface found in group {}", tag.0)]
     NoLink {
         /// What was asked.
         op: String,
@@ -58,7 +60,7 @@ pub enum Error {
         tag: LinkTag,
     },
     /// A link carries our mark but is of a kind that we do not make.
-    #[error("{op}: {name} carries group {} but is a {kind} link, not one of ours", tag.0)]
+    #[error("{op}: {kind} interface {name} is in group {} but is not managed by Trunkline", tag.0)]
     Foreign {
         /// What was asked.
         op: String,

@@ -242,7 +242,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     }
 
     fn create_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
-        self.step(&format!("make namespace {}", path.display()), || self.inner.create_namespace(path, forwards))
+        self.step(&format!("create namespace {}", path.display()), || self.inner.create_namespace(path, forwards))
     }
 
     fn remove_namespace(&self, path: &Path) -> Result<(), Error> {
@@ -306,7 +306,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     }
 
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
-        self.step(&format!("masquerade over {bridge}"), || self.inner.masquerade(bridge, rules))
+        self.step(&format!("configure NAT for {bridge}"), || self.inner.masquerade(bridge, rules))
     }
 
     fn examine_way_out(&self, bridge: &LinkName, rules: &EgressRules) -> Result<WayOut, Error> {
@@ -315,7 +315,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     }
 
     fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
-        self.step(&format!("stop masquerading over {bridge}"), || self.inner.unmasquerade(bridge))
+        self.step(&format!("remove NAT for {bridge}"), || self.inner.unmasquerade(bridge))
     }
 }
 
@@ -384,7 +384,7 @@ mod tests {
         let bridge = "gw".parse().unwrap();
         kernel.fail_at(1);
         let error = kernel.create_namespace(path, true).unwrap_err();
-        assert_eq!(error.to_string(), "make namespace /run/overlays/ov: injected fault at step 1");
+        assert_eq!(error.to_string(), "create namespace /run/overlays/ov: injected fault at step 1");
         assert!(kernel.namespaces(Path::new("/run/overlays")).unwrap().is_empty());
         kernel.kill_after(2);
         assert_eq!(kernel.create_namespace(path, true), Err(Error::Killed));

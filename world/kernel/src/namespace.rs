@@ -43,7 +43,7 @@ fn open(path: &Path) -> Result<OwnedFd, String> {
     let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map_err(words)?;
     let kind = fs::fstatfs(&held).map_err(words)?.f_type;
     if kind as u64 != NSFS_MAGIC {
-        return Err("no namespace file".into());
+        return Err("wrong file type".into());
     }
     fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty()).map_err(words)
 }
@@ -56,7 +56,7 @@ fn open_network(path: &Path) -> Result<OwnedFd, String> {
     let kind = unsafe { libc::ioctl(file.as_raw_fd(), NS_GET_NSTYPE) };
     match kind {
         libc::CLONE_NEWNET => Ok(file),
-        _ => Err("a namespace of another type".into()),
+        _ => Err("wrong namespace type".into()),
     }
 }
 
@@ -187,7 +187,7 @@ impl Drop for Inside {
     fn drop(&mut self) {
         if let Err(error) = self.home.stay() {
             // Whatever this thread did next would be done to a stranger's network.
-            eprintln!("trunkline: cannot return from a sandbox: {error}");
+            eprintln!("trunkline: failed to return to the original network namespace: {error}");
             std::process::abort();
         }
     }

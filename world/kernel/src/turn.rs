@@ -88,7 +88,7 @@ impl Turn {
         match done.recv() {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(panic)) => resume_unwind(panic),
-            Err(_) => Err(Error::io("wait for the RTNL's turn", &io::ErrorKind::BrokenPipe.into())),
+            Err(_) => Err(Error::io("wait for the netlink request queue", &io::ErrorKind::BrokenPipe.into())),
         }
     }
 }
@@ -138,7 +138,7 @@ impl Shared {
     /// The thread's life.
     fn run(&self) {
         let stays = self.host.stay().inspect_err(|error| {
-            tracing::error!(%error, "a thread cannot enter the host's namespace");
+            tracing::error!(%error, "netlink thread failed to enter the host network namespace");
         });
         let home = stays.is_ok().then_some(&self.host);
         go_first();
@@ -180,7 +180,7 @@ impl Shared {
 /// RLIMIT_NICE; without, all is as it was.
 fn go_first() {
     if let Err(error) = rustix::process::setpriority_process(None, URGENT) {
-        tracing::debug!(%error, "the thread that works for all has no priority");
+        tracing::debug!(%error, "failed to raise the priority of the netlink thread");
     }
 }
 

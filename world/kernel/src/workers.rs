@@ -75,7 +75,7 @@ impl Drop for Workers {
 impl Shared {
     fn work(&self) {
         if let Err(error) = self.enter_host() {
-            tracing::error!(%error, "a worker cannot enter the host's namespace");
+            tracing::error!(%error, "worker thread failed to enter the host network namespace");
         }
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         loop {

@@ -7,8 +7,8 @@ use std::str::FromStr;
 use crate::Error;
 
 /// What an address may look like, for messages.
-const FORMS: &str = "redb:PATH, etcd://HOST:PORT[,HOST:PORT...], consul://HOST:PORT[,HOST:PORT...], or with TLS \
-                     etcds://... and consuls://...";
+const FORMS: &str =
+    "redb:PATH, etcd://HOST:PORT[,HOST:PORT...] or consul://HOST:PORT[,HOST:PORT...] (etcds:// or consuls:// for TLS)";
 
 /// Where a store is. Read from text with [`FromStr`]; its [`Display`](fmt::Display) leaves a
 /// password out.
@@ -50,11 +50,11 @@ impl FromStr for Address {
         let invalid = |reason: String| Error::Invalid { object: format!("store {shown:?}"), reason };
         if let Some(path) = text.strip_prefix("redb:") {
             if path.is_empty() {
-                return Err(invalid("names no file; write redb:PATH".to_owned()));
+                return Err(invalid("missing file path; hint: use redb:PATH".to_owned()));
             }
             return Ok(Address::Redb(path.into()));
         }
-        let unknown = || invalid(format!("not the address of a store; write {FORMS}"));
+        let unknown = || invalid(format!("unrecognized address format; hint: use {FORMS}"));
         let (scheme, rest) = text.split_once("://").ok_or_else(unknown)?;
         let (port, tls) = match scheme {
             "etcd" => (2379, false),
@@ -68,7 +68,9 @@ impl FromStr for Address {
             return Ok(Address::Etcd(servers));
         }
         if servers.login.is_some() {
-            return Err(invalid("Consul knows tokens, not users: give it as the store's token".to_owned()));
+            return Err(invalid(
+                "Consul does not support password authentication; hint: configure a store token instead".to_owned(),
+            ));
         }
         Ok(Address::Consul(servers))
     }
@@ -78,9 +80,10 @@ fn servers(text: &str, port: u16, tls: bool) -> Result<Servers, String> {
     let (login, hosts) = match text.rsplit_once('@') {
         None => (None, text),
         Some((login, hosts)) => {
-            let (user, password) = login.split_once(':').ok_or("a user needs a password: USER:PASSWORD@HOST:PORT")?;
+            let (user, password) =
+                login.split_once(':').ok_or("missing password; hint: use USER:PASSWORD@HOST:PORT")?;
             if user.is_empty() {
-                return Err("the user has no name".to_owned());
+                return Err("missing username".to_owned());
             }
             (Some((user.to_owned(), password.to_owned())), hosts)
         }
@@ -92,32 +95,32 @@ fn servers(text: &str, port: u16, tls: bool) -> Result<Servers, String> {
 
 fn endpoint(text: &str, default: u16) -> Result<Endpoint, String> {
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
-        let (host, rest) = rest.split_once(']').ok_or_else(|| format!("{text:?}: a bracket is not closed"))?;
+        let (host, rest) = rest.split_once(']').ok_or_else(|| format!("missing closing bracket in {text:?}"))?;
         if host.parse::<std::net::Ipv6Addr>().is_err() {
-            return Err(format!("{text:?}: brackets are for IPv6 addresses"));
+            return Err(format!("expected an IPv6 address inside the brackets in {text:?}"));
         }
         match rest {
             "" => (host, None),
-            _ => (host, Some(rest.strip_prefix(':').ok_or_else(|| format!("{text:?}: not HOST:PORT"))?)),
+            _ => (host, Some(rest.strip_prefix(':').ok_or_else(|| format!("expected HOST:PORT, found {text:?}"))?)),
         }
     } else {
         match text.split_once(':') {
             None => (text, None),
             Some((_, rest)) if rest.contains(':') => {
-                return Err(format!("{text:?}: an IPv6 address stands in brackets: [ADDRESS]:PORT"));
+                return Err(format!("IPv6 address {text:?} must be enclosed in brackets; hint: use [ADDRESS]:PORT"));
             }
             Some((host, port)) => (host, Some(port)),
         }
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
     if host.is_empty() || !host.chars().all(plain) {
-        return Err(format!("{text:?} names no host; write HOST:PORT"));
+        return Err(format!("missing or invalid host in {text:?}; hint: use HOST:PORT"));
     }
     let port = match port {
         None => default,
         Some(digits) => match digits.parse::<u16>() {
             Ok(port) if port != 0 && digits.bytes().all(|byte| byte.is_ascii_digit()) => port,
-            _ => return Err(format!("{text:?}: {digits:?} is no port")),
+            _ => return Err(format!("invalid port {digits:?} in {text:?}")),
         },
     };
     Ok(Endpoint { host: host.to_owned(), port })

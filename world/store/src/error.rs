@@ -8,7 +8,7 @@ use crate::{Condition, LeaseId};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The first condition of a transaction that did not hold.
-    #[error("conflict: {condition}, but {}", presence(.found))]
+    #[error("transaction conflict: {condition}, but {}", presence(.found))]
     Conflict {
         /// The condition.
         condition: Condition,
@@ -16,16 +16,14 @@ pub enum Error {
         found: Option<u64>,
     },
     /// The changes that a watch asked for are no longer kept: list afresh.
-    #[error("the changes before revision {oldest} are no longer kept; list afresh")]
+    #[error("history before revision {oldest} has been compacted")]
     Compacted {
         /// The lowest revision after which a watch can begin.
         oldest: u64,
     },
     /// A watch asked for a revision that the store has not reached, so it is not the store that it
     /// was: list afresh.
-    #[error(
-        "revision {asked} was seen before, but the store is at {current}: it was restored or replaced; list afresh"
-    )]
+    #[error("store revision went back from {asked} to {current}: the store was restored or replaced")]
     Receded {
         /// The revision that the caller has seen.
         asked: u64,
@@ -33,7 +31,7 @@ pub enum Error {
         current: u64,
     },
     /// The lease has ended, or never was.
-    #[error("lease {lease}: no such lease, or it has ended")]
+    #[error("lease {lease} does not exist or has expired")]
     NoLease {
         /// The lease.
         lease: LeaseId,
@@ -47,7 +45,7 @@ pub enum Error {
         reason: String,
     },
     /// The store's file can't be opened or made.
-    #[error("open store {}: {reason}", .path.display())]
+    #[error("failed to open store {}: {reason}", .path.display())]
     Open {
         /// The file.
         path: PathBuf,
@@ -55,13 +53,19 @@ pub enum Error {
         reason: String,
     },
     /// Another process has the store's file open.
-    #[error("open store {}: another daemon holds it; stop that one, or talk to it through its socket", .path.display())]
+    #[error(
+        "failed to open store {}: locked by another daemon; hint: stop that daemon, or connect to its socket",
+        .path.display()
+    )]
     Held {
         /// The file.
         path: PathBuf,
     },
     /// The file is no store, or some other program's.
-    #[error("open store {}: {reason}; it was left as it is, name another file", .path.display())]
+    #[error(
+        "failed to open store {}: {reason}; hint: specify a different path; the file was not modified",
+        .path.display()
+    )]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -69,7 +73,11 @@ pub enum Error {
         reason: String,
     },
     /// The file was a store and is damaged.
-    #[error("open store {}: damaged: {reason}; restore it from a copy, or move it away to begin anew", .path.display())]
+    #[error(
+        "failed to open store {}: file is corrupt: {reason}; hint: restore it from a backup, or move it elsewhere to \
+         start with an empty store",
+        .path.display()
+    )]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -78,8 +86,8 @@ pub enum Error {
     },
     /// There is no store in its file, but its journal is there: there was one.
     #[error(
-        "open store {}: it is {found}, but its journal is there, so it held a store: put the file back from a copy; \
-         or remove {} to begin with an empty store, which knows no container that runs",
+        "failed to open store {}: file is {found}, but its journal exists; hint: restore the file from a backup, or \
+         remove {} to start with an empty store that has no record of running containers",
         .path.display(), .journal.display()
     )]
     Lost {
@@ -92,8 +100,8 @@ pub enum Error {
     },
     /// The journal beside the store's file is needed and can't be used.
     #[error(
-        "open store {}: {reason}, and the last commits are in it; restore it from a copy, or go on without them: echo \
-         lost > {}",
+        "failed to recover recent commits from store journal {}: {reason}; hint: restore the journal from a backup, \
+         or discard those commits with: echo lost > {}",
         .path.display(),
         .path.display()
     )]
@@ -104,8 +112,11 @@ pub enum Error {
         reason: String,
     },
     /// The file was written by a later version of this program.
-    #[error("open store {}: its schema is version {found}, this program knows up to {known}; use the newer \
-             program", .path.display())]
+    #[error(
+        "failed to open store {}: schema version {found} is newer than the latest supported version ({known}); hint: \
+         upgrade Trunkline",
+        .path.display()
+    )]
     Schema {
         /// The file.
         path: PathBuf,
@@ -126,7 +137,7 @@ pub enum Error {
     },
     /// The store failed between the request and its answer: the transaction took effect as a
     /// whole or not at all, and reading tells which.
-    #[error("{operation} {object}: {reason}; it is not known whether it took effect")]
+    #[error("{operation} {object}: {reason} (the change may or may not have been applied)")]
     Unknown {
         /// What was tried.
         operation: &'static str,
@@ -136,7 +147,7 @@ pub enum Error {
         reason: String,
     },
     /// The process that asked counts as killed ([`crate::fake::FaultyStore`]).
-    #[error("killed at this operation")]
+    #[error("killed by fault injection")]
     Killed,
     /// The store was closed.
     #[error("the store is closed")]
@@ -162,7 +173,7 @@ impl Error {
 
 fn presence(found: &Option<u64>) -> String {
     match found {
-        Some(revision) => format!("it is there, last changed at revision {revision}"),
+        Some(revision) => format!("it exists at revision {revision}"),
         None => "it does not exist".to_owned(),
     }
 }

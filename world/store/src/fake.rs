@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Capabilities, Change, Entry, Error, Health, LeaseId, Pending, Store, Txn, Watch};
 
-const AWAY: &str = "made to be out of reach";
+const AWAY: &str = "injected outage";
 
 /// Wraps a store and counts the operations on it (`get`, `list`, `submit`) as steps, the first
 /// being 1. At a step of the test's choice the operation fails or the process counts as killed.
@@ -107,7 +107,7 @@ impl FaultyStore {
         let here = state.log.len();
         match state.fault {
             Some((n, Fault::Fail)) if n == here => {
-                Err(Error::Unavailable { operation, object, reason: format!("made to fail at step {n}") })
+                Err(Error::Unavailable { operation, object, reason: format!("injected fault at step {n}") })
             }
             Some((n, fault)) if n == here => {
                 state.killed = true;
@@ -177,7 +177,7 @@ impl Store for FaultyStore {
     }
 
     fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
-        self.alive("keep alive", "lease")?.keep_alive(lease)
+        self.alive("renew", "lease")?.keep_alive(lease)
     }
 
     fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
@@ -238,7 +238,7 @@ mod tests {
         store.fail_at(2);
         store.commit(put("a")).unwrap();
         let error = store.commit(put("b").delete("a")).unwrap_err();
-        assert_eq!(error.to_string(), "submit put b, delete a: made to fail at step 2");
+        assert_eq!(error.to_string(), "submit put b, delete a: injected fault at step 2");
         assert!(!error.unsettled());
         store.commit(put("c")).unwrap();
         assert!(is_there(&*inner, "a") && !is_there(&*inner, "b") && is_there(&*inner, "c"));

@@ -40,9 +40,9 @@ impl Leases {
     pub(crate) fn grant(&self, ttl: Duration, now: Instant) -> Result<LeaseId, Error> {
         let invalid = |reason: &str| Error::Invalid { object: format!("lease of {ttl:?}"), reason: reason.to_owned() };
         if ttl.is_zero() {
-            return Err(invalid("its time to live must be above zero"));
+            return Err(invalid("TTL must be greater than zero"));
         }
-        let deadline = now.checked_add(ttl).ok_or_else(|| invalid("its time to live is too long"))?;
+        let deadline = now.checked_add(ttl).ok_or_else(|| invalid("TTL is too long"))?;
         let mut state = self.lock();
         state.granted += 1;
         let id = LeaseId(state.granted);

@@ -75,11 +75,11 @@ pub fn open(address: &Address, options: &Options) -> Result<Arc<dyn Store>, Erro
     let shared = !matches!(address, Address::Redb(_));
     let tls = options.ca.is_some() || options.cert.is_some() || options.key.is_some();
     if !shared && (tls || options.login.is_some() || options.token.is_some()) {
-        let reason = "a file takes no certificates, login or token".to_owned();
+        let reason = "the embedded store does not support certificates, passwords or tokens".to_owned();
         return Err(Error::Invalid { object: address.to_string(), reason });
     }
     if shared && options.timeout < Duration::from_millis(100) {
-        let reason = "a timeout below 100 ms leaves servers no time to answer".to_owned();
+        let reason = "timeout must be at least 100 ms".to_owned();
         return Err(Error::Invalid { object: address.to_string(), reason });
     }
     match address {

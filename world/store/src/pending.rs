@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use crate::{Commit, Error};
 
 /// A transaction that was submitted. Dropping it changes nothing about the transaction.
-#[must_use = "without `wait` nobody learns whether the transaction took effect"]
+#[must_use = "call `wait` to find out whether the transaction was committed"]
 pub struct Pending(State);
 
 enum State {
@@ -54,7 +54,7 @@ impl Pending {
                 Err(Error::Unknown {
                     operation: "commit",
                     object: "transaction".to_owned(),
-                    reason: "the store ended before it answered".to_owned(),
+                    reason: "the store shut down before responding".to_owned(),
                 })
             }),
             State::Deferred(f) => f(),

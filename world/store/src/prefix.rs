@@ -15,8 +15,8 @@ impl Prefix {
         let text = text.strip_suffix('/').unwrap_or(text);
         let bad = text.starts_with('/') || text.ends_with('/') || text.contains("//") || text.len() > 128;
         if bad || text.chars().any(char::is_control) {
-            let reason = "not a path such as trunkline/v1: parts with one '/' between them, 128 bytes at most";
-            return Err(Error::Invalid { object: format!("store prefix {text:?}"), reason: reason.to_owned() });
+            let reason = "expected a slash-separated path of at most 128 bytes, such as trunkline/v1";
+            return Err(Error::Invalid { object: format!("invalid store prefix {text:?}"), reason: reason.to_owned() });
         }
         Ok(Prefix(if text.is_empty() { String::new() } else { format!("{text}/") }))
     }

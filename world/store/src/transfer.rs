@@ -83,7 +83,9 @@ impl Into {
         match self {
             Self::Replace { .. } => Ok(()),
             Self::Empty => there.iter().find(differs).map_or(Ok(()), |(key, _)| {
-                let reason = "the store holds something else; import into an empty one, or merge".to_owned();
+                let reason =
+                    "the store already contains different data; hint: import into an empty store, or use --merge"
+                        .to_owned();
                 Err(Error::Invalid { object: key.clone(), reason })
             }),
             Self::Merge { owned } => {
@@ -97,7 +99,7 @@ impl Into {
                 let more = owned.len().saturating_sub(SHOWN);
                 owned.truncate(SHOWN);
                 owned.extend((more > 0).then(|| format!("{more} more")));
-                let reason = "the store has others of these, and nothing was written: remove them here or there first";
+                let reason = "conflicting records already exist; hint: remove them from one of the stores first";
                 Err(Error::Invalid { object: owned.join(", "), reason: reason.to_owned() })
             }
         }
@@ -203,22 +205,22 @@ fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut entries = BTreeMap::new();
     let mut text = String::new();
     for number in 1.. {
-        let invalid = |reason: String| Error::Invalid { object: format!("import, line {number}"), reason };
+        let invalid = |reason: String| Error::Invalid { object: format!("line {number}"), reason };
         text.clear();
         // Limited, so that what is no export can't fill the memory as one line.
         let length = std::io::Read::take(&mut from, MAX_LINE).read_line(&mut text);
         match length.map_err(|error| invalid(error.to_string()))? as u64 {
-            0 if number == 1 => return Err(invalid("empty, where an export begins with its version".to_owned())),
+            0 if number == 1 => return Err(invalid("input is empty, expected a store export header".to_owned())),
             0 => break,
-            MAX_LINE => return Err(invalid(format!("longer than {MAX_LINE} bytes"))),
+            MAX_LINE => return Err(invalid(format!("exceeds the limit of {MAX_LINE} bytes"))),
             _ => {}
         }
         if number == 1 {
             let header: Header = serde_json::from_str(&text)
-                .map_err(|error| invalid(format!("not the beginning of an export of a store: {}", words(&error))))?;
+                .map_err(|error| invalid(format!("invalid store export header: {}", words(&error))))?;
             if header.trunkline_store != SCHEMA {
                 let found = header.trunkline_store;
-                return Err(invalid(format!("version {found}; this program knows version {SCHEMA}")));
+                return Err(invalid(format!("unsupported export version {found} (expected {SCHEMA})")));
             }
             continue;
         }
@@ -226,12 +228,12 @@ fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         let value = match (line.value, line.base64) {
             (Some(json), None) => json.get().as_bytes().to_vec(),
             (None, Some(text)) => STANDARD.decode(text).map_err(|error| invalid(error.to_string()))?,
-            _ => return Err(invalid("an entry has either a value or base64".to_owned())),
+            _ => return Err(invalid("entry must have exactly one of the fields value and base64".to_owned())),
         };
         let change = Change::Put { key: line.key.clone(), value: value.clone(), lease: None };
         Txn { conditions: Vec::new(), changes: vec![change] }.validate()?;
         if entries.insert(line.key, value).is_some() {
-            return Err(invalid("a key that stands above already".to_owned()));
+            return Err(invalid("duplicate key".to_owned()));
         }
     }
     Ok(entries)
@@ -318,7 +320,7 @@ mod tests {
         to.commit(Txn::new().put("network/7/", "another").put("other", "x")).unwrap();
         let owned = |key: &str| key.strip_prefix("network/").map(|number| format!("network {number}"));
         let error = import(&to, Into::Merge { owned }, &file[..]).unwrap_err().to_string();
-        assert!(error.contains("network 7/") && error.contains("others of these"), "{error}");
+        assert!(error.contains("network 7/") && error.contains("conflicting records"), "{error}");
         assert_eq!(contents(&to).len(), 2);
         to.commit(Txn::new().put("network/7/", r#"{"name": "n7"}"#)).unwrap();
         assert_eq!(import(&to, Into::Merge { owned }, &file[..]).unwrap().written, 107);
@@ -345,15 +347,15 @@ mod tests {
         let header = "{\"trunkline_store\":1}\n";
         let good = "{\"key\":\"a\",\"value\":1}\n";
         for (file, says) in [
-            (String::new(), "line 1: empty"),
-            ("[]\n".to_owned(), "line 1: not the beginning"),
+            (String::new(), "line 1: input is empty"),
+            ("[]\n".to_owned(), "line 1: invalid store export header"),
             ("{\"trunkline_store\":2}\n".to_owned(), "version 2"),
-            (format!("{header}{good}{good}"), "line 3: a key that stands above"),
-            (format!("{header}{good}{{\"key\":\"b\"}}\n"), "line 3: an entry has either"),
+            (format!("{header}{good}{good}"), "line 3: duplicate key"),
+            (format!("{header}{good}{{\"key\":\"b\"}}\n"), "line 3: entry must have"),
             (format!("{header}{good}{{\"key\":\"b\",\"value\":"), "line 3: EOF"),
-            (format!("{header}{good}{{\"key\":\"/b\",\"value\":1}}\n"), "must not begin"),
+            (format!("{header}{good}{{\"key\":\"/b\",\"value\":1}}\n"), "must not start"),
             (format!("{header}{good}{{\"key\":\"b\",\"base64\":\"=\"}}\n"), "line 3: "),
-            (format!("{header}{}", "x".repeat(3 * MAX_BYTES)), "line 2: longer"),
+            (format!("{header}{}", "x".repeat(3 * MAX_BYTES)), "line 2: exceeds"),
         ] {
             let error = import(&to, MERGE, file.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(says), "{error}");

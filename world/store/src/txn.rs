@@ -154,7 +154,7 @@ impl Txn {
         let invalid = |reason: String| Error::Invalid { object: "transaction".to_owned(), reason };
         let operations = self.conditions.len() + self.changes.len();
         if operations > MAX_OPERATIONS {
-            return Err(invalid(format!("{operations} conditions and changes, at most {MAX_OPERATIONS} are allowed")));
+            return Err(invalid(format!("{operations} operations exceed the limit of {MAX_OPERATIONS}")));
         }
         for condition in &self.conditions {
             validate_key(condition.key())?;
@@ -164,7 +164,7 @@ impl Txn {
         for change in &self.changes {
             validate_key(change.key())?;
             if !keys.insert(change.key()) {
-                return Err(invalid(format!("changes {} twice", change.key())));
+                return Err(invalid(format!("key {} is modified twice", change.key())));
             }
             bytes += change.key().len();
             if let Change::Put { value, .. } = change {
@@ -172,7 +172,7 @@ impl Txn {
             }
         }
         if bytes > MAX_BYTES {
-            return Err(invalid(format!("{bytes} bytes, at most {MAX_BYTES} are allowed")));
+            return Err(invalid(format!("size of {bytes} bytes exceeds the limit of {MAX_BYTES}")));
         }
         Ok(())
     }
@@ -192,16 +192,16 @@ fn validate_key(key: &str) -> Result<(), Error> {
     // All bytes are looked at whatever is among them: then many are looked at in one step.
     let is_plain = key.bytes().fold(true, |plain, byte| plain & (b' '..=b'~').contains(&byte));
     let reason = if key.is_empty() {
-        "a key must not be empty".to_owned()
+        "key must not be empty".to_owned()
     } else if key.len() > MAX_KEY {
-        format!("a key of {} bytes, at most {MAX_KEY} are allowed", key.len())
+        format!("key length of {} bytes exceeds the limit of {MAX_KEY}", key.len())
     } else if key.starts_with(['/', '.']) || parts.clone().any(str::is_empty) {
-        "a key must not begin with '/' or '.' or have an empty part".to_owned()
+        "key must not start with '/' or '.' or contain an empty segment".to_owned()
     } else if parts.any(|part| part == "." || part == "..") {
         // In a URL they would be taken as directions.
-        "a key must not have '.' or '..' as a part".to_owned()
+        "key must not contain a '.' or '..' segment".to_owned()
     } else if !is_plain && key.chars().any(char::is_control) {
-        "a key must not have control characters".to_owned()
+        "key must not contain control characters".to_owned()
     } else {
         return Ok(());
     };
@@ -238,11 +238,11 @@ mod tests {
         let text = |condition: Condition, found| Error::Conflict { condition, found }.to_string();
         assert_eq!(
             text(Condition::Absent("a/b".into()), Some(7)),
-            "conflict: a/b must not exist, but it is there, last changed at revision 7"
+            "transaction conflict: a/b must not exist, but it exists at revision 7"
         );
         assert_eq!(
             text(Condition::Revision("a/b".into(), 3), None),
-            "conflict: a/b must be at revision 3, but it does not exist"
+            "transaction conflict: a/b must be at revision 3, but it does not exist"
         );
     }
 }

@@ -103,7 +103,7 @@ fn refused_while_held(path: &Path) {
     let second = spawn(path, Stdio::piped()).wait_with_output().unwrap();
     assert!(!second.status.success());
     let text = String::from_utf8(second.stderr).unwrap();
-    assert!(text.contains(&format!("{}: another daemon holds it", path.display())), "{text}");
+    assert!(text.contains(&format!("{}: locked by another daemon", path.display())), "{text}");
 }
 
 /// Opens the file. Every acknowledged commit is there, no transaction by halves, and the revision

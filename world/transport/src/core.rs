@@ -87,7 +87,7 @@ impl Core {
             // Lost, as datagrams may be; a full buffer, and a host that cannot be reached, are not told apart.
             if let Err(error) = self.sockets.send(datagram.to, &datagram.bytes) {
                 self.send_failures += 1;
-                debug!(to = %datagram.to, %error, "gossip: a datagram was not sent");
+                debug!(to = %datagram.to, %error, "gossip: failed to send a datagram");
             }
         }
         while let Some(event) = self.serf.poll_event() {
@@ -116,7 +116,7 @@ impl Core {
     fn event(&mut self, event: serf::Event) {
         let event = match event {
             serf::Event::Member { change, member } => {
-                debug!(?change, name = member.name, address = %member.address, "gossip: member");
+                debug!(?change, name = member.name, address = %member.address, "gossip: membership changed");
                 Event::Member { change, member }
             }
             serf::Event::User(event) => Event::User(event),
@@ -132,8 +132,8 @@ impl Core {
             }
             serf::Event::Joined { address, result: Err(reason) } => {
                 return match self.unreachable.insert(address) {
-                    true => warn!(%address, reason, "gossip: cannot join"),
-                    false => debug!(%address, reason, "gossip: cannot join"),
+                    true => warn!(%address, reason, "gossip: failed to join"),
+                    false => debug!(%address, reason, "gossip: failed to join"),
                 };
             }
             serf::Event::NameTaken { address } => Event::NameTaken { address },
@@ -202,7 +202,7 @@ impl Core {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     // No descriptors: the listener stays ready, and would keep the loop busy.
-                    warn!(%error, "gossip: cannot accept connections");
+                    warn!(%error, "gossip: failed to accept a connection");
                     self.paused = Some(self.now() + PAUSE);
                     return;
                 }

@@ -10,7 +10,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum Error {
     /// A socket that cannot be opened.
-    #[error("gossip cannot listen on {address} ({protocol}): {source}{}", remedy(source))]
+    #[error("failed to listen for gossip on {address} ({protocol}): {source}{}", remedy(source))]
     Bind {
         /// "TCP" or "UDP".
         protocol: &'static str,
@@ -20,13 +20,16 @@ pub enum Error {
         source: io::Error,
     },
     /// Bound to all addresses, and none is named for others to send to.
-    #[error("gossip listens on every address ({bind}): say which one others send to (--advertise)")]
+    #[error(
+        "gossip is bound to the wildcard address {bind} and has no advertise address; hint: set --advertise to an \
+         address that other hosts can reach"
+    )]
     NoAdvertise {
         /// Where it listens.
         bind: SocketAddr,
     },
     /// Something that the kernel refused.
-    #[error("gossip: cannot {operation}: {source}")]
+    #[error("gossip: failed to {operation}: {source}")]
     Kernel {
         /// What was tried.
         operation: &'static str,
@@ -34,7 +37,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A file that cannot be read or written.
-    #[error("cannot {operation} {}: {source}", path.display())]
+    #[error("failed to {operation} {}: {source}", path.display())]
     File {
         /// "read" or "write".
         operation: &'static str,
@@ -44,13 +47,13 @@ pub enum Error {
         source: io::Error,
     },
     /// A keyring file that holds no keyring.
-    #[error("{} is no keyring: a JSON array of keys in base64, the one in use first", path.display())]
+    #[error("invalid keyring file {}: expected a JSON array of base64 keys, primary key first", path.display())]
     KeyringFile {
         /// The file.
         path: PathBuf,
     },
     /// An address to join that does not exist.
-    #[error("cannot resolve {address}: {source}")]
+    #[error("failed to resolve {address}: {source}")]
     Resolve {
         /// What was given.
         address: String,
@@ -67,8 +70,10 @@ pub enum Error {
 
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::AddrInUse => "; another daemon or agent has it: stop that one, or give another port (--bind)",
-        io::ErrorKind::AddrNotAvailable => "; this host has no such address: give one of its own (--bind)",
+        io::ErrorKind::AddrInUse => {
+            "; hint: stop the process that is using the port, or choose a different port with --bind"
+        }
+        io::ErrorKind::AddrNotAvailable => "; hint: set --bind to one of this host's IP addresses",
         _ => "",
     }
 }

@@ -14,7 +14,7 @@ pub(crate) fn read_snapshot(path: &Path) -> Result<Option<Snapshot>, Error> {
         Ok(bytes) => match Snapshot::decode(&bytes) {
             Ok(snapshot) => Ok(Some(snapshot)),
             Err(error) => {
-                warn!(path = %path.display(), %error, "the gossip's snapshot is not used");
+                warn!(path = %path.display(), %error, "gossip: ignoring an unreadable snapshot");
                 Ok(None)
             }
         },
@@ -33,7 +33,7 @@ pub(crate) fn read_keyring(path: &Path) -> Result<Option<Keyring>, Error> {
     let others = fs::metadata(path).map_or(0, |file| file.permissions().mode() & 0o077);
     if others != 0 {
         let path = path.display();
-        warn!("the gossip's keys can be read by others than their owner: chmod 600 {path}");
+        warn!("gossip keyring file is accessible to other users; hint: run `chmod 600 {path}`");
     }
     parse_keyring(&text)?.map(Some).ok_or_else(|| Error::KeyringFile { path: path.to_owned() })
 }
@@ -111,6 +111,6 @@ mod tests {
         write(&path, b"\x81\xa1").unwrap();
         assert!(read_snapshot(&path).unwrap().is_none());
         let error = write(&directory.path().join("no/where"), b"").unwrap_err();
-        assert!(error.to_string().starts_with("cannot write "), "{error}");
+        assert!(error.to_string().starts_with("failed to write "), "{error}");
     }
 }

@@ -122,14 +122,14 @@ impl Transport {
         };
         let mut random = Kernel { block: [0; 256], used: 0 };
         getrandom::fill(&mut random.block).map_err(|error| Error::Kernel {
-            operation: "get random numbers",
+            operation: "generate random numbers",
             source: std::io::Error::other(error.to_string()),
         })?;
         let start = Instant::now();
         let serf = Serf::new(Duration::ZERO, member, Box::new(random), snapshot.as_ref())?;
         let (sender, events) = sync_channel(EVENTS);
         let flags = EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK;
-        let wake = eventfd(0, flags).map_err(Error::kernel("make an eventfd"))?;
+        let wake = eventfd(0, flags).map_err(Error::kernel("create an eventfd"))?;
         let shared = Arc::new(Shared::new(Core::new(serf, Arc::new(sockets), sender, start), wake));
         let mut transport = Self { shared, threads: Vec::new(), advertise };
         transport.spawn(config)?;
@@ -321,8 +321,8 @@ mod tests {
         let taken = Config { bind: first.advertise(), ..config() };
         let error = Transport::start(taken).map(|_| ()).unwrap_err().to_string();
         let address = first.advertise();
-        assert!(error.starts_with(&format!("gossip cannot listen on {address} (TCP): ")), "{error}");
-        assert!(error.ends_with("give another port (--bind)"), "{error}");
+        assert!(error.starts_with(&format!("failed to listen for gossip on {address} (TCP): ")), "{error}");
+        assert!(error.ends_with("a different port with --bind"), "{error}");
         let everywhere = Config { bind: "0.0.0.0:0".parse().unwrap(), ..config() };
         assert!(matches!(Transport::start(everywhere), Err(Error::NoAdvertise { .. })));
     }

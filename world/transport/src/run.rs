@@ -77,7 +77,7 @@ impl Shared {
             let ready = match self.wait() {
                 Ok(ready) => ready,
                 Err(error) => {
-                    warn!(%error, "gossip: cannot wait for the sockets");
+                    warn!(%error, "gossip: failed to poll sockets");
                     std::thread::sleep(KEEP);
                     continue;
                 }
@@ -143,13 +143,13 @@ impl Shared {
             if let (Some(path), Some(bytes)) = (&snapshot, state) {
                 match files::write(path, &bytes) {
                     Ok(()) => kept = Some(revision),
-                    Err(error) => warn!(%error, "gossip: the snapshot is not kept"),
+                    Err(error) => warn!(%error, "gossip: failed to save the snapshot"),
                 }
             }
             if let (Some(path), Some(keys)) = (&keyring, keys)
                 && let Err(error) = files::write_keyring(path, &keys)
             {
-                warn!(%error, "gossip: the new keys are not kept");
+                warn!(%error, "gossip: failed to save the keyring");
             }
         }
     }

@@ -26,7 +26,7 @@ impl Sockets {
             tries -= 1;
             let failed = |protocol, address| move |source| Error::Bind { protocol, address, source };
             let tcp = TcpListener::bind(bind).map_err(failed("TCP", bind))?;
-            let address = tcp.local_addr().map_err(Error::kernel("read a socket's address"))?;
+            let address = tcp.local_addr().map_err(Error::kernel("get the local socket address"))?;
             let udp = match UdpSocket::bind(address) {
                 Err(error) if bind.port() == 0 && tries > 0 && error.kind() == io::ErrorKind::AddrInUse => continue,
                 result => result.map_err(failed("UDP", address))?,

@@ -3,6 +3,7 @@
 use crate::packet::{self, TRANSFER};
 use crate::tunnel::{self, Open};
 use crate::words::{Begin, Nonce, READY, Request, Seen, number, random, read_seen};
+use model::{FindingCode, Problem};
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
@@ -49,7 +50,7 @@ pub struct Outcome {
     /// gossip-tcp, gossip-udp, vxlan, path-mtu, transfer.
     pub check: &'static str,
     /// What was seen, or why it fails and what to do.
-    pub result: Result<String, String>,
+    pub result: Result<String, Problem>,
 }
 
 /// Tests the way to a peer from this host's vtep. `ask` sends a query to that host and waits for its answer; `open`
@@ -63,18 +64,12 @@ pub fn examine(
     let mut outcomes = vec![Outcome { check: "gossip-tcp", result: gossip_tcp(peer) }];
     let asked = Instant::now();
     let Some(challenge) = challenge(&mut ask) else {
-        let gossip = peer.gossip;
-        let reason = format!(
-            "no answer from {gossip}: its daemon is stopped, or UDP port {} is closed between the hosts: open it both \
-             ways",
-            gossip.port()
-        );
-        outcomes.push(Outcome { check: "gossip-udp", result: Err(reason) });
-        let reason = "not tested, as the other daemon could not be asked";
-        return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], reason)].concat();
+        outcomes.push(Outcome { check: "gossip-udp", result: Err(no_gossip_response(peer)) });
+        let reason = skipped("the remote daemon is unreachable");
+        return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], &reason)].concat();
     };
     let took = asked.elapsed().as_millis();
-    outcomes.push(Outcome { check: "gossip-udp", result: Ok(format!("{} answered in {took} ms", peer.gossip)) });
+    outcomes.push(Outcome { check: "gossip-udp", result: Ok(format!("{} responded in {took} ms", peer.gossip)) });
     let nonce = match begin(here, peer, challenge, &mut ask) {
         Ok(begun) => begun,
         Err(reason) => return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], &reason)].concat(),
@@ -86,7 +81,7 @@ pub fn examine(
             let result = transfer(here, peer, size, nonce, &mut ask, open);
             outcomes.push(Outcome { check: "transfer", result });
         }
-        None => outcomes.extend(untested(&["transfer"], "not tested, as no VXLAN packet arrives")),
+        None => outcomes.extend(untested(&["transfer"], &skipped("the VXLAN test failed"))),
     }
     outcomes
 }
@@ -94,19 +89,36 @@ pub fn examine(
 /// Tests whether VXLAN packets of another port arrive, too: `peer.port`, of a host that [`examine`] has found in order
 /// otherwise.
 pub fn examine_port(here: IpAddr, peer: &Peer, mut ask: impl FnMut(&[u8]) -> Option<Vec<u8>>) -> Outcome {
-    let challenge = challenge(&mut ask).ok_or_else(|| "the other daemon does not answer".to_owned());
+    let challenge = challenge(&mut ask).ok_or_else(|| no_gossip_response(peer));
     let tested = challenge.and_then(|challenge| begin(here, peer, challenge, &mut ask));
     let small = Peer { mtu: u32::from(SMALL), ..peer.clone() };
     let all = tested.map(|nonce| vxlan(here, &small, nonce, &mut ask).0);
     match all.map(|outcomes| outcomes.into_iter().next()) {
         Ok(Some(outcome)) => outcome,
-        Ok(None) => Outcome { check: "vxlan", result: Err("not tested".to_owned()) },
-        Err(reason) => Outcome { check: "vxlan", result: Err(format!("UDP port {}: {reason}", peer.port)) },
+        Ok(None) => Outcome { check: "vxlan", result: Err(test_error("the test returned no result")) },
+        Err(problem) => {
+            let reason = format!("UDP port {}: {}", peer.port, problem.reason);
+            Outcome { check: "vxlan", result: Err(Problem { reason, ..problem }) }
+        }
     }
 }
 
-fn untested(checks: &[&'static str], reason: &str) -> Vec<Outcome> {
-    checks.iter().map(|check| Outcome { check, result: Err(reason.to_owned()) }).collect()
+fn no_gossip_response(peer: &Peer) -> Problem {
+    let (gossip, port) = (peer.gossip, peer.gossip.port());
+    let hint = format!("check that the remote daemon is running and UDP port {port} is open in both directions");
+    Problem::new(FindingCode::GossipUdpUnreachable, format!("no response from {gossip}; hint: {hint}"))
+}
+
+fn skipped(cause: &str) -> Problem {
+    Problem::new(FindingCode::PeerTestSkipped, format!("skipped: {cause}"))
+}
+
+fn test_error(message: impl ToString) -> Problem {
+    Problem::new(FindingCode::PeerTestError, message)
+}
+
+fn untested(checks: &[&'static str], reason: &Problem) -> Vec<Outcome> {
+    checks.iter().map(|check| Outcome { check, result: Err(reason.clone()) }).collect()
 }
 
 /// What the other end wants a test to begin with.
@@ -120,21 +132,33 @@ fn begin(
     peer: &Peer,
     challenge: u64,
     ask: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
-) -> Result<Nonce, String> {
-    let nonce = random().map_err(|error| format!("no entropy from the kernel: {error}"))?;
+) -> Result<Nonce, Problem> {
+    let nonce = random().map_err(|error| test_error(format!("failed to generate a test ID: {error}")))?;
     let request = Request::Begin(Begin { challenge, nonce, from: here, port: peer.port }).to_string();
-    let answer =
-        ask(request.as_bytes()).ok_or("the other daemon begins no test: it is busy with others, or see its log")?;
-    if answer == READY { Ok(nonce) } else { Err("the other daemon has another version of this test".to_owned()) }
+    match ask(request.as_bytes()) {
+        Some(answer) if answer == READY => Ok(nonce),
+        Some(_) => Err(Problem::new(
+            FindingCode::PeerVersionMismatch,
+            "incompatible test protocol; hint: run the same version of Trunkline on both hosts",
+        )),
+        None => Err(Problem::new(
+            FindingCode::PeerBusy,
+            "skipped: the remote daemon may be busy with other tests; hint: try again shortly, or check its log",
+        )),
+    }
 }
 
-fn gossip_tcp(peer: &Peer) -> Result<String, String> {
+fn gossip_tcp(peer: &Peer) -> Result<String, Problem> {
     match TcpStream::connect_timeout(&peer.gossip, CONNECT) {
         Ok(_) => Ok(format!("{} accepts connections", peer.gossip)),
-        Err(error) => Err(format!(
-            "cannot connect to {}: {error}; is its daemon running, and TCP port {} open?",
-            peer.gossip,
-            peer.gossip.port()
+        Err(error) => Err(Problem::new(
+            FindingCode::GossipTcpUnreachable,
+            format!(
+                "failed to connect to {}: {error}; hint: check that the remote daemon is running and TCP port {} is \
+                 open",
+                peer.gossip,
+                peer.gossip.port()
+            ),
         )),
     }
 }
@@ -148,12 +172,12 @@ fn vxlan(
     ask: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
 ) -> (Vec<Outcome>, Option<u16>) {
     let largest = u16::try_from(peer.mtu).unwrap_or(u16::MAX);
-    let mut arrived = |sizes: &[u16]| -> Result<Vec<u16>, String> {
+    let mut arrived = |sizes: &[u16]| -> Result<Vec<u16>, Problem> {
         send(here, peer, nonce, sizes)?;
         thread::sleep(ARRIVAL);
         let request = Request::Seen(nonce).to_string();
         let seen = ask(request.as_bytes()).and_then(|answer| read_seen(&answer));
-        let seen = seen.ok_or("the other daemon did not tell what it has seen: see its log")?;
+        let seen = seen.ok_or_else(|| test_error("the remote daemon returned no results; hint: check its log"))?;
         Ok(seen.into_iter().map(|Seen { size }| size).collect())
     };
     let seen = match arrived(&[SMALL, largest]) {
@@ -163,19 +187,20 @@ fn vxlan(
     let Peer { vtep, port, .. } = peer;
     if seen.is_empty() {
         let reason = format!(
-            "no VXLAN packet arrives at {vtep} UDP port {port}: open it in the firewalls of and between the hosts"
+            "VXLAN packets do not reach {vtep} on UDP port {port}; hint: open the port on both hosts and on any \
+             firewall between them"
         );
-        let closed = Outcome { check: "vxlan", result: Err(reason) };
-        let rest = untested(&["path-mtu"], "not tested, as no VXLAN packet arrives");
+        let closed = Outcome { check: "vxlan", result: Err(Problem::new(FindingCode::VxlanBlocked, reason)) };
+        let rest = untested(&["path-mtu"], &skipped("the VXLAN test failed"));
         return ([vec![closed], rest].concat(), None);
     }
-    let open = Outcome { check: "vxlan", result: Ok(format!("packets arrive at {vtep} UDP port {port}")) };
+    let open = Outcome { check: "vxlan", result: Ok(format!("packets reach {vtep} on UDP port {port}")) };
     let (path, passes) = if seen.contains(&largest) {
-        (Ok(format!("packets of {largest} bytes arrive whole")), largest)
+        (Ok(format!("{largest}-byte packets arrive without fragmentation")), largest)
     } else {
         let below: Vec<u16> = MET.into_iter().filter(|size| *size < largest).collect();
         match arrived(&below).map(|seen| seen.into_iter().max().unwrap_or(SMALL)) {
-            Ok(passes) => (Err(too_narrow(*vtep, largest, passes)), passes),
+            Ok(passes) => (Err(Problem::new(FindingCode::PathMtuTooSmall, too_narrow(*vtep, largest, passes))), passes),
             Err(reason) => (Err(reason), SMALL),
         }
     };
@@ -185,15 +210,15 @@ fn vxlan(
 fn too_narrow(vtep: IpAddr, largest: u16, passes: u16) -> String {
     let overhead = OVERHEAD + if vtep.is_ipv4() { 20 } else { 40 };
     format!(
-        "packets of {largest} bytes do not arrive at {vtep}, of {passes} do: raise the MTU between the hosts, or \
-         create overlays with -o mtu={}",
+        "{largest}-byte packets do not reach {vtep}, but {passes}-byte packets do; hint: raise the MTU between the \
+         hosts, or create overlays with -o mtu={}",
         passes.saturating_sub(overhead)
     )
 }
 
 /// Sends packets of these sizes, none of which may be fragmented. One larger than the link carries is not sent.
-fn send(here: IpAddr, peer: &Peer, nonce: Nonce, sizes: &[u16]) -> Result<(), String> {
-    let failed = |error: io::Error| format!("cannot send from {here} to {}: {error}", peer.vtep);
+fn send(here: IpAddr, peer: &Peer, nonce: Nonce, sizes: &[u16]) -> Result<(), Problem> {
+    let failed = |error: io::Error| test_error(format!("failed to send from {here} to {}: {error}", peer.vtep));
     let socket = UdpSocket::bind(SocketAddr::new(here, 0)).map_err(failed)?;
     // "Probe": DF is set, and a path MTU that was learnt before is not believed (ip(7)).
     let set = match here {
@@ -225,13 +250,13 @@ fn transfer(
     nonce: Nonce,
     ask: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
     open: Open<'_>,
-) -> Result<String, String> {
+) -> Result<String, Problem> {
     let request = Request::Transfer(nonce).to_string();
     ask(request.as_bytes())
         .filter(|answer| answer == READY)
-        .ok_or("not tested, as the other daemon could not make its end of a VXLAN link: see its log")?;
+        .ok_or_else(|| test_error("the remote daemon failed to create a test tunnel; hint: check its log"))?;
     let end = tunnel::end(nonce, true, here, peer.vtep, peer.port, passes.into());
-    let tunnel = open(&end.ok_or("not tested: no VXLAN identifier for it")?)?;
+    let tunnel = open(&end.ok_or_else(|| test_error("failed to choose a VNI for the test"))?).map_err(test_error)?;
     let sent = packet::pattern(nonce, TRANSFER);
     let begun = Instant::now();
     let got = tunnel::inside(&tunnel.namespace, || {
@@ -240,17 +265,18 @@ fn transfer(
     let seen = match got {
         Ok(got) if got == sent => {
             let took = begun.elapsed().as_millis();
-            return Ok(format!("{} KB by TCP inside VXLAN there and back in {took} ms, unchanged", TRANSFER / 1024));
+            return Ok(format!("{} KB echoed intact over TCP in {took} ms", TRANSFER / 1024));
         }
-        Ok(_) => "comes back changed".to_owned(),
-        Err(error) => format!("does not get through ({error})"),
+        Ok(_) => "returned corrupted data".to_owned(),
+        Err(error) => format!("failed: {error}"),
     };
-    Err(format!(
-        "TCP inside VXLAN {seen}, though packets arrive at {}: either this host's firewall refuses what comes back \
-         (it must let {}/udp in), or a network card spoils the checksums of what is tunnelled: switch that off on both \
-         hosts (ethtool -K LINK tx off), or give overlays another port (-o vxlan_port=PORT)",
+    let message = format!(
+        "TCP transfer over VXLAN to {} {seen}; hint: check that this host's firewall allows inbound {}/udp; if it \
+         does, NIC checksum offload may be corrupting VXLAN packets, so disable it on both hosts (`ethtool -K \
+         INTERFACE tx off`) or use a different port (-o vxlan_port=PORT)",
         peer.vtep, peer.port
-    ))
+    );
+    Err(Problem::new(FindingCode::VxlanTransferFailed, message))
 }
 
 fn exchange(stream: &mut TcpStream, nonce: Nonce, sent: &[u8]) -> io::Result<Vec<u8>> {

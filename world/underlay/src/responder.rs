@@ -105,10 +105,10 @@ impl Responder {
             return Ok(());
         }
         if lock(&self.sessions).len() >= SESSIONS {
-            return Err(io::Error::other("too many tests at once"));
+            return Err(io::Error::other("too many concurrent tests"));
         }
         if !self.is_new(begin) {
-            return Err(io::Error::other("this test is over, or was meant for another host"));
+            return Err(io::Error::other("test request has expired or is for another host"));
         }
         let raw = raw(begin.from)?;
         lock(&self.sessions).push(Session { begin: begin.clone(), transfers: false, seen: BTreeSet::new() });
@@ -125,7 +125,7 @@ impl Responder {
         let begin = {
             let mut sessions = lock(&self.sessions);
             let session = sessions.iter_mut().find(|session| session.begin.nonce == nonce);
-            let session = session.ok_or_else(|| io::Error::other("there is no such test"))?;
+            let session = session.ok_or_else(|| io::Error::other("test not found"))?;
             if std::mem::replace(&mut session.transfers, true) {
                 return Ok(());
             }
@@ -133,7 +133,7 @@ impl Responder {
         };
         // The end that asks sends no packets larger than those that arrive, and takes no larger ones.
         let end = tunnel::end(nonce, false, here, begin.from, begin.port, FULL)
-            .ok_or_else(|| io::Error::other("no VXLAN identifier for it"))?;
+            .ok_or_else(|| io::Error::other("failed to choose a VNI for the test"))?;
         let tunnel = open(&end).map_err(io::Error::other)?;
         let listener = tunnel::inside(&tunnel.namespace, || {
             let listener = TcpListener::bind(tunnel::answering())?;
@@ -146,7 +146,7 @@ impl Responder {
 }
 
 fn ready(begun: io::Result<()>) -> Option<Vec<u8>> {
-    begun.inspect_err(|error| tracing::warn!(%error, "a test of the underlay could not begin")).ok()?;
+    begun.inspect_err(|error| tracing::warn!(%error, "failed to start a connectivity test")).ok()?;
     Some(READY.to_vec())
 }
 
@@ -160,7 +160,7 @@ fn answer_one(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
         }
         thread::sleep(TURN);
     }
-    tracing::debug!(namespace = %tunnel.namespace.display(), "the end of a test");
+    tracing::debug!(namespace = %tunnel.namespace.display(), "connectivity test finished");
 }
 
 /// A socket that is given a copy of every UDP packet from this address that the firewall lets in.
@@ -216,6 +216,6 @@ fn echo(mut stream: TcpStream, nonce: Nonce) {
         stream.write_all(&bytes)
     };
     if let Err(error) = work() {
-        tracing::debug!(%error, "a transfer of a test broke off");
+        tracing::debug!(%error, "test transfer was interrupted");
     }
 }

@@ -64,6 +64,6 @@ pub(crate) fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> io::Resul
             work()
         };
         let thread = thread::Builder::new().name("underlay-tunnel".into()).spawn_scoped(scope, enter_and_work)?;
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread of the test ended early")))
+        thread.join().unwrap_or_else(|_| Err(io::Error::other("test thread panicked")))
     })
 }

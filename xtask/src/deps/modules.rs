@@ -22,7 +22,8 @@ pub(super) fn circles(source: &Path) -> Result<Vec<String>, Error> {
         folders.entry(folder(module)).or_default().extend(others);
     }
     let sentence = |what: &str, circle: Vec<String>| {
-        (!circle.is_empty()).then(|| format!("{}: {what} import each other: {}", source.display(), circle.join(", ")))
+        (!circle.is_empty())
+            .then(|| format!("{}: import cycle between {what}: {}", source.display(), circle.join(", ")))
     };
     Ok([sentence("files", circle(files)), sentence("folders", circle(folders))].into_iter().flatten().collect())
 }

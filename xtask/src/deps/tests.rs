@@ -99,7 +99,7 @@ fn nothing_points_upwards_or_sideways() {
         assert_eq!(violations.len(), 1, "{from} → {to}");
         assert!(violations[0].starts_with(&format!("{from} → {to}: ")), "{violations:?}");
     }
-    assert_eq!(broken("engine", &[("front/api", None)]), ["engine → front/api: engine may not use api"]);
+    assert_eq!(broken("engine", &[("front/api", None)]), ["engine → front/api: engine must not depend on api"]);
 }
 
 #[test]
@@ -107,11 +107,11 @@ fn tests_are_held_to_the_rules_too() {
     assert_eq!(broken("core/ipam", &[("lab", Some("dev"))]).len(), 1);
     assert_eq!(
         broken("engine", &[("front/daemon", Some("dev"))]),
-        ["engine → front/daemon: the tests of engine may not use front"]
+        ["engine → front/daemon: tests in engine must not depend on front"]
     );
     assert_eq!(
         broken("core/ipam", &[("tempfile", Some("dev"))]),
-        ["core/ipam → tempfile: the core's tests may use only proptest"]
+        ["core/ipam → tempfile: core dev-dependencies are limited to proptest"]
     );
     assert_eq!(broken("engine", &[("mockall", Some("dev"))]).len(), 1);
     assert_eq!(broken("core/ipam", &[("core/model", Some("build")), ("cc", Some("build"))]).len(), 1);
@@ -120,7 +120,7 @@ fn tests_are_held_to_the_rules_too() {
 #[test]
 fn the_core_takes_little_from_elsewhere() {
     let violations = broken("core/ipam", &[("serde_json", None), ("tokio", None)]);
-    assert!(violations[1].starts_with("core/ipam → tokio: the core may use only serde, thiserror"), "{violations:?}");
+    assert!(violations[1].starts_with("core/ipam → tokio: external dependencies of core crates"), "{violations:?}");
     assert_eq!(violations.len(), 2);
 }
 
@@ -132,14 +132,17 @@ fn what_is_started_for_each_container_stays_small() {
     for (directory, name) in [("front/netavark", "tokio"), ("front/api", "tokio"), ("front/api", "hyper")] {
         let violations = broken(directory, &[(name, None)]);
         assert_eq!(violations.len(), 1, "{directory}");
-        assert!(violations[0].contains("started for each container"), "{violations:?}");
+        assert!(violations[0].contains("per-container plugins"), "{violations:?}");
     }
 }
 
 #[test]
 fn a_crate_without_a_layer_and_a_path_outside_are_named() {
-    assert_eq!(broken("extra", &[]), ["extra: extra belongs to no layer; name it in xtask/src/deps.rs"]);
-    assert_eq!(broken("engine", &[("../elsewhere", None)]), ["engine → ../elsewhere: it lies outside the workspace"]);
+    assert_eq!(broken("extra", &[]), ["extra: extra has no layer; hint: add it to xtask/src/deps.rs"]);
+    assert_eq!(
+        broken("engine", &[("../elsewhere", None)]),
+        ["engine → ../elsewhere: path dependency is outside the workspace"]
+    );
 }
 
 #[test]
@@ -153,10 +156,10 @@ fn unsafe_is_forbidden_but_where_the_kernel_is_spoken_to() {
         }
         .to_owned())
     };
-    assert_eq!(unsafe_code(&metadata, sources).unwrap(), ["engine: its engine lacks #![forbid(unsafe_code)]"]);
+    assert_eq!(unsafe_code(&metadata, sources).unwrap(), ["engine: target engine is missing #![forbid(unsafe_code)]"]);
     // The relay's program may, and its library may not.
     let mut relay = package("front/relay", &[]);
     relay.targets.push(Target { name: "program".into(), kind: vec!["bin".into()], ..relay.targets[0].clone() });
     let told = unsafe_code(&workspace(vec![relay]), sources).unwrap();
-    assert_eq!(told, ["front/relay: its front_relay lacks #![forbid(unsafe_code)]"]);
+    assert_eq!(told, ["front/relay: target front_relay is missing #![forbid(unsafe_code)]"]);
 }

@@ -14,6 +14,7 @@ pub(crate) fn everything() -> Result<(), Error> {
     require_root_on_debian("installs packages")?;
     packages::install(&[packages::BUILD, packages::BENCHMARKS])?;
     for_tests()?;
+    trees::newest()?;
     [cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
 

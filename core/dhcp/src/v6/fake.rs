@@ -54,7 +54,10 @@ impl Server {
         let (valid_life, opts) = (self.seconds, DhcpOptions::new());
         let given = match address {
             Some(addr) => DhcpOption::IAAddr(IAAddr { addr, preferred_life: valid_life, valid_life, opts }),
-            None => DhcpOption::StatusCode(StatusCode { status: Status::NoBinding, msg: "who is that?".into() }),
+            None => DhcpOption::StatusCode(StatusCode {
+                status: Status::NoBinding,
+                msg: "no binding for this client".into(),
+            }),
         };
         let association = IANA { id: asked.id, t1: 0, t2: 0, opts: [given].into_iter().collect() };
         let options: DhcpOptions = [

@@ -15,11 +15,13 @@ pub(super) fn driver<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Drive
         (Some(text), None) => Resolution::Remote(address("remote", text, false)?),
         (None, Some(text)) => Resolution::Group(address("group", text, true)?),
         (Some(_), Some(_)) => {
-            return Err(Error::Options("an overlay is point-to-point (remote) or multicast (group), not both".into()));
+            return Err(Error::Options(
+                "options remote (point-to-point) and group (multicast) cannot be combined".into(),
+            ));
         }
     };
     if resolution != Resolution::Store && get("peers").is_some() {
-        return Err(Error::Options("option peers goes with a store: leave it out beside remote or group".into()));
+        return Err(Error::Options("option peers cannot be combined with remote or group".into()));
     }
     let port = number("vxlan_port", get, 1..=65_535)?.and_then(|port| u16::try_from(port).ok()).unwrap_or(PORT);
     Ok(Driver::Overlay { peers: parsed(get("peers"))?, port, resolution })
@@ -29,7 +31,7 @@ fn address(option: &str, text: &str, multicast: bool) -> Result<IpAddr, Error> {
     let expected = if multicast {
         "a multicast group such as 239.1.1.1 or ff05::100"
     } else {
-        "another host's address such as 192.168.56.12"
+        "the IP address of another host, such as 192.168.56.12"
     };
     let fits = |a: &IpAddr| a.is_multicast() == multicast && !a.is_unspecified() && !a.is_loopback();
     text.parse().ok().filter(fits).ok_or_else(|| value_error(option, text, expected))
@@ -42,7 +44,7 @@ pub(super) fn vni(list: Option<&str>, warnings: &mut Vec<String>) -> Result<Opti
     let all = list.split(',').map(|text| text.trim().parse()).collect::<Result<Vec<Vni>, Error>>()?;
     let first = all.first().copied();
     if let (Some(first), [_, _, ..]) = (first, all.as_slice()) {
-        warnings.push(format!("one VNI carries all subnets of a network: {first} is used, the others are left alone"));
+        warnings.push(format!("a network uses one VNI for all of its subnets; using {first} and ignoring the rest"));
     }
     Ok(first)
 }
@@ -52,18 +54,26 @@ pub(super) fn check(settings: &Settings, parent: &Parent, vni: Option<Vni>) -> R
     let Driver::Overlay { resolution, .. } = settings.driver else { return Ok(()) };
     match (resolution, parent) {
         (Resolution::Group(_), Parent::None) => {
-            return Err(Error::Options("option group needs the link that joins it: add -o parent=LINK".into()));
+            return Err(Error::Options(
+                "option group requires an interface on which to join the multicast group; hint: add -o \
+                 parent=INTERFACE"
+                    .into(),
+            ));
         }
         (Resolution::Group(_), _) | (_, Parent::None) => {}
         _ => {
             return Err(Error::Options(
-                "an overlay has a parent only with option group: leave parent out, or use driver macvlan".into(),
+                "option parent is only valid for an overlay with option group; hint: remove option parent, or use \
+                 the macvlan driver"
+                    .into(),
             ));
         }
     }
     if resolution != Resolution::Store && vni.is_none() {
         return Err(Error::Options(
-            "an overlay with remote or group shares no store to agree on a VNI: add -o vxlanid_list=VNI".into(),
+            "an overlay with option remote or group requires an explicit VNI; hint: add -o vxlanid_list=VNI, with \
+             the same value on every host"
+                .into(),
         ));
     }
     Ok(())

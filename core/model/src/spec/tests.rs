@@ -31,7 +31,7 @@ fn test_set_macvlan_mode() {
     let error = spec("macvlan", &[("macvlan_mode", "bogus")]).resolve().unwrap_err();
     assert_eq!(
         error.to_string(),
-        "invalid value \"bogus\" for option macvlan_mode: one of bridge, private, vepa, passthru expected"
+        "invalid value \"bogus\" for option macvlan_mode: expected one of bridge, private, vepa, passthru"
     );
 }
 
@@ -120,7 +120,7 @@ fn what_docker_refuses() {
     let cases = [
         (
             with(base(), &["10.50.9.0/24"], &["10.60.0.1"], &[]),
-            "no matching subnet for gateway 10.60.0.1: if the subnet's router has this address, add -o onlink=true",
+            "no matching subnet for gateway 10.60.0.1; hint: to use a gateway outside the subnet, add -o onlink=true",
         ),
         (
             with(spec("overlay", &[]), &["10.50.9.0/25"], &["10.50.9.200"], &[]),
@@ -130,7 +130,7 @@ fn what_docker_refuses() {
         (with(base(), &["10.50.9.5/24"], &[], &[]), "invalid subnet 10.50.9.5/24: it should be 10.50.9.0/24"),
         (
             with(base(), &["notacidr"], &[], &[]),
-            "invalid subnet \"notacidr\": a prefix such as 192.168.1.0/24 or fd00:1::/64 expected",
+            "invalid subnet \"notacidr\": expected CIDR notation, such as 192.168.1.0/24 or fd00:1::/64",
         ),
         (
             with(base(), &["10.0.0.0/24"], &["10.0.0.1", "10.0.0.2"], &[]),
@@ -169,7 +169,7 @@ fn ignored_gateways_are_said() {
 #[test]
 fn names_need_addresses_that_are_known() {
     let named = |driver: &str, options: &[(&str, &str)], subnets: &[&str]| {
-        let options = [&[("names", "true"), ("parent", "eth0")], options].concat();
+        let options = [&[("dns", "true"), ("parent", "eth0")], options].concat();
         with(spec(driver, &options), subnets, &[], &[]).resolve().map(drop).map_err(|error| error.to_string())
     };
     for driver in ["macvlan", "ipvlan"] {

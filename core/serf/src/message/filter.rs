@@ -75,7 +75,7 @@ impl Filter {
                     .size_limit(EXPRESSION_LIMIT)
                     .dfa_size_limit(EXPRESSION_LIMIT)
                     .build()
-                    .map_err(|_| Error::Malformed { what: "expression of a query filter" })?;
+                    .map_err(|_| Error::Malformed { what: "query filter expression" })?;
                 Ok(expression.is_match(tags.get(name).map_or("", String::as_str)))
             }
         }

@@ -87,7 +87,7 @@ impl<'a> UserState<'a> {
 }
 
 fn at_most(items: usize, limit: usize) -> Result<usize> {
-    if items > limit { malformed("user state: more than is allowed") } else { Ok(items) }
+    if items > limit { malformed("user state: size limit exceeded") } else { Ok(items) }
 }
 
 fn events_at<'a>(value: &mut Reader<'a>) -> Result<EventsAt<'a>> {

@@ -34,7 +34,7 @@ pub(crate) fn each(bytes: &[u8], each: &mut dyn FnMut(&[u8])) -> Result<()> {
 fn walk(bytes: &[u8], depth: usize, budget: &mut usize, each: &mut dyn FnMut(&[u8])) -> Result<()> {
     match bytes.first() {
         None => malformed("message: empty"),
-        Some(&kind::COMPOUND | &kind::COMPRESS) if depth == 0 => malformed("message: nested too deep"),
+        Some(&kind::COMPOUND | &kind::COMPRESS) if depth == 0 => malformed("message: nested too deeply"),
         Some(&kind::COMPOUND) => parts(&bytes[1..], &mut |part| walk(part, depth - 1, budget, each)),
         Some(&kind::COMPRESS) => {
             let plain = lzw::decompress(&bytes[1..], *budget)?;
@@ -51,14 +51,16 @@ fn walk(bytes: &[u8], depth: usize, budget: &mut usize, each: &mut dyn FnMut(&[u
 /// The messages of a compound. One that is cut off ends it, as in memberlist; a faulty one does not keep the others
 /// away.
 fn parts(body: &[u8], each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
-    let Some((&count, rest)) = body.split_first() else { return malformed("compound: no count") };
+    let Some((&count, rest)) = body.split_first() else { return malformed("compound message: missing count") };
     let Some((lengths, mut rest)) = rest.split_at_checked(usize::from(count) * 2) else {
-        return malformed("compound: cut off");
+        return malformed("compound message: truncated");
     };
     let mut result = Ok(());
     for length in lengths.chunks_exact(2) {
         let length = usize::from(u16::from_be_bytes([length[0], length[1]]));
-        let Some((part, after)) = rest.split_at_checked(length) else { return malformed("compound: cut off") };
+        let Some((part, after)) = rest.split_at_checked(length) else {
+            return malformed("compound message: truncated");
+        };
         result = result.and(each(part));
         rest = after;
     }

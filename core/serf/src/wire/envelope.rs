@@ -79,7 +79,7 @@ impl Envelope {
             return Ok(bytes);
         }
         let Some((&expected, rest)) = bytes.get(1..).and_then(|bytes| bytes.split_first_chunk::<4>()) else {
-            return malformed("checksum: cut off");
+            return malformed("checksum: truncated");
         };
         if crc32fast::hash(rest) != u32::from_be_bytes(expected) {
             return Err(Error::Checksum);
@@ -97,7 +97,7 @@ impl Envelope {
         }
         let Some((label, rest)) = datagram.get(1).and_then(|length| datagram[2..].split_at_checked((*length).into()))
         else {
-            return malformed("label: cut off");
+            return malformed("label: truncated");
         };
         self.check_label(label)?;
         Ok(rest)

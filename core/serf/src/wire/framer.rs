@@ -45,7 +45,7 @@ impl Extent {
                         kind::USER => Stage::UserHeader,
                         kind::PING | kind::ACK | kind::COMPRESS | kind::ERR => Stage::Value,
                         kind::ENCRYPT => return Err(Error::Encryption { theirs: true }),
-                        _ => return malformed("stream: message type"),
+                        _ => return malformed("stream: unexpected message type"),
                     };
                 }
                 Stage::Bytes { end } => return Ok((bytes.len() >= end).then_some(end)),
@@ -79,7 +79,7 @@ fn user_length(reader: &mut Reader<'_>) -> Result<usize> {
 pub(crate) fn user_message(body: &[u8]) -> Result<&[u8]> {
     let mut reader = Reader(body);
     let length = user_length(&mut reader)?;
-    reader.0.get(..length).map_or_else(|| malformed("user message: cut off"), Ok)
+    reader.0.get(..length).map_or_else(|| malformed("user message: truncated"), Ok)
 }
 
 /// Collects one side of a stream.
@@ -119,7 +119,7 @@ impl Framer {
         let plain = envelope.open_frame(sealed)?;
         match Extent::new().find(&plain)? {
             Some(end) => unpack(&plain[..end]).map(Some),
-            None => malformed("stream: the frame ends within its message"),
+            None => malformed("stream: truncated message in frame"),
         }
     }
 

@@ -46,7 +46,7 @@ fn unpack(mut packed: &[u8], limit: usize) -> Result<Vec<u8>> {
         match result.status {
             Ok(LzwStatus::Done) => return Ok(plain),
             Ok(LzwStatus::Ok) if result.consumed_in + result.consumed_out > 0 => {}
-            Ok(LzwStatus::Ok | LzwStatus::NoProgress) | Err(_) => return malformed("compressed bytes"),
+            Ok(LzwStatus::Ok | LzwStatus::NoProgress) | Err(_) => return malformed("compressed data"),
         }
     }
 }

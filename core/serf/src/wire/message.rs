@@ -224,7 +224,7 @@ pub(crate) fn decode_error(body: &[u8]) -> Result<String> {
         if key != b"Error" {
             return value.skip();
         }
-        reason = String::from_utf8_lossy(within(value.raw()?, "error text", 4096)?).into_owned();
+        reason = String::from_utf8_lossy(within(value.raw()?, "error message", 4096)?).into_owned();
         Ok(())
     })?;
     Ok(reason)

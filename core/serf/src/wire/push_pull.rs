@@ -26,7 +26,7 @@ impl State {
             1 => Ok(State::Suspect),
             2 => Ok(State::Dead),
             3 => Ok(State::Left),
-            _ => malformed("State of a member"),
+            _ => malformed("member state"),
         }
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn header(reader: &mut Reader<'_>) -> Result<Header> {
         Ok(())
     })?;
     if nodes > MOST_NODES as u64 || user_state > super::LONGEST_STREAM as u64 {
-        return malformed("push/pull header: more than is allowed");
+        return malformed("push/pull header: size limit exceeded");
     }
     Ok(Header { nodes: nodes as usize, user_state: user_state as usize, join })
 }
@@ -109,7 +109,7 @@ impl<'a> PushPull<'a> {
         }
         match reader.0.get(..header.user_state) {
             Some(user_state) => Ok(Self { join: header.join, nodes, user_state }),
-            None => malformed("push/pull: cut off"),
+            None => malformed("push/pull: truncated"),
         }
     }
 

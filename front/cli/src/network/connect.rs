@@ -11,38 +11,38 @@ use std::path::Path;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConnectArgs {
-    /// The IPv4 address
+    /// Static IPv4 address
     #[arg(long, value_name = "IP")]
     ip: Option<String>,
-    /// The IPv6 address
+    /// Static IPv6 address
     #[arg(long, value_name = "IP")]
     ip6: Option<String>,
-    /// The MAC address
+    /// Static MAC address
     #[arg(long, value_name = "MAC")]
     mac_address: Option<String>,
-    /// A name by which the network's other endpoints find it, too (networks with -o names=true)
+    /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
-    /// The link's name in the namespace
+    /// Interface name inside the namespace
     #[arg(long, value_name = "NAME")]
     ifname: Option<String>,
-    /// A port of this host that leads to the namespace, on an overlay
+    /// Publish a port on this host (overlay networks only)
     #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
     publish: Vec<PublishedPorts>,
-    /// The network's name or identifier
+    /// Network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
-    /// A name of `run` or of `ip netns`, a pid, or the path of a namespace
+    /// Sandbox name, `ip netns` name, process ID or path to a network namespace
     #[arg(add = crate::complete::running_sandboxes())]
     target: String,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DisconnectArgs {
-    /// The network's name or identifier
+    /// Network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
-    /// A name of `run` or of `ip netns`, a pid, the path of a namespace, or an endpoint
+    /// Sandbox name, `ip netns` name, process ID, path to a network namespace or endpoint ID
     #[arg(add = crate::complete::running_sandboxes())]
     target: String,
 }

@@ -8,49 +8,49 @@ use api::call;
 use model::NetworkSpec;
 
 #[derive(Debug, clap::Args)]
-#[command(after_long_help = options::help())]
 pub(crate) struct Args {
-    /// The driver: macvlan, ipvlan or overlay
+    /// Network driver: macvlan, ipvlan or overlay
     #[arg(short, long, default_value = "macvlan")]
     driver: String,
-    /// A subnet, such as 192.168.1.0/24 or fd00:1::/64
+    /// Subnet in CIDR notation, such as `192.168.1.0/24` or `fd00:1::/64`
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     subnet: Vec<String>,
-    /// The gateway of a subnet
+    /// Default gateway for a subnet
     #[arg(long, value_name = "IP", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// The part of a subnet that dynamic addresses come from: a prefix, or first-last
+    /// Allocate IP addresses from this part of the subnet, given as a CIDR block or as `FIRST-LAST`. On a LAN, choose a
+    /// range outside your DHCP pool
     #[arg(long, value_name = "RANGE", value_delimiter = ',')]
     ip_range: Vec<String>,
-    /// An address in use elsewhere; never given out
+    /// Reserve an IP address so that it is never assigned to a container
     #[arg(long, value_name = "NAME=IP")]
     aux_address: Vec<String>,
-    /// Give out IPv6 addresses
+    /// Enable IPv6 (implied by an IPv6 subnet)
     #[arg(long)]
     ipv6: bool,
-    /// Isolated: no gateway, no default route. On macvlan and ipvlan with a parent that is all: a container that may
-    /// set its own routes (CAP_NET_ADMIN) can still leave by the LAN's router
+    /// Give containers no gateway or default route. This is not a firewall: on a macvlan or ipvlan network, a container
+    /// with `CAP_NET_ADMIN` can still add its own route through the LAN's router
     #[arg(long)]
     internal: bool,
-    /// A label, for filters
+    /// Set a label on the network
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// A driver option; `--help` lists them
+    /// Set a network option (`--help` lists them)
     #[arg(short, long = "opt", value_name = "KEY=VALUE", value_parser = DriverOptionParser,
         hide_possible_values = true)]
     opt: Vec<String>,
-    /// Print what would be done, as commands of iproute2
+    /// Print the equivalent iproute2 commands without creating the network
     #[arg(long)]
     dry_run: bool,
-    /// What people try first.
+    /// Not supported; use `-o parent=INTERFACE`
     #[arg(long, hide = true)]
     parent: Option<String>,
-    /// The network's name
+    /// Network name
     name: String,
 }
 
 impl Args {
-    fn spec(&self) -> Result<NetworkSpec, Error> {
+    pub(crate) fn spec(&self) -> Result<NetworkSpec, Error> {
         Ok(NetworkSpec {
             name: self.name.clone(),
             driver: self.driver.clone(),
@@ -68,7 +68,7 @@ impl Args {
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     if let Some(parent) = &args.parent {
-        let expected = format!("it is an option of the driver: write -o parent={parent}");
+        let expected = format!("the parent interface is a network option; hint: use -o parent={parent}");
         return Err(Error::Value { what: "--parent", text: parent.clone(), expected });
     }
     let spec = args.spec()?;

@@ -8,17 +8,17 @@ use api::call;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// json, or a template such as '{{.Id}}'
+    /// Output format: `json` or a template such as `'{{.Id}}'`
     #[arg(short, long, value_name = "FORMAT", default_value = "json", value_parser = format)]
     format: Format,
-    /// Names or identifiers
+    /// Network names or IDs
     #[arg(required = true, value_name = "NETWORK", add = crate::complete::networks())]
     networks: Vec<String>,
 }
 
 fn format(text: &str) -> Result<Format, String> {
     match text.parse() {
-        Ok(Format::Table) | Err(_) => Err("json or a template such as '{{.Id}}' expected".into()),
+        Ok(Format::Table) | Err(_) => Err("expected json or a template such as '{{.Id}}'".into()),
         format => format,
     }
 }

@@ -17,16 +17,21 @@ pub(crate) enum Command {
     /// List networks
     #[command(visible_alias = "list")]
     Ls(ls::Args),
-    /// Print all about networks
+    /// Show detailed information about one or more networks
     Inspect(inspect::Args),
-    /// Remove networks
+    /// Remove one or more networks
     #[command(visible_alias = "remove", alias = "delete")]
     Rm(rm::Args),
-    /// Remove all networks without endpoints
+    /// Remove all unused networks
+    ///
+    /// A network is unused if it has no endpoints and no Docker or Podman network refers to it.
     Prune(prune::Args),
-    /// Attach a namespace to a network
+    /// Connect a sandbox or network namespace to a network
+    ///
+    /// This adds an interface to the target. It does not change the target's `/etc/resolv.conf`. For a Docker or Podman
+    /// container, use `docker network connect` or `podman network connect` instead.
     Connect(connect::ConnectArgs),
-    /// Detach a namespace from a network
+    /// Disconnect a sandbox or network namespace from a network
     Disconnect(connect::DisconnectArgs),
 }
 

@@ -9,7 +9,7 @@ use std::io::{self, IsTerminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Do not ask first; without this, it asks on a terminal
+    /// Do not prompt for confirmation (the prompt appears only in a terminal)
     #[arg(short, long)]
     force: bool,
 }
@@ -19,7 +19,7 @@ fn is_meant() -> bool {
     if !io::stdin().is_terminal() {
         return true;
     }
-    eprint!("This removes every network that has no endpoints. Continue? [y/N] ");
+    eprint!("This will remove all unused networks. Continue? [y/N] ");
     let mut answer = String::new();
     // Without an answer it was not meant.
     let _ = io::stdin().read_line(&mut answer);
@@ -34,6 +34,6 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     if !removed.is_empty() {
         output::line(&format!("Deleted Networks:\n{}", removed.join("\n")))?;
     }
-    kept.iter().for_each(|reason| output::warn(&format!("kept: {reason}")));
+    kept.iter().for_each(|reason| output::warn(&format!("skipped: {reason}")));
     Ok(0)
 }

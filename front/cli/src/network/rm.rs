@@ -7,10 +7,10 @@ use api::call;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Remove also what a network of Docker's stands on
+    /// Remove the network even if Docker uses it
     #[arg(short, long)]
     force: bool,
-    /// Names or identifiers
+    /// Network names or IDs
     #[arg(required = true, value_name = "NETWORK", add = crate::complete::networks())]
     networks: Vec<String>,
 }

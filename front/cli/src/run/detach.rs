@@ -30,7 +30,7 @@ enum Outcome {
 
 /// Starts the monitor, waits until the command begins, and prints the sandbox's identifier.
 pub(crate) fn start(job: &Job, command: &[OsString]) -> Result<u8, Error> {
-    let failed = |source| Error::Process { operation: "start the process's monitor".into(), source };
+    let failed = |source| Error::Process { operation: "start the monitor process".into(), source };
     let mut copy = myself();
     copy.arg(ROLE).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut monitor = copy.spawn().map_err(failed)?;
@@ -48,7 +48,7 @@ pub(crate) fn start(job: &Job, command: &[OsString]) -> Result<u8, Error> {
             output::complain(&line);
             Ok(code)
         }
-        Err(_) => Err(failed(io::Error::other("it ended without a word"))),
+        Err(_) => Err(failed(io::Error::other("the process exited unexpectedly"))),
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn main() -> ExitCode {
     let mut input = Vec::new();
     let given = io::stdin().read_to_end(&mut input).ok().and_then(|_| from_input(&input));
     let Some((job, command)) = given else {
-        output::complain("this is a part of `trunkline run --detach`, not a command");
+        output::complain("this command is for internal use by `trunkline run --detach`");
         return ExitCode::from(2);
     };
     // A session of its own: the end of the terminal that `run` was typed on is not its concern.
@@ -94,7 +94,8 @@ pub(crate) fn main() -> ExitCode {
 
 fn monitor(job: &Job, command: &[OsString]) -> Result<u8, Error> {
     let log = open_log(job.request.log.as_deref().unwrap_or(Path::new("/dev/null")))?;
-    let failed = |source| Error::Process { operation: "make the command's terminal and streams".into(), source };
+    let failed =
+        |source| Error::Process { operation: "set up the command's terminal and standard streams".into(), source };
     let mut terminal = None;
     let mut kept_input = None;
     let streams = if job.setup.terminal {

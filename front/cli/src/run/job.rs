@@ -67,7 +67,7 @@ impl User {
 /// Reads `-e KEY=VALUE` and `-e KEY`, which passes on the variable of here, if it is set, as Docker does.
 pub(crate) fn environment(texts: &[String]) -> Result<Vec<(String, Option<String>)>, Error> {
     let read = |text: &String| match text.split_once('=') {
-        Some(("", _)) => Err(Error::Value { what: "env", text: text.clone(), expected: "KEY=VALUE expected".into() }),
+        Some(("", _)) => Err(Error::Value { what: "env", text: text.clone(), expected: "expected KEY=VALUE".into() }),
         Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned()))),
         None => Ok((text.clone(), std::env::var(text).ok())),
     };

@@ -83,7 +83,7 @@ pub(crate) fn launch(job: &Job, command: &[OsString], streams: Streams) -> Resul
     let mut waiting = Waiting { child, control: UnixStream::from(control) };
     match waiting.line().map_err(failed)?.as_str() {
         READY => Ok(waiting),
-        "" => Err(failed(io::Error::other("it ended before it was ready"))),
+        "" => Err(failed(io::Error::other("the process exited during setup"))),
         reason => Err(Error::Preparation(reason.to_owned())),
     }
 }

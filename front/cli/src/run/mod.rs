@@ -33,54 +33,57 @@ use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Keep standard input open where nobody is attached to it
+    /// Keep standard input open even when detached
     #[arg(short, long)]
     interactive: bool,
-    /// Give the command a terminal: yours, or with --detach one of its own
+    /// Allocate a pseudo-terminal when detached (a foreground command uses your terminal)
     #[arg(short, long)]
     tty: bool,
-    /// Run in the background, print the identifier; `logs` shows the output
+    /// Run in the background and print the sandbox ID
     #[arg(short, long)]
     detach: bool,
-    /// Remove the process from the list when it ends
+    /// Remove the sandbox when the command exits
     #[arg(long)]
     rm: bool,
-    /// A network to attach to; several give eth0, eth1 … The flags for addresses mean the first
+    /// Network to connect to. Repeat to add more interfaces (eth0, eth1 and so on). Address, alias and port flags apply
+    /// to the first network
     #[arg(long, visible_alias = "net", value_name = "NETWORK", add = crate::complete::networks())]
     network: Vec<String>,
-    /// The IPv4 address
+    /// Static IPv4 address
     #[arg(long, value_name = "IP")]
     ip: Option<String>,
-    /// The IPv6 address
+    /// Static IPv6 address
     #[arg(long, value_name = "IP")]
     ip6: Option<String>,
-    /// The MAC address
+    /// Static MAC address
     #[arg(long, value_name = "MAC")]
     mac_address: Option<String>,
-    /// A name; one is made up if none is given
+    /// Sandbox name (generated if omitted)
     #[arg(long)]
     name: Option<String>,
-    /// A name by which the first network's other endpoints find it, too (networks with -o names=true)
+    /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     network_alias: Vec<String>,
-    /// A name server for the command's /etc/resolv.conf
+    /// DNS server to list in the sandbox's `/etc/resolv.conf`
     #[arg(long, value_name = "IP")]
     dns: Vec<std::net::IpAddr>,
-    /// A variable of the command's environment; without a value, it is taken from here
+    /// Set an environment variable, or pass on its current value if you give only the name
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// The user, and group, of the command, which then gets of your environment only what --env names
+    /// Run as this user and group. The command inherits only `PATH`, `TERM`, the locale and variables passed with
+    /// `--env`
     #[arg(short, long, value_name = "USER[:GROUP]")]
     user: Option<String>,
-    /// The command's directory
+    /// Working directory for the command
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<PathBuf>,
-    /// A port of this host that leads to the command, on an overlay
+    /// Publish a port on this host (overlay networks only)
     #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
     publish: Vec<PublishedPorts>,
+    /// Not supported; the command uses the host's file system
     #[arg(short, long, hide = true)]
     volume: Vec<String>,
-    /// The command and its arguments
+    /// Command to run, followed by its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -94,7 +97,7 @@ impl Args {
     /// The endpoints asked for. Docker's word for none is `none`.
     fn endpoints(&self) -> Result<Vec<EndpointSpec>, Error> {
         if self.network.iter().any(|network| network == "host") {
-            let expected = "this host's own network needs no `trunkline run`: start the command by itself".into();
+            let expected = "host networking is not supported; hint: run the command without `trunkline run`".into();
             return Err(Error::Value { what: "--network", text: "host".into(), expected });
         }
         let networks = self.network.iter().filter(|network| *network != "none");
@@ -114,7 +117,7 @@ impl Args {
                 if let Some((what, value)) =
                     given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string())))
                 {
-                    let expected = "it needs a network: add --network NAME".into();
+                    let expected = "no network specified; hint: add --network NAME".into();
                     return Err(Error::Value { what, text: value, expected });
                 }
             }
@@ -125,7 +128,7 @@ impl Args {
     /// A flag that `docker run` has and that has no meaning here.
     fn refuse_volumes(&self) -> Result<(), Error> {
         let Some(text) = self.volume.first().cloned() else { return Ok(()) };
-        let expected = "leave it out: the command sees this host's files".into();
+        let expected = "volumes are not supported; hint: omit the flag; the command uses the host's file system".into();
         Err(Error::Value { what: "--volume", text, expected })
     }
 

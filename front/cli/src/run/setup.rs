@@ -30,7 +30,7 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let number = text(arguments.next()).and_then(|t| t.parse::<RawFd>().ok()).filter(|n| *n > 2);
     let setup = text(arguments.next()).and_then(|t| serde_json::from_str::<Setup>(&t).ok());
     let (Some(number), Some(setup), Some(program)) = (number, setup, arguments.next()) else {
-        output::complain("this is a part of `trunkline run`, not a command");
+        output::complain("this command is for internal use by `trunkline run`");
         return ExitCode::from(2);
     };
     // SAFETY: `launch` made this descriptor for us alone and passed its number; nothing else in this
@@ -48,7 +48,7 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     if let Some(text) = name_servers(&servers).filter(|_| !servers.is_empty())
         && let Err(error) = resolv_conf(&setup, &text)
     {
-        output::complain(&format!("cannot set the name servers in {RESOLV_CONF}: {error}"));
+        output::complain(&model::ErrorCode::IoError.annotate(&format!("failed to write {RESOLV_CONF}: {error}")));
         return ExitCode::from(1);
     }
     let error = match become_user(&setup) {
@@ -72,21 +72,23 @@ fn leave(control: &mut UnixStream) -> Option<Vec<IpAddr>> {
 /// The namespaces and what is in them.
 fn prepare(setup: &Setup) -> Result<(), String> {
     let failed =
-        |what: &'static str| move |error: rustix::io::Errno| format!("cannot {what}: {}", io::Error::from(error));
-    close_the_rest().map_err(|error| format!("cannot close inherited files: {error}"))?;
+        |what: &'static str| move |error: rustix::io::Errno| format!("failed to {what}: {}", io::Error::from(error));
+    close_the_rest().map_err(|error| format!("failed to close inherited files: {error}"))?;
     if setup.session {
         rustix::process::setsid().map_err(failed("start a session"))?;
     }
     if setup.terminal {
-        let terminal = terminal::ours().ok_or("cannot take the terminal: there is none")?;
-        rustix::process::ioctl_tiocsctty(terminal).map_err(failed("take the terminal"))?;
+        let terminal = terminal::ours().ok_or("failed to set the controlling terminal: no terminal found")?;
+        rustix::process::ioctl_tiocsctty(terminal).map_err(failed("set the controlling terminal"))?;
     }
     // SAFETY: neither flag concerns the descriptor table, which is what makes unshare(2) unsafe; and
     // no other thread runs.
     let unshared = unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNET | UnshareFlags::NEWNS) };
     unshared.map_err(|error| match error {
-        rustix::io::Errno::PERM => "cannot make a network namespace: Operation not permitted; run as root".into(),
-        _ => failed("make a network namespace")(error),
+        rustix::io::Errno::PERM => {
+            "failed to create a network namespace: Operation not permitted; hint: run the command with sudo".into()
+        }
+        _ => failed("create a network namespace")(error),
     })?;
     // Mounts of the host go on to appear here; ours stay here.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)
@@ -95,9 +97,9 @@ fn prepare(setup: &Setup) -> Result<(), String> {
     // As in Docker's containers: ping needs neither a set-uid program nor a capability. It goes without where /proc/sys
     // cannot be written.
     let _ = std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647");
-    loopback_up().map_err(|error| format!("cannot bring lo up: {error}"))?;
+    loopback_up().map_err(|error| format!("failed to bring up the loopback interface: {error}"))?;
     if let Some(text) = name_servers(&setup.dns) {
-        resolv_conf(setup, &text).map_err(|error| format!("cannot set the name servers in {RESOLV_CONF}: {error}"))?;
+        resolv_conf(setup, &text).map_err(|error| format!("failed to write {RESOLV_CONF}: {error}"))?;
     }
     Ok(())
 }
@@ -218,18 +220,16 @@ fn become_user(setup: &Setup) -> Result<(), crate::error::Error> {
     if let Some(User { uid, gid, groups, .. }) = &setup.user {
         let groups: Vec<Gid> = groups.iter().map(|g| Gid::from_raw(*g)).collect();
         let (uid, gid) = (Uid::from_raw(*uid), Gid::from_raw(*gid));
-        leave_keyring().map_err(|source| crate::error::Error::Process {
-            operation: "give the command a keyring of its own".into(),
-            source,
-        })?;
+        leave_keyring()
+            .map_err(|source| crate::error::Error::Process { operation: "create a session keyring".into(), source })?;
         rustix::thread::set_thread_groups(&groups).map_err(failed("set the command's groups".into()))?;
         rustix::thread::set_thread_res_gid(gid, gid, gid).map_err(failed("set the command's group".into()))?;
         rustix::thread::set_thread_res_uid(uid, uid, uid).map_err(failed("set the command's user".into()))?;
         // No set-uid program leads back.
-        rustix::thread::set_no_new_privs(true).map_err(failed("give up new privileges".into()))?;
+        rustix::thread::set_no_new_privs(true).map_err(failed("set no_new_privs".into()))?;
     }
     if let Some(directory) = &setup.directory {
-        rustix::process::chdir(directory).map_err(failed(format!("go to the directory {}", directory.display())))?;
+        rustix::process::chdir(directory).map_err(failed(format!("change directory to {}", directory.display())))?;
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ pub(crate) fn foreground(job: &Job, command: &[OsString]) -> Result<u8, Error> {
     let Some(ours) = terminal::ours().filter(|_| job.setup.terminal) else {
         return supervise(job, command, Streams::inherited(), None, |_| {});
     };
-    let failed = failed("make the command's terminal");
+    let failed = failed("allocate a pseudo-terminal");
     let opened = Terminal::in_place_of(ours, job.setup.user.as_ref().map(|user| user.uid));
     let (terminal, streams) =
         opened.and_then(|(terminal, theirs)| Ok((terminal, Streams::on_terminal(&theirs)?))).map_err(failed)?;

@@ -16,7 +16,7 @@ fn find(text: &str, passwd: &str, group: &str) -> Result<User, Error> {
     let number: Option<u32> = user.parse().ok();
     let entry = lines(passwd).find(|f| f.first() == Some(&user) || (number.is_some() && field(f, 2) == number));
     let uid = number.or_else(|| entry.as_ref().and_then(|f| field(f, 2)));
-    let uid = uid.ok_or_else(|| wrong("/etc/passwd has no such user; use a number"))?;
+    let uid = uid.ok_or_else(|| wrong("no such user in /etc/passwd; hint: use a numeric UID"))?;
     let gid = match explicit_group {
         // A number without an entry has a group of its own, as users mostly have. Docker takes root's group there,
         // which on a host opens what root shares with it: the API's socket is root's by default.
@@ -25,7 +25,7 @@ fn find(text: &str, passwd: &str, group: &str) -> Result<User, Error> {
             .parse()
             .ok()
             .or_else(|| lines(group).find(|f| f.first() == Some(&name)).and_then(|f| field(&f, 2)))
-            .ok_or_else(|| wrong("/etc/group has no such group; use a number"))?,
+            .ok_or_else(|| wrong("no such group in /etc/group; hint: use a numeric GID"))?,
     };
     let name = entry.as_ref().and_then(|f| f.first().copied());
     let member = |f: &Vec<&str>| name.is_some_and(|name| f.get(3).is_some_and(|m| m.split(',').any(|m| m == name)));

@@ -168,3 +168,14 @@ fn a_dhcp_server_needs_no_subnet() {
     let spec = with(r#""ipam": {"type": "dhcp"}"#).unwrap();
     assert!(spec.subnets.is_empty() && spec.options["dhcp"] == "true", "{spec:?}");
 }
+
+#[test]
+fn dns_option_is_independent_of_the_standard_dns_key() {
+    let is_enabled = |options: &str| {
+        let keys = r#""ipam": {"type": "dhcp"}, "dns": {"nameservers": ["192.0.2.53"]}"#;
+        with(&format!(r#"{keys}, "options": {options}"#)).unwrap().resolve().unwrap().settings.names
+    };
+    assert!(is_enabled(r#"{"dns": "true"}"#));
+    assert!(is_enabled(r#"{"names": "true"}"#));
+    assert!(!is_enabled("{}"));
+}

@@ -32,14 +32,14 @@ pub fn advertise(text: &str) -> Result<Advertise, String> {
     if let Ok(address) = bare(text).parse::<IpAddr>() {
         return match address.is_unspecified() || address.is_multicast() {
             true => {
-                Err(format!("{address} is no address that others can send to: give one of this host's, or its link"))
+                Err(format!("{address} is not a unicast address; hint: use an IP address or interface of this host"))
             }
             false => Ok(Advertise::Address(address)),
         };
     }
     match text.parse() {
         Ok(link) => Ok(Advertise::Link(link)),
-        Err(_) => Err(format!("{text:?} is neither an address nor a link's name")),
+        Err(_) => Err(format!("{text:?} is not a valid IP address or interface name")),
     }
 }
 
@@ -53,7 +53,7 @@ pub fn bind(text: &str) -> Result<Bind, String> {
     }
     match text.parse::<SocketAddr>() {
         Ok(address) => Ok(Bind { address: address.ip(), port: Some(address.port()) }),
-        Err(_) => Err(format!("{text:?} is no address: IP, IP:PORT or [IPV6]:PORT expected")),
+        Err(_) => Err(format!("{text:?} is not a valid listen address; hint: use IP, IP:PORT or [IPV6]:PORT")),
     }
 }
 
@@ -63,7 +63,7 @@ pub fn bind(text: &str) -> Result<Bind, String> {
 /// What is wrong, in words.
 pub fn listener(text: &str) -> Result<SocketAddr, String> {
     let whole = if text.starts_with(':') { format!("[::]{text}") } else { text.to_owned() };
-    whole.parse().map_err(|_| format!("{text:?} is no address to listen on: IP:PORT or [IPV6]:PORT expected"))
+    whole.parse().map_err(|_| format!("{text:?} is not a valid listen address; hint: use IP:PORT or [IPV6]:PORT"))
 }
 
 /// An address without the brackets of a URL.

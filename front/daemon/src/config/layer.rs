@@ -10,64 +10,65 @@ pub struct Flags {
     /// The store.
     #[command(flatten)]
     pub store: StoreFlags,
-    /// The address that other hosts send to, or the link that has it [env: TRUNKLINE_ADVERTISE] [default: the source
-    /// address of the route to the store]
-    #[arg(long, value_name = "LINK|IP", help_heading = "Hosts that share a store")]
+    /// IP address that other hosts use to reach this host, or the interface that has this address [env:
+    /// TRUNKLINE_ADVERTISE] [default: the source address of the route to the store]
+    #[arg(long, value_name = "INTERFACE|IP", help_heading = "Cluster options")]
     pub advertise: Option<String>,
-    /// Where the gossip listens, TCP and UDP [env: TRUNKLINE_BIND] [default: port 7946 of the advertised address]
-    #[arg(long, value_name = "IP[:PORT]", help_heading = "Hosts that share a store")]
+    /// Listen address for gossip (TCP and UDP). Requires a shared store [env: TRUNKLINE_BIND] [default: port 7946 on
+    /// the advertised address]
+    #[arg(long, value_name = "IP[:PORT]", help_heading = "Cluster options")]
     pub bind: Option<String>,
-    /// Members of the gossip to join [env: TRUNKLINE_JOIN] [default: the hosts that the store knows]
-    #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',', help_heading = "Hosts that share a \
-        store")]
+    /// Hosts to contact when joining the gossip cluster. Requires a shared store [env: TRUNKLINE_JOIN] [default: the
+    /// hosts registered in the store]
+    #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub join: Option<Vec<String>>,
-    /// A file of the gossip's keys: a JSON array of base64, the one in use first, as Serf keeps it [env:
-    /// TRUNKLINE_KEYRING]
-    #[arg(long, value_name = "FILE", help_heading = "Hosts that share a store")]
+    /// File with gossip encryption keys in Serf format: a JSON array of base64 keys, primary key first. The keys do not
+    /// encrypt container traffic. Requires a shared store [env: TRUNKLINE_KEYRING]
+    #[arg(long, value_name = "FILE", help_heading = "Cluster options")]
     pub keyring: Option<PathBuf>,
-    /// This host's name among them, unique [env: TRUNKLINE_HOST_NAME] [default: the machine's]
-    #[arg(long, value_name = "NAME", help_heading = "Hosts that share a store")]
+    /// Name of this host, which must be unique in the cluster [env: TRUNKLINE_HOST_NAME] [default: the system hostname]
+    #[arg(long, value_name = "NAME", help_heading = "Cluster options")]
     pub host_name: Option<String>,
-    /// Subnets in which networks that other hosts made with host_access may give this host addresses, though it has
-    /// none there itself [env: TRUNKLINE_HOST_ACCESS]
-    #[arg(long, value_name = "PREFIX", num_args = 1.., value_delimiter = ',', help_heading = "Hosts that share a \
-        store")]
+    /// Additional subnets in which this host may be assigned a host access IP address. Applies to networks that other
+    /// hosts created with `-o host_access=true`. Subnets that this host is already on are always allowed [env:
+    /// TRUNKLINE_HOST_ACCESS]
+    #[arg(long, value_name = "CIDR", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub host_access: Option<Vec<String>>,
-    /// Where the range of the bridge by which overlays' containers leave comes from [env: TRUNKLINE_EGRESS_POOL]
-    /// [default: the last free one of Docker's pools]
-    #[arg(long, value_name = "PREFIX")]
+    /// IPv4 address pool for the overlay egress (NAT) bridge, /28 or larger [env: TRUNKLINE_EGRESS_POOL] [default: the
+    /// last free subnet in Docker's default address pools]
+    #[arg(long, value_name = "CIDR")]
     pub egress_pool: Option<String>,
-    /// Serve metrics for Prometheus on this TCP address, too [env: TRUNKLINE_METRICS]
+    /// TCP listen address for Prometheus metrics. Metrics are always available on the API socket [env:
+    /// TRUNKLINE_METRICS]
     #[arg(long, value_name = "IP:PORT")]
     pub metrics: Option<String>,
-    /// Addresses of this host at which `trunkline dns` answers the host itself and its LAN, on port 53 unless another
-    /// is given [env: TRUNKLINE_DNS_LISTEN] [default: none]
+    /// Additional addresses on which the DNS server listens, so that this host or your LAN can resolve container names.
+    /// The port defaults to 53 [env: TRUNKLINE_DNS_LISTEN]
     #[arg(long, value_name = "IP[:PORT]", num_args = 1.., value_delimiter = ',')]
     pub dns_listen: Option<Vec<String>>,
-    /// Be Docker's plugins trunkline-macvlan, -ipvlan, -overlay and trunkline, with their sockets in this directory,
-    /// which is /run/docker/plugins for Docker to find them [env: TRUNKLINE_DOCKER_PLUGINS]
+    /// Directory in which to create the Docker plugin sockets, normally `/run/docker/plugins`. Not needed when systemd
+    /// provides the sockets [env: TRUNKLINE_DOCKER_PLUGINS]
     #[arg(long, value_name = "DIR")]
     pub docker_plugins: Option<PathBuf>,
-    /// Docker's own socket, such as /run/docker.sock: Docker is asked there what its containers are called, so that
-    /// they have names in the name service [env: TRUNKLINE_DOCKER_SOCKET] [default: it is not asked]
+    /// Path to the Docker API socket, such as `/run/docker.sock`. The daemon uses it to look up container names for DNS
+    /// [env: TRUNKLINE_DOCKER_SOCKET]
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
-    /// The directory of what outlives a reboot [env: TRUNKLINE_STATE_DIR] [default: /var/lib/trunkline]
+    /// Directory for persistent state [env: TRUNKLINE_STATE_DIR] [default: /var/lib/trunkline]
     #[arg(long, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
-    /// The directory of what does not: socket, intents, logs and exit codes of `run` [env: TRUNKLINE_RUN_DIR]
+    /// Directory for runtime state, such as sockets and sandbox logs (cleared on reboot) [env: TRUNKLINE_RUN_DIR]
     /// [default: /run/trunkline]
     #[arg(long, value_name = "DIR")]
     pub run_dir: Option<PathBuf>,
-    /// The socket that everybody may open to read status, names and metrics, or none [env: TRUNKLINE_PUBLIC_SOCKET]
+    /// Path to the read-only API socket that all users can open, or `none` to disable it [env: TRUNKLINE_PUBLIC_SOCKET]
     /// [default: RUN_DIR/public.sock]
     #[arg(long, value_name = "PATH|none")]
     pub public_socket: Option<PathBuf>,
-    /// How the log is written: text or json [env: TRUNKLINE_LOG_FORMAT] [default: text]
+    /// Log format: `text` or `json` [env: TRUNKLINE_LOG_FORMAT] [default: text]
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// A TOML file with these settings, '_' for '-'; besides: socket, store_password, store_token [env:
-    /// TRUNKLINE_CONFIG]
+    /// Path to the configuration file; see trunkline.toml(5) [env: TRUNKLINE_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -75,33 +76,34 @@ pub struct Flags {
 /// The flags that name a store and what goes with it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct StoreFlags {
-    /// Where networks, endpoints and addresses are kept: redb:PATH, or shared with other hosts in etcd or Consul
-    /// (etcds://, consuls:// with TLS) [env: TRUNKLINE_STORE] [default: redb:STATE_DIR/trunkline.redb]
-    #[arg(long, value_name = "redb:PATH|etcd://H:P[,...]|consul://H:P[,...]")]
+    /// Store location: `redb:PATH` for the embedded store, or `etcd://HOST:PORT` or `consul://HOST:PORT` for a shared
+    /// store. Separate multiple `HOST:PORT` pairs with commas. For TLS, use `etcds://` or `consuls://` [env:
+    /// TRUNKLINE_STORE] [default: redb:STATE_DIR/trunkline.redb]
+    #[arg(long, value_name = "URL", help_heading = "Store options")]
     pub store: Option<String>,
-    /// What the keys in a shared store begin with [env: TRUNKLINE_STORE_PREFIX] [default: trunkline/v1]
-    #[arg(long, value_name = "PREFIX")]
+    /// Key prefix in the shared store [env: TRUNKLINE_STORE_PREFIX] [default: trunkline/v1]
+    #[arg(long, value_name = "PREFIX", help_heading = "Store options")]
     pub store_prefix: Option<String>,
-    /// Certificates of the authorities that vouch for the store's servers, PEM [env: TRUNKLINE_STORE_CA] [default: the
-    /// machine's]
-    #[arg(long, value_name = "FILE")]
+    /// CA certificates for verifying the store's servers (PEM) [env: TRUNKLINE_STORE_CA] [default: the system CA
+    /// certificates]
+    #[arg(long, value_name = "FILE", help_heading = "Store options")]
     pub store_ca: Option<PathBuf>,
-    /// This host's certificate for the store's servers, PEM [env: TRUNKLINE_STORE_CERT]
-    #[arg(long, value_name = "FILE")]
+    /// TLS client certificate for the store (PEM) [env: TRUNKLINE_STORE_CERT]
+    #[arg(long, value_name = "FILE", help_heading = "Store options")]
     pub store_cert: Option<PathBuf>,
-    /// Its key, PEM [env: TRUNKLINE_STORE_KEY]
-    #[arg(long, value_name = "FILE")]
+    /// Private key for the TLS client certificate (PEM) [env: TRUNKLINE_STORE_KEY]
+    #[arg(long, value_name = "FILE", help_heading = "Store options")]
     pub store_key: Option<PathBuf>,
-    /// etcd's user; the password comes from the environment (TRUNKLINE_STORE_PASSWORD) or a file [env:
+    /// Username for etcd. Supply the password in a password file or in `TRUNKLINE_STORE_PASSWORD` [env:
     /// TRUNKLINE_STORE_USER]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "Store options")]
     pub store_user: Option<String>,
-    /// A file with etcd's password [env: TRUNKLINE_STORE_PASSWORD_FILE]
-    #[arg(long, value_name = "FILE")]
+    /// File that contains the etcd password [env: TRUNKLINE_STORE_PASSWORD_FILE]
+    #[arg(long, value_name = "FILE", help_heading = "Store options")]
     pub store_password_file: Option<PathBuf>,
-    /// A file with Consul's token, which may also come from the environment (TRUNKLINE_STORE_TOKEN) [env:
+    /// File that contains the Consul ACL token. Alternatively, set `TRUNKLINE_STORE_TOKEN` [env:
     /// TRUNKLINE_STORE_TOKEN_FILE]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Store options")]
     pub store_token_file: Option<PathBuf>,
 }
 
@@ -154,7 +156,7 @@ pub(super) struct Layer {
 /// A list, or a text with commas.
 fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "a text or a list of texts expected")]
+    #[serde(untagged, expecting = "expected a string or an array of strings")]
     enum Either {
         One(String),
         Many(Vec<String>),

@@ -65,15 +65,14 @@ pub(super) fn load(layers: &Layers) -> Result<Option<StoreConfig>, Error> {
         && servers.login.is_some()
         && place == COMMAND_LINE
     {
-        let reason = "a password there is seen by everybody who can list processes: give --store-user, and the \
-                      password in TRUNKLINE_STORE_PASSWORD or with --store-password-file";
+        let reason = "a password in the URL is visible to all users in the process list; hint: use --store-user with \
+                      --store-password-file or TRUNKLINE_STORE_PASSWORD";
         return Err(setting("store", place, reason.into()));
     }
     let (options, beside) = options(layers)?;
     match (address, beside) {
         (None | Some(Setting { value: Address::Redb(_), .. }), Some((name, place))) => {
-            let reason = "it is for a store that hosts share: give that, too, with --store etcd://HOST:PORT or \
-                          consul://HOST:PORT";
+            let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
             Err(setting(name, &place, reason.into()))
         }
         (address, _) => {
@@ -98,14 +97,10 @@ fn options(layers: &Layers) -> Result<(Options, Option<Written>), Error> {
     let key = file("store_key", |l| &l.store_key)?;
     match (&cert, &key) {
         (Some(cert), None) => {
-            return Err(setting(
-                "store_cert",
-                &cert.place,
-                "a certificate needs its key: give --store-key, too".into(),
-            ));
+            return Err(setting("store_cert", &cert.place, "the private key is missing; hint: set store_key".into()));
         }
         (None, Some(key)) => {
-            return Err(setting("store_key", &key.place, "a key needs its certificate: give --store-cert, too".into()));
+            return Err(setting("store_key", &key.place, "the certificate is missing; hint: set store_cert".into()));
         }
         _ => {}
     }
@@ -116,11 +111,11 @@ fn options(layers: &Layers) -> Result<(Options, Option<Written>), Error> {
         (Some(user), Some(password)) => Some((user.value.clone(), password.value.clone())),
         (None, None) => None,
         (Some(user), None) => {
-            let reason = "a user needs a password: give it in TRUNKLINE_STORE_PASSWORD or with --store-password-file";
+            let reason = "the password is missing; hint: set store_password_file or TRUNKLINE_STORE_PASSWORD";
             return Err(setting("store_user", &user.place, reason.into()));
         }
         (None, Some(password)) => {
-            let reason = "a password needs a user: give --store-user, too";
+            let reason = "the username is missing; hint: set store_user";
             return Err(setting("store_password", &password.place, reason.into()));
         }
     };
@@ -159,11 +154,11 @@ fn fits(address: &Address, layers: &Layers) -> Result<(), Error> {
         layers.get(|l| &l.store_token).map(|s| s.place).or(layers.get(|l| &l.store_token_file).map(|s| s.place));
     match (address, layers.get(|l| &l.store_user), token) {
         (Address::Consul(_), Some(user), _) => {
-            let reason = "Consul knows tokens, not users: give --store-token-file or TRUNKLINE_STORE_TOKEN";
+            let reason = "Consul does not support usernames; hint: set store_token_file or TRUNKLINE_STORE_TOKEN";
             Err(setting("store_user", &user.place, reason.into()))
         }
         (Address::Etcd(_), _, Some(place)) => {
-            let reason = "etcd knows users, not tokens: give --store-user and its password";
+            let reason = "etcd does not support tokens; hint: set store_user and store_password_file";
             Err(setting("store_token", &place, reason.into()))
         }
         _ => Ok(()),
@@ -197,6 +192,6 @@ fn prefix(text: &str) -> Result<String, String> {
     let fits = |part: &str| !part.is_empty() && !part.chars().any(|c| c.is_control() || c.is_whitespace());
     match bare.len() <= 256 && bare.split('/').all(fits) {
         true => Ok(bare.to_owned()),
-        false => Err(format!("{text:?} is no prefix of keys: parts with '/' between, such as trunkline/v1, expected")),
+        false => Err(format!("{text:?} is not a valid key prefix; hint: use a path such as trunkline/v1")),
     }
 }

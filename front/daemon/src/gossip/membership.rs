@@ -58,7 +58,7 @@ impl Membership {
         let secret = Secret::new(key);
         write(&self.secret, Some(secret.clone()));
         if let Some(Err(error)) = self.with(|transport| transport.set_secret(secret)) {
-            tracing::warn!(%error, "gossip: the store's key could not be taken up");
+            tracing::warn!(%error, "gossip: failed to apply the key from the store");
         }
     }
 
@@ -90,7 +90,7 @@ impl Membership {
 
     pub(crate) fn join(&self, addresses: &[String]) {
         if let Some(Err(error)) = self.with(|transport| transport.join(addresses)) {
-            tracing::warn!(%error, "gossip: the hosts that the store knows could not be joined");
+            tracing::warn!(%error, "gossip: failed to join the hosts listed in the store");
         }
     }
 
@@ -118,7 +118,7 @@ impl Membership {
     /// Tells all that a member will not come back.
     pub(crate) fn forget(&self, member: &str) {
         if let Some(Err(error)) = self.with(|transport| transport.force_leave(member, true)) {
-            tracing::debug!(member, %error, "gossip: nobody of this name to be forgotten");
+            tracing::debug!(member, %error, "gossip: failed to remove member");
         }
     }
 
@@ -128,7 +128,7 @@ impl Membership {
         let signed = self.secret().map(|secret| secret.seal(Purpose::Event, name.as_bytes(), payload));
         let payload = signed.as_deref().unwrap_or(payload);
         if let Some(Err(error)) = self.with(|transport| transport.user_event(name, payload, true)) {
-            tracing::debug!(name, %error, "gossip: an event was not told");
+            tracing::debug!(name, %error, "gossip: failed to broadcast event");
         }
     }
 
@@ -156,7 +156,7 @@ impl Membership {
         let signed = signed.map(|secret| secret.seal(Purpose::Answer, &query.payload, answer));
         let answer = signed.as_deref().unwrap_or(answer);
         if let Some(Err(error)) = self.with(|transport| transport.respond(query, answer)) {
-            tracing::debug!(query = query.name, %error, "gossip: a query was not answered");
+            tracing::debug!(query = query.name, %error, "gossip: failed to respond to query");
         }
     }
 
@@ -181,7 +181,7 @@ impl Membership {
         let answers = match self.with(|transport| transport.query(name, &question, &options))? {
             Ok(answers) => answers,
             Err(error) => {
-                tracing::warn!(query = name, %error, "gossip: nobody could be asked");
+                tracing::warn!(query = name, %error, "gossip: failed to send query");
                 return None;
             }
         };

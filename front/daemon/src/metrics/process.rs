@@ -35,20 +35,24 @@ pub(super) fn write(text: &mut Text) {
     let ticks = rustix::param::clock_ticks_per_second().max(1);
     #[allow(clippy::cast_precision_loss, reason = "seconds as Prometheus counts them")]
     let seconds = |count: u64| count as f64 / ticks as f64;
-    text.counter("process_cpu_seconds_total", "User and system CPU time.", seconds(stat.cpu_ticks));
+    text.counter("process_cpu_seconds_total", "Total user and system CPU time in seconds.", seconds(stat.cpu_ticks));
     let resident = stat.resident_pages * rustix::param::page_size() as u64;
-    text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
-    text.gauge("process_virtual_memory_bytes", "Virtual memory.", stat.virtual_bytes);
-    text.gauge("process_threads", "Threads.", stat.threads);
+    text.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
+    text.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", stat.virtual_bytes);
+    text.gauge("process_threads", "Number of OS threads.", stat.threads);
     let descriptors = fs::read_dir("/proc/self/fd").map(Iterator::count).unwrap_or_default();
-    text.gauge("process_open_fds", "Open file descriptors.", descriptors);
+    text.gauge("process_open_fds", "Number of open file descriptors.", descriptors);
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
-    text.gauge("process_max_fds", "Most open file descriptors.", limit);
+    text.gauge("process_max_fds", "Maximum number of open file descriptors.", limit);
     let uptime = fs::read_to_string("/proc/uptime").unwrap_or_default();
     if let Some(uptime) = uptime.split(' ').next().and_then(|up| up.parse::<f64>().ok()) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs_f64();
         let started = now - uptime + seconds(stat.started_ticks);
-        text.gauge("process_start_time_seconds", "Start time since 1970.", format!("{started:.2}"));
+        text.gauge(
+            "process_start_time_seconds",
+            "Process start time in seconds since the Unix epoch.",
+            format!("{started:.2}"),
+        );
     }
 }
 

@@ -35,7 +35,7 @@ impl Body for Patient {
         }
         let patience = self.patience;
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(patience)));
-        let late = || io::Error::new(ErrorKind::TimedOut, "the request's body did not arrive in time");
+        let late = || io::Error::new(ErrorKind::TimedOut, "timed out reading the request body");
         deadline.as_mut().poll(context).map(|()| Some(Err(late())))
     }
 

@@ -144,7 +144,7 @@ impl Waiting {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
+                    tracing::warn!(%error, "failed to accept a connection");
                     thread::sleep(PAUSE);
                 }
             }

@@ -40,11 +40,11 @@ fn what_is_null_is_empty() {
     }));
     assert_eq!(network.unwrap().spec.subnets, Vec::<String>::new());
     let lent = json!({ "IPv4Data": [{ "AddressSpace": "trunkline", "Pool": "0.0.0.0/0" }] });
-    assert!(asked(lent).unwrap_err().to_string().ends_with("to join it add -o network=NAME"));
+    assert!(asked(lent).unwrap_err().to_string().contains("add -o network=NAME"));
     let wrong = asked(json!({ "IPv4Data": [{ "Pool": "10.1.0.0" }] })).unwrap_err();
-    assert_eq!(wrong.to_string(), "Pool: \"10.1.0.0\" is no address with a prefix length");
+    assert_eq!(wrong.to_string(), "Pool: \"10.1.0.0\" is not a valid IP address in CIDR notation");
     let wrong = asked(json!({ "Options": { "com.docker.network.generic": { "parent": [] } } })).unwrap_err();
-    assert_eq!(wrong.to_string(), "option parent: a text is expected");
+    assert_eq!(wrong.to_string(), "option parent must be a string");
 }
 
 fn route(destination: &str, via: Option<&str>) -> Route {

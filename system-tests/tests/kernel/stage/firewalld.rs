@@ -152,7 +152,7 @@ pub(crate) fn beside_firewalld() {
         firewalld.must("--reload");
         await_event(&events, |event| *event == KernelEvent::RulesChanged);
         wait_until(|| !look(yard).missing.is_empty());
-        assert_eq!(look(yard).missing, ["an exception in the nftables chain inet firewalld filter_FORWARD"]);
+        assert_eq!(look(yard).missing, ["accept rule in nftables chain inet firewalld filter_FORWARD"]);
         for out in OUT {
             assert!(!answers(&yard.a, out), "{out} without an exception");
         }
@@ -198,7 +198,7 @@ pub(crate) fn beside_a_chain() {
         yard.run("nft add chain inet mine pass { policy drop ; }");
         assert!(!answers(&yard.a, OUT[0]));
         let missing = look(yard).missing;
-        assert_eq!(missing, ["an exception in the nftables chain inet mine pass"]);
+        assert_eq!(missing, ["accept rule in nftables chain inet mine pass"]);
         yard.unmasquerade();
         let plain = |rules: &str| rules.lines().filter(|line| !line.contains("counter")).collect::<Vec<_>>().join("\n");
         assert_eq!(plain(&yard.rules()), plain(&before));

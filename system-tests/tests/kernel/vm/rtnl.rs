@@ -27,7 +27,8 @@ fn every_kind_is_there() {
         let error = kernel.supports("nosuchkind").unwrap_err();
         assert_eq!(
             error.to_string(),
-            "try out nosuchkind links: this kernel has no nosuchkind links: modprobe nosuchkind"
+            "probe nosuchkind support: the kernel does not support nosuchkind interfaces; hint: load the module with \
+         `modprobe nosuchkind`"
         );
     });
 }

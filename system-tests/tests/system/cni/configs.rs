@@ -76,7 +76,7 @@ fn addresses_that_only_the_runtime_names() {
         rig.ask("STATUS", &with(&own, &json!({ "cniVersion": "1.1.0" }))).done();
         let c = Container::new("none");
         let (code, text) = rig.add(&c, &own).error();
-        assert!(code == 7 && text.contains("no address"), "{text}");
+        assert!(code == 7 && text.contains("static IPAM"), "{text}");
         let (code, text) = add_with(rig, &c, "IP=10.20.0.80", &with(&own, &json!({ "name": "bare" }))).error();
         assert!(code == 7 && text.contains("prefix length"), "{text}");
         containers.iter().for_each(|c| rig.del(c, &own).done());
@@ -180,7 +180,7 @@ fn what_no_pod_uses_gives_way_to_a_changed_configuration() {
         rig.trunkline("network create --subnet 10.21.0.0/24 -o parent=p0 hand");
         let (code, text) =
             rig.call("ADD", "c", &a.host.path(), "eth1", &with(&changed, &json!({ "name": "hand" }))).error();
-        assert!(code == 7 && text.contains("network hand is there already"), "{text}");
+        assert!(code == 7 && text.contains("[network_mismatch]"), "{text}");
     });
 }
 
@@ -228,11 +228,11 @@ fn what_is_refused_names_the_way() {
         let two = json!([{ "address": "10.20.0.90/24" }, { "address": "198.51.100.90/24" }]);
         for (ipam, word) in [
             (json!({ "type": "spiderpool" }), "ipam.subnet"),
-            (json!({ "type": "static", "addresses": two }), "second link"),
+            (json!({ "type": "static", "addresses": two }), "second interface"),
             (
                 json!({ "type": "host-local", "ranges": [[{ "subnet": "10.20.0.0/24" }],
                     [{ "subnet": "10.21.0.0/24" }]] }),
-                "second link",
+                "second interface",
             ),
         ] {
             let (code, text) = rig.add(&c, &config(rig, &json!({ "ipam": ipam }))).error();

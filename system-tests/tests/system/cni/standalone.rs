@@ -45,7 +45,9 @@ fn failed(output: &Output, version: &str) -> (u64, String) {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let told: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
     assert_eq!(told["cniVersion"], version);
-    (told["code"].as_u64().unwrap(), told["msg"].as_str().unwrap().to_owned())
+    // Join the two fields the way libcni does.
+    let details = told["details"].as_str().map(|details| format!("; {details}")).unwrap_or_default();
+    (told["code"].as_u64().unwrap(), told["msg"].as_str().unwrap().to_owned() + &details)
 }
 
 /// A daemon for one call: what it was told, once it has given this answer in pieces of that many bytes.
@@ -114,7 +116,8 @@ fn without_a_daemon() {
         for (verb, code) in [("ADD", 11), ("DEL", 11), ("CHECK", 11), ("GC", 11), ("STATUS", 50)] {
             let (told, text) = failed(&ask(&program, verb, &nowhere), "0.3.1");
             assert_eq!(told, code, "{verb}: {text}");
-            let expected = "cannot reach the daemon at /nowhere/s: No such file or directory; start it with";
+            let expected =
+                "failed to connect to the daemon at /nowhere/s: No such file or directory [daemon_unreachable]";
             assert!(text.starts_with(expected), "{text}");
         }
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -123,7 +126,7 @@ fn without_a_daemon() {
                 [("CNI_COMMAND", "DEL"), ("CNI_CONTAINERID", "c"), ("CNI_IFNAME", "eth0"), ("CNI_NETNS", gone)];
             let output = run(command(&program, &variables), nowhere.to_string().as_bytes());
             assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
-            assert!(String::from_utf8_lossy(&output.stderr).contains("it will find that c is gone"), "{output:?}");
+            assert!(String::from_utf8_lossy(&output.stderr).contains("cleanup of c until"), "{output:?}");
         }
     }
 }
@@ -174,7 +177,7 @@ fn what_is_no_answer_is_no_success() {
         }
         let daemon = Daemon::start(whole.as_bytes()[..20].to_vec(), 1000);
         let (code, text) = failed(&ask(&program, "STATUS", &daemon.configuration()), "0.4.0");
-        assert!(code == 50 && text.contains("ended the connection"), "{text}");
+        assert!(code == 50 && text.contains("[daemon_unreachable]"), "{text}");
     }
 }
 
@@ -191,18 +194,18 @@ fn large_and_wrong_configurations() {
         assert!(heard.ends_with(configuration.to_string().as_bytes()));
         configuration["more"] = "y".repeat(api::MAX_BODY).into();
         let (code, text) = failed(&ask(&program, "ADD", &configuration), "1.1.0");
-        assert!(code == 7 && text.contains("larger than 1048576 bytes"), "{text}");
+        assert!(code == 7 && text.contains("1048576 bytes"), "{text}");
         for wrong in ["", "{", "[]", r#"{"socket": 5}"#] {
             let output = run(command(&program, &[("CNI_COMMAND", "ADD")]), wrong.as_bytes());
             let (code, text) = failed(&output, "1.1.0");
-            assert!(code == 6 && text.starts_with("cannot read the network configuration: "), "{text}");
+            assert!(code == 6 && text.contains("[invalid_config]"), "{text}");
         }
         let long = json!({ "socket": format!("/{}", "s".repeat(200)) });
         let (code, text) = failed(&ask(&program, "ADD", &long), "1.1.0");
-        assert!(code == 11 && text.contains("too long for a socket"), "{text}");
+        assert!(code == 11 && text.contains("path too long"), "{text}");
         // What a configuration says is repeated as text.
         let (_, text) = failed(&ask(&program, "ADD", &json!({ "socket": "/\u{1b}[31m\"\n" })), "1.1.0");
-        assert!(text.starts_with("cannot reach the daemon at / [31m\" : "), "{text:?}");
+        assert!(text.starts_with("failed to connect to the daemon at / [31m\" : "), "{text:?}");
     }
 }
 
@@ -230,7 +233,9 @@ fn closed_streams() {
     let listener = UnixListener::bind(&socket).unwrap();
     listener.set_nonblocking(true).unwrap();
     let configuration = json!({ "socket": socket }).to_string();
-    for (closed, told) in [("<&-", "network configuration: it is closed"), (">&-", ""), ("2>&-", "it is closed")] {
+    for (closed, told) in
+        [("<&-", "network configuration: Bad file descriptor"), (">&-", ""), ("2>&-", "Bad file descriptor")]
+    {
         let mut shell = command(Path::new("/bin/sh"), &[("CNI_COMMAND", "ADD")]);
         shell.args(["-c", &format!("exec \"$0\" {closed}"), program]);
         let output = run(shell, configuration.as_bytes());

@@ -44,7 +44,7 @@ fn the_newest_version() {
     let (_, text) = rig.add(&c, &with(&config, &json!({ "cniVersion": "9.9.9" }))).error();
     let spoken = rig.ask("VERSION", &config).result()["supportedVersions"].clone();
     let spoken: Vec<&str> = spoken.as_array().unwrap().iter().filter_map(Value::as_str).collect();
-    assert_eq!(text, format!("incompatible CNI version 9.9.9: {} are supported", spoken.join(", ")));
+    assert!(text.contains("9.9.9") && text.contains(&spoken.join(", ")), "{text}");
     // Started by hand.
     let about = rig.call_with("", &[], &Value::Null);
     assert!(about.success && about.stdout.is_empty() && about.stderr.contains("trunkline-cni"), "{about:?}");
@@ -104,7 +104,7 @@ fn a_network_by_name() {
     let taken = address(&result);
     let taken = taken.split('/').next().unwrap();
     let refused = rig.daemon_cli(&format!("network connect --ip {taken} mcv {}", other.host.path().display()));
-    assert!(!refused.success() && refused.stderr.contains("in use"), "{refused}");
+    assert!(!refused.success() && refused.stderr.contains("[address_in_use]"), "{refused}");
     let routes = with(&config, &json!({ "ipam": { "routes": [{ "dst": "10.99.0.0/16" }] } }));
     rig.add(&other, &routes).result();
     let shown = other.ip("route");
@@ -148,7 +148,7 @@ fn a_definition_must_fit_the_network() {
         let other = with(&config, &more);
         let (code, text) = rig.call("ADD", "d", &c.host.path(), "eth1", &other).error();
         assert_eq!(code, 7, "{text}");
-        assert!(text.contains("network net1 is there already"), "{text}");
+        assert!(text.contains("[network_mismatch]"), "{text}");
         assert_eq!(rig.ask("STATUS", &other).error().0, 7);
     }
     rig.check(&c, &config, &result).done();
@@ -216,13 +216,13 @@ fn status() {
     rig.add(&c, &config).result();
     let (code, text) = rig.ask("STATUS", &config).error();
     assert_eq!(code, 50);
-    assert!(text.contains("no IPv4 address left"), "{text}");
+    assert!(text.contains("[pool_exhausted]"), "{text}");
     rig.del(&c, &config).done();
     rig.ask("STATUS", &config).done();
     lan.host.set_down("p0").unwrap();
     let (code, text) = rig.ask("STATUS", &config).error();
     assert_eq!(code, 51);
-    assert!(text.contains("p0 is down"), "{text}");
+    assert!(text.contains("[parent_down]") && text.contains("p0"), "{text}");
     lan.host.set_up("p0").unwrap();
     rig.ask("STATUS", &config).done();
     lan.host.delete("p0").unwrap();
@@ -231,7 +231,7 @@ fn status() {
     rig.daemon().stop().unwrap();
     let (code, text) = rig.ask("STATUS", &config).error();
     assert_eq!(code, 50);
-    assert!(text.contains("cannot reach the daemon"), "{text}");
+    assert!(text.contains("[daemon_unreachable]"), "{text}");
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn check_names_every_drift() {
         ("address del ADDRESS dev eth0", "address 10.20.0"),
         ("route del default", "route 0.0.0.0/0"),
         ("link set eth0 address 02:00:00:00:00:99", "02:00:00:00:00:99"),
-        ("link set eth0 down", "is down"),
+        ("link set eth0 down", "[interface_modified]"),
         ("link set eth0 name eth5", "eth5"),
     ] {
         let result = rig.add(&c, &config).result();
@@ -300,7 +300,7 @@ fn check_names_every_drift() {
     let result = rig.add(&c, &config).result();
     lan.host.set_down("p0").unwrap();
     let (code, text) = rig.check(&c, &config, &result).error();
-    assert_eq!((code, text.contains("p0 is down")), (101, true), "{text}");
+    assert_eq!((code, text.contains("[parent_down]")), (101, true), "{text}");
     lan.host.set_up("p0").unwrap();
     rig.check(&c, &config, &result).done();
     // The result that the runtime kept.

@@ -88,5 +88,5 @@ fn nothing_outlives_the_lab() {
 fn a_daemon_that_cannot_start_is_told_with_its_log() {
     let host = Host::new("docker-host").unwrap();
     let error = TestDaemon::start_program(&host, Path::new("/bin/false")).err().unwrap().to_string();
-    assert!(error.starts_with("the daemon /bin/false on docker-host ended with exit status: 1"), "{error}");
+    assert!(error.starts_with("daemon /bin/false on docker-host exited (exit status: 1"), "{error}");
 }

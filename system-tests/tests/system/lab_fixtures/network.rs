@@ -95,13 +95,13 @@ fn nothing_is_left_of_a_host() {
 fn a_refusal_names_the_object_and_the_kernels_reason() {
     let host = Host::new("h").unwrap();
     let error = host.add_address("eth7", "10.0.0.1/8").unwrap_err();
-    assert_eq!(error.to_string(), "host h has no link eth7");
+    assert_eq!(error.to_string(), "interface eth7 not found on host h");
     host.add_address("lo", "10.0.0.1/8").unwrap();
     let error = host.add_address("lo", "10.0.0.1/8").unwrap_err();
     assert_eq!(error.errno(), Some(17));
-    assert!(error.to_string().starts_with("cannot add address 10.0.0.1/8 to lo on h: File exists"), "{error}");
+    assert!(error.to_string().starts_with("failed to add address 10.0.0.1/8 to lo on h: File exists"), "{error}");
     let error = host.run("ping", ["-c", "1", "192.0.2.1"]).unwrap_err();
-    assert!(error.to_string().starts_with("`ping -c 1 192.0.2.1` on h ended with exit status: "), "{error}");
+    assert!(error.to_string().starts_with("`ping -c 1 192.0.2.1` on h failed (exit status: "), "{error}");
 }
 
 #[test]

@@ -53,7 +53,10 @@ fn macvlan_bridge_and_ipvlan_l2() {
     assert!(pair.inside("d1", "ip link show eth0").contains(&parent));
     pair.ping("d1", "192.168.1.254");
     pair.ping("d1", "192.168.1.30");
-    pair.refuse("run --rm --net=db_net --mac-address 02:00:00:00:00:01 busybox true", &["custom mac address"]);
+    pair.refuse(
+        "run --rm --net=db_net --mac-address 02:00:00:00:00:01 busybox true",
+        &["[unsupported]", "--mac-address"],
+    );
     pair.check();
     pair.docker("rm -f m1 m2 d1");
     pair.docker("network rm mcv macnet32 db_net");

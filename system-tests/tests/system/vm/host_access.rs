@@ -124,9 +124,9 @@ fn refused_where_it_cannot_work() {
     for mode in ["private", "vepa", "passthru"] {
         site.refuse(
             &format!("network create -d macvlan -o parent=eth0 -o macvlan_mode={mode} -o host_access=true n"),
-            &["option host_access needs macvlan_mode=bridge"],
+            &["[invalid_option]", "host_access", "macvlan_mode=bridge"],
         );
     }
-    site.refuse("network create -d macvlan -o host_access=true n", &["host_access needs a parent"]);
+    site.refuse("network create -d macvlan -o host_access=true n", &["[invalid_option]", "host_access", "-o parent="]);
     site.refuse("network create -d macvlan -o parent=eth0 -o host_access=maybe n", &["host_access", "true or false"]);
 }

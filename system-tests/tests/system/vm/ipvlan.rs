@@ -43,7 +43,7 @@ fn overlap_parent() {
     for options in ["-o ipvlan_mode=l3", "-o ipvlan_mode=l3s", "-o ipvlan_flag=private", "-o ipvlan_flag=vepa"] {
         site.refuse(
             &format!("network create -d ipvlan -o parent=di-dummy0.30 {options} --subnet 10.2.0.0/24 second"),
-            &["parent di-dummy0.30 cannot take ipvlan", "network first (ipvlan mode l2", "would switch the live ones"],
+            &["[parent_in_use]", "di-dummy0.30", "network first (ipvlan mode l2", "must use the same"],
         );
     }
     assert_eq!(settled(&ip(&sandbox, "-d link show eth0")), before);
@@ -68,7 +68,7 @@ fn overlap_parent_made_by_hand() {
     let site = Site::start(&host);
     site.refuse(
         "network create -d ipvlan -o parent=di-dummy0 --subnet 10.1.0.0/24 n",
-        &["parent di-dummy0 cannot carry ipvlan", "by-hand is on it already"],
+        &["[invalid_parent]", "di-dummy0", "by-hand"],
     );
     assert!(ip(&host, "-d link show by-hand").contains("ipvlan  mode l3 "));
     site.create("-d ipvlan -o parent=di-dummy0 -o ipvlan_mode=l3 --subnet 10.1.0.0/24 n");
@@ -239,7 +239,7 @@ fn l2_on_the_lan_with_the_parents_mac() {
     let sandbox = Host::new("sandbox").unwrap();
     site.refuse(
         &site.connect_line("l2", "--mac-address 02:00:00:00:00:01", &sandbox),
-        &["ipvlan interfaces do not support custom mac address assignment"],
+        &["[unsupported]", "--mac-address"],
     );
     site.ok(&site.connect_line("l2", "", &sandbox));
     assert_eq!(sandbox.mac("eth0").unwrap(), host.mac("eth0").unwrap());
@@ -315,7 +315,7 @@ fn names_on_ipvlan() {
     let _server = NameServer::start(&site.daemon, &[]).unwrap();
     let subnets = ["192.168.1.0/24", "fd00:1::/64"];
     for (mode, subnet) in ["l2", "l3", "l3s"].into_iter().flat_map(|mode| subnets.map(|subnet| (mode, subnet))) {
-        site.create(&format!("-d ipvlan -o parent=eth0 -o ipvlan_mode={mode} -o names=true --subnet {subnet} n"));
+        site.create(&format!("-d ipvlan -o parent=eth0 -o ipvlan_mode={mode} -o dns=true --subnet {subnet} n"));
         for name in ["a", "b"] {
             site.ok(&format!("run -d --net n --name {name} sleep 3600"));
         }

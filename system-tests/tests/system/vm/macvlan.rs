@@ -49,7 +49,7 @@ fn overlap_parent_passthru_first() {
     site.create("-d macvlan -o parent=dm-dummy0.40 -o macvlan_mode=passthru first");
     site.refuse(
         "network create -d macvlan -o parent=dm-dummy0.40 second",
-        &["parent dm-dummy0.40 cannot take macvlan", "network first (macvlan mode passthru)"],
+        &["[parent_in_use]", "dm-dummy0.40", "network first (macvlan mode passthru)"],
     );
     site.remove("first");
     assert_eq!(host.links().unwrap(), ["lo", "dm-dummy0"]);
@@ -62,7 +62,7 @@ fn overlap_parent_passthru_second() {
     site.create("-d macvlan -o parent=dm-dummy0.40 first");
     site.refuse(
         "network create -d macvlan -o parent=dm-dummy0.40 -o macvlan_mode=passthru second",
-        &["parent dm-dummy0.40 cannot take macvlan mode passthru", "network first"],
+        &["[parent_in_use]", "dm-dummy0.40", "macvlan mode passthru", "network first"],
     );
     assert!(site.has_link("dm-dummy0.40"));
 }
@@ -151,7 +151,7 @@ fn parent_down() {
     host.add_dummy("dummytap0").unwrap();
     let site = Site::start(&host);
     site.create("-d macvlan -o parent=dummytap0 --subnet 172.28.160.0/24 --gateway 172.28.160.1 down");
-    assert_eq!(site.degraded(), ["down parent dummytap0 is down: ip link set dummytap0 up"]);
+    assert_eq!(site.degraded(), ["down parent_down"]);
     let one = site.attach("down", "");
     let two = site.attach("down", "");
     assert!(default_routes(&one).starts_with("default via 172.28.160.1 dev eth0"));
@@ -222,13 +222,13 @@ fn passthru_mode() {
     let sandbox = Host::new("sandbox").unwrap();
     site.refuse(
         &site.connect_line("p", "--mac-address 02:00:00:00:00:01", &sandbox),
-        &["passthru endpoints have their parent's MAC"],
+        &["[unsupported]", "--mac-address"],
     );
     site.ok(&site.connect_line("p", "", &sandbox));
     assert_eq!(sandbox.mac("eth0").unwrap(), host.mac("eth0").unwrap());
     ping_both((&sandbox, "192.168.1.2"), (&other, "192.168.1.254"));
     let second = Host::new("second").unwrap();
-    site.refuse(&site.connect_line("p", "", &second), &["network p is passthru", "disconnect that one first"]);
+    site.refuse(&site.connect_line("p", "", &second), &["[parent_in_use]", "network p"]);
     site.check();
     site.disconnect("p", &sandbox);
     site.ok(&site.connect_line("p", "", &second));

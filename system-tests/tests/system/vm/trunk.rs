@@ -39,7 +39,7 @@ fn auto_trunk() {
     site.create("-d ipvlan -o parent=eth0.216 --subnet 192.168.216.0/24 i216");
     let shown = ip(&host, "-d link show eth0.215");
     assert!(shown.contains("eth0.215@eth0") && shown.contains("vlan protocol 802.1Q id 215"), "{shown}");
-    assert!(site.ok("parent ls").contains("made by trunkline"));
+    assert!(site.ok("parent ls").contains("created by trunkline"));
 
     let wire = switch.capture(&port).unwrap();
     let sandbox = site.attach("m215", "");
@@ -47,7 +47,7 @@ fn auto_trunk() {
     assert_eq!((echoes(&wire, &[(0x8100, 215)]), wire.count(is_echo)), (4, 4));
     site.check();
 
-    site.refuse("network rm m215", &["network m215 has active endpoints"]);
+    site.refuse("network rm m215", &["[network_in_use]", "m215"]);
     assert!(site.has_link("eth0.215"));
     site.disconnect("m215", &sandbox);
     site.remove("m215");
@@ -137,17 +137,17 @@ fn free_name() {
 
     let links = settled(&ip(&host, "-d link"));
     for (options, parts) in [
-        ("-o parent=bar -o link=eth0 -o vlan=42", ["bar exists but is no VLAN", "not VLAN 42 (802.1Q) on eth0"]),
-        ("-o parent=baz -o link=eth0 -o vlan=42", ["baz exists but is VLAN 41", "not VLAN 42 (802.1Q) on eth0"]),
-        ("-o parent=baz -o link=bar -o vlan=41", ["baz exists but is on another link", "VLAN 41 (802.1Q) on bar"]),
+        ("-o parent=bar -o link=eth0 -o vlan=42", ["[invalid_parent]", "not a VLAN", "VLAN 42 (802.1Q) on eth0"]),
+        ("-o parent=baz -o link=eth0 -o vlan=42", ["[invalid_parent]", "is VLAN 41", "VLAN 42 (802.1Q) on eth0"]),
+        ("-o parent=baz -o link=bar -o vlan=41", ["[invalid_parent]", "baz", "VLAN 41 (802.1Q) on bar"]),
         (
             "-o parent=baz -o link=eth0 -o vlan=41 -o vlan_protocol=802.1ad",
-            ["baz exists but is VLAN 41 (802.1Q)", "not VLAN 41 (802.1ad) on eth0"],
+            ["[invalid_parent]", "is VLAN 41 (802.1Q)", "VLAN 41 (802.1ad) on eth0"],
         ),
-        ("-o parent=foo -o link=eth0 -o vlan=41", ["foo exists but is VLAN 40", "not VLAN 41"]),
-        ("-o parent=eth0.4095", ["VLAN id must be between 1 and 4094", "4095"]),
-        ("-o parent=eth7.20", ["eth7", "was not found on this host"]),
-        ("-o parent=eth0:20", ["eth0:20", "link name"]),
+        ("-o parent=foo -o link=eth0 -o vlan=41", ["[invalid_parent]", "is VLAN 40", "VLAN 41"]),
+        ("-o parent=eth0.4095", ["[invalid_option]", "4094", "4095"]),
+        ("-o parent=eth7.20", ["[parent_not_found]", "eth7", "trunkline parent ls"]),
+        ("-o parent=eth0:20", ["[invalid_argument]", "eth0:20", "interface name"]),
     ] {
         site.refuse(&format!("network create -d macvlan {options} --subnet 10.9.0.0/24 wrong"), &parts);
     }
@@ -165,8 +165,8 @@ fn mismatching_sub_interface() {
     host.add_vlan("eth0", "eth0.40", 50).unwrap();
     host.add_dummy("eth0.41").unwrap();
     let site = Site::start(&host);
-    site.refuse("network create -d macvlan -o parent=eth0.40 n", &["eth0.40 exists but is VLAN 50", "not VLAN 40"]);
-    site.refuse("network create -d macvlan -o parent=eth0.41 n", &["eth0.41 exists but is no VLAN", "not VLAN 41"]);
+    site.refuse("network create -d macvlan -o parent=eth0.40 n", &["[invalid_parent]", "VLAN 50", "VLAN 40"]);
+    site.refuse("network create -d macvlan -o parent=eth0.41 n", &["[invalid_parent]", "eth0.41", "VLAN 41"]);
     assert_eq!(host.links().unwrap(), ["lo", "eth0", "eth0.40", "eth0.41"]);
 }
 
@@ -232,7 +232,7 @@ fn bond_parent() {
     ip(&host, "link set eth0 master bond0");
     host.set_up("bond0").unwrap();
     let site = Site::start(&host);
-    site.refuse("network create -d macvlan -o parent=eth0 n", &["parent eth0 cannot carry", "it is a port of bond0"]);
+    site.refuse("network create -d macvlan -o parent=eth0 n", &["[invalid_parent]", "eth0", "bond0"]);
     site.create("-d macvlan -o parent=bond0.20 --subnet 192.168.20.0/24 --gateway 192.168.20.1 bonded");
     let sandbox = site.attach("bonded", "");
     let wire = switch.capture(&port).unwrap();
@@ -271,15 +271,15 @@ fn macvlan_beside_ipvlan() {
     site.create("-d ipvlan -o parent=eth0.10 --subnet 10.1.0.0/24 ipv");
     site.refuse(
         "network create -d macvlan -o parent=eth0.10 --subnet 10.2.0.0/24 mcv",
-        &["parent eth0.10 cannot take macvlan", "network ipv (ipvlan", "macvlan and ipvlan cannot share a parent"],
+        &["[parent_in_use]", "eth0.10", "network ipv (ipvlan"],
     );
     ip(&host, "link add link eth0 name by-hand type macvlan");
     site.refuse(
         "network create -d ipvlan -o parent=eth0 --subnet 10.2.0.0/24 ipv2",
-        &["parent eth0 cannot carry ipvlan", "by-hand is on it already"],
+        &["[invalid_parent]", "eth0", "by-hand"],
     );
     let warnings = site.cli("parent ls").stderr;
-    assert!(warnings.contains("eth0: macvlan by-hand is on it: ipvlan is refused there; use macvlan"), "{warnings}");
+    assert!(warnings.contains("eth0: macvlan interface by-hand") && warnings.contains("use macvlan"), "{warnings}");
     site.check();
 }
 
@@ -316,10 +316,9 @@ fn parent_missing_at_the_start() {
     host.delete("eth1").unwrap();
     assert_eq!(host.links().unwrap(), ["lo"]);
     site.daemon.launch().unwrap();
-    let missing = |name: &str| format!("{name}: endpoints attach when it appears");
     let degraded = site.degraded();
-    assert!(degraded.contains(&format!("plain parent {}", missing("eth1 is missing"))), "{degraded:?}");
-    assert!(degraded.contains(&format!("tagged parent {}", missing("eth1.30 is missing"))), "{degraded:?}");
+    assert!(degraded.contains(&"plain parent_missing".to_owned()), "{degraded:?}");
+    assert!(degraded.contains(&"tagged parent_missing".to_owned()), "{degraded:?}");
     let late = Host::new("late").unwrap();
     site.refuse(&site.connect_line("plain", "", &late), &["eth1"]);
 
@@ -347,7 +346,7 @@ fn a_parent_that_comes_and_goes() {
     let sandbox = site.attach("m215", "");
     ping(&sandbox, "192.168.215.1");
     host.set_down("eth0").unwrap();
-    assert_eq!(site.degraded(), ["m215 parent eth0.215 is down: ip link set eth0.215 up"]);
+    assert_eq!(site.degraded(), ["m215 parent_down"]);
     host.set_up("eth0").unwrap();
     while !site.degraded().is_empty() || !site.cli("check").success() {}
     ping_both((&sandbox, "192.168.215.2"), (&router, "192.168.215.1"));

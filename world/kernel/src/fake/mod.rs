@@ -184,7 +184,7 @@ impl Kernel for FakeKernel {
 
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
         let inode = self.state().paths.get(path).copied();
-        let none = || Error::NotANamespace { path: path.to_owned(), reason: "no namespace file".into() };
+        let none = || Error::NotANamespace { path: path.to_owned(), reason: "wrong file type".into() };
         inode.map(namespace_id).ok_or_else(none)
     }
 
@@ -259,7 +259,7 @@ impl Kernel for FakeKernel {
 
     fn supports(&self, kind: &str) -> Result<(), Error> {
         match self.state().missing.contains(kind) {
-            true => Err(rules::missing(kind, format!("try out {kind} links"))),
+            true => Err(rules::missing(kind, format!("probe {kind} support"))),
             false => Ok(()),
         }
     }
@@ -351,7 +351,7 @@ impl Kernel for FakeKernel {
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error> {
         let state = self.state();
         let parent = state.host().find(|link| link.info.name == place.parent.as_str());
-        parent.ok_or_else(|| Error::refused(format!("talk on the LAN of {}", place.parent), libc::ENODEV))?;
+        parent.ok_or_else(|| Error::refused(format!("open packet socket on {}", place.parent), libc::ENODEV))?;
         Ok(state.machines.join(place))
     }
 
@@ -374,7 +374,7 @@ impl Kernel for FakeKernel {
     fn examine_way_out(&self, bridge: &LinkName, rules: &EgressRules) -> Result<WayOut, Error> {
         let state = self.state();
         let stands = state.masquerades.get(bridge).is_some_and(|there| there == rules);
-        let missing = (!stands).then(|| format!("the masquerading over {bridge}")).into_iter().collect();
+        let missing = (!stands).then(|| format!("masquerade rule for {bridge}")).into_iter().collect();
         Ok(WayOut { missing, refused: state.refused.clone() })
     }
 

@@ -94,7 +94,7 @@ impl State {
         self.check_vxlan(link, lower.as_ref().map(|lower| lower.index)).map_err(refused)?;
         let pair = self.check_pair(link, &refused)?;
         if let Some(elder) = self.tagged(key, link.tag) {
-            let extack = Some(format!("{} is this link already", elder.info.name));
+            let extack = Some(format!("interface already exists as {}", elder.info.name));
             return Err(Error::Refused { op: words(""), errno: libc::EEXIST, extack });
         }
         let random = self.fresh_mac();

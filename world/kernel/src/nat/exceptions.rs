@@ -109,7 +109,7 @@ pub(super) fn missing(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result
         for tables in present(v4, op) {
             let (listing, program) = (tables.list(op)?, &tables.program);
             let lacks = due(&listing, bridge).is_some_and(|rules| !is_so(&listing, bridge, &rules));
-            missing.extend(lacks.then(|| format!("an exception in the chain {CHAIN} of {program}")));
+            missing.extend(lacks.then(|| format!("accept rule in {program} chain {CHAIN}")));
         }
     }
     Ok(missing)

@@ -79,7 +79,7 @@ fn list(bridge: &LinkName, op: &str) -> Result<Vec<Chain>, Error> {
     let ruleset = serde_json::from_str(&listed).map_err(|error| Error::Program {
         op: op.into(),
         program: "nft".into(),
-        reason: format!("its ruleset can't be read: {error}"),
+        reason: format!("invalid ruleset output: {error}"),
     })?;
     Ok(chains(&ruleset, bridge))
 }
@@ -136,8 +136,8 @@ impl Chain {
     /// What the chain does to packets of the bridge, if it can't be mended here.
     fn complaint(&self, bridge: &LinkName) -> String {
         format!(
-            "the nftables chain {} drops what is forwarded, and its table has an owner: have that one accept iifname \
-             {bridge}",
+            "nftables chain {} drops forwarded traffic, and its table is owned by another process; hint: configure \
+             that firewall to accept iifname {bridge}",
             self.here()
         )
     }
@@ -159,7 +159,7 @@ pub(super) fn put(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result<(),
             (false, true) => Ok(()),
         };
         if let Err(error) = done {
-            tracing::warn!(chain = chain.here(), %error, "no exception could be put in there");
+            tracing::warn!(chain = chain.here(), %error, "failed to add accept rules to nftables chain");
         }
     }
     Ok(())
@@ -184,16 +184,16 @@ pub(super) fn examine(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result
     let refusing = |chain: &Chain| chain.refuses && chain.concerns(prefixes) && !chain.has_exceptions();
     for chain in list(bridge, op)?.into_iter().filter(refusing) {
         if !chain.is_owned(op) {
-            missing.push(format!("an exception in the nftables chain {}", chain.here()));
+            missing.push(format!("accept rule in nftables chain {}", chain.here()));
         } else if !chain.is_firewalld() {
             refused.push(chain.complaint(bridge));
         } else {
             match firewalld::zone(bridge, op) {
                 Ok(Some(zone)) if zone == firewalld::TRUSTED => {}
-                Ok(None) => missing.push(format!("{bridge} in firewalld's zone {}", firewalld::TRUSTED)),
+                Ok(None) => missing.push(format!("assignment of {bridge} to firewalld zone {}", firewalld::TRUSTED)),
                 Ok(Some(zone)) => refused.push(format!(
-                    "firewalld has {bridge} in its zone {zone}, which may drop what is forwarded: firewall-cmd \
-                     --zone={} --change-interface={bridge}",
+                    "{bridge} is in firewalld zone {zone}, which may drop forwarded traffic; hint: run `firewall-cmd \
+                     --zone={} --change-interface={bridge}`",
                     firewalld::TRUSTED
                 )),
                 Err(error) => refused.push(format!("{}: {error}", chain.complaint(bridge))),

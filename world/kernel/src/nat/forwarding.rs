@@ -44,9 +44,10 @@ fn families(prefixes: &[IpNet]) -> impl Iterator<Item = bool> {
 /// What is not as [`switch_on`] leaves it.
 pub(super) fn missing(prefixes: &[IpNet], links: &[LinkInfo]) -> impl Iterator<Item = String> {
     let off = families(prefixes).map(key).filter(|key| read(key) == "0");
-    let off = off.map(|key| format!("forwarding (sysctl net.{})", key.replace('/', ".")));
+    let off = off.map(|key| format!("IP forwarding setting (sysctl net.{})", key.replace('/', ".")));
     // sysctl(8) takes slashes, too: a VLAN's name has a dot.
-    let deaf = deaf(prefixes, links).into_iter().map(|key| format!("router advertisements (sysctl net/{key}=2)"));
+    let deaf =
+        deaf(prefixes, links).into_iter().map(|key| format!("router advertisement setting (sysctl net/{key}=2)"));
     off.chain(deaf)
 }
 
@@ -56,7 +57,7 @@ pub(super) fn switch_on(prefixes: &[IpNet], links: &[LinkInfo], op: &str) -> Res
     for key in deaf(prefixes, links) {
         if let Err(error) = write(&key, "2", op) {
             // The link may have gone meanwhile.
-            tracing::warn!(%error, "this host may not hear its router");
+            tracing::warn!(%error, "failed to set accept_ra; this host may ignore IPv6 router advertisements");
         }
     }
     families(prefixes).map(key).filter(|key| read(key) == "0").try_for_each(|key| write(key, OURS, op))
@@ -76,7 +77,7 @@ fn write(key: &str, value: &str, op: &str) -> Result<(), Error> {
     let name = key.replace('/', ".");
     let written = fs::write(Path::new(NET).join(key), value);
     written.map_err(|error| Error::io(format!("{op}: sysctl net.{name}={value}"), &error))?;
-    tracing::info!("set net.{name}={value}: {op}");
+    tracing::info!("set net.{name}={value} to {op}");
     Ok(())
 }
 

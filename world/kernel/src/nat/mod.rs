@@ -25,7 +25,7 @@ fn ruleset<'a>(bridge: &'a LinkName, rules: &'a EgressRules, links: &'a [LinkInf
 
 /// Sets all up for a bridge, in the calling thread's namespace, which has these links.
 pub(crate) fn masquerade(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]) -> Result<(), Error> {
-    let (op, prefixes) = (format!("masquerade over {bridge}"), &rules.prefixes);
+    let (op, prefixes) = (format!("configure NAT for {bridge}"), &rules.prefixes);
     let ruleset = ruleset(bridge, rules, links);
     let load = |refusal| program::feed("nft", &["-f", "-"], &ruleset.text(refusal), &op);
     if load(Refusal::Told).is_err() {
@@ -39,7 +39,7 @@ pub(crate) fn masquerade(bridge: &LinkName, rules: &EgressRules, links: &[LinkIn
 
 /// What is not as [`masquerade`] leaves it. Changes nothing.
 pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]) -> Result<WayOut, Error> {
-    let (op, prefixes) = (format!("look at the way out over {bridge}"), &rules.prefixes);
+    let (op, prefixes) = (format!("inspect egress rules for {bridge}"), &rules.prefixes);
     let (ruleset, table) = (ruleset(bridge, rules, links), ruleset::table(bridge));
     let is_so = match program::feed("nft", &["-j", "list", "table", "inet", &table], "", &op) {
         // The table is not there.
@@ -47,7 +47,7 @@ pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]
         listed => serde_json::from_str(&listed?).is_ok_and(|listed| ruleset.is_in(&listed)),
     };
     let mut missing: Vec<String> = forwarding::missing(prefixes, links).collect();
-    missing.extend((!is_so).then(|| format!("the nftables table inet {table}, as it is to be,")));
+    missing.extend((!is_so).then(|| format!("nftables table inet {table}")));
     missing.extend(exceptions::missing(bridge, prefixes, &op)?);
     let (lacking, refused) = foreign::examine(bridge, prefixes, &op)?;
     missing.extend(lacking);
@@ -56,13 +56,13 @@ pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]
 
 /// Takes it all back.
 pub(crate) fn unmasquerade(bridge: &LinkName) -> Result<(), Error> {
-    let op = format!("stop masquerading over {bridge}");
+    let op = format!("remove NAT for {bridge}");
     // First: without the rules the host would forward for others, too.
     forwarding::take_back(&op)?;
     match program::feed("nft", &["-f", "-"], &ruleset::nothing(bridge), &op) {
         // Nothing was made without it, as a rule; and an attach that failed for want of it must be undone.
         Err(error) if !program::exists("nft") => {
-            tracing::warn!(%bridge, %error, "nftables rules of ours, if there are any, stay");
+            tracing::warn!(%bridge, %error, "skipped nftables cleanup; stale rules may remain");
         }
         removed => {
             removed?;

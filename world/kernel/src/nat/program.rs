@@ -10,7 +10,9 @@ use std::{
 pub(super) fn feed(program: &str, arguments: &[&str], input: &str, op: &str) -> Result<String, Error> {
     let failed = |reason: String| Error::Program { op: op.into(), program: program.into(), reason };
     let missing = |error: io::Error| match error.kind() {
-        io::ErrorKind::NotFound => failed(format!("not installed: apt install {}", package(program))),
+        io::ErrorKind::NotFound => {
+            failed(format!("command not found; hint: install it with `apt install {}`", package(program)))
+        }
         _ => failed(error.to_string()),
     };
     let mut command = Command::new(program);
@@ -63,7 +65,10 @@ mod tests {
     fn its_words_and_what_to_do() {
         let said = |program: &str, arguments: &[&str]| feed(program, arguments, "input", "masquerade").unwrap_err();
         let missing = said("trunkline-nosuch", &[]).to_string();
-        assert_eq!(missing, "masquerade: trunkline-nosuch: not installed: apt install iptables");
+        assert_eq!(
+            missing,
+            "masquerade: trunkline-nosuch: command not found; hint: install it with `apt install iptables`"
+        );
         let failed = said("sh", &["-c", "echo; echo '  no such chain' >&2; exit 1"]).to_string();
         assert_eq!(failed, "masquerade: sh: no such chain");
         assert_eq!(said("sh", &["-c", "exit 4"]).to_string(), "masquerade: sh: exit status: 4");

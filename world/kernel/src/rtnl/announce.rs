@@ -95,7 +95,7 @@ impl Announcer {
         drop(state);
         let shared = Arc::clone(&self.shared);
         if let Err(error) = thread::Builder::new().name("kernel-announce".into()).spawn(move || shared.work()) {
-            tracing::warn!(%error, "no thread for announcements");
+            tracing::warn!(%error, "failed to start the address announcement thread");
             let mut state = self.shared.lock();
             state.running = false;
             state.due.clear();
@@ -118,7 +118,7 @@ impl Shared {
     fn work(&self) {
         // The thread that started this one may have been in a sandbox.
         if let Err(error) = self.host.stay() {
-            tracing::error!(%error, "cannot announce addresses");
+            tracing::error!(%error, "failed to announce IP addresses");
         }
         let mut state = self.lock();
         let mut busy = Instant::now();
@@ -154,7 +154,7 @@ impl Shared {
             Ok(Some(socket)) => self.closers.run(move || drop(socket)),
             Ok(None) => return None,
             Err(error) => {
-                tracing::debug!(%error, "announcement dropped");
+                tracing::debug!(%error, "dropped an address announcement");
                 return None;
             }
         }
@@ -205,6 +205,6 @@ pub(super) fn send(socket: &OwnedFd, link: u32, frame: &[u8]) {
         )
     };
     if sent < 0 {
-        tracing::debug!(error = %std::io::Error::last_os_error(), link, "frame not sent");
+        tracing::debug!(error = %std::io::Error::last_os_error(), link, "failed to send an announcement frame");
     }
 }

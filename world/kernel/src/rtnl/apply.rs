@@ -129,7 +129,7 @@ fn await_addresses(socket: &mut Socket, ops: &[Op]) {
     for address in fresh(ops) {
         while !observe::is_local(socket, address) {
             if Instant::now() > deadline {
-                return tracing::warn!(%address, "the kernel takes its time to make the address usable");
+                return tracing::warn!(%address, "timed out waiting for the IP address to become usable");
             }
             std::thread::sleep(pause);
             // Many that wait for the one queue, and ask, take the processor from it.

@@ -21,7 +21,7 @@ const RTNLGRP_LINK: u32 = 1;
 
 /// A socket that hears of the links of the calling thread's namespace from now on.
 pub(super) fn listen() -> Result<netlink_sys::Socket, Error> {
-    Socket::listening(&[RTNLGRP_LINK]).map_err(|refusal| refusal.named("listen for links"))
+    Socket::listening(&[RTNLGRP_LINK]).map_err(|refusal| refusal.named("subscribe to interface changes"))
 }
 
 /// Asks over `request` for the deletion and returns when `listener`, which was there before, hears

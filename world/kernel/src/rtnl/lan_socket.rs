@@ -82,7 +82,7 @@ impl LanSocket for PacketSockets {
                 self.sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
             match poll(&mut ready, Some(&timeout)) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(errno) => return Err(Error::io("listen on the LAN", &errno.into())),
+                Err(errno) => return Err(Error::io("receive from packet socket", &errno.into())),
             }
         }
     }
@@ -95,13 +95,13 @@ pub(super) fn join(
     place: &LanPlace,
     hearing: Hearing,
 ) -> Result<PacketSockets, Error> {
-    let op = || format!("talk on the LAN of {}", place.parent);
+    let op = || format!("open packet socket on {}", place.parent);
     let parent = ground.sockets.with(|socket| super::observe::named(socket, place.parent.as_str()))?;
     let parent = parent.ok_or_else(|| Error::refused(op(), libc::ENODEV))?;
     // A DHCP client's MAC address may be in use for good, by its endpoint's link.
     let patience = if hearing == Hearing::DhcpClients { Duration::ZERO } else { EARLIER_LINK };
     let own_link = place.beside.then(|| own_links.get(ground, place, parent.index, patience)).and_then(|made| {
-        made.inspect_err(|error| tracing::debug!(%error, "no link of our own: the parent talks itself")).ok()
+        made.inspect_err(|error| tracing::debug!(%error, "falling back to the parent interface")).ok()
     });
     let on_parent = || open(&ground.host, parent.index, hearing);
     let Some(own) = &own_link else {

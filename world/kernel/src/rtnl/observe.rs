@@ -23,7 +23,7 @@ pub(super) fn read_link(kind: u16, payload: &[u8]) -> Option<LinkInfo> {
 
 /// All links.
 pub(super) fn links(socket: &mut Socket) -> Result<Vec<LinkInfo>, Error> {
-    socket.dump(links::get_all(), read_link).map_err(|refusal| refusal.named("list links"))
+    socket.dump(links::get_all(), read_link).map_err(|refusal| refusal.named("list interfaces"))
 }
 
 /// The index of a link by name, as NEWLINK wants it; ENODEV if there is none. By ioctl
@@ -73,7 +73,7 @@ fn ask(socket: &Socket, name: &str, what: libc::Ioctl) -> Result<libc::ifreq, Re
 pub(super) fn named(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
     match socket.get(links::get_named(name), read_link) {
         Err(refusal) if refusal.errno == libc::ENODEV => Ok(None),
-        result => result.map_err(|refusal| refusal.named(format!("look up link {name}"))),
+        result => result.map_err(|refusal| refusal.named(format!("look up interface {name}"))),
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn alternatively_named(socket: &mut Socket, name: &str) -> Result<Opt
     match socket.get(links::get_alternatively_named(name), read_link) {
         // Kernels before 5.5 know no such names, and take the question for one without a name.
         Err(refusal) if matches!(refusal.errno, libc::ENODEV | libc::EINVAL | libc::ERANGE) => Ok(None),
-        result => result.map_err(|refusal| refusal.named(format!("look up link {name}"))),
+        result => result.map_err(|refusal| refusal.named(format!("look up interface {name}"))),
     }
 }
 
@@ -90,7 +90,7 @@ pub(super) fn alternatively_named(socket: &mut Socket, name: &str) -> Result<Opt
 pub(super) fn numbered(socket: &mut Socket, index: u32) -> Result<Option<LinkInfo>, Error> {
     match socket.get(links::get_index(index), read_link) {
         Err(refusal) if refusal.errno == libc::ENODEV => Ok(None),
-        result => result.map_err(|refusal| refusal.named(format!("look up link {index}"))),
+        result => result.map_err(|refusal| refusal.named(format!("look up interface {index}"))),
     }
 }
 
@@ -102,7 +102,7 @@ pub(super) fn uppers(socket: &mut Socket, link: u32, kinds: &Kinds) -> Result<Ve
             continue;
         }
         let dumped = socket.dump(links::get_kind(kind), read_link);
-        let dumped = dumped.map_err(|refusal| refusal.named(format!("list {kind} links")))?;
+        let dumped = dumped.map_err(|refusal| refusal.named(format!("list {kind} interfaces")))?;
         // A kind whose module is not loaded filters nothing out: `lo` is there at least.
         unknown.store(dumped.iter().any(|link| link.kind == SeenKind::Loopback), Ordering::Relaxed);
         found.extend(dumped);
@@ -153,7 +153,7 @@ pub(super) fn dump_routes(socket: &mut Socket) -> Result<Vec<routes::SeenRoute>,
 /// Links with what hangs on them: those with one of `tags`, or all.
 pub(super) fn seen(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<Vec<SeenLink>, Error> {
     let found = socket.dump(links::get_all(), ports::read);
-    let mut found = found.map_err(|refusal| refusal.named("list links"))?;
+    let mut found = found.map_err(|refusal| refusal.named("list interfaces"))?;
     let names: BTreeMap<_, _> = found.iter().map(|read| (read.link.index, read.link.name.clone())).collect();
     if let Some(tags) = tags {
         found.retain(|read| tags.iter().any(|tag| read.link.has_tag(*tag)));
@@ -187,7 +187,7 @@ pub(super) fn seen(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<Vec<
     };
     let mut seen: Vec<SeenLink> = found.into_iter().map(whole).collect();
     for link in &mut seen {
-        let (index, named) = (link.info.index, |refusal: Refusal| refusal.named("list neighbours"));
+        let (index, named) = (link.info.index, |refusal: Refusal| refusal.named("list neighbors"));
         if let Some(port) = &mut link.port {
             port.stations = ports::stations(socket, index).map_err(named)?;
         }

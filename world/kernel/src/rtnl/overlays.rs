@@ -55,17 +55,17 @@ impl Rtnl {
         }
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory)
-                .map_err(|error| Error::io(format!("make directory {}", directory.display()), &error))?;
+                .map_err(|error| Error::io(format!("create directory {}", directory.display()), &error))?;
             share(directory)?;
         }
         match fs::unlink(path) {
             Ok(()) | Err(Errno::NOENT) => {}
-            Err(errno) => return Err(refused("remove stale", path, errno)),
+            Err(errno) => return Err(refused("remove stale namespace file", path, errno)),
         }
         // EXCL: nothing is followed, and nobody else's file is mounted over.
         let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let made = fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH);
-        made.map_err(|errno| refused("make", path, errno))?;
+        made.map_err(|errno| refused("create", path, errno))?;
         let result = in_new_namespace(path, forwards).and_then(|()| namespace::identify(path, &self.ground.boot));
         if result.is_err() {
             let _ = fs::unlink(path);
@@ -157,7 +157,7 @@ fn share(directory: &Path) -> Result<(), Error> {
         Err(Errno::INVAL) => mount_bind_recursive(directory, directory).and_then(|()| shared()),
         result => result,
     };
-    result.map_err(|errno| refused("share mounts under", directory, errno))
+    result.map_err(|errno| refused("enable shared mount propagation on", directory, errno))
 }
 
 /// A thread of its own makes the namespace, mounts it and ends: this one stays where it is.
@@ -167,7 +167,7 @@ fn in_new_namespace(path: &Path, forwards: bool) -> Result<(), Error> {
             // SAFETY: a new network namespace for this thread alone; no memory or descriptor table is taken apart,
             // which is what makes other flags unsafe.
             unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
-                .map_err(|errno| refused("make network namespace", path, errno))?;
+                .map_err(|errno| refused("create network namespace", path, errno))?;
             furnish(forwards)?;
             mount_bind("/proc/thread-self/ns/net", path)
                 .map_err(|errno| refused("mount network namespace on", path, errno))
@@ -176,7 +176,7 @@ fn in_new_namespace(path: &Path, forwards: bool) -> Result<(), Error> {
     });
     match made {
         Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(refused("make network namespace", path, Errno::IO)),
+        Ok(Err(_)) => Err(refused("create network namespace", path, Errno::IO)),
         Err(error) => Err(Error::io("start a thread", &error)),
     }
 }

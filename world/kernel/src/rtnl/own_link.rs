@@ -89,7 +89,7 @@ impl OwnLinks {
 impl OwnLink {
     fn make(ground: &Arc<Ground>, entry: Entry, patience: Duration) -> Result<Self, Error> {
         let (parent, parent_index, mac) = entry.key.clone();
-        let op = || format!("make a link on {parent} to talk by");
+        let op = || format!("create temporary interface on {parent}");
         let (namespace, mut rtnl) = {
             // Dropped, it takes this thread back out of the new namespace.
             let _inside = ground.host.enter()?;

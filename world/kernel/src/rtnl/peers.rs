@@ -126,13 +126,13 @@ fn dump<T>(
         _ => None,
     };
     let dumped = socket.dump(neighbours::get_all(table, link), read);
-    dumped.map_err(|refusal| refusal.named(format!("list entries of {name}")))
+    dumped.map_err(|refusal| refusal.named(format!("list neighbor and FDB entries of {name}")))
 }
 
 /// The VXLAN devices, with their indices.
 fn devices(socket: &mut Socket) -> Result<Vec<(u32, LinkName)>, Error> {
     let links = socket.dump(links::get_kind("vxlan"), observe::read_link);
-    let mut links = links.map_err(|refusal| refusal.named("list vxlan links"))?;
+    let mut links = links.map_err(|refusal| refusal.named("list VXLAN interfaces"))?;
     // A kind whose module is not loaded filters nothing out.
     links.retain(|link| matches!(link.kind, SeenKind::Vxlan(_)));
     Ok(links.into_iter().filter_map(|link| Some((link.index, link.name.parse().ok()?))).collect())

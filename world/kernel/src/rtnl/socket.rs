@@ -162,7 +162,10 @@ impl Socket {
                 return Ok(objects);
             }
         }
-        Err(Refusal { errno: libc::EINTR, extack: Some("the table changes faster than it can be read".into()) })
+        Err(Refusal {
+            errno: libc::EINTR,
+            extack: Some("netlink dump was repeatedly interrupted by concurrent changes".into()),
+        })
     }
 
     fn collect<T>(

@@ -15,7 +15,7 @@ use std::thread;
 /// Makes a link of this kind in a namespace that ends with the thread. The kernel loads the module
 /// if it can (`request_module("rtnl-link-KIND")`).
 pub(super) fn try_out(kind: &str) -> Result<(), Error> {
-    let op = format!("try out {kind} links");
+    let op = format!("probe {kind} support");
     let in_own_namespace = || {
         // SAFETY: a new network namespace for this thread alone; no memory or descriptor table is
         // taken apart, which is what makes other flags unsafe.
@@ -45,7 +45,7 @@ fn try_here(kind: &str, op: &str) -> Result<(), Error> {
             },
         };
     };
-    let lower = lower_link(&mut socket).map_err(|refusal| refusal.named(format!("{op}: lower link")))?;
+    let lower = lower_link(&mut socket).map_err(|refusal| refusal.named(format!("{op}: create parent interface")))?;
     let name = |text: &str| text.parse::<LinkName>().map_err(|_| Error::refused(op, libc::EINVAL));
     let link = Link {
         title: LinkTitle::Exact(name("new")?),

@@ -22,7 +22,9 @@ pub(super) fn delete(rtnl: &Rtnl, id: &NamespaceId, tag: LinkTag) -> Result<(), 
                 Ok(()) => {}
                 // No such link; no such namespace any more.
                 Err(refusal) if matches!(refusal.errno, libc::ENODEV | libc::EINVAL) => {}
-                Err(refusal) => return Err(refusal.named(format!("delete the link with group {} in {id}", tag.0))),
+                Err(refusal) => {
+                    return Err(refusal.named(format!("delete interface with group {} in namespace {id}", tag.0)));
+                }
             }
         }
         Ok(())
@@ -35,7 +37,7 @@ fn candidates(watcher: Option<&Watcher>, socket: &mut Socket, id: &NamespaceId) 
     if let Some(number) = watcher.and_then(|watcher| watcher.number(id)) {
         return Ok(vec![number]);
     }
-    let mut all = numbers(socket).map_err(|refusal| refusal.named("list the numbers of namespaces"))?;
+    let mut all = numbers(socket).map_err(|refusal| refusal.named("list network namespace IDs"))?;
     all.retain(|number| watcher.is_none_or(|watcher| !watcher.is_taken(*number)));
     Ok(all)
 }

@@ -158,9 +158,9 @@ impl<'a> Visit<'a> {
         if self.namespace.is_some() && !self.in_sandbox {
             self.enter()?;
             if let Err(refusal) = change() {
-                let error = refusal.named("nftables, family bridge");
+                let error = refusal.named("configure nftables bridge rules");
                 TOLD.call_once(
-                    || tracing::warn!(%error, "ARP and neighbour discovery within overlays are not checked"),
+                    || tracing::warn!(%error, "ARP and NDP spoofing protection is unavailable on overlay networks"),
                 );
             }
         }
@@ -336,7 +336,7 @@ impl<'a> Visit<'a> {
         match tagged.first() {
             None => Ok(newest),
             Some(elder) => {
-                let extack = Some(format!("{} is this link already", elder.name));
+                let extack = Some(format!("interface already exists as {}", elder.name));
                 self.delete(&newest.into())?;
                 Err(Error::Refused { op: words.into(), errno: libc::EEXIST, extack })
             }

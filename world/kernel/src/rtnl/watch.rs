@@ -86,7 +86,7 @@ pub(super) struct Watcher {
 
 impl Watcher {
     pub(super) fn start(host: Arc<Namespace>) -> Result<Self, Error> {
-        let named = |refusal: Refusal| refusal.named("listen for changes");
+        let named = |refusal: Refusal| refusal.named("subscribe to netlink notifications");
         let (own, addresses, all, rules) = {
             let _inside = host.enter()?;
             let own = Socket::listening(&HOST_GROUPS).map_err(named)?;
@@ -95,9 +95,11 @@ impl Watcher {
             (own, addresses, all, Rules::listen())
         };
         // A kernel without nftables has no such rules either.
-        let rules = rules.inspect_err(|error| tracing::info!(%error, "changes of nftables rules are not heard")).ok();
-        keep_only(&all, &[RTM_DELLINK, RTM_DELNSID]).map_err(|error| Error::io("filter notifications", &error))?;
-        all.set_listen_all_namespaces(true).map_err(|error| Error::io("listen to all namespaces", &error))?;
+        let rules = rules.inspect_err(|error| tracing::info!(%error, "failed to subscribe to nftables changes")).ok();
+        keep_only(&all, &[RTM_DELLINK, RTM_DELNSID])
+            .map_err(|error| Error::io("filter netlink notifications", &error))?;
+        all.set_listen_all_namespaces(true)
+            .map_err(|error| Error::io("subscribe to notifications from all namespaces", &error))?;
         for socket in [&own, &all] {
             grow(socket, QUEUE).map_err(named)?;
         }
@@ -124,7 +126,7 @@ impl Watcher {
                 // The thread that started this one may have been in a sandbox.
                 match host.stay() {
                     Ok(()) => listener.listen(&theirs),
-                    Err(error) => tracing::error!(%error, "kernel changes are not watched"),
+                    Err(error) => tracing::error!(%error, "failed to start watching for kernel network changes"),
                 }
             })
             .map_err(|error| Error::io("start a thread", &error))?;
@@ -168,8 +170,8 @@ impl Watcher {
         let mine = self.shared.next.fetch_add(1, Ordering::Relaxed).max(0);
         let number = match number_of(socket, namespace, mine) {
             Ok(Some(number)) => number,
-            Ok(None) => return Err(Error::refused(format!("watch {id}"), libc::ENOENT)),
-            Err(refusal) => return Err(refusal.named(format!("watch {id}"))),
+            Ok(None) => return Err(Error::refused(format!("watch namespace {id}"), libc::ENOENT)),
+            Err(refusal) => return Err(refusal.named(format!("watch namespace {id}"))),
         };
         if number != mine {
             self.shared.next.fetch_max(number.saturating_add(1), Ordering::Relaxed);
@@ -284,7 +286,7 @@ impl Listener {
                 Ok(ready) => ready,
                 Err(rustix::io::Errno::INTR) => continue,
                 Err(errno) => {
-                    tracing::error!(error = %io::Error::from(errno), "kernel changes are no longer watched");
+                    tracing::error!(error = %io::Error::from(errno), "stopped watching for kernel network changes");
                     return;
                 }
             };
@@ -478,7 +480,7 @@ impl Listener {
                 let ended = lock(&self.shared.watched).retain(&numbers);
                 ended.into_iter().for_each(|id| self.tell(&KernelEvent::NamespaceGone(id)));
             }
-            Err(refusal) => tracing::warn!(errno = refusal.errno, "cannot list namespace numbers"),
+            Err(refusal) => tracing::warn!(errno = refusal.errno, "failed to list network namespace IDs"),
         }
         self.tell(&KernelEvent::Overrun);
     }

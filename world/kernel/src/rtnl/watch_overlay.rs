@@ -65,10 +65,11 @@ impl Standing {
 impl Ear {
     /// Opens one in the namespace that the calling thread is in.
     pub(super) fn open(id: NamespaceId) -> Result<Self, Error> {
-        let named = |refusal: Refusal| refusal.named(format!("listen for changes in {id}"));
+        let named = |refusal: Refusal| refusal.named(format!("subscribe to netlink notifications in namespace {id}"));
         let changes = Socket::listening(&CHANGES).map_err(named)?;
         let misses = Socket::listening(&MISSES).map_err(named)?;
-        let failed = |error: std::io::Error| Error::io(format!("filter notifications of {id}"), &error);
+        let failed =
+            |error: std::io::Error| Error::io(format!("filter netlink notifications in namespace {id}"), &error);
         keep_only(&changes, &[RTM_NEWLINK, RTM_DELLINK, RTM_NEWNEIGH, RTM_DELNEIGH]).map_err(failed)?;
         keep_only(&misses, &[RTM_GETNEIGH]).map_err(failed)?;
         grow(&changes, QUEUE).map_err(named)?;
@@ -118,7 +119,7 @@ impl Ear {
                 Received::Nothing => return,
                 Received::Overrun => {
                     if let Err(error) = self.learn_all() {
-                        tracing::warn!(%error, "the VXLAN devices of {} may be others by now", self.id);
+                        tracing::warn!(%error, "failed to refresh VXLAN interfaces in namespace {}", self.id);
                     }
                     publisher.tell(&KernelEvent::OverlayOverrun(self.id.clone()));
                     continue;

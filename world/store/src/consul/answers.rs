@@ -21,7 +21,7 @@ pub(super) struct Pair {
 impl Pair {
     pub(super) fn value(&self) -> Result<Vec<u8>, String> {
         let text = self.value.as_deref().unwrap_or_default();
-        STANDARD.decode(text).map_err(|error| format!("the value of {}: {error}", self.key))
+        STANDARD.decode(text).map_err(|error| format!("invalid value for key {}: {error}", self.key))
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Session {
 
 /// Reads an answer; what is wrong with it, if anything.
 pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|error| format!("an answer that is not Consul's: {error}"))
+    serde_json::from_slice(bytes).map_err(|error| format!("invalid Consul response: {error}"))
 }
 
 /// A session's UUID as a number.

@@ -39,10 +39,10 @@ pub(crate) struct Consul {
 pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store>, Error> {
     let invalid = |reason: &str| Error::Invalid { object: format!("consul{servers}"), reason: reason.to_owned() };
     if options.login.is_some() {
-        return Err(invalid("Consul knows tokens, not users with passwords"));
+        return Err(invalid("Consul does not support password authentication; hint: configure a store token instead"));
     }
     if options.token.as_deref().is_some_and(|token| HeaderValue::from_str(token).is_err()) {
-        return Err(invalid("the token has characters that none has"));
+        return Err(invalid("the token contains invalid characters"));
     }
     let token = options.token.clone().map(|token| Credential::new(token, options.secret_file.clone()));
     let (prefix, tls) = (Prefix::new(&options.prefix)?, Tls::new(servers.tls, options, b"http/1.1")?);
@@ -65,7 +65,11 @@ impl Consul {
         let answer = server.get(&path).await?;
         let index = match (answer.status, answer.index) {
             (200 | 404, Some(index)) => index,
-            (200 | 404, None) => return Err(Fault::Denied("an answer without an index, not Consul's".to_owned())),
+            (200 | 404, None) => {
+                return Err(Fault::Denied(
+                    "response has no X-Consul-Index header, so the server does not appear to be Consul".to_owned(),
+                ));
+            }
             _ => return Err(fault(&answer)),
         };
         self.seen.answer(asked, index);
@@ -77,7 +81,7 @@ impl Consul {
     fn pairs(&self, answer: &Answer) -> Result<(Vec<Pair>, u64), Fault> {
         let index = match (answer.status, answer.index) {
             (200 | 404, Some(index)) => index,
-            (200 | 404, None) => return Err(Fault::Lost("an answer without an index".to_owned())),
+            (200 | 404, None) => return Err(Fault::Lost("response has no X-Consul-Index header".to_owned())),
             _ => return Err(fault(answer)),
         };
         let pairs = if answer.status == 404 { Vec::new() } else { answers::read(&answer.body).map_err(Fault::Lost)? };
@@ -148,7 +152,7 @@ impl Protocol for Consul {
                 _ => return Err(fault(&answer)),
             };
             if answer.status == 200 {
-                let lost = || Fault::Lost("a transaction's answer without a revision".to_owned());
+                let lost = || Fault::Lost("transaction response has no revision".to_owned());
                 let revision = txn::revision(&done).ok_or_else(lost)?;
                 self.seen.reached(revision);
                 return Ok(Outcome::Committed(Commit { revision }));
@@ -166,7 +170,7 @@ impl Protocol for Consul {
                 return Err(Fault::Answer(Error::Conflict { condition, found }));
             }
         }
-        Err(Fault::Refused("its conditions changed each time that it was tried".to_owned()))
+        Err(Fault::Refused("transaction conflicted with concurrent writes on every attempt".to_owned()))
     }
 
     async fn fence(&self, server: &Server, fence: &str) -> Result<(), Fault> {

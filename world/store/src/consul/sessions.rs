@@ -16,7 +16,7 @@ const GREATEST: Duration = Duration::from_secs(86_400);
 impl Consul {
     pub(super) async fn create_session(&self, server: &Server, ttl: Duration) -> Result<LeaseId, Fault> {
         if ttl > GREATEST {
-            let reason = format!("its time to live is too long: Consul's sessions live {GREATEST:?} at most");
+            let reason = format!("TTL exceeds the Consul session limit of {GREATEST:?}");
             return Err(Fault::Answer(Error::Invalid { object: format!("lease of {ttl:?}"), reason }));
         }
         // Without the health check of the agent's node, which it has unless told: a session of ours
@@ -31,7 +31,8 @@ impl Consul {
             return Err(fault(&answer));
         }
         let session: Session = answers::read(&answer.body).map_err(Fault::Lost)?;
-        let id = session_number(&session.id).ok_or_else(|| Fault::Lost(format!("a session {:?}", session.id)))?;
+        let id =
+            session_number(&session.id).ok_or_else(|| Fault::Lost(format!("invalid session ID {:?}", session.id)))?;
         Ok(LeaseId(id))
     }
 

@@ -94,7 +94,7 @@ impl Encoded {
     pub(super) fn refusal(&self, done: &TxnDone) -> Refusal {
         let errors = done.errors.as_deref().unwrap_or_default();
         let Some(first) = errors.iter().min_by_key(|error| error.op_index) else {
-            return Refusal::Other("refused without a reason".to_owned());
+            return Refusal::Other("transaction rejected with no error message".to_owned());
         };
         match self.purposes.get(first.op_index) {
             Some(Purpose::Fence) => Refusal::Fenced,

@@ -145,7 +145,7 @@ impl Consul {
         if place.held.iter().any(back) {
             // No key's revision falls, unless all do. Whoever follows hears of it.
             self.seen.replaced(asked, index);
-            return Err(Fault::Lost("the store was restored".to_owned()));
+            return Err(Fault::Lost("the store was restored from a backup".to_owned()));
         }
         let mut events = Vec::new();
         for pair in pairs {

@@ -70,7 +70,8 @@ impl Channel {
     /// Goes with each call from now on.
     pub(super) fn set_token(&mut self, token: &str) -> Result<(), Fault> {
         let value = HeaderValue::from_str(token);
-        let mut value = value.map_err(|_| Fault::Denied("authenticate: etcd gave no usable token".to_owned()))?;
+        let mut value =
+            value.map_err(|_| Fault::Denied("authentication failed: etcd returned an invalid token".to_owned()))?;
         value.set_sensitive(true);
         self.token = Some(value);
         Ok(())
@@ -81,7 +82,7 @@ impl Channel {
         let mut answers = self.open(path, Asked::One(Some(frame(message)))).await?;
         match answers.next().await? {
             Some(message) => Ok(message),
-            None => Err(Failure::Lost("an answer without a message".to_owned())),
+            None => Err(Failure::Lost("empty gRPC response".to_owned())),
         }
     }
 
@@ -166,7 +167,7 @@ impl Answers {
                 return Err(Failure::Status(status));
             }
         } else if !http.is_success() {
-            return Err(Failure::Lost(format!("HTTP {http}, which is not etcd's gRPC")));
+            return Err(Failure::Lost(format!("expected an etcd gRPC response, received HTTP {http}")));
         }
         Ok(Answers { body: response.into_body(), messages: Messages::default() })
     }
@@ -201,10 +202,10 @@ impl Messages {
         let Some(([flag, length @ ..], rest)) = self.0.split_first_chunk::<5>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
         if *flag != 0 {
-            return Err("a compressed answer, which was not asked for".to_owned());
+            return Err("unexpected compressed response".to_owned());
         }
         if length > LARGEST {
-            return Err(format!("an answer of {length} bytes"));
+            return Err(format!("response is too large ({length} bytes)"));
         }
         if rest.len() < length {
             return Ok(None);

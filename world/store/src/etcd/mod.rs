@@ -42,7 +42,8 @@ pub(crate) struct Etcd {
 
 pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store>, Error> {
     if options.token.is_some() {
-        let reason = "a token is Consul's; etcd knows users with passwords".to_owned();
+        let reason =
+            "etcd does not support token authentication; hint: configure a username and password instead".to_owned();
         return Err(Error::Invalid { object: format!("etcd{servers}"), reason });
     }
     let protocol = Etcd {
@@ -191,7 +192,7 @@ impl Protocol for Etcd {
         // etcd's greatest.
         const GREATEST: Duration = Duration::from_secs(9_000_000_000);
         if ttl > GREATEST {
-            let reason = "its time to live is too long".to_owned();
+            let reason = "TTL is too long".to_owned();
             return Err(Fault::Answer(Error::Invalid { object: format!("lease of {ttl:?}"), reason }));
         }
         let ttl = ttl.max(Self::CAPABILITIES.least_ttl);
@@ -247,7 +248,7 @@ fn no_lease(txn: &Txn) -> Fault {
 }
 
 fn malformed(Malformed: Malformed) -> Fault {
-    Fault::Lost("an answer that is not etcd's".to_owned())
+    Fault::Lost("invalid etcd response".to_owned())
 }
 
 /// gRPC's codes.

@@ -74,5 +74,5 @@ pub(super) fn outcome(txn: &Txn, done: &TxnDone) -> Result<Outcome, Fault> {
             return Err(Fault::Answer(Error::Conflict { condition: condition.clone(), found }));
         }
     }
-    Err(Fault::Refused("etcd refused a transaction whose conditions hold".to_owned()))
+    Err(Fault::Refused("etcd rejected a transaction even though its conditions were met".to_owned()))
 }

@@ -59,7 +59,7 @@ impl Etcd {
 
     pub(super) async fn follow_watch(&self, channel: &Channel, place: &mut Place, sender: &Sender) -> Fault {
         match self.stream(channel, place, sender).await {
-            Ok(()) => Fault::Lost("etcd ended the watch".to_owned()),
+            Ok(()) => Fault::Lost("etcd closed the watch stream".to_owned()),
             Err(fault) => fault,
         }
     }
@@ -90,7 +90,7 @@ impl Etcd {
                 return Err(Fault::Answer(Error::Compacted { oldest: watched.compact_revision }));
             }
             if watched.canceled {
-                return Err(fault(Failure::Lost(format!("etcd ended the watch: {}", watched.reason))));
+                return Err(fault(Failure::Lost(format!("etcd canceled the watch: {}", watched.reason))));
             }
             if watched.created {
                 numbers.push(watched.id);

@@ -113,13 +113,16 @@ pub(super) fn replay(txn: &WriteTransaction, records: Vec<Record>) -> Result<Res
             continue;
         }
         if base != tables.revision {
-            return Ok(Err(format!("a record continues revision {base}, the store is at {}", tables.revision)));
+            return Ok(Err(format!(
+                "journal record follows revision {base}, but the store is at revision {}",
+                tables.revision
+            )));
         }
         for changes in transactions {
             tables.change(Txn { conditions: Vec::new(), changes })?;
         }
         if tables.revision != end {
-            return Ok(Err(format!("a record ends at revision {}, not at {end}", tables.revision)));
+            return Ok(Err(format!("journal record ends at revision {}, expected {end}", tables.revision)));
         }
     }
     tables.meta.insert(REVISION, tables.revision)?;

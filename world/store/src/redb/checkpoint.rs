@@ -110,7 +110,7 @@ fn mark(database: &Database) -> Result<Option<Mark>, DbError> {
     if number(SCHEMA)? != Some(JOURNALED) {
         return Ok(None);
     }
-    let missing = |name: &str| DbError::Corrupted(format!("the table meta has no {name}"));
+    let missing = |name: &str| DbError::Corrupted(format!("{name} is missing from the meta table"));
     let journal = number(JOURNAL)?.ok_or_else(|| missing(JOURNAL))?;
     let epoch = number(EPOCH)?.ok_or_else(|| missing(EPOCH))?;
     Ok(Some(Mark { journal, epoch }))
@@ -156,7 +156,7 @@ impl Writer {
             Err(error) => {
                 drop(guard);
                 // Nothing is lost: it is all in the journal.
-                tracing::warn!(store = shared.name, %error, "the store's checkpoint failed");
+                tracing::warn!(store = shared.name, %error, "failed to checkpoint the store");
                 self.last = Instant::now() + RETRY;
                 self.open_again(&error.to_string());
             }

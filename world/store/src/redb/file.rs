@@ -98,7 +98,7 @@ fn create(path: &Path) -> Result<(), Error> {
     let directory = directory(path);
     let failed = |error: io::Error| match error.kind() {
         ErrorKind::NotFound if !directory.exists() => {
-            let reason = format!("the directory {} does not exist", directory.display());
+            let reason = format!("directory {} does not exist", directory.display());
             Error::Open { path: path.to_owned(), reason }
         }
         _ => open_error(path, &error),
@@ -155,7 +155,7 @@ fn existing(path: &Path) -> Result<FileBackend, Error> {
     let file = file.map_err(|error| open_error(path, &error))?;
     let kind = file.metadata().map_err(|error| open_error(path, &error))?.file_type();
     if !kind.is_file() {
-        return Err(Error::Open { path: path.to_owned(), reason: "it is not a regular file".to_owned() });
+        return Err(Error::Open { path: path.to_owned(), reason: "not a regular file".to_owned() });
     }
     FileBackend::new(file).map_err(|error| database_error(path, error))
 }
@@ -183,7 +183,7 @@ pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
         Ok(Some(found)) if found > JOURNALED => {
             return Err(Error::Schema { path: path.to_owned(), found, known: JOURNALED });
         }
-        Ok(Some(found)) => return Err(foreign(format!("its schema version {found} never was one"))),
+        Ok(Some(found)) => return Err(foreign(format!("invalid schema version {found}"))),
         Ok(None) => {
             let stamp = |txn: &::redb::WriteTransaction| {
                 apply::drop_leased(txn)?;
@@ -193,7 +193,7 @@ pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
             write(database, stamp).map_err(|error| db_error(path, error))?;
         }
         Err(DbError::TableTypeMismatch { table, .. } | DbError::TableIsMultimap(table)) => {
-            return Err(foreign(format!("it is another program's database (table {table})")));
+            return Err(foreign(format!("database belongs to another application (found table {table})")));
         }
         Err(error) => return Err(db_error(path, error)),
     }
@@ -244,11 +244,11 @@ fn database_error(path: &Path, error: DatabaseError) -> Error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => Error::Held { path },
         // How redb reports a file that does not begin with its magic number.
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() == ErrorKind::InvalidData => {
-            Error::Foreign { path, reason: "it is not a store".to_owned() }
+            Error::Foreign { path, reason: "not a Trunkline store".to_owned() }
         }
         // A file that is shorter than its own header says.
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
-            Error::Damaged { path, reason: "it is cut short".to_owned() }
+            Error::Damaged { path, reason: "unexpected end of file".to_owned() }
         }
         DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => {
             Error::Damaged { path, reason: error.to_string() }
@@ -260,5 +260,5 @@ fn database_error(path: &Path, error: DatabaseError) -> Error {
 fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-        .unwrap_or_else(|| "redb could not read it".to_owned())
+        .unwrap_or_else(|| "redb failed to read the file".to_owned())
 }

@@ -122,7 +122,7 @@ impl Redb {
         let thread = std::thread::Builder::new().name("store-writer".to_owned());
         let its = Arc::clone(&desk);
         let writer = thread.spawn(move || its.run()).map_err(|error| Error::Unavailable {
-            operation: "start the writer of store",
+            operation: "start writer thread for store",
             object: name,
             reason: error.to_string(),
         })?;
@@ -195,7 +195,7 @@ impl Store for Redb {
             Ok(database) => database.as_ref().err().cloned(),
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner().as_ref().err().cloned(),
             // Which may take a while, after an error alone.
-            Err(TryLockError::WouldBlock) => Some("the file is being opened again".to_owned()),
+            Err(TryLockError::WouldBlock) => Some("the store file is being reopened".to_owned()),
         };
         if health.reachable != error.is_none() {
             health.since = Instant::now();

@@ -39,7 +39,7 @@ impl Writer {
         };
         let Some(reason) = closed else { return };
         if let Some(revision) = self.open_again(&reason) {
-            tracing::info!(store = self.shared.name, revision, "the store works again");
+            tracing::info!(store = self.shared.name, revision, "reopened the store");
             if revision != self.shared.history.revision() {
                 self.shared.history.restart(revision);
             }
@@ -71,7 +71,7 @@ impl Writer {
                 Some(revision)
             }
             Err(error) => {
-                tracing::warn!(store = self.shared.name, %error, "the store can't be opened again yet");
+                tracing::warn!(store = self.shared.name, %error, "failed to reopen the store; will retry");
                 None
             }
         }

@@ -136,7 +136,7 @@ impl Writer {
         let whole = checkpoint::checkpoint(&database, &Journal::none());
         if let Err(error) = whole.and_then(|_| Ok(database.close()?)) {
             // Nothing is lost: every commit was durable.
-            tracing::warn!(store = self.shared.name, %error, "closing the store failed");
+            tracing::warn!(store = self.shared.name, %error, "failed to close the store");
         }
     }
 
@@ -170,7 +170,7 @@ impl Writer {
             }
             Err(error) => {
                 self.shared.leases.put_off(&ending, Instant::now() + RETRY);
-                tracing::warn!(store = self.shared.name, %error, transactions = answers.len(), "commit failed");
+                tracing::warn!(store = self.shared.name, %error, transactions = answers.len(), "failed to commit");
                 for answer in answers.into_iter().flatten() {
                     answer.send(Err(error.clone()));
                 }
@@ -224,7 +224,7 @@ impl Writer {
             txn.set_durability(Durability::None).map_err(|error| error.to_string())?;
             match self.journal.append(applied.base, &applied.body) {
                 Ok(()) => return Ok(None),
-                Err(error) => tracing::warn!(store = self.shared.name, %error, "a write to the journal failed"),
+                Err(error) => tracing::warn!(store = self.shared.name, %error, "failed to write to the store journal"),
             }
         }
         txn.set_durability(Durability::Immediate).map_err(|error| error.to_string())?;
@@ -235,7 +235,10 @@ impl Writer {
     /// every commit that attempt.
     pub(super) fn do_without_journal(&mut self) {
         self.journal = Journal::none();
-        tracing::warn!(store = self.shared.name, "no journal until the daemon starts again: commits take longer");
+        tracing::warn!(
+            store = self.shared.name,
+            "store journal is disabled until the daemon restarts; commits will be slower"
+        );
     }
 
     pub(super) fn count(&self, applied: &Applied) {

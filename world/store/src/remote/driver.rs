@@ -22,7 +22,7 @@ impl Driver {
     /// Starts it. `last` runs when it is being stopped, before the tasks are dropped.
     pub(super) fn start(last: impl Future<Output = ()> + Send + 'static) -> Result<Driver, Error> {
         let failed = |error: std::io::Error| Error::Unavailable {
-            operation: "start the connections of",
+            operation: "start client for",
             object: "store".to_owned(),
             reason: error.to_string(),
         };

@@ -118,7 +118,7 @@ impl<P: Protocol> Remote<P> {
         let id = getrandom::u64().map_err(|error| Error::Unavailable {
             operation: "open store",
             object: servers.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
-            reason: format!("no random number: {error}"),
+            reason: format!("failed to generate a random number: {error}"),
         })?;
         let pool = Pool::new(Arc::clone(&protocol), servers.endpoints.clone(), timeout);
         let inner = Arc::new(Inner { protocol, pool, fence: Fence::new(id), timeout });
@@ -230,7 +230,7 @@ impl<P: Protocol> Inner<P> {
     /// What to say when nothing is known but that there was no answer.
     fn silence(&self) -> String {
         let health = self.pool.health();
-        health.error.unwrap_or_else(|| format!("{}: no answer within {:?}", health.endpoint, self.timeout))
+        health.error.unwrap_or_else(|| format!("{}: no response within {:?}", health.endpoint, self.timeout))
     }
 
     async fn attempt<T>(
@@ -243,7 +243,7 @@ impl<P: Protocol> Inner<P> {
             biased;
             outcome = asked => outcome,
             reason = member.failed() => return Err(Fault::Lost(reason)),
-            () = sleep_until(deadline) => Err(Fault::Lost(format!("no answer within {:?}", self.timeout))),
+            () = sleep_until(deadline) => Err(Fault::Lost(format!("no response within {:?}", self.timeout))),
         };
         if let Err(Fault::Refused(reason) | Fault::Lost(reason)) = &outcome {
             self.pool.fail(member, reason);
@@ -285,7 +285,7 @@ impl<P: Protocol> Inner<P> {
             sender.connected(false);
             match fault {
                 Fault::Answer(error) => return error,
-                fault => tracing::debug!(reason = fault.reason(), "a watch goes on elsewhere"),
+                fault => tracing::debug!(reason = fault.reason(), "store watch was interrupted; reconnecting"),
             }
             sleep(PAUSE / 5).await;
         }
@@ -342,14 +342,14 @@ impl<P: Protocol> Store for Remote<P> {
 
     fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
         if ttl.is_zero() {
-            let reason = "its time to live must be above zero".to_owned();
+            let reason = "TTL must be greater than zero".to_owned();
             return Err(Error::Invalid { object: format!("lease of {ttl:?}"), reason });
         }
         self.read("grant", "lease", move |protocol, member| async move { protocol.grant(&member.conn, ttl).await })
     }
 
     fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
-        self.read("keep alive", &format!("lease {lease}"), move |protocol, member| async move {
+        self.read("renew", &format!("lease {lease}"), move |protocol, member| async move {
             protocol.keep_alive(&member.conn, lease).await
         })
     }

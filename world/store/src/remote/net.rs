@@ -88,7 +88,9 @@ impl Renewed {
         if look != read.0 {
             match self.files.read(&self.alpn) {
                 Ok(config) => *read = (look, Arc::new(config)),
-                Err(error) => tracing::warn!(%error, "the store's certificates have changed, and are not taken yet"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to reload the store TLS certificates; still using the previous ones")
+                }
             }
         }
         Arc::clone(&read.1)
@@ -106,7 +108,7 @@ impl Tls {
         let certificate = match (&options.cert, &options.key) {
             (None, None) => None,
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-            _ => return Err(bad("a client's certificate and its key come together: give both or none".to_owned())),
+            _ => return Err(bad("client certificate and key must be specified together".to_owned())),
         };
         let files = Files { authorities: options.ca.clone().unwrap_or_else(|| trusted().to_owned()), certificate };
         let read = Mutex::new((files.look(), Arc::new(files.read(alpn)?)));
@@ -123,7 +125,7 @@ impl Tls {
         let ended = |reason: &str| ["closed", "reset", "broken pipe"].iter().any(|word| reason.contains(word));
         match fault {
             Fault::Lost(reason) | Fault::Refused(reason) if self.is_on() && ended(&reason) => Fault::Refused(format!(
-                "{reason}, right after the TLS handshake: it may want another client certificate"
+                "{reason} immediately after the TLS handshake (the server may have rejected the client certificate)"
             )),
             fault => fault,
         }
@@ -158,9 +160,9 @@ fn words(error: &io::Error) -> String {
 
 fn roots(path: &Path) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(certificates("authority", path)?);
+    let (added, _) = roots.add_parsable_certificates(certificates("CA certificate", path)?);
     match added {
-        0 => Err(unreadable("authority", path, "holds no certificate")),
+        0 => Err(unreadable("CA certificate", path, "no valid certificate found")),
         _ => Ok(roots),
     }
 }

@@ -94,7 +94,7 @@ impl<P: Protocol> Pool<P> {
         for endpoint in self.endpoints.clone() {
             let (protocol, limit) = (Arc::clone(&self.protocol), self.limit());
             attempts.spawn(async move {
-                let silent = || Fault::Refused(format!("no answer within {limit:?}"));
+                let silent = || Fault::Refused(format!("no response within {limit:?}"));
                 let outcome = timeout(limit, protocol.connect(&endpoint)).await.unwrap_or_else(|_| Err(silent()));
                 (endpoint, outcome)
             });
@@ -137,9 +137,9 @@ impl<P: Protocol> Pool<P> {
                     continue;
                 }
                 Ok(Err(fault)) => fault.reason().to_owned(),
-                Err(_) => format!("no answer within {:?}", self.limit()),
+                Err(_) => format!("no response within {:?}", self.limit()),
             };
-            tracing::debug!(endpoint = %member.endpoint, reason, "the store's server failed");
+            tracing::debug!(endpoint = %member.endpoint, reason, "connection to store server failed");
             self.fail(&member, &reason);
             sleep(RETRY / 10).await;
         }
@@ -171,8 +171,8 @@ impl<P: Protocol> Pool<P> {
         if was != (health.reachable, health.error.is_none()) {
             health.since = Instant::now();
             match &health.error {
-                None => tracing::info!(endpoint = health.endpoint, "the store answers"),
-                Some(reason) => tracing::warn!(reason, "the store does not answer"),
+                None => tracing::info!(endpoint = health.endpoint, "store is reachable"),
+                Some(reason) => tracing::warn!(reason, "store is unreachable"),
             }
         }
     }

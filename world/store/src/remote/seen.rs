@@ -68,7 +68,7 @@ impl Seen {
     fn fall(&self, mut state: MutexGuard<'_, State>, current: u64) {
         let asked = state.highest;
         *state = State { highest: current, epoch: state.epoch + 1, witness: None };
-        tracing::warn!(seen = asked, current, "the store's revision has fallen: it was restored or replaced");
+        tracing::warn!(seen = asked, current, "store revision went backward; the store was restored or replaced");
         self.receded.send_replace(Some(Error::Receded { asked, current }));
     }
 

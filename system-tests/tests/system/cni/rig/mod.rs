@@ -87,7 +87,9 @@ impl Outcome {
         let error = self.json();
         let text = error["msg"].as_str().unwrap().to_owned();
         assert!(!text.is_empty(), "{self:?}");
-        (error["code"].as_u64().unwrap(), text)
+        // Join the two fields the way libcni does.
+        let details = error["details"].as_str().map(|details| format!("; {details}")).unwrap_or_default();
+        (error["code"].as_u64().unwrap(), text + &details)
     }
 }
 

@@ -39,22 +39,21 @@ pub(in crate::redb) fn open(path: &Path, mark: Option<Mark>) -> Result<Found, Er
     let mut file = match file {
         Err(error) if error.kind() == ErrorKind::NotFound && mark.is_none() => return fresh(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Err(journal_error(path.to_owned(), "it is missing, and the store was not closed"));
+            return Err(journal_error(path.to_owned(), "file is missing after an unclean shutdown"));
         }
         other => other.map_err(|error| open_error(path, &error))?,
     };
     let failed = |error: io::Error| open_error(path, &error);
     if !file.metadata().map_err(failed)?.is_file() {
-        return Err(Error::Open { path: path.to_owned(), reason: "it is not a regular file".to_owned() });
+        return Err(Error::Open { path: path.to_owned(), reason: "not a regular file".to_owned() });
     }
     let mut bytes = Vec::new();
     // Without direct I/O, a record of a process that was killed may be in the page cache alone.
     match (file.sync_data().and_then(|()| file.read_to_end(&mut bytes)), mark) {
         (Ok(_), _) => {}
-        (Err(error), Some(_)) => return Err(journal_error(path.to_owned(), format!("it cannot be read: {error}"))),
+        (Err(error), Some(_)) => return Err(journal_error(path.to_owned(), format!("read error: {error}"))),
         (Err(error), None) => {
-            tracing::warn!(journal = %path.display(), %error, "an old journal, of which nothing is needed, is \
-                replaced");
+            tracing::warn!(journal = %path.display(), %error, "replacing unreadable store journal; no data was lost");
             return fresh();
         }
     }
@@ -64,17 +63,17 @@ pub(in crate::redb) fn open(path: &Path, mark: Option<Mark>) -> Result<Found, Er
     }
     if mark.is_some() && (bytes.len() as u64) < SIZE {
         // It was made in its full length. The records that went with its end would not be missed otherwise.
-        let reason = format!("it is cut short ({} of {SIZE} bytes)", bytes.len());
+        let reason = format!("file is truncated ({} of {SIZE} bytes)", bytes.len());
         return Err(journal_error(path.to_owned(), reason));
     }
     let (id, read) = match (mark, identifier(&bytes)) {
         (Some(mark), Some(id)) if id == mark.journal => (id, of_epoch(path, &bytes, mark.epoch)?),
-        (Some(_), Some(_)) => return Err(journal_error(path.to_owned(), "it is another store's")),
-        (Some(_), None) => return Err(journal_error(path.to_owned(), "it is damaged in block 0")),
+        (Some(_), Some(_)) => return Err(journal_error(path.to_owned(), "file belongs to a different store")),
+        (Some(_), None) => return Err(journal_error(path.to_owned(), "block 0 is corrupt")),
         (None, Some(id)) => (id, none()),
         (None, None) if bytes.starts_with(MAGIC) => return fresh(),
         (None, None) => {
-            let reason = "it is no journal of a store".to_owned();
+            let reason = "not a Trunkline store journal".to_owned();
             return Err(Error::Foreign { path: path.to_owned(), reason });
         }
     };
@@ -99,7 +98,7 @@ fn of_epoch(path: &Path, bytes: &[u8], epoch: u64) -> Result<Read, Error> {
 
 fn journal(path: &Path, id: u64, file: File, size: u64) -> Journal {
     if size < 2 * BLOCK as u64 {
-        tracing::warn!(journal = %path.display(), "no room for the store's journal: commits take longer");
+        tracing::warn!(journal = %path.display(), "no disk space for the store journal; commits will be slower");
         return Journal::none();
     }
     Journal::new(Some(id), Box::new(Direct::new(file)), size)
@@ -134,7 +133,7 @@ fn create(path: &Path, mark: Option<Mark>) -> Result<Journal, Error> {
     }
     let made = made.map_err(failed)?.map(|file| journal(path, id, file, SIZE));
     Ok(made.unwrap_or_else(|| {
-        tracing::warn!(journal = %path.display(), "no room for the store's journal: commits take longer");
+        tracing::warn!(journal = %path.display(), "no disk space for the store journal; commits will be slower");
         Journal::none()
     }))
 }

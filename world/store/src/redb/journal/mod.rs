@@ -172,7 +172,7 @@ pub(crate) fn read_body(bytes: &[u8]) {
     assert_eq!(found(&framed, 2), Ok((0, 0)));
     let damaged = bytes.len() * 7 % (bytes.len() + 24);
     framed[damaged] ^= 1 << (bytes.len() % 8);
-    assert!(found(&framed, 1).is_err(), "damage at {damaged} is not told");
+    assert!(found(&framed, 1).is_err(), "corruption at {damaged} was not detected");
     assert_eq!(found(&framed[..size], 1), Ok((0, 0)));
 }
 

@@ -110,16 +110,18 @@ pub(super) fn records(bytes: &[u8], epoch: u64) -> Result<Read, String> {
     let (mut records, mut at) = (Vec::new(), 0);
     while let Some((base, body)) = unframe(bytes.get(at..).unwrap_or_default(), epoch) {
         let transactions =
-            transactions(body).ok_or_else(|| format!("the record in block {} says nothing", at / BLOCK))?;
+            transactions(body).ok_or_else(|| format!("record in block {} cannot be decoded", at / BLOCK))?;
         records.push(Record { base, transactions });
         at += size(body.len());
     }
     let later = (at + BLOCK..bytes.len()).step_by(BLOCK).find(|later| unframe(&bytes[*later..], epoch).is_some());
     match later {
         None => Ok(Read { records, end: at }),
-        Some(later) => {
-            Err(format!("the record in block {} is damaged, that in block {} is whole", at / BLOCK, later / BLOCK))
-        }
+        Some(later) => Err(format!(
+            "record in block {} is corrupt, but a later record in block {} is intact",
+            at / BLOCK,
+            later / BLOCK
+        )),
     }
 }
 
@@ -240,7 +242,7 @@ mod tests {
                     assert!(extents.iter().all(|(begin, end)| !(*begin..*end).contains(&at)), "damaged at {at}");
                     assert_eq!(found.records, whole, "damaged at {at}");
                 }
-                Err(reason) => assert!(reason.contains("is damaged, that in block"), "{reason}"),
+                Err(reason) => assert!(reason.contains("is corrupt, but a later record"), "{reason}"),
             }
         }
     }
@@ -264,6 +266,6 @@ mod tests {
         }
         let mut framed = vec![0; BLOCK];
         frame(&mut framed, EPOCH, 0, &[TRANSACTION]);
-        assert_eq!(records(&framed, EPOCH), Err("the record in block 0 says nothing".to_owned()));
+        assert_eq!(records(&framed, EPOCH), Err("record in block 0 cannot be decoded".to_owned()));
     }
 }

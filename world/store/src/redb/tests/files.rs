@@ -52,7 +52,7 @@ fn held_by_another() {
     let store = Redb::open(&path).unwrap();
     let error = Redb::open(&path).unwrap_err();
     assert_eq!(error, Error::Held { path: path.clone() });
-    assert!(error.to_string().contains(&format!("{}: another daemon holds it", path.display())));
+    assert!(error.to_string().contains(&format!("{}: locked by another daemon", path.display())));
     store.commit(Txn::new().put("a", "")).unwrap();
     drop(store);
     Redb::open(&path).unwrap();
@@ -66,18 +66,18 @@ fn no_place_for_a_file() {
     let parent = directory.path().join("no/where");
     assert_eq!(
         open(&missing),
-        format!("open store {}: the directory {} does not exist", missing.display(), parent.display())
+        format!("failed to open store {}: directory {} does not exist", missing.display(), parent.display())
     );
-    assert!(open(directory.path()).starts_with(&format!("open store {}: ", directory.path().display())));
+    assert!(open(directory.path()).starts_with(&format!("failed to open store {}: ", directory.path().display())));
     // A directory in which not even root may make a file.
     let refused = Redb::open("/sys/store.redb").unwrap_err();
     assert!(matches!(&refused, Error::Open { .. }), "{refused}");
-    assert!(refused.to_string().starts_with("open store /sys/store.redb: "), "{refused}");
+    assert!(refused.to_string().starts_with("failed to open store /sys/store.redb: "), "{refused}");
     // A file in the place of a directory; and no file that can hold anything.
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
     assert!(matches!(Redb::open(file.join("store")), Err(Error::Open { .. })));
-    assert!(open(Path::new("/dev/null")).ends_with("it is not a regular file"));
+    assert!(open(Path::new("/dev/null")).ends_with("not a regular file"));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn files_of_others_are_left_alone() {
         drop(database);
         let error = Redb::open(&path).unwrap_err();
         assert!(matches!(error, Error::Foreign { .. }), "{error}");
-        assert!(error.to_string().contains(&format!("(table {definition})")), "{error}");
+        assert!(error.to_string().contains(&format!("(found table {definition})")), "{error}");
     }
 }
 
@@ -153,7 +153,10 @@ fn damaged_files() {
             Ok(store) => assert_eq!(store.list("").unwrap().0, entries),
             Err(error) => {
                 refused += 1;
-                assert!(error.to_string().starts_with(&format!("open store {}: ", path.display())), "{error}");
+                assert!(
+                    error.to_string().starts_with(&format!("failed to open store {}: ", path.display())),
+                    "{error}"
+                );
             }
         }
     }

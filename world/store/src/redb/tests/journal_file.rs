@@ -26,7 +26,7 @@ fn keys(path: &Path) -> Vec<String> {
 fn refused(killed: &Killed) -> String {
     let before = (fs::read(&killed.path).unwrap(), fs::read(&killed.journal).ok());
     let error = Redb::open(&killed.path).unwrap_err();
-    assert!(error.to_string().starts_with(&format!("open store {}: ", killed.journal.display())), "{error}");
+    assert!(error.to_string().contains(&format!("store journal {}: ", killed.journal.display())), "{error}");
     assert_eq!(before.1, fs::read(&killed.journal).ok());
     error.to_string()
 }
@@ -36,8 +36,8 @@ fn a_journal_that_is_needed_and_missing() {
     let killed = crashed();
     fs::remove_file(&killed.journal).unwrap();
     let text = refused(&killed);
-    assert!(text.contains("it is missing, and the store was not closed"), "{text}");
-    let command = format!("or go on without them: echo lost > {}", killed.journal.display());
+    assert!(text.contains("missing after an unclean shutdown"), "{text}");
+    let command = format!("echo lost > {}", killed.journal.display());
     assert!(text.ends_with(&command), "{text}");
     fs::write(&killed.journal, "lost\n").unwrap();
     assert_eq!(keys(&killed.path), ["first"]);
@@ -75,7 +75,7 @@ fn a_file_that_is_lost_while_its_journal_is_there() {
             let expected = Error::Lost { path: killed.path.clone(), found, journal: killed.journal.clone() };
             assert_eq!(error, expected);
             let text = error.to_string();
-            assert!(text.contains(&format!("remove {} to begin", killed.journal.display())), "{text}");
+            assert!(text.contains(&format!("remove {} to start", killed.journal.display())), "{text}");
             assert_eq!(fs::read(&killed.path).ok(), empty.then(Vec::new), "nothing is made");
             fs::write(&killed.path, &copy).unwrap();
         }
@@ -93,7 +93,7 @@ fn a_journal_that_is_cut_short() {
     for length in [0, 1, 100, 4096, 5000, 8192, whole.len() - 1] {
         fs::write(&killed.journal, &whole[..length]).unwrap();
         let text = refused(&killed);
-        assert!(text.contains(&format!("it is cut short ({length} of {} bytes)", whole.len())), "{text}");
+        assert!(text.contains(&format!("truncated ({length} of {} bytes)", whole.len())), "{text}");
     }
     fs::write(&killed.journal, whole).unwrap();
     assert_eq!(keys(&killed.path), ["first", "second"]);
@@ -103,7 +103,7 @@ fn a_journal_that_is_cut_short() {
 fn another_stores_journal() {
     let (killed, other) = (crashed(), crashed());
     fs::copy(&other.journal, &killed.journal).unwrap();
-    assert!(refused(&killed).contains("it is another store's"));
+    assert!(refused(&killed).contains("a different store"));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn what_is_no_journal_is_left_alone() {
     assert!(matches!(&error, Error::Open { path, .. } if *path == journal), "{error}");
     fs::remove_dir(&journal).unwrap();
     symlink("/dev/null", &journal).unwrap();
-    assert!(Redb::open(&path).unwrap_err().to_string().ends_with("it is not a regular file"));
+    assert!(Redb::open(&path).unwrap_err().to_string().ends_with("not a regular file"));
     // A journal whose first block was lost, of a store that was closed.
     fs::remove_file(&journal).unwrap();
     fs::write(&journal, "trunkline store journal\nand what not").unwrap();

@@ -1,0 +1,178 @@
+//! Error codes, as returned by the API and shown by every frontend.
+
+codes! {
+    /// A stable identifier for the cause of an error.
+    pub enum ErrorCode {
+        InvalidArgument = "invalid_argument",
+            "A name, address or other value is malformed or does not apply.",
+            "Correct the value named in the message.";
+        InvalidOption = "invalid_option",
+            "A network option has an invalid value or conflicts with another option.",
+            "See `trunkline network create --help` for the accepted values.";
+        UnknownOption = "unknown_option",
+            "The driver does not have this option.",
+            "Check the spelling and the driver.";
+        InvalidSubnet = "invalid_subnet",
+            "A subnet, IP range, gateway or auxiliary address is invalid.",
+            "Use CIDR notation, and keep ranges and addresses inside the subnet.";
+        InvalidConfig = "invalid_config",
+            "The configuration is invalid.",
+            "Correct the setting named in the message.";
+        Unsupported = "unsupported",
+            "The network or host does not support the requested feature.",
+            "Remove the option, or use a network type that supports it.";
+        PermissionDenied = "permission_denied",
+            "The user is not allowed to perform this operation.",
+            "Run the command as root.";
+        Busy = "busy",
+            "A concurrent operation prevented this one from completing.",
+            "Try again.";
+        NetworkNotFound = "network_not_found",
+            "The network does not exist.",
+            "List networks with `trunkline network ls`.";
+        NetworkExists = "network_exists",
+            "A network with this name already exists.",
+            "Choose another name, or remove the existing network.";
+        NetworkMismatch = "network_mismatch",
+            "The request does not match the settings of the existing network.",
+            "Compare it with `trunkline network inspect`, then change the request or recreate the network.";
+        NetworkInUse = "network_in_use",
+            "The network still has endpoints, or a container runtime uses it.",
+            "Disconnect its containers on every host, and remove any Docker network that refers to it.";
+        VniInUse = "vni_in_use",
+            "The VXLAN network identifier (VNI) is already in use.",
+            "Choose another one with `-o vxlanid_list=VNI`, or omit the option.";
+        ParentRequired = "parent_required",
+            "No parent interface was specified.",
+            "Add `-o parent=INTERFACE`.";
+        ParentNotFound = "parent_not_found",
+            "The parent interface does not exist on this host.",
+            "List interfaces with `trunkline parent ls`.";
+        ParentInUse = "parent_in_use",
+            "The parent interface is in use by an incompatible network or interface.",
+            "Use another interface or a VLAN, or match the driver and mode already in use.";
+        InvalidParent = "invalid_parent",
+            "The interface cannot be used as the parent of this network.",
+            "Choose another interface from `trunkline parent ls`.";
+        InterfaceConflict = "interface_conflict",
+            "An unrelated interface is in an interface group that Trunkline uses.",
+            "Move it out of the group with `ip link set INTERFACE group 0`.";
+        InterfaceNotFound = "interface_not_found",
+            "An interface that Trunkline created is missing.",
+            "Restart the container.";
+        SubnetOverlap = "subnet_overlap",
+            "The subnet overlaps another subnet.",
+            "Choose another subnet.";
+        AddressInUse = "address_in_use",
+            "The IP address is reserved, or in use by an endpoint or another device.",
+            "Choose another address, or let Trunkline allocate one.";
+        AddressOutOfRange = "address_out_of_range",
+            "The IP address is outside the network's subnets.",
+            "Choose an address in a subnet shown by `trunkline network inspect`.";
+        MacInUse = "mac_in_use",
+            "The MAC address is already in use.",
+            "Choose another MAC address, or let Trunkline generate one.";
+        PortInUse = "port_in_use",
+            "A published port or the VXLAN port is already in use on the host.",
+            "Choose another port, or stop the process that uses it.";
+        PoolExhausted = "pool_exhausted",
+            "No free IP address or subnet is left in the pool.",
+            "Remove unused endpoints or networks, or use a larger range.";
+        DhcpNoLease = "dhcp_no_lease",
+            "No usable lease was obtained from a DHCP server.",
+            "Check that the server is running and has free leases, and that the switch allows multiple MAC addresses.";
+        EndpointNotFound = "endpoint_not_found",
+            "The endpoint does not exist.",
+            "List endpoints with `trunkline endpoint ls`.";
+        EndpointExists = "endpoint_exists",
+            "The endpoint name is taken, or the container is already connected to the network.",
+            "Choose another name, or disconnect the existing endpoint.";
+        EndpointRemote = "endpoint_remote",
+            "The endpoint is attached on another host.",
+            "Run the command on that host.";
+        SandboxNotFound = "sandbox_not_found",
+            "The sandbox does not exist.",
+            "List sandboxes with `trunkline ps -a`.";
+        SandboxExists = "sandbox_exists",
+            "A sandbox with this name or network namespace already exists.",
+            "Choose another name, or remove the sandbox with `trunkline rm`.";
+        SandboxRunning = "sandbox_running",
+            "The sandbox is still running.",
+            "Stop it first, or use `trunkline rm -f`.";
+        SandboxNotRunning = "sandbox_not_running",
+            "The sandbox has exited.",
+            "Start a new one with `trunkline run`.";
+        ProcessNotFound = "process_not_found",
+            "The process does not exist.",
+            "Check the PID.";
+        NamespaceNotFound = "namespace_not_found",
+            "The path is not a network namespace, or the namespace was deleted.",
+            "Check the path, and that the container is still running.";
+        HostNamespace = "host_namespace",
+            "The target is the host's own network namespace.",
+            "Specify a process or path in another network namespace.";
+        HostNotFound = "host_not_found",
+            "The host is not a member of the cluster.",
+            "List hosts with `trunkline host ls`.";
+        HostActive = "host_active",
+            "The host cannot be removed while its daemon or containers may be running.",
+            "Stop the daemon on that host, then remove it from another host.";
+        HostConflict = "host_conflict",
+            "Another host has the same host ID, usually because it was cloned.",
+            "Stop the daemon on the clone and delete its state directory.";
+        StoreUnreachable = "store_unreachable",
+            "The store is unreachable or could not complete the request.",
+            "Check `trunkline status` and the store's servers or disk, then try again.";
+        StoreConflict = "store_conflict",
+            "The request conflicts with data in the store.",
+            "Try again. If the error persists, run `trunkline check`.";
+        StoreError = "store_error",
+            "The store could not be opened or rejected the request.",
+            "Follow the hint in the message, and check the daemon log.";
+        InvalidRecord = "invalid_record",
+            "A record in the store is corrupt or was written by an incompatible version.",
+            "Run `trunkline check`. Upgrade this host, or restore the store from a backup.";
+        KernelModuleMissing = "kernel_module_missing",
+            "A required kernel module is not loaded.",
+            "Load it with `modprobe`.";
+        KernelError = "kernel_error",
+            "The kernel rejected a network operation.",
+            "Check the cause in the message, and run `trunkline check`.";
+        IoError = "io_error",
+            "A file or system operation failed.",
+            "Check the path, its permissions and the free disk space.";
+        FileExists = "file_exists",
+            "A file already exists and will not be overwritten.",
+            "Move the file, or choose another path.";
+        CommandFailed = "command_failed",
+            "A command could not be started, or a helper program failed.",
+            "Check that the command exists and is executable.";
+        CheckFailed = "check_failed",
+            "A check found problems.",
+            "Run `trunkline check` and follow the hint for each finding.";
+        DaemonUnreachable = "daemon_unreachable",
+            "The daemon is not running or did not respond.",
+            "Check `systemctl status trunkline` and the socket path.";
+        DaemonFailed = "daemon_failed",
+            "The daemon failed to start or stopped with an error.",
+            "Fix the cause shown by `journalctl -u trunkline`, then restart the daemon.";
+        InvalidResponse = "invalid_response",
+            "The client could not parse the daemon's response.",
+            "Use the same version of the client and the daemon.";
+        InvalidRequest = "invalid_request",
+            "The API request is malformed.",
+            "Compare the request with `/v1/openapi.json`.";
+        UnknownRoute = "unknown_route",
+            "The API does not have this path or method.",
+            "Check the request, and use the same version of the client and the daemon.";
+        RequestTooLarge = "request_too_large",
+            "The request body exceeds the size limit.",
+            "Send a smaller request.";
+        LimitExceeded = "limit_exceeded",
+            "A limit on aliases, threads or buffered events was reached.",
+            "Reduce the request, or try again later.";
+        Internal = "internal",
+            "An unexpected error occurred.",
+            "Check the daemon log, and report a bug if the error persists.";
+    }
+}

@@ -1,0 +1,211 @@
+//! Finding codes, as reported by `check`, `gc` and `status`, and for degraded networks and endpoints.
+
+codes! {
+    /// A stable identifier for a problem that Trunkline detected.
+    pub enum FindingCode {
+        // Networks and parent interfaces
+        ParentMissing = "parent_missing",
+            "The parent interface does not exist.",
+            "Create or reconnect the interface. The network recovers automatically.";
+        ParentDown = "parent_down",
+            "The parent interface is administratively down.",
+            "Run `ip link set PARENT up`.";
+        ParentNoCarrier = "parent_no_carrier",
+            "The parent interface has no carrier.",
+            "Check the cable and the switch port.";
+        GatewayUnreachable = "gateway_unreachable",
+            "The gateway does not respond and does not match the host's own configuration.",
+            "Recreate the network with the LAN's subnet and gateway.";
+        NetworkUnsupported = "network_unsupported",
+            "The network requires a feature that this version of Trunkline does not have.",
+            "Upgrade Trunkline on this host.";
+        NetworkRemoving = "network_removing",
+            "The network is being removed.",
+            "Wait for the removal to finish, then create the network again.";
+        NetworkDefinitionRejected = "network_definition_rejected",
+            "A network cannot be created from the container runtime's configuration.",
+            "Correct the configuration as described in the message.";
+        DockerPluginDisabled = "docker_plugin_disabled",
+            "Docker uses the network, but the daemon is not serving the Docker plugin API.",
+            "Run `trunkline install --docker`, or remove the Docker network.";
+
+        // Addresses and DNS
+        PoolExhausted = "pool_exhausted",
+            "The network has no free IP addresses.",
+            "Remove unused containers, or recreate the network with a larger range.";
+        AddressConflict = "address_conflict",
+            "Another device or the host itself uses an endpoint's IP address.",
+            "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
+        DhcpLeaseExpired = "dhcp_lease_expired",
+            "A DHCP lease expired without a response from the server. The container keeps its address.",
+            "Check that the DHCP server is running and reachable. The daemon keeps retrying.";
+        DhcpRenewalFailed = "dhcp_renewal_failed",
+            "The DHCP server rejected a renewal or offered a lease that could not be applied.",
+            "Check the server's address pool and reservations. The daemon keeps retrying.";
+        DnsNotRunning = "dns_not_running",
+            "DNS is enabled on a network, but the DNS server is not running.",
+            "Run `systemctl enable --now trunkline-dns`.";
+        DnsNameConflict = "dns_name_conflict",
+            "An endpoint's alias is also the name of another endpoint on the network.",
+            "Change the alias or rename the other container.";
+
+        // Endpoints and interfaces
+        InterfaceMissing = "interface_missing",
+            "An endpoint's interface is missing from its container.",
+            "Restart the container if the daemon does not recreate the interface.";
+        InterfaceModified = "interface_modified",
+            "An endpoint's interface was reconfigured inside the container.",
+            "If the change was unintended, disconnect and reconnect the container.";
+        InterfaceRenamed = "interface_renamed",
+            "An endpoint's interface was renamed inside the container.",
+            "Restore the name, or restart the container.";
+        MacAddressChanged = "mac_address_changed",
+            "An overlay endpoint's MAC address was changed, so its traffic is dropped.",
+            "Restore the original MAC address inside the container.";
+        PublishedPortInUse = "published_port_in_use",
+            "Another process is listening on a published port.",
+            "Find the process with `ss -lntup` and stop it, or publish a different port.";
+        HostInterfaceDrift = "host_interface_drift",
+            "A host interface that Trunkline manages is missing or was modified.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+
+        // Overlays and egress
+        OverlayNamespaceMissing = "overlay_namespace_missing",
+            "An overlay's network namespace is missing.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        OverlayInterfaceDrift = "overlay_interface_drift",
+            "An overlay's bridge, VXLAN device, bridge port or egress interface is missing or was modified.",
+            "Wait a minute for the daemon to repair it. If the problem persists, reconnect the container.";
+        PeerEntryMissing = "peer_entry_missing",
+            "A neighbor or FDB entry for a remote endpoint is missing or incorrect.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        PeerEntryStale = "peer_entry_stale",
+            "A neighbor or FDB entry does not belong to any known endpoint.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        MtuMismatch = "mtu_mismatch",
+            "An overlay's packets are larger than another host's underlay MTU.",
+            "Raise the MTU on that host, or recreate the overlay with a lower `-o mtu`.";
+        EgressRuleMissing = "egress_rule_missing",
+            "A firewall rule for overlay egress is missing or was modified.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        EgressBlocked = "egress_blocked",
+            "The host's firewall may drop traffic that leaves an overlay.",
+            "Allow forwarding to and from `trunkline-gw`.";
+        EgressSubnetConflict = "egress_subnet_conflict",
+            "The egress subnet contains an address that the host needs to reach.",
+            "Remove the containers that use egress so that a new subnet is chosen from `--egress-pool`.";
+
+        // Hosts and the store
+        KernelModuleMissing = "kernel_module_missing",
+            "A kernel module is not available.",
+            "Load it with `modprobe` if your networks need it.";
+        NeighborTableTooSmall = "neighbor_table_too_small",
+            "The containers on this host may overflow the kernel's neighbor table.",
+            "Raise `net.ipv4.neigh.default.gc_thresh3` and `net.ipv6.neigh.default.gc_thresh3`.";
+        HostUnreachable = "host_unreachable",
+            "Another host is down, and its endpoints were removed from the forwarding tables.",
+            "Bring the host back online, or remove it with `trunkline host rm`.";
+        HostDaemonUnreachable = "host_daemon_unreachable",
+            "The daemon on another host is unreachable, but its containers may still be running.",
+            "Start that daemon. If the host is permanently gone, run `trunkline host rm --force`.";
+        HostHeartbeatMissing = "host_heartbeat_missing",
+            "Another host is registered in the store, but no gossip is received from it.",
+            "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.";
+        StoreUnreachable = "store_unreachable",
+            "The shared store is unreachable.",
+            "Check that etcd or Consul is running and reachable from this host.";
+        InvalidRecord = "invalid_record",
+            "A stored record is invalid and was skipped.",
+            "Check the daemon log for the cause, then recreate the affected network or container.";
+        AllocationMissing = "allocation_missing",
+            "An IP address is in use but is not allocated in the store.",
+            "If the problem persists, disconnect and reconnect the container.";
+        UnknownContainerInterface = "unknown_container_interface",
+            "A container has a Trunkline interface that is not in the store.",
+            "Restart the container. With Docker, recreate the container and its network.";
+        UnknownHostInterface = "unknown_host_interface",
+            "A host interface is labeled as managed by Trunkline but is not in the store.",
+            "If it is unused, remove it with `ip link del`.";
+
+        // Unused resources
+        InterruptedOperation = "interrupted_operation",
+            "An interrupted operation left partial changes behind.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        OrphanedEndpoint = "orphaned_endpoint",
+            "An endpoint's network namespace no longer exists.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        AbandonedEndpoint = "abandoned_endpoint",
+            "The container runtime stopped using an endpoint without deleting it.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        OrphanedRecord = "orphaned_record",
+            "The store lists an endpoint on this host that does not exist.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        OrphanedAllocation = "orphaned_allocation",
+            "An IP address allocation has no owner.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        OrphanedInterface = "orphaned_interface",
+            "A removed container left an interface on the host.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        UnusedReservation = "unused_reservation",
+            "The container runtime reserved an IP address but never used it.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        UnusedPool = "unused_pool",
+            "The container runtime requested an address pool but never used it.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        UnusedParent = "unused_parent",
+            "No network uses a parent interface that Trunkline created.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        UnusedNamespace = "unused_namespace",
+            "No endpoint uses a network namespace that Trunkline created.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        UnusedEgressBridge = "unused_egress_bridge",
+            "No endpoint uses the egress bridge.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+
+        // Failed maintenance
+        InspectionFailed = "inspection_failed",
+            "The daemon could not read the state of the kernel or the store.",
+            "Fix the cause given in the message, then run `trunkline check` again.";
+        RepairFailed = "repair_failed",
+            "The daemon could not repair a network or an endpoint.",
+            "Fix the cause given in the message. The daemon keeps retrying.";
+        CleanupFailed = "cleanup_failed",
+            "The daemon could not remove an unused endpoint.",
+            "Fix the cause given in the message, then run `trunkline gc`.";
+
+        // Connectivity tests (`trunkline check --peers`)
+        PeerAddressMissing = "peer_address_missing",
+            "The other host has not registered an address.",
+            "Check the daemon log and the `--advertise` setting on that host.";
+        PeerAddressFamilyMismatch = "peer_address_family_mismatch",
+            "One host advertises an IPv4 address and the other an IPv6 address.",
+            "Use `--advertise` to select the same address family on all hosts.";
+        GossipTcpUnreachable = "gossip_tcp_unreachable",
+            "The other host's gossip port does not accept TCP connections.",
+            "Check that its daemon is running and that the TCP port (7946 by default) is open.";
+        GossipUdpUnreachable = "gossip_udp_unreachable",
+            "The other host does not respond to gossip queries.",
+            "Check that its daemon is running and that the UDP port (7946 by default) is open in both directions.";
+        VxlanBlocked = "vxlan_blocked",
+            "VXLAN packets do not reach the other host.",
+            "Open the UDP port (4789 by default) on both hosts and on any firewall between them.";
+        PathMtuTooSmall = "path_mtu_too_small",
+            "Full-size packets do not reach the other host.",
+            "Raise the MTU between the hosts, or create overlays with a lower `-o mtu`.";
+        VxlanTransferFailed = "vxlan_transfer_failed",
+            "VXLAN packets reach the other host, but a TCP transfer over VXLAN fails.",
+            "Allow inbound VXLAN on this host. If it is allowed, disable NIC checksum offload on both hosts.";
+        PeerBusy = "peer_busy",
+            "The other host did not start the test, usually because it is running other tests.",
+            "Try again shortly. If the problem persists, check the daemon log on that host.";
+        PeerVersionMismatch = "peer_version_mismatch",
+            "The other host uses an incompatible test protocol.",
+            "Run the same version of Trunkline on both hosts.";
+        PeerTestError = "peer_test_error",
+            "A connectivity test could not be run.",
+            "Check the daemon log on both hosts.";
+        PeerTestSkipped = "peer_test_skipped",
+            "A connectivity test was skipped because an earlier test failed.",
+            "Fix the earlier failure first.";
+    }
+}

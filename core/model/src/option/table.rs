@@ -1,0 +1,248 @@
+//! The option tables, from which the help, man pages, completions and reference are generated.
+
+use super::{DNS, DriverOption, LEGACY_DNS, RuntimeOption};
+
+const LAN: &[&str] = &["macvlan", "ipvlan"];
+const MACVLAN: &[&str] = &["macvlan"];
+const IPVLAN: &[&str] = &["ipvlan"];
+const OVERLAY: &[&str] = &["overlay"];
+const ALL: &[&str] = &["macvlan", "ipvlan", "overlay"];
+
+/// The options of all drivers.
+pub const TABLE: &[DriverOption] = &[
+    DriverOption {
+        key: "parent",
+        alias: None,
+        drivers: ALL,
+        values: "INTERFACE",
+        default: None,
+        help: "Host interface to attach the network to. A name such as `eth0.215` creates VLAN 215 on `eth0` if \
+               needed. Without a parent, a macvlan or ipvlan network is isolated. Overlays accept this option only \
+               with `group`",
+    },
+    DriverOption {
+        key: "vlan",
+        alias: None,
+        drivers: LAN,
+        values: "1-4094",
+        default: None,
+        help: "VLAN ID. Trunkline creates the VLAN interface on the parent if it does not exist",
+    },
+    DriverOption {
+        key: "vlan_protocol",
+        alias: None,
+        drivers: LAN,
+        values: "802.1Q|802.1ad",
+        default: Some("802.1Q"),
+        help: "VLAN protocol. For a QinQ parent such as `eth0.10.20`, this applies to the outer tag",
+    },
+    DriverOption {
+        key: "link",
+        alias: None,
+        drivers: LAN,
+        values: "INTERFACE",
+        default: None,
+        help: "Underlying interface for a VLAN with a custom name, as in `-o link=eth0 -o vlan=20 -o parent=iot`",
+    },
+    DriverOption {
+        key: "macvlan_mode",
+        alias: None,
+        drivers: MACVLAN,
+        values: "bridge|private|vepa|passthru",
+        default: Some("bridge"),
+        help: "Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or \
+               sent through the external switch (`vepa`). `passthru` dedicates the parent to one container",
+    },
+    DriverOption {
+        key: "mac",
+        alias: None,
+        drivers: MACVLAN,
+        values: "ipv4|random",
+        default: Some("ipv4"),
+        help: "Method for generating MAC addresses. `ipv4` uses `02:42` followed by the container's IPv4 address",
+    },
+    DriverOption {
+        key: "host_access",
+        alias: None,
+        drivers: MACVLAN,
+        values: "true|false",
+        default: Some("false"),
+        help: "Allow traffic between the host and its containers. The host uses an IP address from the network for \
+               this. Requires a parent and `macvlan_mode=bridge`, and cannot be combined with `dhcp`",
+    },
+    DriverOption {
+        key: "ipvlan_mode",
+        alias: None,
+        drivers: IPVLAN,
+        values: "l2|l3|l3s",
+        default: Some("l2"),
+        help: "Packets are switched (`l2`), routed (`l3`) or routed through the host's netfilter hooks (`l3s`)",
+    },
+    DriverOption {
+        key: "ipvlan_flag",
+        alias: None,
+        drivers: IPVLAN,
+        values: "bridge|private|vepa",
+        default: Some("bridge"),
+        help: "Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or \
+               sent through the external switch (`vepa`)",
+    },
+    DriverOption {
+        key: "mtu",
+        alias: Some("com.docker.network.driver.mtu"),
+        drivers: ALL,
+        values: "68-65535",
+        default: Some("the parent's MTU; for overlays, the underlay MTU minus the VXLAN overhead"),
+        help: "MTU of container interfaces, in bytes. IPv6 requires at least 1280",
+    },
+    DriverOption {
+        key: "advertise_addr_nmsgs",
+        alias: Some("com.docker.network.advertise_addr_nmsgs"),
+        drivers: ALL,
+        values: "0-3",
+        default: Some("3, or 0 for overlays without `remote` or `group`"),
+        help: "Number of gratuitous ARP or unsolicited neighbor advertisement messages to send when a container \
+               connects",
+    },
+    DriverOption {
+        key: "advertise_addr_ms",
+        alias: Some("com.docker.network.advertise_addr_ms"),
+        drivers: ALL,
+        values: "100-2000",
+        default: Some("1000"),
+        help: "Interval between gratuitous ARP or unsolicited neighbor advertisement messages, in milliseconds",
+    },
+    DriverOption {
+        key: "accept_ra",
+        alias: None,
+        drivers: LAN,
+        values: "true|false",
+        default: Some("false"),
+        help: "Configure IPv6 addresses and routes from router advertisements (SLAAC)",
+    },
+    DriverOption {
+        key: "onlink",
+        alias: None,
+        drivers: LAN,
+        values: "true|false",
+        default: Some("false"),
+        help: "Allow a gateway outside the network's subnets and treat it as directly reachable",
+    },
+    DriverOption {
+        key: "probe",
+        alias: None,
+        drivers: LAN,
+        values: "true|false",
+        default: Some("true"),
+        help: "Check that no other device on the LAN uses an IP address before assigning it",
+    },
+    DriverOption {
+        key: "dhcp",
+        alias: None,
+        drivers: LAN,
+        values: "true|false",
+        default: Some("false"),
+        help: "Lease IPv4 addresses from the LAN's DHCP server. Add `accept_ra` for IPv6. Requires a parent, and \
+               cannot be combined with an IPv4 `--ip-range`, `host_access` or a routed ipvlan mode",
+    },
+    DriverOption {
+        key: DNS,
+        alias: Some(LEGACY_DNS),
+        drivers: ALL,
+        values: "true|false",
+        default: Some("false"),
+        help: "Let containers resolve each other by name through the Trunkline DNS server",
+    },
+    DriverOption {
+        key: "dad",
+        alias: None,
+        drivers: LAN,
+        values: "true|false",
+        default: Some("false"),
+        help: "Run IPv6 duplicate address detection before a container uses an address",
+    },
+    DriverOption {
+        key: "vxlanid_list",
+        alias: Some("com.docker.network.driver.overlay.vxlanid_list"),
+        drivers: OVERLAY,
+        values: "VNI",
+        default: Some("a free VNI, starting at 256"),
+        help: "VXLAN network identifier. If you give a list, only the first entry is used",
+    },
+    DriverOption {
+        key: "peers",
+        alias: None,
+        drivers: OVERLAY,
+        values: "eager|lazy",
+        default: Some("eager"),
+        help: "Add remote endpoints to the kernel's tables in advance (`eager`) or on first use (`lazy`)",
+    },
+    DriverOption {
+        key: "vxlan_port",
+        alias: None,
+        drivers: OVERLAY,
+        values: "1-65535",
+        default: Some("4789"),
+        help: "UDP port for VXLAN traffic",
+    },
+    DriverOption {
+        key: "remote",
+        alias: None,
+        drivers: OVERLAY,
+        values: "IP",
+        default: None,
+        help: "Address of the other host in a point-to-point overlay, which needs no shared store. Requires \
+               `vxlanid_list`",
+    },
+    DriverOption {
+        key: "group",
+        alias: None,
+        drivers: OVERLAY,
+        values: "IP",
+        default: None,
+        help: "Group address for a multicast overlay, which needs no shared store. Requires `parent` and \
+               `vxlanid_list`",
+    },
+];
+
+/// The options that the Docker and Podman plugins handle themselves.
+pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
+    RuntimeOption {
+        key: "name",
+        runtimes: "Docker",
+        values: "NAME",
+        help: "Name of the Trunkline network to create. Docker does not pass its own network name to plugins, so the \
+               default is `docker-` followed by the short Docker network ID",
+    },
+    RuntimeOption {
+        key: "network",
+        runtimes: "Docker and Podman",
+        values: "NAME",
+        help: "Use an existing Trunkline network instead of creating one. With Docker, also pass `--ipam-driver \
+               trunkline --ipam-opt network=NAME`",
+    },
+    RuntimeOption {
+        key: "mode",
+        runtimes: "Podman",
+        values: "MODE",
+        help: "Alias for `macvlan_mode` or `ipvlan_mode`",
+    },
+    RuntimeOption {
+        key: "gateway",
+        runtimes: "Podman",
+        values: "IP",
+        help: "Gateway outside the subnet, such as a link-local address, which Podman rejects in `--gateway`",
+    },
+    RuntimeOption {
+        key: "metric",
+        runtimes: "Podman",
+        values: "NUMBER",
+        help: "Metric of the default route. The default is 1 for `eth0`, 2 for `eth1` and so on",
+    },
+    RuntimeOption {
+        key: "no_default_route",
+        runtimes: "Podman",
+        values: "true|false",
+        help: "Do not add a default route. For an overlay, use `--internal` instead",
+    },
+];

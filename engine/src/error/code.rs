@@ -1,0 +1,134 @@
+//! Maps engine errors, and the errors they wrap, to stable codes.
+
+use super::Error;
+use model::ErrorCode;
+use std::fmt;
+
+/// The type of object that a failed lookup was for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ObjectKind {
+    /// A network.
+    Network,
+    /// An endpoint.
+    Endpoint,
+    /// A sandbox started by `trunkline run`.
+    Sandbox,
+    /// A process on this host.
+    Process,
+    /// A host in the cluster.
+    Host,
+}
+
+impl fmt::Display for ObjectKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Network => "network",
+            Self::Endpoint => "endpoint",
+            Self::Sandbox => "sandbox",
+            Self::Process => "process",
+            Self::Host => "host",
+        })
+    }
+}
+
+impl Error {
+    /// Returns the stable code of this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Conflict(code, _) | Self::Invalid(code, _) => *code,
+            Self::Model(source) => model_error_code(source),
+            Self::Plan(source) => plan_error_code(source),
+            Self::Ipam { source, .. } => ipam_error_code(source),
+            Self::Kernel { source, .. } | Self::IsolatedNetwork { source, .. } => kernel_error_code(source),
+            Self::Store { source, .. } => store_error_code(source),
+            Self::Record { .. } => ErrorCode::InvalidRecord,
+            Self::Intents { .. } => ErrorCode::IoError,
+            Self::NotFound { object, .. } | Self::Misspelt { object, .. } => match object {
+                ObjectKind::Network => ErrorCode::NetworkNotFound,
+                ObjectKind::Endpoint => ErrorCode::EndpointNotFound,
+                ObjectKind::Sandbox => ErrorCode::SandboxNotFound,
+                ObjectKind::Process => ErrorCode::ProcessNotFound,
+                ObjectKind::Host => ErrorCode::HostNotFound,
+            },
+            Self::Away { .. } | Self::AwayAddress { .. } | Self::AwayHost { .. } => ErrorCode::StoreUnreachable,
+            Self::NoLease { .. } => ErrorCode::DhcpNoLease,
+            Self::Forbidden(_) => ErrorCode::PermissionDenied,
+            Self::Internal(_) => ErrorCode::Internal,
+            Self::HostNamespace { .. } => ErrorCode::HostNamespace,
+            Self::NoNamespace(_) => ErrorCode::NamespaceNotFound,
+            Self::DefinedOtherwise { .. } => ErrorCode::NetworkMismatch,
+        }
+    }
+}
+
+fn model_error_code(error: &model::Error) -> ErrorCode {
+    use model::Error::*;
+    match error {
+        Name { .. } | LinkName { .. } | Mac { .. } | Id { .. } | Syntax { .. } | Driver { .. } => {
+            ErrorCode::InvalidArgument
+        }
+        VlanId { .. } | Vni { .. } | OptionValue { .. } | Options(_) => ErrorCode::InvalidOption,
+        HostBits { .. } | GatewayOutside { .. } | NoMatchingSubnet { .. } | Repeated { .. } => ErrorCode::InvalidSubnet,
+        OverlappingSubnets { .. } => ErrorCode::SubnetOverlap,
+        UnknownOption { .. } => ErrorCode::UnknownOption,
+        LoopbackParent { .. } => ErrorCode::InvalidParent,
+    }
+}
+
+fn plan_error_code(error: &plan::Error) -> ErrorCode {
+    use plan::Error::*;
+    match error {
+        Model(source) => model_error_code(source),
+        NoParent => ErrorCode::ParentRequired,
+        ParentMissing { .. } => ErrorCode::ParentNotFound,
+        ParentTaken { .. } => ErrorCode::ParentInUse,
+        ParentMismatch { .. } | ParentUnfit { .. } => ErrorCode::InvalidParent,
+    }
+}
+
+fn ipam_error_code(error: &ipam::Error) -> ErrorCode {
+    use ipam::Error::*;
+    match error {
+        SubnetHostBits { .. }
+        | RangeHostBits { .. }
+        | RangeTooBig { .. }
+        | RangeOutside { .. }
+        | GatewayFamily { .. }
+        | AuxiliaryOutside { .. }
+        | NamedTwice { .. }
+        | UnknownSubnet { .. } => ErrorCode::InvalidSubnet,
+        Overlap { .. } => ErrorCode::SubnetOverlap,
+        NetworkExists { .. } => ErrorCode::NetworkExists,
+        UnknownNetwork { .. } => ErrorCode::NetworkNotFound,
+        NoSubnet { .. } | NotInSubnets { .. } => ErrorCode::AddressOutOfRange,
+        Exhausted { .. } | DefaultsExhausted => ErrorCode::PoolExhausted,
+        InUse { .. } => ErrorCode::AddressInUse,
+        NotClaimed { .. } => ErrorCode::InvalidArgument,
+        HasClaims { .. } => ErrorCode::NetworkInUse,
+        InvalidSplit { .. } | NotUla { .. } => ErrorCode::InvalidConfig,
+    }
+}
+
+fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
+    use kernel::Error::*;
+    match error {
+        Step { error, .. } => kernel_error_code(error),
+        MissingModule { .. } => ErrorCode::KernelModuleMissing,
+        NoIpv6 { .. } => ErrorCode::Unsupported,
+        NamespaceGone { .. } | NotANamespace { .. } => ErrorCode::NamespaceNotFound,
+        NoLink { .. } => ErrorCode::InterfaceNotFound,
+        Foreign { .. } => ErrorCode::InterfaceConflict,
+        Program { .. } => ErrorCode::CommandFailed,
+        Refused { .. } | Injected { .. } | Killed => ErrorCode::KernelError,
+    }
+}
+
+/// Returns the stable code of a store error.
+pub fn store_error_code(error: &store::Error) -> ErrorCode {
+    use store::Error::*;
+    match error {
+        Conflict { .. } => ErrorCode::StoreConflict,
+        Unavailable { .. } | Unknown { .. } | Closed => ErrorCode::StoreUnreachable,
+        _ => ErrorCode::StoreError,
+    }
+}

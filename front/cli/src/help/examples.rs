@@ -1,0 +1,182 @@
+//! Command examples. Tests parse each one and check that it fits in an 80-column terminal.
+
+/// Pairs of a command and a shell script that demonstrates it.
+pub(super) const EXAMPLES: &[(&str, &str)] = &[
+    (
+        "trunkline",
+        r"
+# Create a network that leases IP addresses from your LAN's DHCP server
+trunkline network create -o parent=eth0 -o dhcp=true lan
+
+# Run a command on that network
+trunkline run --rm --network lan ip address
+
+# Diagnose problems
+trunkline check",
+    ),
+    (
+        "daemon",
+        r"
+# Run with a configuration file
+trunkline daemon --config /etc/trunkline/trunkline.toml
+
+# Join a cluster that uses etcd
+trunkline daemon --store etcd://192.168.1.5:2379 --advertise eth0",
+    ),
+    (
+        "dns",
+        r"
+# Use a custom domain for container names
+trunkline dns --domain containers.home.arpa
+
+# Forward corp.example to one server and everything else to another
+trunkline dns --server corp.example=10.0.0.53 --server 192.168.1.1",
+    ),
+    (
+        "network create",
+        r"
+# Lease IP addresses from your LAN's DHCP server and enable DNS
+trunkline network create -o parent=eth0 -o dhcp=true -o dns=true lan
+
+# Allocate from a fixed range and let the host reach the containers
+trunkline network create -o parent=eth0 -o host_access=true \
+    --subnet 192.168.1.0/24 --gateway 192.168.1.1 \
+    --ip-range 192.168.1.192/27 lan
+
+# Use VLAN 20 on eth0
+trunkline network create -o parent=eth0.20 \
+    --subnet 10.0.20.0/24 --gateway 10.0.20.1 iot
+
+# Share the parent's MAC address, as Wi-Fi and many hypervisors require
+trunkline network create -d ipvlan -o parent=wlan0 \
+    --subnet 192.168.1.0/24 --ip-range 192.168.1.224/28 wifi
+
+# Create an overlay network that spans the hosts in a cluster
+trunkline network create -d overlay --subnet 10.5.0.0/24 backend",
+    ),
+    (
+        "network ls",
+        r"
+# List overlay networks
+trunkline network ls --filter driver=overlay
+
+# Choose the columns
+trunkline network ls --format 'table {{.Name}}\t{{.Parent}}'",
+    ),
+    (
+        "network inspect",
+        r"
+# Show a network and its endpoints
+trunkline network inspect lan
+
+# Print only the subnets
+trunkline network inspect --format '{{json .Subnets}}' lan",
+    ),
+    ("network rm", "trunkline network rm lan iot"),
+    ("network prune", "trunkline network prune --force"),
+    (
+        "network connect",
+        r"
+# Add a second network to the sandbox named web
+trunkline network connect backend web
+
+# Connect a network namespace with a static IP address
+ip netns add blue
+trunkline network connect --ip 10.5.0.10 backend /run/netns/blue",
+    ),
+    ("network disconnect", "trunkline network disconnect backend web"),
+    (
+        "run",
+        r"
+# Ping the router from a temporary sandbox
+trunkline run --rm --network lan ping -c 3 192.168.1.1
+
+# Serve a directory in the background as an unprivileged user
+trunkline run -d --name web --network lan --user nobody \
+    --workdir /var/www python3 -m http.server 8000
+
+# Publish an overlay sandbox's port 8000 as port 8080 on this host
+trunkline run -d --network backend -p 8080:8000 --user nobody \
+    --workdir /var/www python3 -m http.server 8000",
+    ),
+    (
+        "ps",
+        r"
+# List running and exited sandboxes
+trunkline ps --all
+
+# Print the IDs of the sandboxes on a network
+trunkline ps --quiet --filter network=lan",
+    ),
+    ("exec", "trunkline exec web ip route"),
+    ("logs", "trunkline logs --follow --tail 20 web"),
+    ("stop", "trunkline stop --timeout 30 web"),
+    ("rm", "trunkline rm --force web"),
+    ("parent ls", "trunkline parent ls --filter name=eth"),
+    (
+        "endpoint ls",
+        r"
+# See which container has which IP address
+trunkline endpoint ls --format 'table {{.Name}}\t{{.Addresses}}'
+
+# List the endpoints of one network on one host
+trunkline endpoint ls --filter network=backend --filter host=host2",
+    ),
+    ("peers", "trunkline peers --check backend"),
+    ("host ls", "trunkline host ls --filter status=failed"),
+    ("host rm", "trunkline host rm host2"),
+    (
+        "store export",
+        r"
+# Back up the store while the daemon is running
+trunkline store export backup.json",
+    ),
+    (
+        "store import",
+        r"
+# Restore the embedded store from a backup
+systemctl stop trunkline.service 'trunkline*.socket'
+trunkline store import --replace backup.json
+systemctl start trunkline
+
+# Add this host's networks to an existing cluster
+trunkline store import --merge --store etcd://192.168.1.5:2379 backup.json",
+    ),
+    (
+        "events",
+        r"
+# Watch one network
+trunkline events --filter network=lan
+
+# Print the last hour's events as JSON and exit
+trunkline events --since 1h --until now --format json",
+    ),
+    ("status", "trunkline status --format json"),
+    ("version", "trunkline version"),
+    (
+        "check",
+        r"
+# Check this host
+trunkline check
+
+# Test connectivity to other hosts and show only the failures
+trunkline check --peers --filter ok=false",
+    ),
+    ("gc", "trunkline gc --dry-run"),
+    (
+        "install",
+        r"
+# Register the CNI plugin
+trunkline install --cni
+
+# Remove the Podman integration
+trunkline install --podman --uninstall",
+    ),
+    ("completions", "trunkline completions bash > /etc/bash_completion.d/trunkline"),
+    (
+        "man",
+        r"
+trunkline man pages
+man pages/trunkline.toml.5",
+    ),
+];

@@ -1,0 +1,147 @@
+//! Documentation that clap does not derive from the argument definitions.
+//!
+//! Examples and topics are written once, as [`Section`]s, and rendered for `--help`, the man pages and the Markdown
+//! reference.
+
+mod examples;
+pub(crate) mod man;
+pub(crate) mod settings;
+#[cfg(test)]
+mod tests;
+pub(crate) mod topics;
+
+use crate::command::Cli;
+use clap::builder::Styles;
+use clap::{Arg, Command, CommandFactory};
+
+/// A titled part of a document.
+pub(crate) struct Section {
+    pub(crate) title: &'static str,
+    pub(crate) blocks: Vec<Block>,
+}
+
+/// A unit of content. Backticks in prose mark inline code.
+pub(crate) enum Block {
+    /// A paragraph.
+    Text(String),
+    /// A language name and preformatted source text.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the Markdown reference uses the language"))]
+    Code(&'static str, &'static str),
+    /// A definition list.
+    List(Vec<Entry>),
+}
+
+/// An item in a definition list.
+pub(crate) struct Entry {
+    pub(crate) term: String,
+    /// The description, without a final period.
+    pub(crate) description: String,
+    /// Labeled properties, such as the default value.
+    pub(crate) details: Vec<(&'static str, String)>,
+}
+
+impl Entry {
+    pub(crate) fn new(term: impl Into<String>, description: impl Into<String>) -> Self {
+        Self { term: term.into(), description: description.into(), details: Vec::new() }
+    }
+
+    /// Adds a property if it has a value.
+    pub(crate) fn detail(mut self, label: &'static str, value: Option<String>) -> Self {
+        self.details.extend(value.map(|value| (label, value)));
+        self
+    }
+
+    /// Describes an argument, including its default value and environment variable.
+    ///
+    /// The daemon resolves these itself, so its flags declare them as `[env: ...]` and `[default: ...]` in their help.
+    pub(crate) fn from_arg(term: impl Into<String>, arg: &Arg) -> Self {
+        let mut help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+        let declared = arg.get_default_values().first().filter(|_| arg.get_action().takes_values());
+        let default = take_annotation(&mut help, "default").or_else(|| Some(declared?.to_str()?.to_owned()));
+        let variable = take_annotation(&mut help, "env").or_else(|| Some(arg.get_env()?.to_str()?.to_owned()));
+        Self::new(term, help.trim_end_matches('.'))
+            .detail("Default", default.as_deref().map(literal))
+            .detail("Environment", variable.as_deref().map(literal))
+    }
+
+    /// Formats the properties as a series of short sentences.
+    pub(crate) fn details_text(&self) -> String {
+        self.details.iter().map(|(label, value)| format!("{label}: {value}.")).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Removes a trailing `[label: value]` from `help` and returns the value.
+fn take_annotation(help: &mut String, label: &str) -> Option<String> {
+    let (text, value) = help.strip_suffix(']')?.rsplit_once(&format!(" [{label}: "))?;
+    let (length, value) = (text.len(), value.to_owned());
+    help.truncate(length);
+    Some(value)
+}
+
+/// Marks a value as inline code, unless it is a descriptive phrase.
+pub(crate) fn literal(value: &str) -> String {
+    if value.contains(' ') { value.to_owned() } else { format!("`{value}`") }
+}
+
+/// Creates a paragraph.
+pub(crate) fn text(paragraph: &str) -> Block {
+    Block::Text(paragraph.to_owned())
+}
+
+/// Returns the topics and examples for a command path, such as `trunkline network ls`.
+pub(crate) fn sections(path: &str) -> Vec<Section> {
+    let name = path.trim_start_matches("trunkline ");
+    let mut sections = topics::for_command(name);
+    if let Some((_, script)) = examples::EXAMPLES.iter().find(|(command, _)| *command == name) {
+        sections.push(Section { title: "Examples", blocks: vec![Block::Code("sh", script.trim())] });
+    }
+    sections
+}
+
+/// Returns every visible command with its path, parents first.
+pub(crate) fn all_commands() -> Vec<(String, Command)> {
+    fn visit(command: &Command, found: &mut Vec<(String, Command)>) {
+        found.push((command.get_bin_name().unwrap_or(command.get_name()).to_owned(), command.clone()));
+        command.get_subcommands().filter(|child| !child.is_hide_set()).for_each(|child| visit(child, found));
+    }
+    let mut root = Cli::command().disable_help_subcommand(true);
+    root.build();
+    let mut found = Vec::new();
+    visit(&root, &mut found);
+    found
+}
+
+/// Builds the command-line parser, with topics and examples appended to each command's `--help`.
+pub(crate) fn command() -> Command {
+    with_sections(Cli::command().max_term_width(120), "trunkline")
+}
+
+fn with_sections(command: Command, path: &str) -> Command {
+    let rendered: Vec<String> = sections(path).iter().map(render_section).collect();
+    let command = if rendered.is_empty() { command } else { command.after_long_help(rendered.join("\n\n")) };
+    command.mut_subcommands(|child| {
+        let path = format!("{path} {}", child.get_name());
+        with_sections(child, &path)
+    })
+}
+
+/// Renders a section for the terminal. Line wrapping is left to clap.
+fn render_section(section: &Section) -> String {
+    let render_block = |block: &Block| match block {
+        Block::Text(paragraph) => paragraph.clone(),
+        Block::Code(_, source) => (*source).to_owned(),
+        Block::List(entries) => entries.iter().map(render_entry).collect::<Vec<_>>().join("\n"),
+    };
+    let body = section.blocks.iter().map(render_block).collect::<Vec<_>>().join("\n\n");
+    let header = *Styles::default().get_header();
+    format!("{header}{}:{header:#}\n{}", section.title, textwrap::indent(&body, "  "))
+}
+
+fn render_entry(entry: &Entry) -> String {
+    let Entry { term, description, details } = entry;
+    if details.is_empty() {
+        format!("{term:<10}{description}")
+    } else {
+        format!("{term}\n        {description}.\n        {}", entry.details_text().replace('`', ""))
+    }
+}

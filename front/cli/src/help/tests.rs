@@ -1,0 +1,91 @@
+//! Checks that the help is complete and that its examples are valid.
+
+use super::*;
+use crate::network::create;
+use clap::FromArgMatches;
+use std::collections::BTreeSet;
+
+/// Returns the arguments of each `trunkline` command in a script, up to any redirection.
+fn invocations(script: &str) -> Vec<Vec<String>> {
+    let script = script.replace("\\\n", "");
+    let split = |line| shlex::split(line).unwrap().into_iter().take_while(|word| word != ">").collect();
+    script.lines().filter(|line| line.starts_with("trunkline ")).map(split).collect()
+}
+
+fn load_config(toml: &str) -> Result<daemon::Config, daemon::Error> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, toml).unwrap();
+    daemon::Config::load(&daemon::Flags { config: Some(file.path().into()), ..Default::default() }, None, |_| None)
+}
+
+#[test]
+fn every_command_and_argument_has_help() {
+    for (path, command) in all_commands() {
+        assert!(command.get_about().is_some(), "{path}");
+        for arg in command.get_arguments() {
+            assert!(arg.get_help().is_some(), "{path}: {}", arg.get_id());
+        }
+    }
+}
+
+#[test]
+fn every_command_shows_examples_in_long_help() {
+    for (path, _) in all_commands().iter().filter(|(_, command)| !command.has_subcommands()) {
+        let help = command().try_get_matches_from(path.split(' ').chain(["--help"])).unwrap_err().to_string();
+        assert!(help.split_once("Examples:").is_some_and(|(_, examples)| examples.contains(path)), "{help}");
+    }
+}
+
+#[test]
+fn examples_parse_and_define_valid_networks() {
+    for block in all_commands().iter().flat_map(|(path, _)| sections(path)).flat_map(|section| section.blocks) {
+        let Block::Code("sh", script) = block else { continue };
+        assert!(script.lines().all(|line| line.len() <= 78), "wraps in an 80-column terminal:\n{script}");
+        let invocations = invocations(script);
+        assert!(!invocations.is_empty(), "{script}");
+        for words in invocations {
+            let matches = command().try_get_matches_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+            if let Some(matches) = matches.subcommand_matches("network").and_then(|m| m.subcommand_matches("create")) {
+                let spec = create::Args::from_arg_matches(matches).unwrap().spec().unwrap();
+                assert_eq!(spec.resolve().unwrap().warnings, [""; 0], "{words:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn every_filter_flag_lists_its_keys() {
+    for (path, command) in all_commands() {
+        let has_flag = command.get_arguments().any(|arg| arg.get_id() == "filter");
+        assert_eq!(sections(&path).iter().any(|section| section.title == "Filter keys"), has_flag, "{path}");
+    }
+}
+
+#[test]
+fn documented_settings_match_the_parser() {
+    // Serde's error for an unknown key lists all valid keys.
+    let error = load_config("unknown = 1").unwrap_err().to_string();
+    let accepted: BTreeSet<_> = error.split_once("expected one of").unwrap().1.split('`').skip(1).step_by(2).collect();
+    let entries: Vec<Entry> = settings::daemon_settings().into_iter().flat_map(|(_, entries)| entries).collect();
+    let documented: BTreeSet<_> = entries.iter().map(|entry| entry.term.split_once(' ').unwrap().0).collect();
+    assert_eq!(documented, accepted);
+}
+
+#[test]
+fn example_configuration_is_valid() {
+    assert!(load_config(settings::EXAMPLE).unwrap().is_shared());
+}
+
+#[test]
+fn man_pages_include_examples_options_and_settings() {
+    let directory = tempfile::tempdir().unwrap();
+    man::write_pages(directory.path()).unwrap();
+    let read = |name| std::fs::read_to_string(directory.path().join(name)).unwrap();
+    let page = read("trunkline-network-create.1");
+    assert!(page.contains("\n.SH EXAMPLES\n"), "{page}");
+    for option in model::option::TABLE {
+        assert!(page.contains(&format!(".TP\n\\fB{}=", option.key)), "{}", option.key);
+    }
+    let page = read("trunkline.toml.5");
+    assert!(page.contains(".TH trunkline.toml 5") && page.contains("TRUNKLINE_EGRESS_POOL"), "{page}");
+}

@@ -1,0 +1,163 @@
+//! The parameters, bodies and status codes of each API operation.
+
+use super::Builder;
+use api::path;
+use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::view::{
+    DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView, ParentView,
+    PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
+};
+use model::{NetworkSpec, Timestamp};
+
+const NDJSON: &str = "application/x-ndjson";
+const NOT_OWNER: &str = "The caller is not root and does not own the target.";
+
+/// A JSON object whose format is defined outside this API.
+type Object = serde_json::Map<String, serde_json::Value>;
+
+/// Adds all operations to the document.
+pub(super) fn describe(api: &mut Builder) {
+    daemon(api);
+    networks(api);
+    endpoints(api);
+    sandboxes(api);
+    hosts(api);
+    maintenance(api);
+}
+
+fn daemon(api: &mut Builder) {
+    api.operation("get", path::OPENAPI, "getOpenApi", "Get the OpenAPI document")
+        .public()
+        .response::<Object>(200, "This document.");
+    api.operation("get", path::VERSION, "getVersion", "Get the daemon version")
+        .public()
+        .response::<VersionView>(200, "Version information.");
+    api.operation("get", path::STATUS, "getStatus", "Get the daemon status")
+        .public()
+        .response::<Status>(200, "The current status. The public socket caches it for one second.");
+    api.operation("get", path::METRICS, "getMetrics", "Get Prometheus metrics").public().response_as::<String>(
+        200,
+        "text/plain",
+        "Metrics in the Prometheus text format.",
+    );
+    api.operation("get", path::EVENTS, "streamEvents", "Stream events")
+        .description(
+            "Without parameters, returns all buffered events. With `follow` alone, returns only new events. If the \
+             client reads too slowly and events are dropped, the stream ends with an `ErrorBody` line.",
+        )
+        .query::<Timestamp>("since", "Replay buffered events from this Unix time, in milliseconds.")
+        .query::<bool>("follow", "Keep the connection open and send new events as they occur.")
+        .response_as::<Event>(200, NDJSON, "One event per line.");
+}
+
+fn networks(api: &mut Builder) {
+    api.operation("get", path::NETWORKS, "listNetworks", "List networks")
+        .public()
+        .response::<Vec<NetworkView>>(200, "All networks.");
+    api.operation("post", path::NETWORKS, "createNetwork", "Create a network")
+        .query::<bool>("dry_run", "Return the planned changes without applying them.")
+        .body::<NetworkSpec>()
+        .response::<DryRun>(200, "The planned changes, if `dry_run` is set.")
+        .response::<NetworkCreated>(201, "The network was created.")
+        .error(409, "The network already exists or conflicts with another network.");
+    api.operation("get", path::NETWORK, "getNetwork", "Inspect a network")
+        .public()
+        .reference("network")
+        .response::<NetworkView>(200, "The network.");
+    api.operation("delete", path::NETWORK, "removeNetwork", "Remove a network")
+        .reference("network")
+        .query::<bool>("force", "Remove the network even if a Docker network uses it.")
+        .response::<NetworkView>(200, "The removed network.")
+        .error(409, "The network is in use.");
+    api.operation("post", path::PRUNE, "pruneNetworks", "Remove unused networks")
+        .description("Removes every network that has no endpoints and is not used by a Docker network.")
+        .response::<Pruned>(200, "The removed and skipped networks.");
+    api.operation("get", path::PEERS, "listPeers", "List the remote endpoints of an overlay network")
+        .reference("network")
+        .response::<Vec<PeerView>>(200, "Remote endpoints and their kernel forwarding entries.");
+}
+
+fn endpoints(api: &mut Builder) {
+    api.operation("get", path::ENDPOINTS, "listEndpoints", "List endpoints")
+        .public()
+        .response::<Vec<EndpointView>>(200, "The endpoints of all networks.");
+    api.operation("get", path::NAMES, "listNames", "List DNS names")
+        .public()
+        .response::<Vec<NameView>>(200, "The names and IP addresses of all endpoints.");
+    api.operation("post", path::CONNECT, "connectNetwork", "Attach a network namespace to a network")
+        .reference("network")
+        .body::<ConnectRequest>()
+        .response::<EndpointView>(201, "The new endpoint.")
+        .error(403, NOT_OWNER)
+        .error(409, "The request conflicts with an existing endpoint or network, or no IP address is free.");
+    api.operation("post", path::DISCONNECT, "disconnectNetwork", "Detach a network namespace from a network")
+        .reference("network")
+        .body::<DisconnectRequest>()
+        .response::<EndpointView>(200, "The removed endpoint.")
+        .error(403, NOT_OWNER);
+    api.operation("post", path::CNI, "runCniCommand", "Run a CNI command")
+        .description(
+            "Used by `trunkline-cni`. The body contains the CNI environment variables as NUL-terminated \
+             `NAME=value` entries, then one more NUL byte, then the network configuration.",
+        )
+        .body_as::<String>("application/octet-stream")
+        .response::<Object>(200, "The CNI result. The body is empty for commands that have no result.")
+        .response::<Object>(422, "An error in the format defined by the CNI specification.")
+        .error(403, "The caller is not root.");
+}
+
+fn sandboxes(api: &mut Builder) {
+    api.operation("get", path::SANDBOXES, "listSandboxes", "List sandboxes")
+        .response::<Vec<SandboxView>>(200, "All running and exited sandboxes on this host.");
+    api.operation("post", path::SANDBOXES, "createSandbox", "Register a process as a sandbox")
+        .body::<SandboxRequest>()
+        .response::<SandboxView>(201, "The new sandbox.")
+        .error(403, NOT_OWNER)
+        .error(404, "The process or a requested network does not exist.")
+        .error(409, "The name or a requested address is already in use.");
+    api.operation("get", path::SANDBOX, "getSandbox", "Inspect a sandbox")
+        .reference("sandbox")
+        .response::<SandboxView>(200, "The sandbox.");
+    api.operation("delete", path::SANDBOX, "removeSandbox", "Remove an exited sandbox")
+        .reference("sandbox")
+        .response::<SandboxView>(200, "The removed sandbox.")
+        .error(403, NOT_OWNER)
+        .error(409, "The sandbox is still running.");
+    api.operation("post", path::EXITED, "reportSandboxExit", "Report that a sandbox's command has exited")
+        .reference("sandbox")
+        .body::<ExitReport>()
+        .response::<SandboxView>(200, "The updated sandbox.")
+        .error(403, NOT_OWNER);
+}
+
+fn hosts(api: &mut Builder) {
+    api.operation("get", path::HOSTS, "listHosts", "List hosts")
+        .response::<Vec<HostView>>(200, "All hosts that share the store.");
+    api.operation("delete", path::HOST, "removeHost", "Remove a host and release its IP addresses")
+        .reference("host")
+        .query::<bool>("force", "Remove a host whose daemon is unreachable even if its containers may be running.")
+        .response::<HostView>(200, "The removed host.")
+        .error(409, "The host is, or may be, still running.");
+    api.operation("get", path::PARENTS, "listParents", "List parent interfaces")
+        .response::<Vec<ParentView>>(200, "The interfaces on this host that can be used as a parent.");
+}
+
+fn maintenance(api: &mut Builder) {
+    api.operation("post", path::CHECK, "check", "Check this host for configuration problems")
+        .response::<Vec<Finding>>(200, "The problems found, if any.");
+    api.operation("post", path::CHECK_NETWORK, "checkNetwork", "Check a network")
+        .reference("network")
+        .body::<CheckRequest>()
+        .response::<NetworkCheck>(200, "The result of the check.")
+        .error(409, "The network does not match `define`.");
+    api.operation("post", path::CHECK_PEERS, "checkPeers", "Test connectivity to the other hosts")
+        .response::<Vec<PeerCheck>>(200, "One result per host and test.");
+    api.operation("post", path::GC, "collectGarbage", "Remove orphaned resources")
+        .query::<bool>("dry_run", "List the resources without removing them.")
+        .response::<Vec<Finding>>(200, "The resources that were, or would be, removed.");
+    api.operation("get", path::EXPORT, "exportStore", "Export the store").response_as::<Object>(
+        200,
+        NDJSON,
+        "One JSON object per line, as input for `trunkline store import`.",
+    );
+}
