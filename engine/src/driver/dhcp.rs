@@ -60,6 +60,9 @@ impl Engine {
         let (name, driver) = (resolved.name.as_str(), resolved.settings.driver);
         let Some(link) = self.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))?
         else {
+            if !resolved.learns_ipv4() {
+                return Ok(None);
+            }
             return Err(no_lease(
                 name,
                 format!(

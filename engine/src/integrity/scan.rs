@@ -21,7 +21,7 @@ impl InvalidRecord {
     /// Describes the record, followed by `suffix`.
     pub(super) fn finding(&self, suffix: &str) -> Finding {
         let message = format!("invalid record ({}){suffix}", model::split_hint(&self.reason).0);
-Finding::new(FindingCode::InvalidRecord, "record", self.entry.key.escape_debug(), message)
+        Finding::new(FindingCode::InvalidRecord, "record", self.entry.key.escape_debug(), message)
     }
 }
 

@@ -46,10 +46,13 @@ impl Engine {
                 return Err(Error::Conflict(ErrorCode::NetworkInUse, reason));
             }
             if state.quarantine.contains(&format!("{}{}/", records::ENDPOINTS, network.id)) {
-                return Err(Error::Conflict(format!(
-                    "network {} has endpoints with invalid records; hint: stop their containers and run `trunkline gc`",
-                    network.name
-                )));
+                return Err(Error::Conflict(
+                    ErrorCode::NetworkInUse,
+                    format!(
+                        "network {} has invalid endpoint records; hint: stop their containers and run `trunkline gc`",
+                        network.name
+                    ),
+                ));
             }
             let view = self.network_view(&state, &network);
             let mut parents = state.unneeded_parents(&network);

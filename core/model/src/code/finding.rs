@@ -116,7 +116,7 @@ codes! {
             "Check that etcd or Consul is running and reachable from this host.";
         InvalidRecord = "invalid_record",
             "A stored record is invalid and was skipped.",
-            "Check the daemon log for the cause, then recreate the affected network or container.";
+            "Run `trunkline gc` to repair or remove it. Stop any containers that depend on it first.";
         AllocationMissing = "allocation_missing",
             "An IP address is in use but is not allocated in the store.",
             "If the problem persists, disconnect and reconnect the container.";

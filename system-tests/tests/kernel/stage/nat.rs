@@ -441,7 +441,7 @@ pub(crate) fn what_a_sandbox_reaches() {
 }
 
 /// Checks that only the host reaches published ports through a loopback address.
-pub fn loopback_ports() {
+pub(crate) fn loopback_ports() {
     in_a_yard(|yard| {
         let (host, neighbor) = (&yard.host.within, &yard.outside.within);
         let mut rules = rules();
