@@ -4,9 +4,10 @@ services:
     image: busybox
     command: sh -c 'echo Hello from the LAN > /tmp/index.html && exec httpd -f -h /tmp'
     init: true
-    networks: [lan]
-    # A fixed MAC address keeps the IP address stable and lets you reserve it on your router.
-    mac_address: "02:00:00:00:00:80"
+    networks:
+      lan:
+        # A fixed MAC address keeps the IP address stable and lets you reserve it on your router.
+        mac_address: "02:00:00:00:00:80"
 
 networks:
   lan:

@@ -185,7 +185,9 @@ fn the_programs_place() {
     fs::remove_file(root.path().join("usr/lib/trunkline/trunkline-cni")).unwrap();
     let output = install(&root, "--cni");
     assert!(
-        String::from_utf8(output.stderr).unwrap().contains("no trunkline-cni in /usr/lib/trunkline or /usr/local/lib")
+        String::from_utf8(output.stderr)
+            .unwrap()
+            .contains("trunkline-cni not found in /usr/lib/trunkline or /usr/local/lib")
     );
     let other = root.path().join("opt/trunkline");
     fs::create_dir_all(&other).unwrap();

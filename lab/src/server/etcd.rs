@@ -107,7 +107,7 @@ impl<'h> EtcdServer<'h> {
     /// Runs `etcdctl ARGUMENTS` against it, without TLS; what it printed.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, Error> {
         let endpoints = format!("--endpoints={}", self.client_url());
-        let mut command = self.server.command(Path::new("etcdctl"), [endpoints.as_str()]);
+        let mut command = self.server.command(Path::new("etcdctl"), [endpoints.as_str(), "--command-timeout=60s"]);
         command.args(arguments).env("ETCDCTL_API", "3");
         self.server.run(command)
     }

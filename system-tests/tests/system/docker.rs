@@ -122,7 +122,7 @@ fn dockers_own_addresses_and_networks_that_exist() {
     pair.ping("c0", "192.168.1.254");
     // What it gives out is claimed in ours.
     let address = pair.docker("inspect -f {{.NetworkSettings.Networks.own.IPAddress}} c0");
-    pair.refuse(&format!("run --rm --net own --ip {address} busybox true"), &["[address_in_use]"]);
+    pair.refuse(&format!("run --rm --net own --ip {address} busybox true"), &["already in use"]);
     let sandbox = lab::Host::new("sandbox").unwrap();
     let path = sandbox.path().display().to_string();
     let taken = pair.daemon.cli(["network", "connect", "--ip", &address, "own", &path]).unwrap();

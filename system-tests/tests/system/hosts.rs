@@ -39,7 +39,7 @@ fn what_an_operator_sees() {
     assert!(Path::new(&shown("netns")).exists());
     let status = cluster.ok(0, "status");
     for part in
-        ["etcd://192.168.56.5:2379 (reachable since ", "vtep 192.168.56.11", "vxlan      ready", "veth       ready"]
+        ["etcd://192.168.56.5:2379 (reachable since ", "VTEP 192.168.56.11", "vxlan      ready", "veth       ready"]
     {
         assert!(status.contains(part), "{part} in:\n{status}");
     }
@@ -332,7 +332,7 @@ fn settings_that_are_refused() {
         ("--store etcd://192.168.56.5 --bind 192.168.56.11:70000", vec!["setting bind", "IP:PORT"]),
         ("--store etcd://192.168.56.5", vec!["192.168.56.11:7946", "in use", "--bind"]),
         ("--store etcd://192.168.56.5 --keyring /no/keys", vec!["setting keyring", "/no/keys"]),
-        ("--bind 192.168.56.11", vec!["setting bind", "--store"]),
+        ("--bind 192.168.56.11", vec!["setting bind", "shared store"]),
         ("--metrics 192.168.56.11:7946", vec!["setting metrics", "in use"]),
         ("--metrics 10.0.0.1:9100", vec!["setting metrics", "10.0.0.1:9100"]),
         ("--host-name a/b", vec!["setting host_name"]),

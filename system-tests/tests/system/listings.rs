@@ -307,7 +307,7 @@ fn daily_words() {
     assert!(output.success() && output.stdout.contains("192.168.1."), "{output}");
     site.refuse("network connect lan green", &["[sandbox_not_found]", "green"]);
     // What is tried first.
-    site.refuse("network create --parent eth0 n", &["write -o parent=eth0"]);
+    site.refuse("network create --parent eth0 n", &["[invalid_argument]", "-o parent=eth0"]);
     site.refuse("run --net host true", &["host networking"]);
     site.refuse("run -p 80:80 true", &["--network NAME"]);
     site.refuse("run -v /a:/b true", &["--volume"]);

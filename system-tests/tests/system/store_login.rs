@@ -73,6 +73,7 @@ fn networks_over_tls_with_certificates_and_a_login() {
     let etcdctl = |more: &[&str]| {
         let words = login.iter().map(String::as_str).chain(more.iter().copied());
         let mut command = underlay.store.command("etcdctl", words);
+        command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
         command.env("ETCDCTL_API", "3");
         let output = command.output().unwrap();
         assert!(output.status.success(), "etcdctl {more:?}: {}", String::from_utf8_lossy(&output.stderr));

@@ -32,7 +32,7 @@ fn podman() {
     assert_eq!(inspected["mcv"]["IPAddress"], "10.20.0.77");
     assert_eq!(inspected["mcv"]["Gateway"], GATEWAY);
     let refused = Podman(&place).output(&["run", "--rm", "--network", asked, "bb", "/bin/ip", "link"]);
-    assert!(!refused.success() && refused.stderr.contains("[address_in_use]"), "{refused}");
+    assert!(!refused.success() && refused.stderr.contains("[mac_in_use]"), "{refused}");
     Podman(&place).ok(&["run", "-d", "--name", "c2", "--network", "mcv", "bb", "/bin/sleep", "1000"]);
     // The daemon is killed and comes back: containers notice nothing, and go as ever.
     place.daemon.kill9().unwrap();

@@ -111,7 +111,7 @@ fn without_a_daemon() {
         }
         let by_hand = run(command(&program, &[("HOME", "/")]), b"");
         assert!(by_hand.status.success() && by_hand.stdout.is_empty(), "{by_hand:?}");
-        let line = format!("trunkline-cni {}: CNI plugin", env!("CARGO_PKG_VERSION"));
+        let line = format!("{} {}: CNI plugin", program.file_name().unwrap().display(), env!("CARGO_PKG_VERSION"));
         assert!(String::from_utf8_lossy(&by_hand.stderr).starts_with(&line), "{by_hand:?}");
         for (verb, code) in [("ADD", 11), ("DEL", 11), ("CHECK", 11), ("GC", 11), ("STATUS", 50)] {
             let (told, text) = failed(&ask(&program, verb, &nowhere), "0.3.1");
