@@ -79,7 +79,9 @@ impl Layer {
 
     /// Test networks are for everyone's tests but the core's, which need none.
     fn tests_may_use(self, other: Layer) -> bool {
-        self.may_use(other) || (other == Lab && !matches!(self, Core | Xtask))
+        // The relay duplicates some API constants, and its tests compare them with the originals.
+        let compares_constants = self == Relay && other == Api;
+        compares_constants || self.may_use(other) || (other == Lab && !matches!(self, Core | Xtask))
     }
 }
 
