@@ -1,8 +1,8 @@
-//! Engines' plugins as engines call them, a program for each call: ours beside the CNI reference plugins and netavark,
-//! in turns, each on a veth parent of its own.
+//! Compares `trunkline-cni` with the CNI reference plugins and netavark. Each call starts a process, as it does under a
+//! container runtime. The plugins run interleaved, each on its own veth parent.
 
 use crate::daemon::{self, Daemon};
-use crate::plugin::{Netavark, Ours, Plugin, Reference, Verb};
+use crate::plugin::{Netavark, Plugin, Reference, Trunkline, Verb};
 use crate::stats::{Quantiles, ratio};
 use crate::table::{ms, render, times};
 use crate::{Error, host};
@@ -20,7 +20,7 @@ pub(crate) struct Args {
     /// Number of concurrent calls
     #[arg(long = "concurrency", alias = "at-once", value_name = "N", default_value_t = 32)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-    at_once: u16,
+    concurrency: u16,
     /// Number of rounds of concurrent calls
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
@@ -38,66 +38,67 @@ pub(crate) struct Args {
     directory: PathBuf,
 }
 
-/// The times of one plugin's calls.
+/// The durations of one plugin's calls.
 #[derive(Debug, Default)]
 struct Times {
     attach: Vec<Duration>,
     detach: Vec<Duration>,
 }
 
-/// One plugin's figures in one setting.
+/// The results for one plugin at one concurrency level.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Results {
     name: String,
-    at_once: usize,
+    #[serde(rename = "at_once")]
+    concurrency: usize,
     attach: Quantiles,
     detach: Quantiles,
-    /// Its median over ours.
+    /// The median attach time divided by Trunkline's.
     attach_ratio: Option<f64>,
-    /// Its median over ours.
+    /// The median detach time divided by Trunkline's.
     detach_ratio: Option<f64>,
 }
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
-    let (program, plugin) = (daemon::program(args.daemon.as_deref())?, Ours::program(args.plugin.as_deref())?);
-    // Before there is any other thread: all that is started later is born in the new namespace.
-    host::enter_own()?;
+    let (program, plugin) = (daemon::program(args.daemon.as_deref())?, Trunkline::program(args.plugin.as_deref())?);
+    // Do this before spawning threads or processes, so that they inherit the new namespace.
+    host::enter_new_namespace()?;
     host::add_parents(&["ours".into(), "reference".into(), "netavark".into()])?;
     let files = tempfile::tempdir_in(&args.directory);
     let files = files.map_err(Error::io(format!("create a directory in {}", args.directory.display())))?;
     let reference = Reference::new(files.path(), "reference")?;
     let netavark = Netavark::new(files.path(), "netavark")?;
     let daemon = Daemon::start(&program, &args.directory)?;
-    let ours = Ours::new(&plugin, &daemon, "ours");
-    let plugins: [&dyn Plugin; 3] = [&ours, &reference, &netavark];
+    let trunkline = Trunkline::new(&plugin, &daemon, "ours");
+    let plugins: [&dyn Plugin; 3] = [&trunkline, &reference, &netavark];
     let mut next = 0;
     let mut measured = Vec::new();
-    for (at_once, rounds) in [(1, args.count), (args.at_once.into(), args.rounds)] {
+    for (concurrency, rounds) in [(1, args.count), (args.concurrency.into(), args.rounds)] {
         let mut all: Vec<Times> = plugins.iter().map(|_| Times::default()).collect();
-        // The first is not measured: it makes the network, and has files read from the disk.
+        // Round 0 is an unmeasured warm-up that creates the network and fills the page cache.
         for round in 0..=rounds {
             for (plugin, times) in plugins.iter().zip(&mut all) {
-                let done = together(*plugin, next, at_once)?;
-                next += at_once;
+                let done = run_round(*plugin, next, concurrency)?;
+                next += concurrency;
                 if round > 0 {
                     times.attach.extend(done.attach);
                     times.detach.extend(done.detach);
                 }
             }
         }
-        measured.extend(figures(&plugins, at_once, all));
+        measured.extend(results(&plugins, concurrency, all));
     }
     daemon.stop()?;
     if args.json {
-        let text = serde_json::to_string_pretty(&measured).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(&measured).map_err(|e| Error::Other(e.to_string()))?;
         return Ok(text + "\n");
     }
     Ok(table(&measured))
 }
 
-/// Attaches so many fresh namespaces at once, and then detaches them at once.
-fn together(plugin: &dyn Plugin, first: usize, count: usize) -> Result<Times, Error> {
+/// Attaches `count` new namespaces concurrently, then detaches them concurrently.
+fn run_round(plugin: &dyn Plugin, first: usize, count: usize) -> Result<Times, Error> {
     let sandboxes = host::sandboxes(count)?;
     let start = Barrier::new(count);
     let all = |verb: Verb| -> Result<Vec<Duration>, Error> {
@@ -113,35 +114,35 @@ fn together(plugin: &dyn Plugin, first: usize, count: usize) -> Result<Times, Er
                 })
             };
             let running: Vec<_> = sandboxes.iter().enumerate().map(one).collect();
-            let ended = |thread: std::thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|_| Err(Error::Wrong("a benchmark thread panicked".into())))
+            let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
+                thread.join().unwrap_or_else(|_| Err(Error::Other("a benchmark thread panicked".into())))
             };
-            running.into_iter().map(ended).collect()
+            running.into_iter().map(join).collect()
         })
     };
     Ok(Times { attach: all(Verb::Attach)?, detach: all(Verb::Detach)? })
 }
 
-fn figures(plugins: &[&dyn Plugin], at_once: usize, times: Vec<Times>) -> Vec<Figures> {
-    let mut figures: Vec<Figures> = Vec::new();
+fn results(plugins: &[&dyn Plugin], concurrency: usize, times: Vec<Times>) -> Vec<Results> {
+    let mut results: Vec<Results> = Vec::new();
     for (plugin, times) in plugins.iter().zip(times) {
         let (attach, detach) = (Quantiles::of(times.attach), Quantiles::of(times.detach));
-        let ours = figures.first().map_or((attach.p50, detach.p50), |f| (f.attach.p50, f.detach.p50));
-        let (attach_ratio, detach_ratio) = (ratio(attach.p50, ours.0), ratio(detach.p50, ours.1));
-        figures.push(Figures { name: plugin.title(), at_once, attach, detach, attach_ratio, detach_ratio });
+        let trunkline = results.first().map_or((attach.p50, detach.p50), |f| (f.attach.p50, f.detach.p50));
+        let (attach_ratio, detach_ratio) = (ratio(attach.p50, trunkline.0), ratio(detach.p50, trunkline.1));
+        results.push(Results { name: plugin.title(), concurrency, attach, detach, attach_ratio, detach_ratio });
     }
-    figures
+    results
 }
 
-fn table(figures: &[Figures]) -> String {
+fn table(results: &[Results]) -> String {
     let mut text =
         "macvlan on a veth parent, one process per call, interleaved; ms; ratio = median / Trunkline median\n"
             .to_owned();
-    for setting in figures.chunk_by(|a, b| a.at_once == b.at_once) {
+    for setting in results.chunk_by(|a, b| a.concurrency == b.concurrency) {
         let Some(first) = setting.first() else { continue };
         let head = ["", "ADD p50", "p99", "ratio", "DEL p50", "p99", "ratio"];
         let mut rows = vec![head.iter().map(|c| (*c).to_owned()).collect::<Vec<_>>()];
-        rows[0][0] = match first.at_once {
+        rows[0][0] = match first.concurrency {
             1 => format!("sequential, {} runs", first.attach.count),
             n => format!("{n} concurrent, {} rounds", first.attach.count / n),
         };

@@ -1,5 +1,5 @@
-//! An attach with an address from the LAN's DHCP server, beside what people do without Trunkline: dhclient in the
-//! container's namespace, and Podman's DHCP proxy. All take turns on one LAN, with one dnsmasq.
+//! Compares DHCP attach latency with dhclient and netavark's DHCP proxy. The clients run interleaved on one LAN with
+//! one dnsmasq server.
 
 use crate::attach::Contender;
 use crate::peer::{self, NetavarkBinary};
@@ -34,12 +34,12 @@ pub(crate) struct Args {
 }
 
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Results {
     name: String,
     attach: Quantiles,
 }
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
     let (switch, router, host) = (Switch::plain()?, Host::new("router")?, Host::new("host")?);
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let files = tempfile::tempdir().map_err(Error::io("create a directory"))?;
     let version = peer::version(Path::new("/"), "isc-dhcp-client")?;
     let mut contenders: Vec<Box<dyn Contender + '_>> =
-        vec![Box::new(Ours::new(&daemon)?), Box::new(Dhclient { host: &host, files: files.path(), version })];
+        vec![Box::new(Trunkline::new(&daemon)?), Box::new(Dhclient { host: &host, files: files.path(), version })];
     let netavark = NetavarkBinary::find()?;
     if netavark.has_dhcp_proxy() {
         contenders.push(Box::new(Proxy::start(&host, netavark, files.path())?));
@@ -63,26 +63,26 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     for _ in 0..args.count {
         for (contender, times) in contenders.iter_mut().zip(&mut times) {
             let sandbox = Sandbox::new()?;
-            let begin = Instant::now();
+            let started = Instant::now();
             contender.attach(&sandbox.path())?;
-            times.push(begin.elapsed());
+            times.push(started.elapsed());
             contender.detach(&sandbox.path())?;
         }
     }
-    let figures = contenders.iter().zip(times);
-    let figures: Vec<_> = figures.map(|(c, times)| Figures { name: c.title(), attach: Quantiles::of(times) }).collect();
+    let results = contenders.iter().zip(times);
+    let results: Vec<_> = results.map(|(c, times)| Results { name: c.title(), attach: Quantiles::of(times) }).collect();
     if args.json {
-        let text = serde_json::to_string_pretty(&figures).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(&results).map_err(|e| Error::Other(e.to_string()))?;
         return Ok(text + "\n");
     }
     let mut rows = vec![["ms", "attach p50", "p95", "max"].map(str::to_owned).to_vec()];
-    rows.extend(figures.iter().map(|f| vec![f.name.clone(), ms(f.attach.p50), ms(f.attach.p95), ms(f.attach.max)]));
+    rows.extend(results.iter().map(|f| vec![f.name.clone(), ms(f.attach.p50), ms(f.attach.p95), ms(f.attach.max)]));
     Ok(format!("macvlan with DHCP from dnsmasq, {} interleaved runs\n\n{}", args.count, render(&rows)))
 }
 
-struct Ours(Client);
+struct Trunkline(Client);
 
-impl Ours {
+impl Trunkline {
     fn new(daemon: &TestDaemon<'_>) -> Result<Self, Error> {
         let mut client = Client::connect(&daemon.socket()).map_err(Error::api("connect to the daemon"))?;
         let options = [("parent".into(), "eth0".into()), ("dhcp".into(), "true".into())].into();
@@ -92,7 +92,7 @@ impl Ours {
     }
 }
 
-impl Contender for Ours {
+impl Contender for Trunkline {
     fn title(&self) -> String {
         "trunkline API (with address conflict detection)".into()
     }
@@ -109,8 +109,7 @@ impl Contender for Ours {
     }
 }
 
-/// ISC's client, as a script would use it. Its own script, which would configure the link and this machine's
-/// resolv.conf, is left out.
+/// The ISC DHCP client. Its configuration script is disabled because it would change this machine's resolv.conf.
 struct Dhclient<'h> {
     version: String,
     host: &'h Host,
@@ -150,7 +149,7 @@ struct Proxy<'h> {
     binary: NetavarkBinary,
     files: &'h Path,
     process: Child,
-    turn: u32,
+    container: u32,
 }
 
 impl<'h> Proxy<'h> {
@@ -159,22 +158,22 @@ impl<'h> Proxy<'h> {
         let mut command = host.command(&binary.program, &binary.args);
         command.arg("dhcp-proxy").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process = host.spawn(command)?;
-        // Seen by the host's processes alone.
+        // The socket is visible only in the test host's mount namespace.
         let listens = || host.output("test", ["-S", "/run/podman/nv-proxy.sock"]).is_ok_and(|test| test.success());
         until("the netavark DHCP proxy is listening", listens);
-        Ok(Self { host, binary, files, process, turn: 0 })
+        Ok(Self { host, binary, files, process, container: 0 })
     }
 
     fn call(&self, verb: &str, namespace: &Path) -> Result<(), Error> {
-        let turn = self.turn;
+        let container = self.container;
         let network = json!({
             "name": NETWORK, "id": "2f".repeat(32), "driver": "macvlan", "network_interface": "eth0", "subnets": null,
             "ipv6_enabled": false, "internal": false, "dns_enabled": false, "ipam_options": { "driver": "dhcp" },
         });
-        let mac = format!("02:00:00:00:{:02x}:{:02x}", turn >> 8, turn & 255);
+        let mac = format!("02:00:00:00:{:02x}:{:02x}", container >> 8, container & 255);
         let configuration = json!({
-            "container_id": format!("{turn:064x}"),
-            "container_name": format!("bench{turn}"),
+            "container_id": format!("{container:064x}"),
+            "container_name": format!("bench{container}"),
             "networks": { NETWORK: { "interface_name": "eth0", "static_mac": mac } },
             "network_info": { NETWORK: network },
         });
@@ -190,7 +189,7 @@ impl Contender for Proxy<'_> {
     }
 
     fn attach(&mut self, namespace: &Path) -> Result<(), Error> {
-        self.turn += 1;
+        self.container += 1;
         self.call("setup", namespace)
     }
 

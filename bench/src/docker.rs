@@ -1,8 +1,8 @@
-//! A container of Docker's, started and stopped: without a network, on Docker's own macvlan, and on ours.
+//! Compares Docker container start and stop times with no network, Docker's macvlan driver and Trunkline.
 
 use crate::Error;
 use crate::daemon;
-use crate::engine_api::post;
+use crate::docker_api::post;
 use crate::stats::{Quantiles, ratio};
 use crate::table::{ms, render, times};
 use lab::{Dockerd, Host, TestDaemon};
@@ -24,18 +24,18 @@ pub(crate) struct Args {
     daemon: Option<PathBuf>,
 }
 
-/// What a container is on, and how long it took, in milliseconds.
+/// The container start and stop times on one network, in milliseconds.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Results {
     network: &'static str,
     start: Quantiles,
     stop: Quantiles,
 }
 
-/// Where the daemon's sockets are, on its host: where Docker looks.
+/// Daemon arguments that put the plugin sockets where Docker searches for them.
 const PLUGINS: [&str; 2] = ["--docker-plugins", "/run/docker/plugins"];
 
-/// The networks, in turns: what Docker needs without any is taken off the others.
+/// The names and creation flags of the networks. The time for `none` is subtracted from the others.
 const NETWORKS: [(&str, &str); 3] = [
     ("none", ""),
     ("docker-macvlan", "-d macvlan -o parent=eth0 --subnet 10.70.0.0/24 --gateway 10.70.0.1"),
@@ -45,7 +45,7 @@ const NETWORKS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
     let (host, router) = (Host::new("host")?, Host::new("router")?);
@@ -53,43 +53,43 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         host.wire(link, &router, link)?;
     }
     let _daemon = TestDaemon::start_program_with(&host, &program, &PLUGINS)?;
-    let engine = Dockerd::start(&host)?;
-    for (name, words) in NETWORKS {
-        if !words.is_empty() {
-            engine.docker_ok(["network", "create"].into_iter().chain(words.split(' ')).chain([name]))?;
+    let dockerd = Dockerd::start(&host)?;
+    for (name, flags) in NETWORKS {
+        if !flags.is_empty() {
+            dockerd.docker_ok(["network", "create"].into_iter().chain(flags.split(' ')).chain([name]))?;
         }
-        engine.docker_ok(["create", "--name", name, "--network", name, Dockerd::IMAGE, "sleep", "100000"])?;
+        dockerd.docker_ok(["create", "--name", name, "--network", name, Dockerd::IMAGE, "sleep", "100000"])?;
     }
-    let figures = measure(&engine.socket(), args.rounds)?;
+    let results = measure(&dockerd.socket(), args.rounds)?;
     if args.json {
-        let text = serde_json::to_string_pretty(&figures).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(&results).map_err(|e| Error::Other(e.to_string()))?;
         return Ok(text + "\n");
     }
-    Ok(table(&figures))
+    Ok(table(&results))
 }
 
-/// In turns, so that what else the machine does falls on all of them.
-fn measure(socket: &Path, rounds: u16) -> Result<Vec<Figures>, Error> {
+/// Times the networks in round-robin order, so that background load affects them equally.
+fn measure(socket: &Path, rounds: u16) -> Result<Vec<Results>, Error> {
     let mut times: [(Vec<Duration>, Vec<Duration>); 3] = Default::default();
     for round in 0..=rounds {
         for ((name, _), (starts, stops)) in NETWORKS.iter().zip(&mut times) {
-            let begin = Instant::now();
+            let started = Instant::now();
             post(socket, &format!("/containers/{name}/start"), "")?;
-            let started = begin.elapsed();
-            let begin = Instant::now();
-            // At once by SIGKILL: nothing is waited for but Docker and the network.
+            let start_time = started.elapsed();
+            let started = Instant::now();
+            // `t=0` sends SIGKILL immediately, so the time covers only Docker and the network teardown.
             post(socket, &format!("/containers/{name}/stop?t=0"), "")?;
-            let stopped = begin.elapsed();
-            // The first time much is done that is done once.
+            let stop_time = started.elapsed();
+            // Round 0 is a warm-up.
             if round > 0 {
-                starts.push(started);
-                stops.push(stopped);
+                starts.push(start_time);
+                stops.push(stop_time);
             }
         }
     }
-    let figures = NETWORKS.iter().zip(times);
-    Ok(figures
-        .map(|((network, _), (starts, stops))| Figures {
+    let results = NETWORKS.iter().zip(times);
+    Ok(results
+        .map(|((network, _), (starts, stops))| Results {
             network,
             start: Quantiles::of(starts),
             stop: Quantiles::of(stops),
@@ -97,17 +97,17 @@ fn measure(socket: &Path, rounds: u16) -> Result<Vec<Figures>, Error> {
         .collect())
 }
 
-fn table(figures: &[Figures]) -> String {
+fn table(results: &[Results]) -> String {
     let heading = ["", "start p50", "p95", "network overhead", "stop p50", "p95", "network overhead"];
     let mut rows: Vec<Vec<String>> = vec![heading.iter().map(|c| (*c).to_owned()).collect()];
-    let bare = figures.first().map_or((0.0, 0.0), |none| (none.start.p50, none.stop.p50));
-    let share = |f: &Figures| (f.start.p50 - bare.0, f.stop.p50 - bare.1);
-    rows.extend(figures.iter().map(|f| {
-        let (start, stop) = share(f);
+    let bare = results.first().map_or((0.0, 0.0), |none| (none.start.p50, none.stop.p50));
+    let overhead = |f: &Results| (f.start.p50 - bare.0, f.stop.p50 - bare.1);
+    rows.extend(results.iter().map(|f| {
+        let (start, stop) = overhead(f);
         vec![f.network.into(), ms(f.start.p50), ms(f.start.p95), ms(start), ms(f.stop.p50), ms(f.stop.p95), ms(stop)]
     }));
-    if let [_, docker, ours] = figures {
-        let ((theirs_start, theirs_stop), (start, stop)) = (share(docker), share(ours));
+    if let [_, docker, trunkline] = results {
+        let ((theirs_start, theirs_stop), (start, stop)) = (overhead(docker), overhead(trunkline));
         let (start, stop) = (times(ratio(start, theirs_start)), times(ratio(stop, theirs_stop)));
         rows.push(vec![
             "Trunkline / Docker".into(),

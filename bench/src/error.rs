@@ -1,68 +1,64 @@
-//! What can go wrong in a measurement.
+//! The error type of the benchmarks.
 
 use std::{fmt::Display, io};
 
-/// Why there is no figure.
+/// An error that aborts a benchmark.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The operating system refused something.
+    /// A system call or file operation failed.
     #[error("failed to {what}: {source}")]
     Io {
-        /// The operation and its object.
+        /// The failed operation.
         what: String,
-        /// The reason.
         source: io::Error,
     },
-    /// The daemon refused a call, or could not be reached.
+    /// The daemon rejected a request or was unreachable.
     #[error("API request failed ({what}): {source}")]
     Api {
-        /// The call and its object.
+        /// The failed request.
         what: String,
-        /// The daemon's line.
         source: api::ClientError,
     },
-    /// The kernel refused something that was asked with the product's own code.
+    /// An operation of the `kernel` crate failed.
     #[error(transparent)]
     Kernel(#[from] kernel::Error),
-    /// A namespace could not be made.
+    /// Setting up the test network failed.
     #[error(transparent)]
     Lab(#[from] lab::Error),
-    /// The store refused something.
+    /// A store operation failed.
     #[error("failed to measure durable commits in {directory}: {source}")]
     Store {
-        /// Where.
+        /// The store's directory or URL.
         directory: String,
-        /// The reason.
         source: store::Error,
     },
-    /// A program that is measured beside ours is not there.
+    /// A package needed for a comparison is not installed.
     #[error("package {package} is not installed in {root}; hint: install it there with apt-get")]
     NotInstalled {
         /// The root file system that was searched.
         root: String,
-        /// Debian's package.
+        /// The name of the Debian package.
         package: &'static str,
     },
-    /// A program failed.
+    /// An external command failed.
     #[error("{command}: {reason}")]
     Program {
-        /// Its command line.
         command: String,
-        /// What it said.
+        /// The command's exit status or error output.
         reason: String,
     },
-    /// What was made is not what was asked for.
+    /// Any other failure, such as a result that does not match the request.
     #[error("{0}")]
-    Wrong(String),
+    Other(String),
 }
 
 impl Error {
-    /// For `map_err` on an operating system's error.
+    /// Returns a `map_err` closure that adds the operation to an OS error.
     pub(crate) fn io<E: Into<io::Error>>(what: impl Display) -> impl FnOnce(E) -> Self {
         move |error| Self::Io { what: what.to_string(), source: error.into() }
     }
 
-    /// For `map_err` on an API call's error.
+    /// Returns a `map_err` closure that adds the request to an API error.
     pub(crate) fn api(what: impl Display) -> impl FnOnce(api::ClientError) -> Self {
         move |source| Self::Api { what: what.to_string(), source }
     }

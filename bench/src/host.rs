@@ -1,5 +1,4 @@
-//! A host of the measurement's own: a network namespace for this process, with parents, and bare
-//! namespaces as sandboxes.
+//! Creates the benchmark's private host namespace, parent interfaces and sandboxes.
 
 use crate::Error;
 use lab::Sandbox;
@@ -11,50 +10,50 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::process::{Command, Stdio};
 
 /// Moves this thread, and those that it starts, into a fresh network namespace with `lo` up.
-pub(crate) fn enter_own() -> Result<(), Error> {
-    stay(Sandbox::new()?.as_fd())?;
+pub(crate) fn enter_new_namespace() -> Result<(), Error> {
+    enter(Sandbox::new()?.as_fd())?;
     ip(&["link set lo up".into()])
 }
 
-/// Several bare namespaces: nobody runs in them, and this process's descriptors alone keep them.
+/// Creates `count` empty network namespaces.
 pub(crate) fn sandboxes(count: usize) -> Result<Vec<Sandbox>, Error> {
     (0..count).map(|_| Ok(Sandbox::new()?)).collect()
 }
 
-/// Moves the calling thread into a namespace for good.
-pub(crate) fn stay(namespace: BorrowedFd<'_>) -> Result<(), Error> {
+/// Moves the calling thread into a network namespace.
+pub(crate) fn enter(namespace: BorrowedFd<'_>) -> Result<(), Error> {
     let kind = Some(LinkNameSpaceType::Network);
     move_into_link_name_space(namespace, kind).map_err(Error::io("enter a network namespace"))
 }
 
-/// The calling thread's own namespace, to come back to.
-pub(crate) struct Home {
+/// The calling thread's original network namespace.
+pub(crate) struct HomeNamespace {
     namespace: File,
     thread: PhantomData<*const ()>,
 }
 
-impl Home {
-    /// Remembers where the calling thread is.
-    pub(crate) fn here() -> Result<Self, Error> {
+impl HomeNamespace {
+    /// Opens the calling thread's current namespace.
+    pub(crate) fn current() -> Result<Self, Error> {
         let namespace =
             File::open("/proc/thread-self/ns/net").map_err(Error::io("open the current network namespace"))?;
         Ok(Self { namespace, thread: PhantomData })
     }
 
-    /// A fresh bare namespace, made by the calling thread, which comes back.
+    /// Creates an empty namespace without spawning a thread.
     pub(crate) fn sandbox(&self) -> Result<Sandbox, Error> {
         Ok(Sandbox::by_this_thread(self.namespace.as_fd())?)
     }
 
-    /// Does `work` in a namespace and comes back.
+    /// Runs `work` in `namespace`, then returns to the original namespace.
     pub(crate) fn within<T>(
         &self,
         namespace: BorrowedFd<'_>,
         work: impl FnOnce() -> Result<T, Error>,
     ) -> Result<T, Error> {
-        stay(namespace)?;
+        enter(namespace)?;
         let result = work();
-        stay(self.namespace.as_fd())?;
+        enter(self.namespace.as_fd())?;
         result
     }
 }
@@ -76,7 +75,7 @@ pub(crate) fn ip(commands: &[String]) -> Result<(), Error> {
     })
 }
 
-/// Makes veth pairs, both ends up, as parents with a carrier.
+/// Creates a veth pair for each parent and brings both ends up, so that the parent has carrier.
 pub(crate) fn add_parents(names: &[String]) -> Result<(), Error> {
     let commands = names.iter().flat_map(|name| {
         [

@@ -1,4 +1,4 @@
-//! What the daemon costs while it has nothing to do: memory and processor time, without endpoints and with many.
+//! Measures the memory and CPU usage of an idle daemon, with and without endpoints.
 
 use crate::daemon::{self, Daemon};
 use crate::table::render;
@@ -34,24 +34,24 @@ pub(crate) struct Args {
     directory: PathBuf,
 }
 
-/// What was seen.
+/// The daemon's resource usage with a given number of endpoints.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Results {
     endpoints: usize,
-    /// Resident memory that is its own (RssAnon), and all that is resident (VmRSS), in KiB.
+    /// Private resident memory (RssAnon), in KiB.
     own_kib: u64,
     resident_kib: u64,
     threads: u64,
-    /// Processor time in a thousandth of one processor.
+    /// CPU usage, in thousandths of one core.
     cpu_permille: f64,
-    /// How long it was watched, in seconds: the audit, once a minute, among it.
+    /// The measurement period. The default covers the audit, which runs once per minute.
     seconds: f64,
 }
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
-    host::enter_own()?;
+    host::enter_new_namespace()?;
     host::add_parents(&[PARENT.into()])?;
     let daemon = Daemon::start(&program, &args.directory)?;
     let mut client = daemon.client()?;
@@ -62,33 +62,33 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         ..NetworkSpec::default()
     };
     client.send(&call::create_network(&spec)).map_err(Error::api("create a network"))?;
-    let watch = Duration::from_secs(args.seconds);
-    let mut figures = vec![watched(&daemon, 0, watch)?];
+    let period = Duration::from_secs(args.seconds);
+    let mut results = vec![measure(&daemon, 0, period)?];
     let sandboxes = host::sandboxes(args.endpoints.into())?;
     for sandbox in &sandboxes {
         let endpoint = EndpointSpec { network: NETWORK.into(), ..EndpointSpec::default() };
         let request = ConnectRequest { target: Target::Path(sandbox.path()), endpoint, define: None };
         client.send(&call::connect(NETWORK, &request)).map_err(Error::api("attach"))?;
     }
-    figures.push(watched(&daemon, sandboxes.len(), watch)?);
-    // The namespaces go with this process; the daemon is not to release them one by one before.
+    results.push(measure(&daemon, sandboxes.len(), period)?);
+    // Stop the daemon before dropping the namespaces, so that it does not clean up each endpoint.
     daemon.stop()?;
     if args.json {
-        let text = serde_json::to_string_pretty(&figures).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(&results).map_err(|e| Error::Other(e.to_string()))?;
         return Ok(text + "\n");
     }
-    Ok(table(&figures))
+    Ok(table(&results))
 }
 
-fn watched(daemon: &Daemon, endpoints: usize, watch: Duration) -> Result<Figures, Error> {
-    // What the last calls have started ends within seconds.
-    std::thread::sleep(Duration::from_secs(5).min(watch));
-    let (begin, before) = (Instant::now(), daemon.cpu());
-    std::thread::sleep(watch);
-    let (seconds, spent) = (begin.elapsed().as_secs_f64(), daemon.cpu().saturating_sub(before));
+fn measure(daemon: &Daemon, endpoints: usize, period: Duration) -> Result<Results, Error> {
+    // Let background work from the last requests finish.
+    std::thread::sleep(Duration::from_secs(5).min(period));
+    let (started, before) = (Instant::now(), daemon.cpu());
+    std::thread::sleep(period);
+    let (seconds, spent) = (started.elapsed().as_secs_f64(), daemon.cpu().saturating_sub(before));
     let status = daemon.status()?;
     let field = |name: &str| daemon::field(&status, name);
-    Ok(Figures {
+    Ok(Results {
         endpoints,
         own_kib: field("RssAnon"),
         resident_kib: field("VmRSS"),
@@ -98,10 +98,10 @@ fn watched(daemon: &Daemon, endpoints: usize, watch: Duration) -> Result<Figures
     })
 }
 
-fn table(figures: &[Figures]) -> String {
+fn table(results: &[Results]) -> String {
     let mut rows: Vec<Vec<String>> =
         vec![["", "private memory", "resident", "threads", "CPU"].iter().map(|c| (*c).to_owned()).collect()];
-    rows.extend(figures.iter().map(|f| {
+    rows.extend(results.iter().map(|f| {
         vec![
             format!("{} endpoints, {} s", f.endpoints, f.seconds),
             format!("{:.1} MiB", f64::from(u32::try_from(f.own_kib).unwrap_or(u32::MAX)) / 1024.0),

@@ -1,22 +1,23 @@
-//! Trunkline's benchmarks: the talk's workload beside the kernel's floor, and one attach beside other
-//! programs. They report and judge nothing: no figure makes a run fail. Need root.
+//! Benchmarks that compare Trunkline with raw rtnetlink and with other implementations.
+//!
+//! They require root. They only report results and never fail because of a slow measurement.
 
 #![forbid(unsafe_code)]
 
 mod attach;
 mod cni;
-mod crowd;
 mod daemon;
 mod dhcp;
+mod dns;
 mod docker;
-mod engine_api;
+mod docker_api;
 mod error;
 mod host;
 mod idle;
-mod names;
 mod overlay;
 mod peer;
 mod plugin;
+mod pool;
 mod raw;
 mod stats;
 mod table;
@@ -51,7 +52,7 @@ enum Command {
     Idle(idle::Args),
     /// Compare DNS throughput, latency and memory usage with dnsmasq
     #[command(alias = "names")]
-    Dns(names::Args),
+    Dns(dns::Args),
     /// Measure overlay propagation delay and the first ping from a newly joined host
     Overlay(overlay::Args),
 }
@@ -64,7 +65,7 @@ fn main() -> ExitCode {
         Command::Dhcp(args) => dhcp::run(&args),
         Command::Docker(args) => docker::run(&args),
         Command::Idle(args) => idle::run(&args),
-        Command::Dns(args) => names::run(&args),
+        Command::Dns(args) => dns::run(&args),
         Command::Overlay(args) => overlay::run(&args),
     };
     match outcome {

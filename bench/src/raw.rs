@@ -1,7 +1,7 @@
-//! The kernel's floor: the fewest messages that make and remove the same objects. No look-up, no store,
-//! nothing checked but the kernel's answers.
+//! The baseline implementation. It creates and removes the same kernel objects as the daemon with the fewest rtnetlink
+//! messages, and without lookups, validation or a store.
 
-use crate::{Error, host::Home};
+use crate::{Error, host::HomeNamespace};
 use ipnet::IpNet;
 use kernel::raw::{Refusal, Socket, message};
 use lab::Sandbox;
@@ -10,16 +10,16 @@ use netlink_packet_route::{RouteNetlinkMessage, link::LinkFlags};
 use plan::{Link, LinkKind, LinkTag, LinkTitle, Route, SeenKind, SeenLink};
 use std::os::fd::AsFd;
 
-/// NLM_F_CREATE | NLM_F_EXCL of linux/netlink.h.
+/// `NLM_F_CREATE | NLM_F_EXCL` (linux/netlink.h).
 const CREATE: u16 = 0x400 | 0x200;
 
-/// The index that every endpoint's link asks for in its sandbox: nothing need be looked up afterwards.
+/// The fixed interface index of every endpoint in its sandbox, which avoids a lookup.
 const INDEX: u32 = 1000;
 
-/// The group of all that the floor makes.
+/// The interface group of every link that the baseline creates.
 const GROUP: u32 = 0x7f00_0001;
 
-/// An endpoint's link with what belongs on it.
+/// An endpoint's interface, addresses and routes.
 #[derive(Debug, Clone)]
 pub(crate) struct Attachment {
     link: Link,
@@ -28,43 +28,44 @@ pub(crate) struct Attachment {
 }
 
 impl Attachment {
-    /// The same as what was seen, on a parent of this name.
-    pub(crate) fn like(seen: &SeenLink, parent: &LinkName) -> Result<Self, Error> {
-        let link = link_like(seen, LinkTitle::Numbered("eth".into()), Some(parent.clone()))?;
-        Ok(Self { link, addresses: seen.addresses.clone(), routes: seen.routes.clone() })
+    /// Copies the configuration of an observed interface onto `parent`.
+    pub(crate) fn from_observed(observed: &SeenLink, parent: &LinkName) -> Result<Self, Error> {
+        let link = copy_link(observed, LinkTitle::Numbered("eth".into()), Some(parent.clone()))?;
+        Ok(Self { link, addresses: observed.addresses.clone(), routes: observed.routes.clone() })
     }
 
-    /// Its parent.
     pub(crate) fn parent(&self) -> Option<&LinkName> {
         self.link.lower.as_ref()
     }
 
-    /// Makes it in a sandbox: the link up and in place, its addresses, its routes.
-    pub(crate) fn make(&self, hand: &mut Hand, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
-        let new = up_from_the_start(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
-        hand.host.ask(new, CREATE).map_err(refused("create an interface"))?;
-        let mut inside = hand.within(sandbox)?;
+    /// Creates the interface in `sandbox`, already up, and adds its addresses and routes.
+    pub(crate) fn create(&self, worker: &mut Worker, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
+        let new = with_index_and_up(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
+        worker.host.ask(new, CREATE).map_err(netlink_error("create an interface"))?;
+        let mut inside = worker.within(sandbox)?;
         for address in &self.addresses {
-            inside.ask(message::new_address(INDEX, *address, false), CREATE).map_err(refused("add an address"))?;
+            inside
+                .ask(message::new_address(INDEX, *address, false), CREATE)
+                .map_err(netlink_error("add an address"))?;
         }
         for route in &self.routes {
-            inside.ask(message::new_route(INDEX, route), CREATE).map_err(refused("add a route"))?;
+            inside.ask(message::new_route(INDEX, route), CREATE).map_err(netlink_error("add a route"))?;
         }
         Ok(())
     }
 
-    /// As `make`, and with what networks declare besides: IPv6 off, or without autoconfiguration, before the link comes
-    /// up, and the alias. The sandbox is fresh, so the link is its eth0.
-    pub(crate) fn make_as_declared(&self, hand: &mut Hand, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
-        let new = numbered(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
-        hand.host.ask(new, CREATE).map_err(refused("create an interface"))?;
+    /// Creates the interface with its addresses and routes, and also sets the IPv6 sysctls and alias as the daemon
+    /// does. The sandbox must be empty so that the interface is named eth0.
+    pub(crate) fn create_configured(&self, worker: &mut Worker, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
+        let new = with_index(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
+        worker.host.ask(new, CREATE).map_err(netlink_error("create an interface"))?;
         let ipv6 = self.addresses.iter().any(|address| matches!(address, IpNet::V6(_)));
         let settings: &[_] = if ipv6 {
             &[("disable_ipv6", "0"), ("accept_ra", "0"), ("autoconf", "0")]
         } else {
             &[("disable_ipv6", "1")]
         };
-        let mut inside = hand.home.within(sandbox.as_fd(), || {
+        let mut inside = worker.home.within(sandbox.as_fd(), || {
             for (key, value) in settings {
                 let path = format!("/proc/sys/net/ipv6/conf/eth0/{key}");
                 std::fs::write(&path, value).map_err(Error::io(format!("write {path}")))?;
@@ -72,36 +73,39 @@ impl Attachment {
             open()
         })?;
         for address in &self.addresses {
-            inside.ask(message::new_address(INDEX, *address, false), CREATE).map_err(refused("add an address"))?;
+            inside
+                .ask(message::new_address(INDEX, *address, false), CREATE)
+                .map_err(netlink_error("add an address"))?;
         }
-        inside.ask(message::set_link_alias(INDEX, "the floor's"), 0).map_err(refused("set an interface alias"))?;
-        inside.ask(message::set_link_up(INDEX), 0).map_err(refused("bring up an interface"))?;
+        inside.ask(message::set_link_alias(INDEX, "baseline"), 0).map_err(netlink_error("set an interface alias"))?;
+        inside.ask(message::set_link_up(INDEX), 0).map_err(netlink_error("bring up an interface"))?;
         for route in &self.routes {
-            inside.ask(message::new_route(INDEX, route), CREATE).map_err(refused("add a route"))?;
+            inside.ask(message::new_route(INDEX, route), CREATE).map_err(netlink_error("add a route"))?;
         }
         Ok(())
     }
 
-    /// Removes the link that `make` made in a sandbox.
-    pub(crate) fn remove(hand: &Hand, sandbox: &Sandbox) -> Result<(), Error> {
-        hand.within(sandbox)?.ask(message::delete_link(INDEX), 0).map_err(refused("delete an interface"))
+    /// Deletes the endpoint's interface from `sandbox`.
+    pub(crate) fn remove(worker: &Worker, sandbox: &Sandbox) -> Result<(), Error> {
+        worker.within(sandbox)?.ask(message::delete_link(INDEX), 0).map_err(netlink_error("delete an interface"))
     }
 }
 
-/// What one thread works with: a socket in the host's namespace, and the way back there. Sockets in
-/// sandboxes are opened for each operation: nobody has one beforehand in a fresh namespace.
-pub(crate) struct Hand {
+/// A worker thread's handle to the host namespace and its rtnetlink socket there.
+///
+/// Sandbox sockets are opened per operation, because no real implementation could have one in advance.
+pub(crate) struct Worker {
     host: Socket,
-    home: Home,
+    home: HomeNamespace,
 }
 
-impl Hand {
-    /// For the calling thread, which is in the host's namespace.
+impl Worker {
+    /// Creates the state for the calling thread, which must be in the host namespace.
     pub(crate) fn new() -> Result<Self, Error> {
-        Ok(Self { host: open()?, home: Home::here()? })
+        Ok(Self { host: open()?, home: HomeNamespace::current()? })
     }
 
-    /// A fresh namespace.
+    /// Creates an empty network namespace.
     pub(crate) fn sandbox(&self) -> Result<Sandbox, Error> {
         self.home.sandbox()
     }
@@ -111,66 +115,65 @@ impl Hand {
     }
 }
 
-/// A parent to be made.
+/// A parent interface for the baseline to create.
 #[derive(Debug, Clone)]
 pub(crate) struct Parent {
-    /// Its name.
     pub(crate) name: LinkName,
     link: Link,
 }
 
 impl Parent {
-    /// The same as what was seen.
-    pub(crate) fn like(seen: &SeenLink, lower: Option<LinkName>) -> Result<Self, Error> {
-        let name: LinkName = seen.info.name.parse().map_err(|e: model::Error| Error::Wrong(e.to_string()))?;
-        Ok(Self { link: link_like(seen, LinkTitle::Exact(name.clone()), lower)?, name })
+    /// Copies the configuration of an observed parent interface.
+    pub(crate) fn from_observed(observed: &SeenLink, lower: Option<LinkName>) -> Result<Self, Error> {
+        let name: LinkName = observed.info.name.parse().map_err(|e: model::Error| Error::Other(e.to_string()))?;
+        Ok(Self { link: copy_link(observed, LinkTitle::Exact(name.clone()), lower)?, name })
     }
 
-    /// The name of the link below it.
+    /// Returns the name of the underlying interface, if any.
     pub(crate) fn lower(&self) -> Option<&LinkName> {
         self.link.lower.as_ref()
     }
 
-    /// Makes it, up, with this index.
-    pub(crate) fn make(&self, hand: &mut Hand, lower: Option<u32>, index: u32) -> Result<(), Error> {
-        let new = up_from_the_start(message::new_link(&self.link, self.name.as_str(), lower, None), index);
-        hand.host.ask(new, CREATE).map_err(refused("create a parent interface"))
+    /// Creates the interface, already up, with the given index.
+    pub(crate) fn create(&self, worker: &mut Worker, lower: Option<u32>, index: u32) -> Result<(), Error> {
+        let new = with_index_and_up(message::new_link(&self.link, self.name.as_str(), lower, None), index);
+        worker.host.ask(new, CREATE).map_err(netlink_error("create a parent interface"))
     }
 
     /// Removes the parent that has this index.
-    pub(crate) fn remove(hand: &mut Hand, index: u32) -> Result<(), Error> {
-        hand.host.ask(message::delete_link(index), 0).map_err(refused("delete a parent interface"))
+    pub(crate) fn remove(worker: &mut Worker, index: u32) -> Result<(), Error> {
+        worker.host.ask(message::delete_link(index), 0).map_err(netlink_error("delete a parent interface"))
     }
 }
 
 fn open() -> Result<Socket, Error> {
-    Socket::open().map_err(refused("open an rtnetlink socket"))
+    Socket::open().map_err(netlink_error("open an rtnetlink socket"))
 }
 
-fn link_like(seen: &SeenLink, title: LinkTitle, lower: Option<LinkName>) -> Result<Link, Error> {
-    let info = &seen.info;
+fn copy_link(observed: &SeenLink, title: LinkTitle, lower: Option<LinkName>) -> Result<Link, Error> {
+    let info = &observed.info;
     let kind = match info.kind {
         SeenKind::Macvlan(mode) => LinkKind::Macvlan(mode),
         SeenKind::Ipvlan(mode, flag) => LinkKind::Ipvlan(mode, flag),
         SeenKind::Vlan(tag) => LinkKind::Vlan(tag),
         SeenKind::Dummy => LinkKind::Dummy,
-        _ => return Err(Error::Wrong(format!("the baseline does not support the interface type of {}", info.name))),
+        _ => return Err(Error::Other(format!("the baseline does not support the interface type of {}", info.name))),
     };
     let mac = info.mac.filter(|_| matches!(kind, LinkKind::Macvlan(_)));
     Ok(Link { title, kind, lower, mac, mtu: None, tag: LinkTag(GROUP), alias: String::new() })
 }
 
-/// The request for a link, with its index.
-fn numbered(mut new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
+/// Sets the interface index in an RTM_NEWLINK request.
+fn with_index(mut new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
     if let RouteNetlinkMessage::NewLink(link) = &mut new {
         link.header.index = index;
     }
     new
 }
 
-/// NEWLINK takes an index and flags as well: no message is needed to bring the link up.
-fn up_from_the_start(new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
-    match numbered(new, index) {
+/// Sets the index and IFF_UP in an RTM_NEWLINK request, which saves a separate message to bring the link up.
+fn with_index_and_up(new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
+    match with_index(new, index) {
         RouteNetlinkMessage::NewLink(mut link) => {
             link.header.flags = LinkFlags::Up;
             link.header.change_mask = LinkFlags::Up;
@@ -180,9 +183,9 @@ fn up_from_the_start(new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessag
     }
 }
 
-fn refused(what: &'static str) -> impl FnOnce(Refusal) -> Error {
-    move |refusal| {
-        let reason = std::io::Error::from_raw_os_error(refusal.errno);
-        Error::Wrong(format!("baseline: failed to {what}: {reason} {}", refusal.extack.unwrap_or_default()))
+fn netlink_error(what: &'static str) -> impl FnOnce(Refusal) -> Error {
+    move |error| {
+        let reason = std::io::Error::from_raw_os_error(error.errno);
+        Error::Other(format!("baseline: failed to {what}: {reason} {}", error.extack.unwrap_or_default()))
     }
 }

@@ -1,4 +1,4 @@
-//! Figures out of times.
+//! Summary statistics for measured durations.
 
 use serde::Serialize;
 use std::time::Duration;
@@ -6,20 +6,19 @@ use std::time::Duration;
 /// Quantiles of a sample, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Quantiles {
-    /// The sample's size.
+    /// The number of samples.
     pub(crate) count: usize,
     /// The median.
     pub(crate) p50: f64,
-    /// 95 of 100 are no longer.
+    /// The 95th percentile.
     pub(crate) p95: f64,
-    /// 99 of 100 are no longer.
+    /// The 99th percentile.
     pub(crate) p99: f64,
-    /// The longest.
     pub(crate) max: f64,
 }
 
 impl Quantiles {
-    /// Of a sample; all zero if it is empty.
+    /// Computes the quantiles of `times`. All are zero if it is empty.
     pub(crate) fn of(times: impl IntoIterator<Item = Duration>) -> Self {
         let mut sorted: Vec<f64> = times.into_iter().map(ms).collect();
         sorted.sort_by(f64::total_cmp);
@@ -28,21 +27,19 @@ impl Quantiles {
     }
 }
 
-/// What tries of the same thing took, in milliseconds: machines have slower moments and faster ones.
+/// The best, median and worst of repeated measurements, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Spread {
-    /// How many there were.
+    /// The number of samples.
     pub(crate) count: usize,
-    /// The shortest.
     pub(crate) best: f64,
-    /// The median; of an even number, the mean of the two in the middle.
+    /// The median. For an even count, this is the mean of the two middle samples.
     pub(crate) median: f64,
-    /// The longest.
     pub(crate) worst: f64,
 }
 
 impl Spread {
-    /// Of a sample in milliseconds; all zero if it is empty.
+    /// Summarizes `times`, given in milliseconds. All values are zero if it is empty.
     pub(crate) fn of(times: impl IntoIterator<Item = f64>) -> Self {
         let mut sorted: Vec<f64> = times.into_iter().collect();
         sorted.sort_by(f64::total_cmp);
@@ -53,20 +50,20 @@ impl Spread {
     }
 }
 
-/// The smallest value that `percent` of the values do not exceed.
+/// Returns the smallest value that is at least as large as `percent` percent of the values.
 fn nearest_rank(sorted: &[f64], percent: usize) -> f64 {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or_default()
 }
 
-/// Milliseconds, to the microsecond.
+/// Converts a duration to milliseconds, rounded to the microsecond.
 pub(crate) fn ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 1e6).round() / 1e3
 }
 
-/// `ours / floor` to two digits; none without a floor.
-pub(crate) fn ratio(ours: f64, floor: f64) -> Option<f64> {
-    (floor > 0.0).then(|| (ours / floor * 100.0).round() / 100.0)
+/// Returns `value / baseline` rounded to two decimals, or `None` if `baseline` is not positive.
+pub(crate) fn ratio(value: f64, baseline: f64) -> Option<f64> {
+    (baseline > 0.0).then(|| (value / baseline * 100.0).round() / 100.0)
 }
 
 #[cfg(test)]
@@ -74,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_by_nearest_rank() {
+    fn quantiles_use_nearest_rank() {
         let q = Quantiles::of((1..=100).rev().map(Duration::from_millis));
         assert_eq!((q.count, q.p50, q.p95, q.p99, q.max), (100, 50.0, 95.0, 99.0, 100.0));
         let q = Quantiles::of([3, 1, 2].map(Duration::from_millis));
@@ -85,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn spreads() {
+    fn spread_reports_best_median_and_worst() {
         let spread = Spread::of([3.0, 1.0, 2.0, 9.0]);
         assert_eq!(spread, Spread { count: 4, best: 1.0, median: 2.5, worst: 9.0 });
         assert_eq!(Spread::of([5.0, 1.0, 3.0]).median, 3.0);
@@ -93,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn ratios() {
+    fn ratio_requires_positive_baseline() {
         assert_eq!(ratio(3.0, 2.0), Some(1.5));
         assert_eq!(ratio(1.0, 0.0), None);
     }

@@ -1,6 +1,6 @@
-//! Plain tables.
+//! Formats results as plain-text tables.
 
-/// Rows under a heading: the first column to the left, the others to the right.
+/// Renders rows with the first column left-aligned and the others right-aligned.
 pub(crate) fn render(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |c: usize| rows.iter().filter_map(|r| r.get(c)).map(|cell| cell.chars().count()).max().unwrap_or(0);
@@ -17,7 +17,7 @@ pub(crate) fn render(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// A number of milliseconds, with as many digits as are worth reading.
+/// Formats milliseconds with about three significant digits.
 pub(crate) fn ms(value: f64) -> String {
     match value {
         v if v >= 100.0 => format!("{v:.0}"),
@@ -26,7 +26,7 @@ pub(crate) fn ms(value: f64) -> String {
     }
 }
 
-/// A ratio, or a dash.
+/// Formats a ratio as `1.50x`, or `-` for `None`.
 pub(crate) fn times(ratio: Option<f64>) -> String {
     ratio.map_or_else(|| "-".into(), |r| format!("{r:.2}x"))
 }
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up() {
+    fn render_aligns_columns() {
         let row = |cells: &[&str]| cells.iter().map(|c| (*c).to_owned()).collect::<Vec<_>>();
         let text = render(&[row(&["", "p50"]), row(&["attach", "1.25"]), row(&["detach"])]);
         assert_eq!(text, "         p50\nattach  1.25\ndetach\n");

@@ -4,25 +4,25 @@
 
 #![forbid(unsafe_code)]
 
-mod address;
-mod end;
+mod cleanup;
+mod fixture;
+mod ipam;
 mod ipvlan;
 mod macvlan;
-mod needs;
 mod overlay;
 mod player;
+mod prerequisites;
+mod restart;
 mod routed;
-mod stage;
-mod survive;
 mod svg;
 mod tools;
 mod tour;
 mod trunk;
 
 use clap::Parser;
+use fixture::Fixture;
 use lab::TestDaemon;
 use player::Player;
-use stage::Stage;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -42,58 +42,59 @@ enum Command {
     Overlay,
 }
 
-/// Plays it. The exit code is 1 if anything differed from what was expected. No thread may run yet: without root, the
-/// process enters a user namespace, which the kernel refuses to one with several threads (unshare(2)).
+/// Runs the selected demo and exits with code 1 if any check fails.
+///
+/// Do not spawn threads before the demo starts. Without root it enters a user namespace, which requires a
+/// single-threaded process (unshare(2)).
 fn main() -> ExitCode {
-    let played = match Command::parse() {
+    let result = match Command::parse() {
         Command::Tour { svg } => tour::run(svg.as_deref()),
         Command::Lan => lan().map_err(Into::into),
         Command::Overlay => overlay::overlay().map_err(Into::into),
     };
-    played.map_or_else(
+    result.map_or_else(
         |error| {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             ExitCode::FAILURE
         },
         ExitCode::from,
     )
 }
 
-/// Prints on standard error why the demonstration cannot be played.
-fn complain(line: &str) {
+fn print_error(line: &str) {
     eprintln!("trunkline-demo: {line}");
 }
 
 fn lan() -> Result<u8, lab::Error> {
     lab::become_root_in_user_namespace()?;
-    let missing = needs::missing()?;
+    let missing = prerequisites::missing()?;
     if !missing.is_empty() {
-        missing.iter().for_each(|line| complain(line));
+        missing.iter().for_each(|line| print_error(line));
         return Ok(1);
     }
     let started = Instant::now();
-    let stage = Stage::build()?;
-    let daemon = TestDaemon::start(&stage.host)?;
+    let fixture = Fixture::build()?;
+    let daemon = TestDaemon::start(&fixture.host)?;
     let mut player = Player::new(vec![daemon]);
-    let outcome = play(&mut player, &stage);
+    let outcome = play(&mut player, &fixture);
     if let Err(error) = outcome {
-        player.broke_off(&error);
+        player.record_abort(&error);
     }
     Ok(player.summary(started.elapsed()))
 }
 
-fn play(player: &mut Player<'_>, stage: &Stage) -> Result<(), lab::Error> {
-    let links = stage::show(player, stage)?;
-    macvlan::bridge(player, stage)?;
-    macvlan::beyond_the_router(player, stage)?;
-    survive::restart(player, stage)?;
-    tools::from_inside(player, stage)?;
-    macvlan::host_access(player, stage)?;
-    address::from_a_range(player)?;
-    address::around_an_auxiliary(player)?;
-    ipvlan::l2(player, stage)?;
-    trunk::made_by_hand(player, stage)?;
-    trunk::made_by_trunkline(player, stage)?;
-    routed::dual_stack(player, stage)?;
-    end::everything_removed(player, stage, &links)
+fn play(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), lab::Error> {
+    let links = fixture::show(player, fixture)?;
+    macvlan::bridge(player, fixture)?;
+    macvlan::routed_without_nat(player, fixture)?;
+    restart::under_traffic(player, fixture)?;
+    tools::run_diagnostics(player, fixture)?;
+    macvlan::host_access(player, fixture)?;
+    ipam::ip_range(player)?;
+    ipam::aux_address(player)?;
+    ipvlan::l2(player, fixture)?;
+    trunk::manual_vlan(player, fixture)?;
+    trunk::automatic_vlan(player, fixture)?;
+    routed::dual_stack(player, fixture)?;
+    cleanup::remove_all(player, fixture, &links)
 }

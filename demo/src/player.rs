@@ -1,32 +1,32 @@
-//! Playing a transcript: commands typed in a shell, what they print, and what was expected.
+//! Runs demo commands, prints a transcript and checks the results.
 
 use lab::{Error, Host, Output, TestDaemon};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-/// How long a host may take to hear of what another one did, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The time limit for a change to reach another host on a busy machine.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Types commands on the hosts that have a daemon and keeps count of what was expected of them.
+/// Runs shell commands on the demo hosts and tracks passed and failed checks.
 pub(super) struct Player<'l> {
     daemons: Vec<TestDaemon<'l>>,
-    /// The one that commands are typed for.
+    /// The index of the daemon on the selected host.
     current: usize,
     sections: usize,
     checks: usize,
-    differences: Vec<String>,
+    failures: Vec<String>,
     transcript: Vec<String>,
 }
 
 impl<'l> Player<'l> {
     pub(super) fn new(daemons: Vec<TestDaemon<'l>>) -> Self {
-        Self { daemons, current: 0, sections: 0, checks: 0, differences: Vec::new(), transcript: Vec::new() }
+        Self { daemons, current: 0, sections: 0, checks: 0, failures: Vec::new(), transcript: Vec::new() }
     }
 
     /// Prints a line and adds it to the transcript.
     pub(super) fn print(&mut self, line: impl Display) {
-        say(&line);
+        print_line(&line);
         self.transcript.push(line.to_string());
     }
 
@@ -44,41 +44,41 @@ impl<'l> Player<'l> {
         output
     }
 
-    /// Goes to another host, by its name.
+    /// Selects the host for subsequent commands. An unknown name leaves the selection unchanged.
     pub(super) fn on(&mut self, host: &str) -> &mut Self {
         self.current = self.daemons.iter().position(|d| d.host().name() == host).unwrap_or(self.current);
         self
     }
 
-    /// The daemon that commands are typed for.
+    /// Returns the daemon on the selected host.
     pub(super) fn daemon(&mut self) -> Result<&mut TestDaemon<'l>, Error> {
-        let nobody = || Error::NoLink { host: "demo".to_owned(), link: "daemon".to_owned() };
-        self.daemons.get_mut(self.current).ok_or_else(nobody)
+        let missing = || Error::NoLink { host: "demo".to_owned(), link: "daemon".to_owned() };
+        self.daemons.get_mut(self.current).ok_or_else(missing)
     }
 
-    /// Where a host's daemon keeps what does not outlive a reboot.
+    /// Returns the selected daemon's runtime directory.
     pub(super) fn run_dir(&mut self) -> Result<std::path::PathBuf, Error> {
         Ok(self.daemon()?.run_dir())
     }
 
-    /// Begins a part.
+    /// Prints the next numbered section heading.
     pub(super) fn section(&mut self, title: &str) {
         self.sections += 1;
         self.print("");
         self.print(format!("=== {}. {title} ===", self.sections));
     }
 
-    /// A line of explanation.
+    /// Prints an explanation as a shell comment.
     pub(super) fn note(&self, text: impl Display) {
-        say(format_args!("# {text}"));
+        print_line(format_args!("# {text}"));
     }
 
-    /// What the lab itself saw, as a capture.
-    pub(super) fn seen(&self, place: &str, what: impl Display) {
-        say(format_args!("  [{place}] {what}"));
+    /// Prints an observation, such as a captured packet, labeled with its source.
+    pub(super) fn observe(&self, source: &str, description: impl Display) {
+        print_line(format_args!("  [{source}] {description}"));
     }
 
-    /// Types a command on the docker host and prints what it prints.
+    /// Runs a shell command on the selected host and prints it with its output.
     pub(super) fn run(&mut self, line: &str) -> Result<Output, Error> {
         let host = self.daemon()?.host().name();
         self.print(format!("{host}$ {line}"));
@@ -86,88 +86,93 @@ impl<'l> Player<'l> {
         Ok(self.print_output(output))
     }
 
-    /// Types a command on another host.
+    /// Runs a shell command on `host` and prints it with its output.
     pub(super) fn run_on(&mut self, host: &Host, line: &str) -> Result<Output, Error> {
         self.print(format!("{}$ {line}", host.name()));
         Ok(self.print_output(host.output("sh", ["-c", line])?))
     }
 
-    /// Notes whether an expectation holds.
-    pub(super) fn expect(&mut self, what: &str, holds: bool) {
+    /// Records and prints the result of a check.
+    pub(super) fn expect(&mut self, description: &str, holds: bool) {
         self.checks += 1;
         if holds {
-            self.print(format!("    ok: {what}"));
+            self.print(format!("    ok: {description}"));
         } else {
-            self.print(format!("    FAILED: {what}"));
-            self.differences.push(format!("step {}: {what}", self.sections));
+            self.print(format!("    FAILED: {description}"));
+            self.failures.push(format!("step {}: {description}", self.sections));
         }
     }
 
-    /// Types a command that is expected to succeed and to print each of `words`.
-    pub(super) fn prints(&mut self, line: &str, what: &str, words: &[&str]) -> Result<Output, Error> {
+    /// Runs a command and checks that it succeeds and prints all `patterns`.
+    pub(super) fn expect_output(&mut self, line: &str, description: &str, patterns: &[&str]) -> Result<Output, Error> {
         let output = self.run(line)?;
-        self.expect(what, output.success() && words.iter().all(|word| output.stdout.contains(word)));
+        self.expect(description, output.success() && patterns.iter().all(|pattern| output.stdout.contains(pattern)));
         Ok(output)
     }
 
-    /// The same of what another host has done, which this one hears of within a moment.
-    pub(super) fn hears(&mut self, line: &str, what: &str, words: &[&str]) -> Result<Output, Error> {
-        let end = Instant::now() + PATIENCE;
+    /// Waits until a command prints all `patterns`, then runs it as a check. Use this for changes from another host.
+    pub(super) fn expect_eventually(
+        &mut self,
+        line: &str,
+        description: &str,
+        patterns: &[&str],
+    ) -> Result<Output, Error> {
+        let deadline = Instant::now() + PROPAGATION_TIMEOUT;
         let daemon = self.daemon()?;
-        while !words.iter().all(|word| daemon.shell(line).is_ok_and(|output| output.stdout.contains(word))) {
-            if Instant::now() > end {
+        while !patterns.iter().all(|pattern| daemon.shell(line).is_ok_and(|output| output.stdout.contains(pattern))) {
+            if Instant::now() > deadline {
                 break;
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        self.prints(line, what, words)
+        self.expect_output(line, description, patterns)
     }
 
-    /// Types a command that is expected to print an identifier, as Docker's do.
-    pub(super) fn identifier(&mut self, line: &str, what: &str) -> Result<Output, Error> {
+    /// Runs a command and checks that it prints a 64-digit hexadecimal ID.
+    pub(super) fn expect_id(&mut self, line: &str, description: &str) -> Result<Output, Error> {
         let output = self.run(line)?;
         let id = output.stdout.trim();
         let is_id = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        self.expect(what, output.success() && is_id);
+        self.expect(description, output.success() && is_id);
         Ok(output)
     }
 
-    /// Types a `ping`, of which nothing is expected to be lost.
-    pub(super) fn pings(&mut self, line: &str, what: &str) -> Result<Output, Error> {
+    /// Runs a `ping` command and checks that no packets are lost.
+    pub(super) fn expect_ping(&mut self, line: &str, description: &str) -> Result<Output, Error> {
         let output = self.run(line)?;
-        self.expect(what, nothing_lost(&output.stdout));
+        self.expect(description, no_packet_loss(&output.stdout));
         Ok(output)
     }
 
-    /// The play could not go on.
-    pub(super) fn broke_off(&mut self, error: &Error) {
+    /// Records the error that aborted the demo as a failed check.
+    pub(super) fn record_abort(&mut self, error: &Error) {
         self.expect(&format!("the demo runs to completion ({error})"), false);
     }
 
-    /// Prints how it went; the exit code.
+    /// Prints a summary of the checks and returns the exit code.
     pub(super) fn summary(&self, elapsed: Duration) -> u8 {
-        let (held, all) = (self.checks - self.differences.len(), self.checks);
-        say("");
-        if !self.differences.is_empty() {
-            say("Failed checks:");
-            self.differences.iter().for_each(|difference| say(format_args!("  {difference}")));
+        let (passed, all) = (self.checks - self.failures.len(), self.checks);
+        print_line("");
+        if !self.failures.is_empty() {
+            print_line("Failed checks:");
+            self.failures.iter().for_each(|failure| print_line(format_args!("  {failure}")));
             for daemon in &self.daemons {
-                say(format_args!("Daemon log on {}:", daemon.host().name()));
-                daemon.log().lines().for_each(|line| say(format_args!("  {line}")));
+                print_line(format_args!("Daemon log on {}:", daemon.host().name()));
+                daemon.log().lines().for_each(|line| print_line(format_args!("  {line}")));
             }
         }
-        say(format_args!("{held} of {all} checks passed in {:.1} s", elapsed.as_secs_f64()));
-        u8::from(!self.differences.is_empty())
+        print_line(format_args!("{passed} of {all} checks passed in {:.1} s", elapsed.as_secs_f64()));
+        u8::from(!self.failures.is_empty())
     }
 }
 
-/// Whether ping's last lines say that every request was answered.
-pub(super) fn nothing_lost(output: &str) -> bool {
+/// Returns whether `ping` output reports no packet loss.
+pub(super) fn no_packet_loss(output: &str) -> bool {
     output.contains(" 0% packet loss")
 }
 
-/// Prints a line. If nobody reads any more, the play goes on for its exit code.
-pub(super) fn say(line: impl Display) {
+/// Prints a line. Ignores write errors so that the demo still finishes if stdout is closed.
+pub(super) fn print_line(line: impl Display) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }

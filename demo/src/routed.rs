@@ -1,42 +1,42 @@
-//! ipvlan in its mode l3: several subnets of both families on one network, routed by the kernel.
+//! Demonstrates ipvlan in L3 mode, where the kernel routes between a network's IPv4 and IPv6 subnets.
 
-use super::player::{Player, nothing_lost};
-use super::stage::Stage;
+use super::fixture::Fixture;
+use super::player::{Player, no_packet_loss};
 use lab::Error;
 use packet::{Frame, Payload, Transport};
 
-/// The slides "Ipvlan L3 Mode" and "Start Some Targets".
-pub(super) fn dual_stack(player: &mut Player<'_>, stage: &Stage) -> Result<(), Error> {
+/// Shows a dual-stack network with four subnets that works without ARP or broadcasts.
+pub(super) fn dual_stack(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {
     player.section("Ipvlan L3 mode with two IPv4 and two IPv6 subnets");
-    let output = player.identifier(
+    let output = player.expect_id(
         "trunkline network create -d ipvlan --subnet=192.168.8.0/24 --subnet=192.168.9.0/24 --gateway=192.168.8.1 \
          --subnet=fded:7a74:dec4:5a18::/64 --subnet=fded:7a74:dec4:5a19::/64 --ipv6 -o ipvlan_mode=l3 dualstack",
         "the network is created",
     )?;
     player.expect("Trunkline warns that the gateway is ignored", output.stderr.contains("gateway"));
-    let parent = player.prints(
+    let parent = player.expect_output(
         "trunkline network inspect -f '{{.parent}}' dualstack",
         "the parent is a dummy interface",
         &["di-"],
     )?;
-    let capture = stage.host.capture(parent.stdout.trim())?;
-    targets(player)?;
-    eight_pings(player)?;
-    nothing_but_routes(player)?;
+    let capture = fixture.host.capture(parent.stdout.trim())?;
+    start_targets(player)?;
+    check_connectivity(player)?;
+    check_routes(player)?;
     let noise = capture.frames().into_iter().filter(is_discovery).collect::<Vec<_>>();
-    noise.iter().for_each(|frame| player.seen("capture on the parent", frame));
+    noise.iter().for_each(|frame| player.observe("capture on the parent", frame));
     player.expect("the parent interface carries no ARP, neighbor solicitations or broadcasts", noise.is_empty());
     Ok(())
 }
 
-fn targets(player: &mut Player<'_>) -> Result<(), Error> {
+fn start_targets(player: &mut Player<'_>) -> Result<(), Error> {
     player.note("Start containers on 192.168.8.0/24 and fded:7a74:dec4:5a18::/64");
     for (name, flags) in [
         ("t81", "--ip6=fded:7a74:dec4:5a18::81"),
         ("t82", "--ip=192.168.8.82"),
         ("t80", "--ip=192.168.8.80 --ip6=fded:7a74:dec4:5a18::80"),
     ] {
-        player.identifier(
+        player.expect_id(
             &format!("trunkline run --net=dualstack {flags} --name {name} -itd sh"),
             "the container starts",
         )?;
@@ -47,7 +47,7 @@ fn targets(player: &mut Player<'_>) -> Result<(), Error> {
         ("t92", "--ip=192.168.9.92"),
         ("t90", "--ip=192.168.9.90 --ip6=fded:7a74:dec4:5a18::90"),
     ] {
-        player.identifier(
+        player.expect_id(
             &format!("trunkline run --net=dualstack {flags} --name {name} -itd sh"),
             "the container starts",
         )?;
@@ -57,7 +57,7 @@ fn targets(player: &mut Player<'_>) -> Result<(), Error> {
         ("t100", "--ip=192.168.8.100 --ip6=fded:7a74:dec4:5a18::100"),
         ("t101", "--ip=192.168.9.100 --ip6=fded:7a74:dec4:5a19::100"),
     ] {
-        player.identifier(
+        player.expect_id(
             &format!("trunkline run --net=dualstack {flags} --name {name} -itd sh"),
             "the container starts",
         )?;
@@ -65,8 +65,8 @@ fn targets(player: &mut Player<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The slide "Ipvlan L3 things it shouldn't be able to do".
-fn eight_pings(player: &mut Player<'_>) -> Result<(), Error> {
+/// Checks connectivity within and across subnets for both address families.
+fn check_connectivity(player: &mut Player<'_>) -> Result<(), Error> {
     let v6 = |host: &str| format!("fded:7a74:dec4:{host}");
     let mut answered = 0;
     let pings = [
@@ -79,30 +79,30 @@ fn eight_pings(player: &mut Player<'_>) -> Result<(), Error> {
         ("ping works within an IPv4 subnet", "--ip", "192.168.9.25".to_owned(), "192.168.9.90".to_owned()),
         ("ping works across IPv4 subnets", "--ip", "192.168.9.25".to_owned(), "192.168.8.100".to_owned()),
     ];
-    for (what, flag, source, target) in pings {
+    for (description, flag, source, target) in pings {
         let line = format!("trunkline run --net=dualstack {flag}={source} -it --rm ping -A -c 2 {target}");
-        let output = player.pings(&line, what)?;
-        answered += usize::from(nothing_lost(&output.stdout));
+        let output = player.expect_ping(&line, description)?;
+        answered += usize::from(no_packet_loss(&output.stdout));
     }
     player.expect("all eight pings succeed", answered == 8);
     Ok(())
 }
 
-fn nothing_but_routes(player: &mut Player<'_>) -> Result<(), Error> {
+fn check_routes(player: &mut Player<'_>) -> Result<(), Error> {
     player.note("L3 mode needs no gateway: default routes point directly at the interface");
     let output = player.run("trunkline exec t101 sh -c 'ip route; ip -6 route show default'")?;
     let routes = output.stdout.matches("default dev eth0").count() == 2 && !output.stdout.contains(" via ");
     player.expect("the IPv4 and IPv6 default routes have no gateway", routes);
     player.note("L3 mode does not use ARP");
-    player.prints("trunkline exec t101 ip link show eth0", "ARP is disabled on the interface", &["NOARP"])?;
+    player.expect_output("trunkline exec t101 ip link show eth0", "ARP is disabled on the interface", &["NOARP"])?;
     let output = player.run("trunkline exec t101 ip neigh show dev eth0")?;
-    // IPv6 keeps entries for multicast groups on a link that resolves nothing, marked so.
+    // Ignore the NOARP entries that IPv6 creates for multicast groups.
     let resolved = output.stdout.lines().any(|line| line.contains("lladdr") && !line.contains("NOARP"));
     player.expect("the neighbor table has no resolved entries", output.success() && !resolved);
     Ok(())
 }
 
-/// A frame by which somebody looks for a neighbour, or that is for everybody.
+/// Returns whether a frame is an ARP packet, a neighbor solicitation or a broadcast.
 fn is_discovery(frame: &Frame) -> bool {
     let solicits = matches!(&frame.payload, Payload::Ip(datagram)
         if matches!(datagram.transport, Transport::NeighbourSolicitation { .. }));

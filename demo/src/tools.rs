@@ -1,20 +1,20 @@
-//! The slides "Network Tooling": scanners and tracers run where the network is.
+//! Runs nmap, fping and traceroute inside a container network.
 
+use super::fixture::Fixture;
 use super::player::Player;
-use super::stage::Stage;
 use lab::Error;
 
-pub(super) fn from_inside(player: &mut Player<'_>, stage: &Stage) -> Result<(), Error> {
+pub(super) fn run_diagnostics(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {
     player.section("Run diagnostic tools inside a network");
     player.note("The laptop is listening on TCP port 22");
-    let service = stage.laptop.listen(([192, 168, 1, 50], 22).into())?;
-    player.prints(
+    let service = fixture.laptop.listen(([192, 168, 1, 50], 22).into())?;
+    player.expect_output(
         "trunkline run --net=mcv -it --rm nmap -n -sT -p 22 192.168.1.50",
         "nmap finds the open port",
         &["22/tcp open"],
     )?;
     drop(service);
-    player.prints(
+    player.expect_output(
         "trunkline run --net=mcv -it --rm fping 192.168.1.1 192.168.1.50 203.0.113.10",
         "fping reaches all three hosts",
         &["192.168.1.1 is alive", "192.168.1.50 is alive", "203.0.113.10 is alive"],

@@ -5,8 +5,8 @@ use std::{fs, path::Path};
 
 use lab::{DhcpServer, Error, Host, NameServer, Ping, Switch, TestDaemon};
 
-use crate::player::{Player, nothing_lost, say};
-use crate::{needs, svg};
+use crate::player::{Player, no_packet_loss, print_line};
+use crate::{prerequisites, svg};
 
 const PROGRAMS: &[(&str, &str)] =
     &[("ping", "iputils-ping"), ("curl", "curl"), ("dnsmasq", "dnsmasq-base"), ("busybox", "busybox-static")];
@@ -25,11 +25,11 @@ const PING_TIMEOUT_SECONDS: u32 = 60;
 /// Runs the tour and returns its exit code. If it succeeds, saves the output to `svg_path`.
 pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Error>> {
     lab::become_root_in_user_namespace()?;
-    if let Some(message) = needs::programs_missing(PROGRAMS) {
+    if let Some(message) = prerequisites::programs_missing(PROGRAMS) {
         return Err(message.into());
     }
     let started = Instant::now();
-    say(TOPOLOGY);
+    print_line(TOPOLOGY);
     let switch = Switch::plain()?;
     let router = Host::joined("router", &switch, "192.168.1.1/24")?;
     let laptop = Host::joined("laptop", &switch, "192.168.1.50/24")?;
@@ -43,7 +43,7 @@ pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Err
 
     let mut player = Player::new(vec![daemon]);
     if let Err(error) = play(&mut player, &laptop) {
-        player.broke_off(&error);
+        player.record_abort(&error);
     }
     let code = player.summary(started.elapsed());
     if let Some(path) = svg_path.filter(|_| code == 0) {
@@ -56,8 +56,8 @@ pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Err
 fn play(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
     player.section("Start a web server with its own IP address from the router");
     let create = "trunkline network create -o parent=eth0 -o dhcp=true -o dns=true lan";
-    player.identifier(create, "the network is created")?;
-    player.identifier("trunkline run -d --name web --net lan busybox httpd -f -h /run/www", "the server starts")?;
+    player.expect_id(create, "the network is created")?;
+    player.expect_id("trunkline run -d --name web --net lan busybox httpd -f -h /run/www", "the server starts")?;
     let address = leased_address(player)?;
 
     player.section("Reach it from the LAN and by name");
@@ -66,7 +66,11 @@ fn play(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
     laptop.run("sh", ["-c", &format!("{fetch} --retry 10 --retry-delay 1 --retry-connrefused")])?;
     let response = player.run_on(laptop, &fetch)?;
     player.expect("another machine reaches the container without a published port", response.stdout.contains(PAGE));
-    player.prints("trunkline run --rm --net lan curl -sS http://web", "other containers resolve its name", &[PAGE])?;
+    player.expect_output(
+        "trunkline run --rm --net lan curl -sS http://web",
+        "other containers resolve its name",
+        &[PAGE],
+    )?;
 
     player.section("Kill the daemon while the laptop pings the container");
     let mut ping = Ping::start(laptop, &address, PING_TIMEOUT_SECONDS)?;
@@ -76,7 +80,7 @@ fn play(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
     player.daemon()?.launch()?;
     let statistics = ping.finish();
     statistics.lines().filter(|line| line.contains("packet loss")).for_each(|line| player.print(line));
-    player.expect("no packet is lost during the crash and restart", before && during && nothing_lost(&statistics));
+    player.expect("no packet is lost during the crash and restart", before && during && no_packet_loss(&statistics));
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! How the program is linked when it is to start without libc.
+//! Sets the linker flags for the build without libc.
 
 #![forbid(unsafe_code)]
 
@@ -9,8 +9,8 @@ fn main() {
     if env::var_os("CARGO_FEATURE_STD").is_some() {
         return;
     }
-    // Neither libc nor its start; at a fixed address, so that nothing has to be relocated; few segments, for the kernel
-    // maps each of them, and one page of the file with all that it begins with.
+    // Omit libc and its startup files, use a fixed address to avoid relocations, and minimize the number of segments
+    // that the kernel must map.
     for argument in [
         "-nostartfiles",
         "-nostdlib",

@@ -1,7 +1,7 @@
-//! Every parser of Trunkline as a function of bytes, for libFuzzer. Each demands more than not to panic: what is read
-//! must be written the same, what is refused must say so in one line.
+//! Fuzz targets for Trunkline's parsers. In addition to catching panics, they check that accepted input round-trips and
+//! that error messages are a single line.
 //!
-//! `cargo test` replays the inputs in `corpus/`, among them each that once failed; `cargo xtask fuzz` looks for more.
+//! `cargo test` replays `corpus/`, which includes past failures. `cargo xtask fuzz` searches for new ones.
 
 #![forbid(unsafe_code)]
 

@@ -1,14 +1,14 @@
-//! What every message of ours must be.
+//! Assertions about error and warning messages.
 
 use std::fmt::Display;
 
-/// Demands that a refusal is one line.
-pub(crate) fn refused(error: impl Display) {
-    one_line(&error.to_string());
+/// Asserts that an error or warning displays as a single printable line.
+pub(crate) fn check_message(error: impl Display) {
+    assert_one_line(&error.to_string());
 }
 
-/// Demands that a message is one line and drives no terminal.
-pub(crate) fn one_line(text: &str) {
+/// Asserts that `text` is not blank and has no newlines or other control characters.
+pub(crate) fn assert_one_line(text: &str) {
     assert!(!text.trim().is_empty(), "message is empty");
     let control = text.chars().any(char::is_control);
     assert!(!control, "message contains a newline or control character: {text:?}");

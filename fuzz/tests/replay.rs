@@ -1,4 +1,4 @@
-//! Every target on its corpus.
+//! Replays the corpus of every fuzz target.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -17,7 +17,7 @@ fn corpus() -> PathBuf {
 }
 
 #[test]
-fn every_corpus_input_is_survived() {
+fn targets_pass_on_all_corpus_inputs() {
     for target in ALL {
         let inputs = entries(&corpus().join(target.name));
         assert!(!inputs.is_empty(), "{} has no corpus", target.name);
@@ -30,17 +30,17 @@ fn every_corpus_input_is_survived() {
     }
 }
 
-/// Whoever renames a target renames its corpus, by which `cargo xtask fuzz` knows it.
+/// `cargo xtask fuzz` discovers targets by their corpus directories, so the names must match.
 #[test]
-fn every_corpus_has_its_target() {
+fn corpus_directories_match_target_names() {
     let name = |path: PathBuf| path.file_name().unwrap().to_string_lossy().into_owned();
     let found: BTreeSet<_> = entries(&corpus()).into_iter().map(name).collect();
     assert_eq!(found, ALL.iter().map(|target| target.name.to_owned()).collect());
 }
 
-/// It answers VERSION by itself, so that it needs no daemon for it.
+/// The shim has its own version list so that it can respond to VERSION without the daemon.
 #[test]
-fn the_relay_knows_the_versions_that_the_daemon_speaks() {
+fn cni_shim_and_daemon_support_same_versions() {
     assert_eq!(relay::configuration::VERSIONS, cni::Version::ALL.map(cni::Version::word));
     assert_eq!(relay::configuration::NEWEST, cni::Version::NEWEST.word());
 }

@@ -1,7 +1,8 @@
-//! Captures: the frames of a link, read and decoded while they pass.
+//! Captures and decodes the frames on an interface.
 
 use crate::{Error, namespace::Sandbox};
 use packet::{Frame, FrameTag, ethertype};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::{
     event::{PollFd, PollFlags, poll},
     pipe::{PipeFlags, pipe_with},
@@ -12,21 +13,20 @@ use std::{
     mem::{self, MaybeUninit},
     os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd},
     ptr,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread::{self, JoinHandle},
 };
 
-/// PACKET_AUXDATA of linux/if_packet.h.
+/// The socket option that reports stripped VLAN tags (linux/if_packet.h).
 const PACKET_AUXDATA: libc::c_int = 8;
 
-/// As much as the kernel may queue while this process does not run. Bytes.
-const QUEUE: libc::c_int = 8 << 20;
+/// The socket receive buffer size, which bounds the frames queued while this process is not scheduled.
+const RECEIVE_BUFFER_BYTES: libc::c_int = 8 << 20;
 
-/// The frames that a link sent and received since the capture began, in their order, with their
-/// 802.1Q tags. Ends when dropped.
+/// Records the frames that an interface sends and receives, in order and with their 802.1Q tags. Stops when dropped.
 pub struct Capture {
     shared: Arc<Shared>,
-    /// Its closing ends the thread.
+    /// The write end of a pipe. Closing it stops the reader thread.
     stop: Option<OwnedFd>,
     thread: Option<JoinHandle<()>>,
     host: String,
@@ -35,15 +35,15 @@ pub struct Capture {
 
 struct Shared {
     socket: OwnedFd,
-    seen: Mutex<Seen>,
-    more: Condvar,
+    state: Mutex<State>,
+    changed: Condvar,
 }
 
 #[derive(Default)]
-struct Seen {
+struct State {
     frames: Vec<Frame>,
-    /// Why nothing more will come, an errno.
-    ended: Option<i32>,
+    /// The errno that stopped the capture, if any.
+    error: Option<i32>,
 }
 
 impl Capture {
@@ -51,40 +51,42 @@ impl Capture {
         let failed = |error: io::Error| Error::io(format!("capture packets on {link} of {host}"))(error);
         let socket = namespace.enter(|| open(index))?.map_err(failed)?;
         let (stopped, stop) = pipe_with(PipeFlags::CLOEXEC).map_err(|errno| failed(errno.into()))?;
-        let shared = Arc::new(Shared { socket, seen: Mutex::default(), more: Condvar::new() });
+        let shared = Arc::new(Shared { socket, state: Mutex::default(), changed: Condvar::new() });
         let reader = Arc::clone(&shared);
         let thread = thread::spawn(move || reader.read_until(&stopped));
         Ok(Self { shared, stop: Some(stop), thread: Some(thread), host: host.to_owned(), link: link.to_owned() })
     }
 
-    /// The first frame for which `wanted` holds, waiting until it has come. An error: the link is gone.
-    pub fn wait_for(&self, wanted: impl Fn(&Frame) -> bool) -> Result<Frame, Error> {
-        let mut seen = self.shared.lock();
-        let mut looked_at = 0;
+    /// Waits for the first frame that matches `predicate`. Fails if the interface goes down or is deleted.
+    pub fn wait_for(&self, predicate: impl Fn(&Frame) -> bool) -> Result<Frame, Error> {
+        let mut state = self.shared.lock();
+        let mut checked = 0;
         loop {
-            if let Some(frame) = seen.frames[looked_at..].iter().find(|frame| wanted(frame)) {
+            if let Some(frame) = state.frames[checked..].iter().find(|frame| predicate(frame)) {
                 return Ok(frame.clone());
             }
-            looked_at = seen.frames.len();
-            if let Some(errno) = seen.ended {
+            checked = state.frames.len();
+            if let Some(errno) = state.error {
                 let source = io::Error::from_raw_os_error(errno);
                 return Err(Error::CaptureEnded { host: self.host.clone(), link: self.link.clone(), source });
             }
-            seen = self.shared.more.wait(seen).unwrap_or_else(PoisonError::into_inner);
+            self.shared.changed.wait(&mut state);
         }
     }
 
-    /// All frames up to this moment. What a finished exchange put on the link is there: the kernel
-    /// queues a frame here before it passes it on.
+    /// Returns all frames captured so far.
+    ///
+    /// The frames of a completed exchange are always included, because the kernel queues each frame on the capture
+    /// socket before delivering it.
     pub fn frames(&self) -> Vec<Frame> {
-        let mut seen = self.shared.lock();
-        self.shared.drain(&mut seen);
-        seen.frames.clone()
+        let mut state = self.shared.lock();
+        self.shared.drain(&mut state);
+        state.frames.clone()
     }
 
-    /// How many of the frames up to this moment are such.
-    pub fn count(&self, wanted: impl Fn(&Frame) -> bool) -> usize {
-        self.frames().iter().filter(|frame| wanted(frame)).count()
+    /// Counts the frames captured so far that match `predicate`.
+    pub fn count(&self, predicate: impl Fn(&Frame) -> bool) -> usize {
+        self.frames().iter().filter(|frame| predicate(frame)).count()
     }
 }
 
@@ -98,8 +100,8 @@ impl Drop for Capture {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
     }
 
     fn read_until(&self, stopped: &OwnedFd) {
@@ -109,41 +111,41 @@ impl Shared {
             match poll(&mut ready, None) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(errno) => {
-                    self.lock().ended = Some(errno.raw_os_error());
-                    self.more.notify_all();
+                    self.lock().error = Some(errno.raw_os_error());
+                    self.changed.notify_all();
                     return;
                 }
             }
             if !ready[1].revents().is_empty() {
                 return;
             }
-            let mut seen = self.lock();
-            self.drain(&mut seen);
+            let mut state = self.lock();
+            self.drain(&mut state);
         }
     }
 
-    /// Takes everything that is queued.
-    fn drain(&self, seen: &mut Seen) {
+    /// Reads all queued frames into `state` and wakes waiting threads.
+    fn drain(&self, state: &mut State) {
         let mut buffer = vec![0; 65_536];
         loop {
             match receive(&self.socket, &mut buffer) {
                 Ok((length, tag)) => {
                     let frame = Frame::parse(&buffer[..length]);
-                    seen.frames.extend(frame.map(|frame| tag.into_iter().fold(frame, Frame::with_outer_tag)));
+                    state.frames.extend(frame.map(|frame| tag.into_iter().fold(frame, Frame::with_outer_tag)));
                 }
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EINTR) => continue,
                     Some(libc::EAGAIN) => break,
-                    // The link went down (told once; it may come up again), or is gone.
+                    // The interface was deleted or went down. The error is reported once, and it may come up again.
                     errno => {
-                        seen.ended = errno;
+                        state.error = errno;
                         break;
                     }
                 },
             }
-            seen.ended = None;
+            state.error = None;
         }
-        self.more.notify_all();
+        self.changed.notify_all();
     }
 }
 
@@ -151,17 +153,16 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-fn set(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) -> io::Result<()> {
+fn set_option(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) -> io::Result<()> {
     let size = mem::size_of_val(&value) as libc::socklen_t;
     // SAFETY: `value` is an int that outlives the call, and `size` is its size.
     check(unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, ptr::from_ref(&value).cast(), size) }).map(drop)
 }
 
-/// A packet socket in the calling thread's namespace, on one link only.
-/// Sends a frame by a link of the calling thread's namespace.
+/// Sends a raw frame on an interface in the calling thread's namespace.
 pub(crate) fn send(link: &str, frame: &[u8]) -> io::Result<()> {
     let name = CString::new(link)?;
-    // SAFETY: a string that ends with a zero and outlives the call.
+    // SAFETY: `name` is NUL-terminated and outlives the call.
     let index = unsafe { libc::if_nametoindex(name.as_ptr()) };
     if index == 0 {
         return Err(io::Error::last_os_error());
@@ -174,14 +175,14 @@ pub(crate) fn send(link: &str, frame: &[u8]) -> io::Result<()> {
 
 fn open(index: u32) -> io::Result<OwnedFd> {
     let flags = libc::SOCK_RAW | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: a plain call. Protocol 0: nothing is queued before the bind below names the link.
+    // SAFETY: the call takes no pointers. With protocol 0, no frames are queued until the socket is bound.
     let fd = check(unsafe { libc::socket(libc::AF_PACKET, flags, 0) })?;
-    // SAFETY: a descriptor just made, which nobody else owns.
+    // SAFETY: the descriptor was just created and has no other owner.
     let socket = unsafe { OwnedFd::from_raw_fd(fd) };
-    set(&socket, libc::SOL_PACKET, PACKET_AUXDATA, 1)?;
-    // Beyond rmem_max for who may (CAP_NET_ADMIN in the first user namespace), else up to it.
-    set(&socket, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, QUEUE)
-        .or_else(|_| set(&socket, libc::SOL_SOCKET, libc::SO_RCVBUF, QUEUE))?;
+    set_option(&socket, libc::SOL_PACKET, PACKET_AUXDATA, 1)?;
+    // Exceeding rmem_max requires CAP_NET_ADMIN in the initial user namespace. Otherwise, accept the capped size.
+    set_option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
+        .or_else(|_| set_option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUF, RECEIVE_BUFFER_BYTES))?;
     // SAFETY: all-zero is a valid sockaddr_ll.
     let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
     address.sll_family = libc::AF_PACKET as u16;
@@ -193,8 +194,8 @@ fn open(index: u32) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// The next frame, and the tag that the kernel took off it: a card, and a veth too, strips the
-/// outermost tag into the packet's metadata before anybody sees it.
+/// Reads one frame and returns its length and its outermost VLAN tag, which NICs and veth interfaces move into the
+/// packet metadata.
 fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<(usize, Option<FrameTag>)> {
     let mut control = MaybeUninit::<[u64; 16]>::uninit();
     let mut vector = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
@@ -226,7 +227,7 @@ fn stripped_tag(header: &libc::msghdr) -> Option<FrameTag> {
             return (data.tp_status & libc::TP_STATUS_VLAN_VALID != 0)
                 .then(|| FrameTag::new(protocol, data.tp_vlan_tci));
         }
-        // SAFETY: as above.
+        // SAFETY: `message` points into the header's control buffer, which is alive and aligned.
         message = unsafe { libc::CMSG_NXTHDR(header, message) };
     }
     None

@@ -1,4 +1,4 @@
-//! Processes on a host.
+//! Runs processes in a test host's namespaces.
 
 use crate::{Error, mounts::Mounts, namespace::Sandbox};
 use rustix::{
@@ -21,26 +21,26 @@ use std::{
     thread,
 };
 
-/// What a process left.
+/// The exit status and captured output of a process.
 #[derive(Debug, Clone)]
 pub struct Output {
     /// The command with its arguments.
     pub command: String,
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// What it wrote to its standard output; bytes that are no UTF-8 are replaced.
+    /// Standard output, with invalid UTF-8 replaced.
     pub stdout: String,
-    /// What it wrote to its standard error.
+    /// Standard error, with invalid UTF-8 replaced.
     pub stderr: String,
 }
 
 impl Output {
-    /// Whether it ended with exit code 0.
+    /// Returns whether the process exited with code 0.
     pub fn success(&self) -> bool {
         self.status.success()
     }
 
-    /// The exit code; None after a signal.
+    /// Returns the exit code, or `None` if a signal terminated the process.
     pub fn code(&self) -> Option<i32> {
         self.status.code()
     }
@@ -52,18 +52,18 @@ impl Output {
 }
 
 impl fmt::Display for Output {
-    /// For the message of a failed assertion: everything.
+    /// Formats the command, its output and its status for assertion messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "$ {}\n{}{}({})", self.command, self.stdout, self.stderr, self.status)
     }
 }
 
-/// Makes a command start in a network namespace, with these mounts.
-pub(crate) fn place(command: &mut Command, namespace: &Sandbox, mounts: &Mounts) {
+/// Configures `command` to start in the given network and mount namespaces.
+pub(crate) fn set_namespaces(command: &mut Command, namespace: &Sandbox, mounts: &Mounts) {
     let (network, mounts): (RawFd, RawFd) = (namespace.raw_fd(), mounts.raw_fd());
-    // Entering a mount namespace leads to its root (setns(2)).
+    // Entering a mount namespace resets the working directory (setns(2)), so restore it afterward.
     let directory = std::env::current_dir().ok().and_then(|path| CString::new(path.into_os_string().into_vec()).ok());
-    let move_in = move || {
+    let enter = move || {
         for (fd, kind) in [(network, LinkNameSpaceType::Network), (mounts, LinkNameSpaceType::Mount)] {
             // SAFETY: the namespaces' descriptors are open in the child: they are closed on exec only, and the
             // command is started while the host lives (`spawn` borrows it).
@@ -76,56 +76,56 @@ pub(crate) fn place(command: &mut Command, namespace: &Sandbox, mounts: &Mounts)
         Ok(())
     };
     // SAFETY: the closure allocates nothing and makes system calls only.
-    unsafe { command.pre_exec(move_in) };
+    unsafe { command.pre_exec(enter) };
 }
 
-/// Starts a command that dies with this process.
+/// Spawns a child that is killed when this process exits.
 ///
-/// On a thread that never ends: the kernel sends the parent-death signal when the *thread* ends that
-/// started the child (prctl(2), PR_SET_PDEATHSIG).
+/// The kernel sends the parent-death signal when the spawning *thread* exits (prctl(2), PR_SET_PDEATHSIG), so all
+/// children are spawned from one thread that never exits.
 pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
     type Job = (Command, Sender<io::Result<Child>>);
-    static STARTER: OnceLock<Sender<Job>> = OnceLock::new();
+    static SPAWNER: OnceLock<Sender<Job>> = OnceLock::new();
     let parent = rustix::process::getpid();
-    let die_along = move || {
+    let set_death_signal = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // The parent may have gone before the line above.
+        // The parent may have exited before the death signal was set.
         if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from(Errno::SRCH)) }
     };
     // SAFETY: the closure makes system calls only.
-    unsafe { command.pre_exec(die_along) };
-    let starter = STARTER.get_or_init(|| {
+    unsafe { command.pre_exec(set_death_signal) };
+    let spawner = SPAWNER.get_or_init(|| {
         let (sender, jobs) = channel::<Job>();
         thread::spawn(move || {
-            for (mut command, answer) in jobs {
-                let _ = answer.send(command.spawn());
+            for (mut command, reply) in jobs {
+                let _ = reply.send(command.spawn());
             }
         });
         sender
     });
-    let (sender, answer) = channel();
+    let (sender, reply) = channel();
     let gone = || io::Error::other("the process spawner thread has exited");
-    starter.send((command, sender)).map_err(|_| gone())?;
-    answer.recv().map_err(|_| gone())?
+    spawner.send((command, sender)).map_err(|_| gone())?;
+    reply.recv().map_err(|_| gone())?
 }
 
-/// Runs a command to its end, with nothing on its standard input.
+/// Runs a command to completion with empty stdin and captures its output.
 pub(crate) fn run(host: &str, mut command: Command) -> Result<Output, Error> {
-    let words = words(&command);
+    let command_line = command_line(&command);
     let program = command.get_program().to_string_lossy().into_owned();
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = |source| Error::Program { program, host: host.to_owned(), source };
     let output = command.output().map_err(failed)?;
     Ok(Output {
-        command: words,
+        command: command_line,
         status: output.status,
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     })
 }
 
-/// A command as one would type it.
-pub(crate) fn words(command: &Command) -> String {
+/// Formats a command as a shell command line.
+pub(crate) fn command_line(command: &Command) -> String {
     let program = command.get_program().to_string_lossy();
     let name = program.rsplit('/').next().unwrap_or_default().to_owned();
     std::iter::once(name)

@@ -1,6 +1,6 @@
-//! The real daemon on one of the lab's hosts, with a state of its own.
+//! Runs the real daemon on a test host, with private state.
 
-use crate::{Error, Host, Output, command, leftovers::Leftovers, notifying::Notifying};
+use crate::{Error, Host, Output, command, reaper::Reaper, supervisor::Supervisor};
 use rustix::process::Signal;
 use std::{
     env,
@@ -12,64 +12,63 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// By this variable the command line finds the daemon.
+/// The environment variable that gives the CLI the daemon's socket path.
 const SOCKET: &str = "TRUNKLINE_SOCKET";
 
-/// By this one [`Leftovers`] finds the commands of `trunkline run`, which takes its own settings out of their
-/// environment. Container engines and their plugins have the first.
-const MARK: &str = "LAB_DAEMON";
+/// The environment variable that marks `trunkline run` workloads for [`Reaper`]. Container runtimes and plugins are
+/// identified by [`SOCKET`], but `run` removes that variable from its workloads.
+const MARKER_ENV: &str = "LAB_DAEMON";
 
-/// The binary under test: `TRUNKLINE_BIN`.
+/// Returns the path of the binary under test. Fails if `TRUNKLINE_BIN` does not name a file.
 pub fn program() -> Result<PathBuf, Error> {
-    named_by("TRUNKLINE_BIN")
+    binary_from_env("TRUNKLINE_BIN")
 }
 
-/// The CNI plugin as it is shipped: `TRUNKLINE_CNI_BIN`.
+/// Returns the path of the shipped CNI plugin. Fails if `TRUNKLINE_CNI_BIN` does not name a file.
 pub fn cni_program() -> Result<PathBuf, Error> {
-    named_by("TRUNKLINE_CNI_BIN")
+    binary_from_env("TRUNKLINE_CNI_BIN")
 }
 
-fn named_by(variable: &'static str) -> Result<PathBuf, Error> {
+fn binary_from_env(variable: &'static str) -> Result<PathBuf, Error> {
     let path = env::var_os(variable).map(PathBuf::from).filter(|path| path.is_file());
     path.ok_or(Error::NoProgram { variable })
 }
 
-/// `trunkline daemon` in a host's namespaces, with its state, socket and log in a temporary
-/// directory. When it is dropped, or this process dies, it and all that `trunkline run` started through
-/// it are killed.
+/// A `trunkline daemon` process on a test host, with its state, socket and log in a temporary directory.
+///
+/// The daemon and its `trunkline run` workloads are killed when this value is dropped or this process exits.
 pub struct TestDaemon<'h> {
     directory: TempDir,
-    process: Notifying<'h>,
-    leftovers: Leftovers,
-    /// What `trunkline daemon` is given besides.
+    process: Supervisor<'h>,
+    reaper: Reaper,
+    /// Extra arguments for `trunkline daemon`.
     arguments: Vec<String>,
-    /// Its state directory.
+    /// The state directory.
     state: PathBuf,
 }
 
 impl<'h> TestDaemon<'h> {
-    /// Starts the binary that `TRUNKLINE_BIN` names, and waits until it is ready.
+    /// Starts the daemon from `TRUNKLINE_BIN` and waits until it is ready.
     pub fn start(host: &'h Host) -> Result<Self, Error> {
         Self::start_program(host, &program()?)
     }
 
-    /// Starts the binary that `TRUNKLINE_BIN` names, with these arguments besides, and waits until it is ready.
+    /// Starts the daemon from `TRUNKLINE_BIN` with extra arguments and waits until it is ready.
     pub fn start_with<A: AsRef<str>>(host: &'h Host, arguments: &[A]) -> Result<Self, Error> {
         Self::start_program_with(host, &program()?, arguments)
     }
 
-    /// Starts this binary, and waits until it is ready.
+    /// Starts `program` as the daemon and waits until it is ready.
     pub fn start_program(host: &'h Host, program: &Path) -> Result<Self, Error> {
         Self::start_program_with::<&str>(host, program, &[])
     }
 
-    /// Starts the binary that `TRUNKLINE_BIN` names, with a state directory that outlives it, and waits until it is
-    /// ready.
+    /// Starts the daemon from `TRUNKLINE_BIN` with a caller-owned state directory and waits until it is ready.
     pub fn start_on(host: &'h Host, state: &Path) -> Result<Self, Error> {
         Self::start_state::<&str>(host, &program()?, &[], Some(state))
     }
 
-    /// Starts this binary, with these arguments besides, and waits until it is ready.
+    /// Starts `program` as the daemon with extra arguments and waits until it is ready.
     pub fn start_program_with<A: AsRef<str>>(host: &'h Host, program: &Path, arguments: &[A]) -> Result<Self, Error> {
         Self::start_state(host, program, arguments, None)
     }
@@ -84,19 +83,19 @@ impl<'h> TestDaemon<'h> {
         let bin = directory.path().join("bin");
         fs::create_dir(&bin).map_err(Error::io("create a temporary directory"))?;
         symlink(program, bin.join("trunkline")).map_err(Error::io("create a symlink to the binary"))?;
-        let leftovers = Leftovers::watch(
-            [MARK, SOCKET].map(|name| format!("{name}={}", socket(&directory).display())),
+        let reaper = Reaper::watch(
+            [MARKER_ENV, SOCKET].map(|name| format!("{name}={}", socket(&directory).display())),
             directory.path(),
         )?;
         let arguments = arguments.iter().map(|a| a.as_ref().to_owned()).collect();
         let state = state.map_or_else(|| directory.path().join("state"), Path::to_owned);
-        let process = Notifying::new(host, program, directory.path());
-        let mut daemon = Self { directory, process, leftovers, arguments, state };
+        let process = Supervisor::new(host, program, directory.path());
+        let mut daemon = Self { directory, process, reaper, arguments, state };
         daemon.launch()?;
         Ok(daemon)
     }
 
-    /// Starts it, after [`Self::stop`] or [`Self::kill9`], and waits until it is ready.
+    /// Starts the daemon again after [`Self::stop`] or [`Self::kill9`] and waits until it is ready.
     pub fn launch(&mut self) -> Result<(), Error> {
         let mut command = self.cli_command(["daemon", "--state-dir"]);
         command.arg(self.state_dir()).arg("--run-dir").arg(self.run_dir()).arg("--socket").arg(self.socket());
@@ -104,27 +103,27 @@ impl<'h> TestDaemon<'h> {
         self.process.launch(command)
     }
 
-    /// Ends it as a service manager does, and gives its exit status.
+    /// Stops the daemon with SIGTERM and returns its exit status.
     pub fn stop(&mut self) -> Result<ExitStatus, Error> {
-        self.process.end(Signal::TERM)
+        self.process.terminate(Signal::TERM)
     }
 
-    /// Kills it in the midst of whatever it does.
+    /// Kills the daemon with SIGKILL and returns its exit status.
     pub fn kill9(&mut self) -> Result<ExitStatus, Error> {
-        self.process.end(Signal::KILL)
+        self.process.terminate(Signal::KILL)
     }
 
-    /// Stops it and starts it again.
+    /// Restarts the daemon. Fails if it does not shut down cleanly.
     pub fn restart(&mut self) -> Result<(), Error> {
         let status = self.stop()?;
-        if status.success() { self.launch() } else { Err(self.process.ended(status)) }
+        if status.success() { self.launch() } else { Err(self.process.exit_error(status)) }
     }
 
-    /// Stops it and starts another version of it, with the same state. Its command line is that version's from now on.
+    /// Restarts the daemon from `program`, keeping its state. Later CLI calls also use `program`.
     pub fn restart_as(&mut self, program: &Path) -> Result<(), Error> {
         let status = self.stop()?;
         if !status.success() {
-            return Err(self.process.ended(status));
+            return Err(self.process.exit_error(status));
         }
         let link = self.directory.path().join("bin/trunkline");
         fs::remove_file(&link)
@@ -134,20 +133,20 @@ impl<'h> TestDaemon<'h> {
         self.launch()
     }
 
-    /// A command of `trunkline` against this daemon, on the same host, to be changed further.
+    /// Builds a `trunkline` command that runs on the daemon's host and connects to this daemon.
     pub fn cli_command<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Command {
         self.command(&self.process.program().to_string_lossy(), arguments)
     }
 
-    /// Runs a line of a shell on the same host, in which `trunkline` is this binary, and talks to this
-    /// daemon.
+    /// Runs a shell command on the daemon's host, with a `trunkline` on `PATH` that connects to this daemon.
     pub fn shell(&self, line: &str) -> Result<Output, Error> {
         let mut command = self.command("sh", ["-c", line]);
-        let own = env::var_os("PATH").unwrap_or_default();
-        // Where Debian has `ip` and `traceroute`, which are not for root alone.
-        let more = ["/usr/sbin", "/sbin"].map(PathBuf::from);
-        let directories = [self.directory.path().join("bin")].into_iter().chain(env::split_paths(&own)).chain(more);
-        command.env("PATH", env::join_paths(directories).unwrap_or(own));
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        // Debian installs `ip` and `traceroute` outside a regular user's PATH.
+        let sbin = ["/usr/sbin", "/sbin"].map(PathBuf::from);
+        let directories =
+            [self.directory.path().join("bin")].into_iter().chain(env::split_paths(&inherited)).chain(sbin);
+        command.env("PATH", env::join_paths(directories).unwrap_or(inherited));
         let mut output = command::run(self.host().name(), command)?;
         line.clone_into(&mut output.command);
         Ok(output)
@@ -164,16 +163,16 @@ impl<'h> TestDaemon<'h> {
             .env_remove("NOTIFY_SOCKET")
             .env_remove("LISTEN_FDS")
             .env(SOCKET, self.socket())
-            .env(MARK, self.socket());
+            .env(MARKER_ENV, self.socket());
         command
     }
 
-    /// Runs `trunkline ARGUMENTS` to its end, whatever its exit code.
+    /// Runs `trunkline ARGUMENTS` and captures its output. A nonzero exit code is not an error.
     pub fn cli<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Result<Output, Error> {
         command::run(self.host().name(), self.cli_command(arguments))
     }
 
-    /// Runs `trunkline ARGUMENTS`, which must succeed; what it printed, without the last line's end.
+    /// Runs `trunkline ARGUMENTS` and returns its trimmed stdout. Fails on a nonzero exit code.
     pub fn ok<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Result<String, Error> {
         let output = self.cli(arguments)?;
         if output.success() {
@@ -188,51 +187,51 @@ impl<'h> TestDaemon<'h> {
         })
     }
 
-    /// The program that it is.
+    /// Returns the path of the daemon binary.
     pub fn program(&self) -> &Path {
         self.process.program()
     }
 
-    /// The host that it runs on.
+    /// Returns the host that the daemon runs on.
     pub fn host(&self) -> &'h Host {
         self.process.host()
     }
 
-    /// The process, while it runs.
+    /// Returns the daemon's PID, or `None` if it is stopped.
     pub fn pid(&self) -> Option<u32> {
         self.process.pid()
     }
 
-    /// Its socket.
+    /// Returns the path of the API socket.
     pub fn socket(&self) -> PathBuf {
         socket(&self.directory)
     }
 
-    /// Its state directory.
+    /// Returns the directory for persistent state.
     pub fn state_dir(&self) -> PathBuf {
         self.state.clone()
     }
 
-    /// Its run directory.
+    /// Returns the directory for runtime state.
     pub fn run_dir(&self) -> PathBuf {
         self.directory.path().join("run")
     }
 
-    /// How many operations its run directory says are under way: the files' first lines, of which others are empty.
+    /// Counts the operations in progress, which are the intent files with a nonempty first line.
     ///
     /// # Errors
-    /// The directory can't be read.
+    /// Fails if the intent directory cannot be read.
     pub fn intents(&self) -> Result<usize, Error> {
         let failed = || Error::io("read the daemon intent log");
-        let mut under_way = 0;
+        let mut in_progress = 0;
         for file in fs::read_dir(self.run_dir().join("intents")).map_err(failed())? {
             let text = fs::read(file.map_err(failed())?.path()).map_err(failed())?;
-            under_way += usize::from(text.first().is_some_and(|first| *first != b'\n'));
+            in_progress += usize::from(text.first().is_some_and(|first| *first != b'\n'));
         }
-        Ok(under_way)
+        Ok(in_progress)
     }
 
-    /// All that it has logged.
+    /// Returns the daemon's log output so far.
     pub fn log(&self) -> String {
         self.process.log()
     }
@@ -240,8 +239,8 @@ impl<'h> TestDaemon<'h> {
 
 impl Drop for TestDaemon<'_> {
     fn drop(&mut self) {
-        let _ = self.process.end(Signal::KILL);
-        self.leftovers.kill();
+        let _ = self.process.terminate(Signal::KILL);
+        self.reaper.kill();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Real DHCP servers, and a router that advertises: dnsmasq, Kea and radvd.
+//! Runs real DHCP servers (dnsmasq and Kea) and a router advertisement daemon (radvd).
 
 use std::{
     fs,
@@ -9,19 +9,19 @@ use tempfile::TempDir;
 
 use crate::{Error, Host, until};
 
-/// A DHCP server on a host, until this is dropped.
+/// A DHCP server on a test host. It is killed when dropped.
 pub struct DhcpServer {
     child: Child,
     directory: TempDir,
 }
 
 impl DhcpServer {
-    /// dnsmasq, which gives out a range for so long (`192.168.1.100,192.168.1.110,2m`), with these arguments besides.
-    pub fn dnsmasq(host: &Host, range: &str, more: &[&str]) -> Result<Self, Error> {
+    /// Starts dnsmasq with extra arguments. `range` includes the lease time: `192.168.1.100,192.168.1.110,2m`.
+    pub fn dnsmasq(host: &Host, range: &str, extra: &[&str]) -> Result<Self, Error> {
         Self::start(host, "dnsmasq", |directory| {
             let leases = format!("--dhcp-leasefile={}", leases(directory).display());
             let fixed = ["-k", "--conf-file=/dev/null", "--port=0", "--user=root", "--dhcp-authoritative", "--no-ping"];
-            let given = fixed.iter().chain(more).map(|argument| (*argument).to_owned());
+            let given = fixed.iter().chain(extra).map(|argument| (*argument).to_owned());
             Ok(given.chain([leases, format!("--dhcp-range={range}")]).collect())
         })
     }
@@ -35,7 +35,7 @@ impl DhcpServer {
         })
     }
 
-    /// A relay (RFC 1542): dnsmasq, which passes what clients ask at this address of the host's to a server elsewhere.
+    /// Starts dnsmasq as a DHCP relay (RFC 1542) from the local address `from` to the server at `to`.
     pub fn relay(host: &Host, from: &str, to: &str) -> Result<Self, Error> {
         Self::start(host, "dnsmasq", |_| {
             let relay = format!("--dhcp-relay={from},{to}");
@@ -43,7 +43,7 @@ impl DhcpServer {
         })
     }
 
-    /// Kea on `eth0`, with the subnets of its configuration (`subnet4`), whose leases last so many seconds.
+    /// Starts Kea on `eth0` with a lease time of `seconds`. `subnets` is the JSON value of its `subnet4` setting.
     pub fn kea(host: &Host, seconds: u32, subnets: &str) -> Result<Self, Error> {
         Self::start(host, "kea-dhcp4", |directory| {
             let file = directory.join("kea.json");
@@ -61,8 +61,8 @@ impl DhcpServer {
         })
     }
 
-    /// Kea for IPv6 on `eth0`, with the subnets of its configuration (`subnet6`). It tries until the link's own address
-    /// may be used.
+    /// Starts Kea for DHCPv6 on `eth0`. `subnets` is the JSON value of its `subnet6` setting. Kea retries binding until
+    /// the link-local address is usable.
     pub fn kea6(host: &Host, seconds: u32, subnets: &str) -> Result<Self, Error> {
         Self::start_on(host, "kea-dhcp6", ("udp6", 547), |directory| {
             let file = directory.join("kea.json");
@@ -84,7 +84,7 @@ impl DhcpServer {
         })
     }
 
-    /// radvd on `eth0`, which says that a DHCPv6 server has the addresses.
+    /// Starts radvd on `eth0` with the Managed flag set, which directs clients to DHCPv6.
     pub fn radvd(host: &Host) -> Result<Self, Error> {
         host.run("sysctl", ["-qw", "net.ipv6.conf.all.forwarding=1"])?;
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
@@ -106,8 +106,8 @@ impl DhcpServer {
         Self::start_on(host, program, ("udp", 67), arguments)
     }
 
-    /// Waits until it listens for clients at a port, by what the kernel says of it (proc(5), /proc/net/udp): whoever
-    /// tried the port himself would have it when the server wants it.
+    /// Starts a server and waits until /proc/net lists its port. Probing with bind(2) could take the port just when the
+    /// server needs it.
     fn start_on(
         host: &Host,
         program: &str,
@@ -125,7 +125,7 @@ impl DhcpServer {
         Ok(server)
     }
 
-    /// The leases as it keeps them, a line each.
+    /// Returns the contents of the server's lease file, one lease per line.
     pub fn leases(&self) -> String {
         fs::read_to_string(leases(self.directory.path())).unwrap_or_default()
     }

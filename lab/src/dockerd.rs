@@ -1,6 +1,6 @@
-//! A real Docker Engine on one of the lab's hosts, with everything of its own.
+//! Runs an isolated Docker Engine on a test host.
 
-use crate::{ENGINES, Error, Host, Output, command, leftovers::Leftovers, notifying::Notifying};
+use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command, reaper::Reaper, supervisor::Supervisor};
 use rustix::{
     event::{PollFd, PollFlags, poll},
     process::{Pid, PidfdFlags, Signal, pidfd_open},
@@ -15,58 +15,60 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// As Debian's docker.io installs them; another client may come first along PATH.
+/// The path from Debian's docker.io package. Paths are absolute because `PATH` may contain another Docker.
 const DOCKERD: &str = "/usr/sbin/dockerd";
 const DOCKER: &str = "/usr/bin/docker";
-/// Of busybox-static: the image's only program.
+/// The only binary in the test image, from the busybox-static package.
 const BUSYBOX: &str = "/bin/busybox";
 
-/// By this variable [`Leftovers`] finds what the engine started, containers' processes too: it stands in the image.
-const MARK: &str = "TRUNKLINE_LAB_DOCKER";
+/// The environment variable that marks Docker's processes for [`Reaper`]. The test image sets it for containers.
+const MARKER_ENV: &str = "TRUNKLINE_LAB_DOCKER";
 
-/// What an engine says that ends because containerd is slow, and how often it is started all the same.
-const IMPATIENT: &str = "timeout waiting for containerd";
-const TRIES: u32 = 5;
+/// The message that dockerd logs when it exits because containerd started too slowly.
+const CONTAINERD_TIMEOUT_MESSAGE: &str = "timeout waiting for containerd";
+const MAX_ATTEMPTS: u32 = 5;
 
-/// `dockerd` in a host's namespaces, with its containerd, data and socket in a temporary directory, and the image
-/// [`Dockerd::IMAGE`]. It looks for plugins in the host's own /run/docker/plugins. When this is dropped, or this
-/// process dies, the engine and its containers are killed.
+/// A `dockerd` process on a test host, with a private containerd, data directory and socket.
+///
+/// It has the image [`Dockerd::IMAGE`] and finds plugins in the test host's /run/docker/plugins. Docker and its
+/// containers are killed when this value is dropped or this process exits.
 pub struct Dockerd<'h> {
     directory: TempDir,
-    process: Notifying<'h>,
-    leftovers: Leftovers,
+    process: Supervisor<'h>,
+    reaper: Reaper,
     arguments: Vec<String>,
 }
 
 impl<'h> Dockerd<'h> {
-    /// An image with a busybox in it, under all of its names.
+    /// The name of the preloaded image, which contains BusyBox and all its applets.
     pub const IMAGE: &'static str = "busybox";
 
-    /// Starts one, and waits until it is ready.
+    /// Starts dockerd and waits until it is ready.
     pub fn start(host: &'h Host) -> Result<Self, Error> {
         Self::start_with::<&str>(host, &[])
     }
 
-    /// Starts one with these arguments besides, and waits until it is ready.
+    /// Starts dockerd with extra arguments and waits until it is ready.
     pub fn start_with<A: AsRef<str>>(host: &'h Host, arguments: &[A]) -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
-        if let Some(tree) = env::var_os(ENGINES) {
-            // The host has mounts of its own. Libraries are found without the cache in /etc, which is this machine's.
-            host.run("mount", [OsStr::new("--bind"), Path::new(&tree).join("usr").as_os_str(), OsStr::new("/usr")])?;
+        if let Some(rootfs) = env::var_os(RUNTIMES_ROOTFS_ENV) {
+            // Replace /usr in the test host's mount namespace. Libraries resolve without a matching /etc/ld.so.cache.
+            host.run("mount", [OsStr::new("--bind"), Path::new(&rootfs).join("usr").as_os_str(), OsStr::new("/usr")])?;
         }
-        let leftovers = Leftovers::watch([(); 2].map(|()| mark(directory.path())), directory.path())?;
+        let reaper = Reaper::watch([(); 2].map(|()| mark(directory.path())), directory.path())?;
         let data = directory.path().join("data");
         fs::create_dir(&data).map_err(Error::io("create a temporary directory"))?;
-        // overlayfs does not stack on every file system, but on this one.
+        // Use tmpfs because not every file system can back overlayfs.
         host.run("mount", [OsStr::new("-t"), OsStr::new("tmpfs"), OsStr::new("tmpfs"), data.as_os_str()])?;
         let arguments = arguments.iter().map(|a| a.as_ref().to_owned()).collect();
-        let process = Notifying::new(host, Path::new(DOCKERD), directory.path());
-        let mut dockerd = Self { directory, process, leftovers, arguments };
-        // It waits 15 s for containerd, which is not enough where its file must be read from afar, for the first time.
+        let process = Supervisor::new(host, Path::new(DOCKERD), directory.path());
+        let mut dockerd = Self { directory, process, reaper, arguments };
+        // dockerd waits only 15 s for containerd, which is too short on a cold, shared file system.
         let mut tries = 1;
         while let Err(error) = dockerd.launch() {
-            let impatient = matches!(&error, Error::DaemonEnded { log, .. } if log.contains(IMPATIENT));
-            if !impatient || tries == TRIES {
+            let timed_out =
+                matches!(&error, Error::DaemonEnded { log, .. } if log.contains(CONTAINERD_TIMEOUT_MESSAGE));
+            if !timed_out || tries == MAX_ATTEMPTS {
                 return Err(error);
             }
             tries += 1;
@@ -76,11 +78,11 @@ impl<'h> Dockerd<'h> {
         Ok(dockerd)
     }
 
-    /// Starts it, after [`Self::stop`] or [`Self::kill9`], and waits until it is ready.
+    /// Starts dockerd again after [`Self::stop`] or [`Self::kill9`] and waits until it is ready.
     pub fn launch(&mut self) -> Result<(), Error> {
-        // A pidfile of one that was killed may name a process that is another's by now.
+        // A stale PID file may refer to a PID that has been reused.
         let _ = fs::remove_file(self.path("pid"));
-        // Hosts that share a store tell each other apart by the machine's name.
+        // Docker hosts that share a store need distinct hostnames.
         let mut command = self.command("unshare", ["--uts", "sh", "-c", "hostname \"$0\" && exec \"$@\""]);
         command.arg(self.host().name()).arg(DOCKERD);
         for (flag, file) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")] {
@@ -91,28 +93,28 @@ impl<'h> Dockerd<'h> {
         self.process.launch(command)
     }
 
-    /// Ends it as a service manager does: its containers end, too, but where it runs with `--live-restore`.
+    /// Stops dockerd with SIGTERM. Its containers also stop unless it runs with `--live-restore`.
     pub fn stop(&mut self) -> Result<ExitStatus, Error> {
-        self.end(Signal::TERM)
+        self.terminate(Signal::TERM)
     }
 
-    /// Kills it in the midst of whatever it does; its containers run on.
+    /// Kills dockerd with SIGKILL. Its containers keep running.
     pub fn kill9(&mut self) -> Result<ExitStatus, Error> {
-        self.end(Signal::KILL)
+        self.terminate(Signal::KILL)
     }
 
-    /// Stops it and starts it again.
+    /// Restarts dockerd and waits until it is ready.
     pub fn restart(&mut self) -> Result<(), Error> {
         self.stop()?;
         self.launch()
     }
 
-    /// Runs `docker` with these words, whatever comes of it.
+    /// Runs `docker ARGUMENTS` and captures its output. A nonzero exit code is not an error.
     pub fn docker<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Result<Output, Error> {
         command::run(self.host().name(), self.client(arguments))
     }
 
-    /// Runs `docker` with these words, which must succeed; what it printed.
+    /// Runs `docker ARGUMENTS` and returns its trimmed stdout. Fails on a nonzero exit code.
     pub fn docker_ok<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Result<String, Error> {
         let output = self.docker(arguments)?;
         if output.success() {
@@ -127,29 +129,29 @@ impl<'h> Dockerd<'h> {
         })
     }
 
-    /// A command of `docker` against this engine, to be changed further.
+    /// Builds a `docker` command that connects to this dockerd.
     pub fn client<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = self.command(DOCKER, ["--host"]);
         command.arg(self.address()).args(arguments);
         command
     }
 
-    /// The host that it runs on.
+    /// Returns the host that dockerd runs on.
     pub fn host(&self) -> &'h Host {
         self.process.host()
     }
 
-    /// The process, while it runs.
+    /// Returns dockerd's PID, or `None` if it is stopped.
     pub fn pid(&self) -> Option<u32> {
         self.process.pid()
     }
 
-    /// The socket of its API.
+    /// Returns the path of the Docker API socket.
     pub fn socket(&self) -> PathBuf {
         self.path("docker.sock")
     }
 
-    /// All that it has logged.
+    /// Returns dockerd's log output so far.
     pub fn log(&self) -> String {
         self.process.log()
     }
@@ -168,14 +170,14 @@ impl<'h> Dockerd<'h> {
 
     fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = self.host().command(program, arguments);
-        // Where Debian has iptables and runc, which are not for root alone.
-        let own = env::var_os("PATH").unwrap_or_default();
-        let directories = env::split_paths(&own).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
-        command.env("PATH", env::join_paths(directories).unwrap_or(own));
+        // Debian installs iptables and runc outside a regular user's PATH.
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let directories = env::split_paths(&inherited).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+        command.env("PATH", env::join_paths(directories).unwrap_or(inherited));
         for variable in ["NOTIFY_SOCKET", "LISTEN_FDS", "DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_CONFIG"] {
             command.env_remove(variable);
         }
-        command.env("HOME", self.directory.path()).env(MARK, self.directory.path());
+        command.env("HOME", self.directory.path()).env(MARKER_ENV, self.directory.path());
         command
     }
 
@@ -200,14 +202,14 @@ impl<'h> Dockerd<'h> {
         Ok(())
     }
 
-    fn end(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
-        let status = self.process.end(signal)?;
+    fn terminate(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
+        let status = self.process.terminate(signal)?;
         self.await_containerd()?;
         Ok(status)
     }
 
-    /// containerd dies with the engine, in its own time, and nobody reaps it at once: the next engine would take it
-    /// for one that runs.
+    /// Waits for containerd to exit and removes its PID file. Otherwise the next dockerd would mistake the unreaped
+    /// process for a running containerd.
     fn await_containerd(&self) -> Result<(), Error> {
         let file = self.path("exec/containerd/containerd.pid");
         let pid = fs::read_to_string(&file).ok().and_then(|text| Pid::from_raw(text.trim().parse().ok()?));
@@ -221,18 +223,18 @@ impl<'h> Dockerd<'h> {
 
 impl Drop for Dockerd<'_> {
     fn drop(&mut self) {
-        let _ = self.end(Signal::KILL);
-        self.leftovers.kill();
-        remove_groups(&self.control_group());
+        let _ = self.terminate(Signal::KILL);
+        self.reaper.kill();
+        remove_cgroups(&self.control_group());
     }
 }
 
 fn mark(directory: &Path) -> String {
-    format!("{MARK}={}", directory.display())
+    format!("{MARKER_ENV}={}", directory.display())
 }
 
-/// Removes the control groups of containers that are gone: of cgroup v2, or of each hierarchy of v1.
-fn remove_groups(group: &str) {
+/// Removes the cgroups of exited containers, under both cgroup v1 and v2.
+fn remove_cgroups(group: &str) {
     let all = Path::new("/sys/fs/cgroup");
     let hierarchies = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
     for root in hierarchies.chain([all.to_owned()]).map(|hierarchy| hierarchy.join(group.trim_start_matches('/'))) {

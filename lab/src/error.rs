@@ -1,117 +1,117 @@
-//! What can go wrong in a lab.
+//! The error type of this crate.
 
 use std::{io, path::PathBuf};
 
-/// Why a lab could not be made or used. Each message is one line.
+/// An error from creating or using a test network. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Neither root nor a user namespace.
+    /// The process is not root and cannot use a user namespace.
     #[error(
         "failed to create network namespaces: {reason}; hint: run as root, or use `unshare --user \
          --map-root-user --net --mount -- COMMAND` if user namespaces are enabled"
     )]
     NotPermitted {
-        /// The kernel's reason.
+        /// The underlying OS error.
         reason: io::Error,
     },
-    /// The kernel refused a change of links, addresses or routes.
+    /// The kernel rejected an rtnetlink request.
     #[error("failed to {op}: {reason}")]
     Refused {
-        /// What was to be done, with the objects' names.
+        /// The failed operation, including the names of its objects.
         op: String,
-        /// The kernel's reason, with its extended acknowledgement.
+        /// The kernel's error message, including any extended acknowledgment.
         reason: String,
-        /// The number behind it.
+        /// The errno that the kernel returned.
         errno: i32,
     },
-    /// There is no such link.
+    /// An interface does not exist.
     #[error("interface {link} not found on host {host}")]
     NoLink {
-        /// The host.
+        /// The name of the test host.
         host: String,
-        /// The link.
+        /// The name of the missing interface.
         link: String,
     },
-    /// A system call or a file.
+    /// A system call or file operation failed.
     #[error("failed to {op}: {source}")]
     Io {
-        /// What was to be done.
+        /// The failed operation.
         op: String,
-        /// The kernel's reason.
+        /// The underlying OS error.
         source: io::Error,
     },
-    /// A program is not installed.
+    /// A binary could not be started, usually because it is not installed.
     #[error("failed to run {program} on {host}: {source}")]
     Program {
-        /// The program.
+        /// The name or path of the binary.
         program: String,
-        /// Where it was to run.
+        /// The name of the test host.
         host: String,
-        /// The kernel's reason.
+        /// The underlying OS error.
         source: io::Error,
     },
-    /// A program failed that had to succeed.
+    /// A command exited unsuccessfully.
     #[error("`{command}` on {host} failed ({status}): {stderr}")]
     Failed {
         /// The command with its arguments.
         command: String,
-        /// Where it ran.
+        /// The name of the test host.
         host: String,
-        /// How it ended.
+        /// The command's exit status.
         status: std::process::ExitStatus,
-        /// What it said, on one line.
+        /// The command's error output, joined into one line.
         stderr: String,
     },
-    /// An address or prefix that is none.
+    /// An IP address or prefix could not be parsed.
     #[error("{text:?} is not a valid {expected}")]
     Syntax {
-        /// As written.
+        /// The invalid input.
         text: String,
-        /// What it was to be.
+        /// A description of the expected format.
         expected: &'static str,
     },
-    /// The daemon ended before it was ready, or while it was needed.
+    /// A daemon or server exited unexpectedly.
     #[error("daemon {program} on {host} exited ({status}): {log}", program = .program.display())]
     DaemonEnded {
-        /// The binary.
+        /// The path of the binary.
         program: PathBuf,
-        /// Where it ran.
+        /// The name of the test host.
         host: String,
-        /// How it ended.
+        /// The daemon's exit status.
         status: std::process::ExitStatus,
-        /// The end of its log, on one line.
+        /// The last log lines, joined into one line.
         log: String,
     },
-    /// A server is not ready after a long while.
+    /// A server did not become ready in time.
     #[error("timed out waiting for {program} to start on {host}: {log}", program = .program.display())]
     NotReady {
-        /// The binary.
+        /// The path of the binary.
         program: PathBuf,
-        /// Where it runs.
+        /// The name of the test host.
         host: String,
-        /// The end of its log, on one line.
+        /// The last log lines, joined into one line.
         log: String,
     },
     /// No loopback address is free for a server.
     #[error("no free loopback address for the test server")]
     NoAddress,
-    /// The binary under test is unknown.
+    /// The binary under test was not found.
     #[error(
         "{variable} does not point to a binary; hint: run `cargo xtask test`, or build the binary and set \
          the variable to its path"
     )]
     NoProgram {
-        /// The variable.
+        /// The environment variable that should contain the binary's path.
         variable: &'static str,
     },
-    /// A link on which frames were captured is gone or down.
+    /// A packet capture stopped because its interface went down or was deleted.
     #[error("packet capture on {link} of {host} stopped: {source}")]
     CaptureEnded {
-        /// The host or switch.
+        /// The name of the host or switch.
         host: String,
-        /// The link.
+        /// The name of the captured interface.
         link: String,
-        /// The kernel's reason.
+        /// The underlying OS error.
         source: io::Error,
     },
 }
@@ -122,7 +122,7 @@ impl Error {
         move |source| Self::Io { op, source: source.into() }
     }
 
-    /// The number of the kernel's refusal, if it was one.
+    /// Returns the errno, or `None` if the error did not come from the kernel.
     pub fn errno(&self) -> Option<i32> {
         match self {
             Self::Refused { errno, .. } => Some(*errno),

@@ -1,4 +1,4 @@
-//! A host of a lab: a namespace with its links.
+//! A simulated host and its interfaces.
 
 use crate::{
     Error, Listener, Output, Port, Switch, SwitchPort,
@@ -20,8 +20,9 @@ use std::{
     process::{Child, Command},
 };
 
-/// A network namespace, and mounts of its own, with its loopback link up, IPv6 without duplicate address detection and
-/// without router advertisements.
+/// A simulated host with its own network and mount namespaces.
+///
+/// Loopback is up. IPv6 duplicate address detection and router advertisements are disabled.
 pub struct Host {
     name: String,
     namespace: Sandbox,
@@ -30,7 +31,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// A fresh one; `name` stands in errors only.
+    /// Creates a host that has only a loopback interface.
     pub fn new(name: &str) -> Result<Self, Error> {
         let namespace = Sandbox::new()?;
         let netlink = Netlink::open_in(&namespace)?;
@@ -43,7 +44,7 @@ impl Host {
         Ok(host)
     }
 
-    /// A fresh one whose `eth0` is on a switch, with this address (`192.168.1.2/24`).
+    /// Creates a host whose `eth0` is connected to `switch` and has `address`, such as `192.168.1.2/24`.
     pub fn joined(name: &str, switch: &Switch, address: &str) -> Result<Self, Error> {
         let host = Self::new(name)?;
         host.plug(switch, "eth0", &Port::Plain)?;
@@ -51,23 +52,22 @@ impl Host {
         Ok(host)
     }
 
-    /// What it is called in errors.
+    /// Returns the host's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// A file by which other processes find the namespace, fit for `trunkline network connect`.
+    /// Returns a path to the network namespace that other processes can open, as `trunkline network connect` does.
     pub fn path(&self) -> PathBuf {
         self.namespace.path()
     }
 
-    /// Runs a closure on a thread inside, and waits for it.
+    /// Runs a closure on a new thread in the host's network namespace and returns its result.
     pub fn enter<T: Send>(&self, inside: impl FnOnce() -> T + Send) -> Result<T, Error> {
         self.namespace.enter(inside)
     }
 
-    /// A command that will run inside, to be changed further; not to be started after this value is
-    /// dropped.
+    /// Builds a command that runs on this host. It must be spawned before the host is dropped.
     pub fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = Command::new(program);
         command.args(arguments);
@@ -75,11 +75,11 @@ impl Host {
         for variable in ["http_proxy", "https_proxy", "all_proxy"] {
             command.env_remove(variable).env_remove(variable.to_uppercase());
         }
-        command::place(&mut command, &self.namespace, &self.mounts);
+        command::set_namespaces(&mut command, &self.namespace, &self.mounts);
         command
     }
 
-    /// Runs a program inside to its end, with its output captured, whatever its exit code.
+    /// Runs a command on this host and captures its output. A nonzero exit code is not an error.
     pub fn output<I: AsRef<OsStr>>(
         &self,
         program: &str,
@@ -88,7 +88,7 @@ impl Host {
         command::run(&self.name, self.command(program, arguments))
     }
 
-    /// Runs a program inside, which must succeed.
+    /// Runs a command on this host and captures its output. Fails on a nonzero exit code.
     pub fn run<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Result<Output, Error> {
         let output = self.output(program, arguments)?;
         if output.success() {
@@ -98,93 +98,93 @@ impl Host {
         Err(Error::Failed { command: output.command, host: self.name.clone(), status: output.status, stderr })
     }
 
-    /// Starts a program inside that dies with this process, with what the command says of its streams.
+    /// Spawns a command from [`Self::command`]. The child is killed when this process exits.
     pub fn spawn(&self, command: Command) -> Result<Child, Error> {
         let program = command.get_program().to_string_lossy().into_owned();
         command::spawn(command).map_err(|source| Error::Program { program, host: self.name.clone(), source })
     }
 
-    /// Connects a new link to a switch: this host's end is called `link`, and up.
+    /// Creates the interface `link`, connects it to a new port of `switch` and brings it up.
     pub fn plug(&self, switch: &Switch, link: &str, port: &Port) -> Result<SwitchPort, Error> {
         let port = switch.add_port(link, &self.namespace, port)?;
         self.set_up(link)?;
         Ok(port)
     }
 
-    /// Connects a new link to another host directly; both ends are up.
+    /// Connects this host to `other` with a veth pair and brings both ends up.
     pub fn wire(&self, link: &str, other: &Self, other_link: &str) -> Result<(), Error> {
         let op = || format!("connect interface {link} on {} to {other_link} on {}", self.name, other.name);
-        self.netlink.ask(op, links::veth(link, other_link, other.namespace.raw_fd()), NEW)?;
+        self.netlink.request(op, links::veth(link, other_link, other.namespace.raw_fd()), NEW)?;
         self.set_up(link)?;
         other.set_up(other_link)
     }
 
-    /// Makes a dummy, down.
+    /// Creates a dummy interface and leaves it down.
     pub fn add_dummy(&self, link: &str) -> Result<(), Error> {
-        self.netlink.ask(|| self.op("add dummy interface", link), links::dummy(link), NEW)
+        self.netlink.request(|| self.op("add dummy interface", link), links::dummy(link), NEW)
     }
 
-    /// Makes an 802.1Q sub-interface by hand, down.
+    /// Creates an 802.1Q subinterface on `lower` and leaves it down.
     pub fn add_vlan(&self, lower: &str, link: &str, id: u16) -> Result<(), Error> {
         let lower = self.index(lower)?;
-        self.netlink.ask(|| self.op("add VLAN interface", link), links::vlan(link, lower, id), NEW)
+        self.netlink.request(|| self.op("add VLAN interface", link), links::vlan(link, lower, id), NEW)
     }
 
-    /// Sets a link up.
+    /// Brings an interface up.
     pub fn set_up(&self, link: &str) -> Result<(), Error> {
         let index = self.index(link)?;
-        self.netlink.ask(|| self.op("bring up", link), links::set_state(index, true), 0)
+        self.netlink.request(|| self.op("bring up", link), links::set_state(index, true), 0)
     }
 
-    /// Sets a link down.
+    /// Brings an interface down.
     pub fn set_down(&self, link: &str) -> Result<(), Error> {
         let index = self.index(link)?;
-        self.netlink.ask(|| self.op("bring down", link), links::set_state(index, false), 0)
+        self.netlink.request(|| self.op("bring down", link), links::set_state(index, false), 0)
     }
 
-    /// Deletes a link; it is gone on return.
+    /// Deletes an interface synchronously.
     pub fn delete(&self, link: &str) -> Result<(), Error> {
         let index = self.index(link)?;
-        self.netlink.ask(|| self.op("delete", link), links::delete(index), 0)
+        self.netlink.request(|| self.op("delete", link), links::delete(index), 0)
     }
 
     /// Adds an address with its prefix length (`192.168.1.2/24`).
     pub fn add_address(&self, link: &str, address: &str) -> Result<(), Error> {
         let index = self.index(link)?;
         let parsed = parse::<IpNet>(address, "IP address in CIDR notation")?;
-        self.netlink.ask(|| self.op(&format!("add address {address} to"), link), links::address(index, parsed), NEW)
+        self.netlink.request(|| self.op(&format!("add address {address} to"), link), links::address(index, parsed), NEW)
     }
 
-    /// Adds a route to a prefix (`0.0.0.0/0`) by a next hop.
+    /// Adds a route to `destination`, such as `0.0.0.0/0`, through the gateway `via`.
     pub fn add_route(&self, destination: &str, via: &str) -> Result<(), Error> {
         let message = links::route(parse(destination, "prefix")?, parse::<IpAddr>(via, "address")?);
-        self.netlink.ask(|| format!("add route {destination} via {via} on {}", self.name), message, NEW)
+        self.netlink.request(|| format!("add route {destination} via {via} on {}", self.name), message, NEW)
     }
 
-    /// Makes it a router, for both families.
+    /// Enables IPv4 and IPv6 forwarding.
     pub fn forward(&self) -> Result<(), Error> {
         self.sysctl("net/ipv4/ip_forward", "1")?;
         self.sysctl("net/ipv6/conf/all/forwarding", "1")
     }
 
-    /// Writes a setting under /proc/sys, named with slashes.
+    /// Sets a sysctl. `key` is a path relative to /proc/sys.
     pub fn sysctl(&self, key: &str, value: &str) -> Result<(), Error> {
         // The kernel resolves /proc/sys/net by the namespace of the thread that opens it.
         self.enter(|| fs::write(format!("/proc/sys/{key}"), value))?
             .map_err(Error::io(format!("set {key} to {value} on {}", self.name)))
     }
 
-    /// The names of its links.
+    /// Returns the names of all interfaces.
     pub fn links(&self) -> Result<Vec<String>, Error> {
         Ok(self.netlink.links()?.iter().filter_map(name_of).collect())
     }
 
-    /// Whether it has a link of this name.
+    /// Returns whether the named interface exists.
     pub fn has_link(&self, link: &str) -> Result<bool, Error> {
         Ok(self.netlink.link(link)?.is_some())
     }
 
-    /// A link's MAC address.
+    /// Returns the MAC address of an interface.
     pub fn mac(&self, link: &str) -> Result<MacAddr, Error> {
         let found = self.netlink.link(link)?.and_then(|message| mac_of(&message));
         found.ok_or_else(|| self.no_link(link))
@@ -195,7 +195,7 @@ impl Host {
         Capture::start(&self.name, &self.namespace, link, self.index(link)?)
     }
 
-    /// A TCP service on an address of this host: it accepts, and closes.
+    /// Starts a TCP listener on this host that closes each connection immediately.
     pub fn listen(&self, address: SocketAddr) -> Result<Listener, Error> {
         self.enter(|| Listener::start(address))?.map_err(Error::io(format!("listen on {address} of {}", self.name)))
     }

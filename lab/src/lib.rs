@@ -1,9 +1,9 @@
-//! Test networks for integration tests, the demonstration and benchmarks: hosts, switches with
-//! VLANs, trunks, captures, the real daemon in one of the hosts, real etcd, Consul and DHCP servers, and Docker Engine.
+//! Test networks for integration tests, demos and benchmarks. Provides hosts, switches with
+//! VLANs, trunks, packet captures, and real instances of the daemon, etcd, Consul, DHCP servers and Docker.
 //!
-//! Everything lives in network namespaces without names, made over rtnetlink. A namespace is held by
-//! a descriptor of this process and nothing else: when the values are dropped, or the process dies,
-//! links and namespaces are gone and nothing is left on disk.
+//! Everything runs in anonymous network namespaces, configured over rtnetlink. Only this process's file
+//! descriptors keep them alive. When the values are dropped or the process exits, the kernel removes
+//! the namespaces and their interfaces.
 //!
 //! ```no_run
 //! # use trunkline_lab as lab;
@@ -26,38 +26,37 @@ mod capture;
 mod command;
 mod daemon;
 mod dhcp;
+mod dns_server;
 mod dockerd;
 mod error;
 mod host;
-mod leftovers;
 mod links;
 mod machine;
 mod mounts;
-mod name_server;
 mod namespace;
 mod netlink;
-mod notifying;
 mod ping;
 mod podman;
 mod privilege;
+mod reaper;
 mod server;
 mod service;
+mod supervisor;
 mod switch;
 mod wait;
 
-/// The variable that names a tree of another release of Debian, whose Docker and Podman are used instead of the usual
-/// ones.
-const ENGINES: &str = "TRUNKLINE_LAB_ENGINES";
+/// The environment variable that selects another Debian root file system to take Docker and Podman from.
+const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_ENGINES";
 
 pub use capture::Capture;
 pub use command::Output;
 pub use daemon::{TestDaemon, cni_program, program};
 pub use dhcp::DhcpServer;
+pub use dns_server::NameServer;
 pub use dockerd::Dockerd;
 pub use error::Error;
 pub use host::Host;
 pub use machine::Machine;
-pub use name_server::NameServer;
 pub use namespace::Sandbox;
 pub use ping::Ping;
 pub use podman::Podman;

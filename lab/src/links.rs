@@ -1,4 +1,4 @@
-//! The messages that make and change links, addresses and routes of a lab.
+//! Builds rtnetlink requests for interfaces, addresses and routes.
 
 use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
@@ -13,7 +13,7 @@ use netlink_packet_route::{
 };
 use std::{net::IpAddr, os::fd::RawFd};
 
-/// What a request for a new object carries: it must not become a change of an old one.
+/// Netlink flags that create an object and fail if it already exists.
 pub(crate) const NEW: u16 = NLM_F_CREATE | NLM_F_EXCL;
 
 fn message(index: u32, attributes: Vec<LinkAttribute>) -> LinkMessage {
@@ -23,22 +23,22 @@ fn message(index: u32, attributes: Vec<LinkAttribute>) -> LinkMessage {
     message
 }
 
-fn create(name: &str, kind: InfoKind, data: Option<InfoData>, more: Vec<LinkAttribute>) -> RouteNetlinkMessage {
+fn create(name: &str, kind: InfoKind, data: Option<InfoData>, extra: Vec<LinkAttribute>) -> RouteNetlinkMessage {
     let mut info = vec![LinkInfo::Kind(kind)];
     info.extend(data.map(LinkInfo::Data));
     let mut attributes = vec![LinkAttribute::IfName(name.to_owned())];
-    attributes.extend(more);
+    attributes.extend(extra);
     attributes.push(LinkAttribute::LinkInfo(info));
     RouteNetlinkMessage::NewLink(message(0, attributes))
 }
 
-/// A veth pair: `name` in the requester's namespace, `peer` in place in that of `peer_namespace`.
+/// Builds a request for a veth pair, with `name` in the socket's namespace and `peer` in `peer_namespace`.
 pub(crate) fn veth(name: &str, peer: &str, peer_namespace: RawFd) -> RouteNetlinkMessage {
     let far = message(0, vec![LinkAttribute::IfName(peer.to_owned()), LinkAttribute::NetNsFd(peer_namespace)]);
     create(name, InfoKind::Veth, Some(InfoData::Veth(InfoVeth::Peer(far))), Vec::new())
 }
 
-/// A bridge. With VLANs, none is given to a new port by itself.
+/// Builds a request for a bridge. If `vlans` is set, VLAN filtering is on and new ports have no default VLAN.
 pub(crate) fn bridge(name: &str, vlans: bool) -> RouteNetlinkMessage {
     let mut data = vec![InfoBridge::MulticastSnooping(false)];
     if vlans {
@@ -73,7 +73,7 @@ pub(crate) fn delete(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::DelLink(message(index, Vec::new()))
 }
 
-/// VLANs of a bridge's port: the one of its untagged frames, and tagged ones.
+/// Builds a request that sets the untagged and tagged VLANs of a bridge port.
 pub(crate) fn port_vlans(index: u32, untagged: Option<u16>, tagged: &[u16]) -> RouteNetlinkMessage {
     let native = BridgeVlanInfoFlags::Pvid | BridgeVlanInfoFlags::Untagged;
     let untagged = untagged.map(|vid| (native, vid));
@@ -85,7 +85,7 @@ pub(crate) fn port_vlans(index: u32, untagged: Option<u16>, tagged: &[u16]) -> R
     RouteNetlinkMessage::SetLink(message)
 }
 
-/// An address; v6 without duplicate address detection, so that it can be used at once.
+/// Builds a request to add an address. IPv6 addresses skip duplicate address detection to be usable immediately.
 pub(crate) fn address(index: u32, address: IpNet) -> RouteNetlinkMessage {
     let mut message = AddressMessage::default();
     message.header.index = index;
@@ -103,7 +103,7 @@ fn broadcast(net: Ipv4Net) -> Option<std::net::Ipv4Addr> {
     (net.prefix_len() < 31).then(|| net.broadcast())
 }
 
-/// A route by a next hop.
+/// Builds a request to add a route through a gateway.
 pub(crate) fn route(destination: IpNet, via: IpAddr) -> RouteNetlinkMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = family(destination.addr());

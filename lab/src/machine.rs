@@ -1,4 +1,4 @@
-//! A machine with systemd as its first process, on a host of the lab: what Debian's packages are installed on.
+//! A Debian system container with systemd as PID 1, for testing the installed package.
 
 use crate::{Error, Host, Output, command, podman};
 use rustix::process::getpid;
@@ -10,12 +10,14 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Makes the machine's root, a layer above a release's tree, starts systemd in it and tells its pid; at the end of the
-/// standard input all of it ends. $1: the tree, $2: an empty directory, $3: a name that no other machine has,
-/// $4: the hostname. Any further arguments are directories to share, copy-on-write, at the same paths.
+/// A script that boots systemd in an overlay of a Debian root file system, prints its PID, and kills it at EOF on
+/// stdin.
 ///
-/// systemd gets a branch of the control groups for itself, and neither the real devices nor what would set the kernel
-/// itself: settings, modules, consoles.
+/// The arguments are the root file system, an empty directory, a unique cgroup name and the hostname. Any further
+/// arguments are directories to share, copy-on-write, at the same paths.
+///
+/// systemd gets its own cgroup subtree and no real devices. Units that would affect the shared kernel (sysctls, modules
+/// and consoles) are masked.
 const BOOT: &str = r#"
 set -e
 tree=$1 dir=$2 name=$3 hostname=$4
@@ -79,29 +81,29 @@ sh -c '
 ' sh "$root" "$groups/$name" </dev/null >"$dir/console" 2>&1 &
 starter=$!
 while first=$(cat "/proc/$starter/task/$starter/children") && [ -z "$first" ]; do sleep 0.01; done
-# systemd is to be alone there: a group with processes of its own has no groups with limits below it.
+# Leave only systemd in the cgroup: one that contains processes cannot enable controllers for its children.
 echo "$starter" > "$groups/cgroup.procs"
 echo $first
-# What a shell says of a process that was killed is no error.
+# Hide the shell's "Killed" message.
 exec 2>/dev/null
 read -r end || true
 kill -KILL "$starter" || true
 wait "$starter" || true
-# Its processes have ended with their first; the kernel takes them out of their groups a moment later.
+# All processes die with PID 1, but the kernel needs a moment to remove them from their cgroups.
 until find "$groups/$name" -depth -type d -exec rmdir {} + 2>/dev/null; do sleep 0.01; done
 "#;
 
-/// A machine of Debian with systemd, on a host's network. It ends with this value or process.
+/// A Debian system running systemd in a test host's network namespace. It stops on drop or when this process exits.
 pub struct Machine<'h> {
     host: &'h Host,
     child: Child,
-    /// systemd, as this process sees it.
-    first: String,
+    /// The PID of systemd in this process's PID namespace.
+    init_pid: String,
     _directory: TempDir,
 }
 
 impl<'h> Machine<'h> {
-    /// Starts it, and waits until it has started what is to run.
+    /// Boots the machine and waits until systemd has finished starting units.
     pub fn boot(host: &'h Host) -> Result<Self, Error> {
         Self::boot_sharing(host, &[])
     }
@@ -111,17 +113,17 @@ impl<'h> Machine<'h> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("trunkline-lab-{}-{}", getpid(), NEXT.fetch_add(1, Ordering::Relaxed));
         let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
-        let words = [podman::tree().display().to_string(), directory.path().display().to_string(), name];
-        let arguments = ["-c", BOOT, "sh"].into_iter().chain(words.iter().map(String::as_str));
+        let args = [podman::rootfs().display().to_string(), directory.path().display().to_string(), name];
+        let arguments = ["-c", BOOT, "sh"].into_iter().chain(args.iter().map(String::as_str));
         let mut command = host.command("sh", arguments);
         command.arg(host.name()).args(shared);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().map_err(Error::io("start a machine"))?;
-        let mut first = String::new();
+        let mut init_pid = String::new();
         if let Some(output) = child.stdout.as_mut() {
-            BufReader::new(output).read_line(&mut first).map_err(Error::io("start a machine"))?;
+            BufReader::new(output).read_line(&mut init_pid).map_err(Error::io("start a machine"))?;
         }
-        let machine = Self { host, child, first: first.trim().to_owned(), _directory: directory };
+        let machine = Self { host, child, init_pid: init_pid.trim().to_owned(), _directory: directory };
         machine.wait_until_up()?;
         Ok(machine)
     }
@@ -129,16 +131,16 @@ impl<'h> Machine<'h> {
     fn wait_until_up(&self) -> Result<(), Error> {
         loop {
             // Until the root has been switched, systemctl would be the real host's.
-            let program = std::fs::read_to_string(format!("/proc/{}/comm", self.first));
+            let program = std::fs::read_to_string(format!("/proc/{}/comm", self.init_pid));
             if program.is_ok_and(|name| name.trim() != "systemd") {
                 std::thread::sleep(std::time::Duration::from_millis(20));
                 continue;
             }
-            // Before its bus is there the answer comes at once.
+            // Despite `--wait`, systemctl returns immediately until systemd's bus socket exists.
             let output = self.output(["systemctl", "is-system-running", "--wait"])?;
             match output.stdout.trim() {
                 "running" | "degraded" => return Ok(()),
-                _ if Path::new("/proc").join(&self.first).exists() && !self.first.is_empty() => {
+                _ if Path::new("/proc").join(&self.init_pid).exists() && !self.init_pid.is_empty() => {
                     std::thread::sleep(std::time::Duration::from_millis(20));
                 }
                 _ => return self.succeeded(output).map(drop),
@@ -146,17 +148,17 @@ impl<'h> Machine<'h> {
         }
     }
 
-    /// Runs a program on it to its end, whatever its exit code.
-    pub fn output<W: AsRef<str>>(&self, words: impl IntoIterator<Item = W>) -> Result<Output, Error> {
-        let enter = ["--target", &self.first, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--root", "--"];
-        let words: Vec<String> =
-            enter.map(str::to_owned).into_iter().chain(words.into_iter().map(|w| w.as_ref().to_owned())).collect();
-        let mut command = self.host.command("nsenter", words);
+    /// Runs a command on the machine and captures its output. A nonzero exit code is not an error.
+    pub fn output<W: AsRef<str>>(&self, args: impl IntoIterator<Item = W>) -> Result<Output, Error> {
+        let enter = ["--target", &self.init_pid, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--root", "--"];
+        let args: Vec<String> =
+            enter.map(str::to_owned).into_iter().chain(args.into_iter().map(|w| w.as_ref().to_owned())).collect();
+        let mut command = self.host.command("nsenter", args);
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("DEBIAN_FRONTEND", "noninteractive");
         command::run(self.host.name(), command)
     }
 
-    /// Runs a line of a shell on it, which must succeed; what it printed, without the last line's end.
+    /// Runs a shell command on the machine and returns its trimmed stdout. Fails on a nonzero exit code.
     pub fn ok(&self, line: &str) -> Result<String, Error> {
         let mut output = self.output(["sh", "-c", &format!("cd /; {line}")])?;
         line.clone_into(&mut output.command);
@@ -172,14 +174,14 @@ impl<'h> Machine<'h> {
         .map(drop)
     }
 
-    /// Copies a file onto it.
+    /// Copies `file` to `path` on the machine.
     pub fn put(&self, file: &Path, path: &str) -> Result<(), Error> {
         self.host.run("cp", [file, &self.here(path)]).map(drop)
     }
 
-    /// Where its host's programs find one of its files.
+    /// Translates a path inside the machine to one that processes on the test host can open.
     pub fn here(&self, path: &str) -> PathBuf {
-        Path::new("/proc").join(&self.first).join("root").join(path.trim_start_matches('/'))
+        Path::new("/proc").join(&self.init_pid).join("root").join(path.trim_start_matches('/'))
     }
 
     fn succeeded(&self, output: Output) -> Result<Output, Error> {

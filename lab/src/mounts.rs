@@ -2,7 +2,7 @@
 
 use crate::{
     Error,
-    namespace::{Sandbox, on_a_thread},
+    namespace::{Sandbox, run_on_thread},
 };
 use rustix::{
     fs::{CWD, Mode, OFlags, open},
@@ -19,21 +19,21 @@ use std::{
 
 const CONTROL_GROUPS: &CStr = c"/sys/fs/cgroup";
 
-/// What all processes of one host see mounted, as on a machine of its own: what one of them mounts the others see,
-/// and nobody else. Its /run is empty at first: programs leave sockets and locks there by fixed names. Its /sys shows
-/// the links of the host's network: that mount tells those of the namespace in which it was made (sysfs's tag), and
-/// programs look there; the control groups below it are the machine's.
+/// The private mount namespace that all processes of one test host share.
+///
+/// /run starts empty because daemons create sockets and locks there under fixed names. /sys is remounted because sysfs
+/// shows the interfaces of the network namespace that mounted it. /sys/fs/cgroup remains the real machine's.
 #[derive(Debug)]
 pub(crate) struct Mounts {
     file: OwnedFd,
 }
 
 impl Mounts {
-    /// A copy of this process's mounts.
+    /// Creates a mount namespace for `network`, starting from a copy of this process's mounts.
     pub(crate) fn new(network: &Sandbox) -> Result<Self, Error> {
-        let make = || -> Result<OwnedFd, Errno> {
+        let create = || -> Result<OwnedFd, Errno> {
             move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
-            // SAFETY: no descriptor table is unshared; a mount namespace for this thread alone, which ends right after.
+            // SAFETY: the descriptor table stays shared. Only this short-lived thread changes its mount namespace.
             unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
             mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
             let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
@@ -42,19 +42,19 @@ impl Mounts {
             let groups = open_tree(CWD, CONTROL_GROUPS, copy);
             match mount(c"sysfs", c"/sys", c"sysfs", flags, None) {
                 Ok(()) => {
-                    // Where there are none, nothing hides them.
+                    // Restore the cgroup mounts that the new sysfs hides, if there were any.
                     if let Ok(groups) = groups {
                         let whole = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
                         move_mount(&groups, c"", CWD, CONTROL_GROUPS, whole)?;
                     }
                 }
-                // In a user namespace whose own /sys is partly hidden, none can be mounted.
+                // A user namespace cannot mount sysfs if parts of the existing /sys are masked.
                 Err(Errno::PERM) => {}
                 Err(errno) => return Err(errno),
             }
             open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
         };
-        Ok(Self { file: on_a_thread(make).map_err(Error::io("create a mount namespace"))? })
+        Ok(Self { file: run_on_thread(create).map_err(Error::io("create a mount namespace"))? })
     }
 
     pub(crate) fn raw_fd(&self) -> RawFd {

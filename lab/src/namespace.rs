@@ -1,4 +1,4 @@
-//! Network namespaces that a descriptor holds.
+//! Anonymous network namespaces.
 
 use crate::{Error, capture, privilege};
 use rustix::{
@@ -13,54 +13,54 @@ use std::{
     thread,
 };
 
-/// A bare network namespace, with no process in it, held by a descriptor of this process.
+/// A network namespace that is kept alive by a file descriptor instead of a process.
 #[derive(Debug)]
 pub struct Sandbox {
     file: OwnedFd,
 }
 
 impl Sandbox {
-    /// A fresh one. Its loopback link is down, as a container runtime leaves it.
+    /// Creates a namespace. Loopback is down, as it is in a container runtime's new namespace.
     pub fn new() -> Result<Self, Error> {
-        Self::held(on_a_thread(unshared))
+        Self::from_result(run_on_thread(unshare_network))
     }
 
-    /// A fresh one as well, made by the calling thread itself, which goes back to its own namespace: for measurements,
-    /// in which a thread for each would count.
+    /// Creates a namespace on the calling thread, then returns the thread to `home`. Benchmarks use this to avoid the
+    /// cost of spawning a thread.
     pub fn by_this_thread(home: BorrowedFd<'_>) -> Result<Self, Error> {
-        let made = unshared();
+        let created = unshare_network();
         move_into_link_name_space(home, Some(LinkNameSpaceType::Network))
             .map_err(Error::io("return to the original network namespace"))?;
-        Self::held(made)
+        Self::from_result(created)
     }
 
-    /// One that is there already, such as `/proc/PID/ns/net`.
+    /// Opens an existing namespace, such as `/proc/PID/ns/net`.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let file = open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         Ok(Self { file: file.map_err(Error::io("open a network namespace"))? })
     }
 
-    /// Sends a frame, whatever is in it, by a link within.
+    /// Sends a raw Ethernet frame on an interface in this namespace.
     pub fn send(&self, link: &str, frame: &[u8]) -> Result<(), Error> {
         self.enter(|| capture::send(link, frame))?.map_err(Error::io("send a frame"))
     }
 
-    fn held(made: rustix::io::Result<OwnedFd>) -> Result<Self, Error> {
-        match made {
+    fn from_result(created: rustix::io::Result<OwnedFd>) -> Result<Self, Error> {
+        match created {
             Ok(file) => Ok(Self { file }),
             Err(errno) if !privilege::is_capable() => Err(Error::NotPermitted { reason: errno.into() }),
             Err(errno) => Err(Error::io("create a network namespace")(errno)),
         }
     }
 
-    /// A file by which any process of this user finds the namespace, as long as this value lives.
+    /// Returns a path to the namespace. Any process of the same user can open it until this value is dropped.
     pub fn path(&self) -> PathBuf {
         format!("/proc/{}/fd/{}", getpid(), self.file.as_raw_fd()).into()
     }
 
-    /// Runs a closure on a thread inside, and waits for it.
+    /// Runs a closure on a new thread in this namespace and returns its result.
     pub fn enter<T: Send>(&self, inside: impl FnOnce() -> T + Send) -> Result<T, Error> {
-        on_a_thread(|| {
+        run_on_thread(|| {
             move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network))
                 .map_err(Error::io("enter a network namespace"))?;
             Ok(inside())
@@ -78,15 +78,15 @@ impl AsFd for Sandbox {
     }
 }
 
-/// Moves the calling thread into a fresh network namespace, of which it gives the file.
-fn unshared() -> rustix::io::Result<OwnedFd> {
-    // SAFETY: a network namespace for this thread alone, which ends or leaves it right after.
+/// Moves the calling thread into a new network namespace and returns its descriptor.
+fn unshare_network() -> rustix::io::Result<OwnedFd> {
+    // SAFETY: only this thread's network namespace changes, and the thread then exits or switches back.
     unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
     open("/proc/thread-self/ns/net", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Runs a closure on a thread of its own; its panic is passed on.
-pub(crate) fn on_a_thread<T: Send>(body: impl FnOnce() -> T + Send) -> T {
+/// Runs a closure on a new thread and propagates any panic.
+pub(crate) fn run_on_thread<T: Send>(body: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| match scope.spawn(body).join() {
         Ok(value) => value,
         Err(payload) => panic::resume_unwind(payload),

@@ -1,4 +1,4 @@
-//! The exchange with the kernel in one namespace.
+//! Sends rtnetlink requests within one network namespace.
 
 use crate::{Error, namespace::Sandbox};
 use kernel::raw::{Refusal, Socket};
@@ -7,15 +7,13 @@ use netlink_packet_route::{
     RouteNetlinkMessage,
     link::{LinkAttribute, LinkExtentMask, LinkMessage},
 };
-use std::{
-    io,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::io;
 
-/// RTM_NEWLINK.
+/// The message type that describes an interface (linux/rtnetlink.h).
 const RTM_NEWLINK: u16 = 16;
 
-/// A socket in a namespace.
+/// An rtnetlink socket in one network namespace.
 pub(crate) struct Netlink {
     socket: Mutex<Socket>,
 }
@@ -23,40 +21,36 @@ pub(crate) struct Netlink {
 impl Netlink {
     pub(crate) fn open_in(namespace: &Sandbox) -> Result<Self, Error> {
         let socket = namespace.enter(Socket::open)?;
-        let socket = socket.map_err(|refusal| refused("open an rtnetlink socket", &refusal))?;
+        let socket = socket.map_err(|error| netlink_error("open an rtnetlink socket", &error))?;
         Ok(Self { socket: Mutex::new(socket) })
     }
 
-    fn socket(&self) -> MutexGuard<'_, Socket> {
-        self.socket.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// One change; `op` names it in the error.
-    pub(crate) fn ask(
+    /// Sends a request and waits for its acknowledgment. `op` describes the request in errors.
+    pub(crate) fn request(
         &self,
         op: impl FnOnce() -> String,
         message: RouteNetlinkMessage,
         flags: u16,
     ) -> Result<(), Error> {
-        self.socket().ask(message, flags).map_err(|refusal| refused(op(), &refusal))
+        self.socket.lock().ask(message, flags).map_err(|error| netlink_error(op(), &error))
     }
 
-    /// A link by name, if it is there.
+    /// Looks up an interface by name. Returns `None` if it does not exist.
     pub(crate) fn link(&self, name: &str) -> Result<Option<LinkMessage>, Error> {
         let mut message = LinkMessage::default();
         message.attributes =
             vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])];
-        match self.socket().get(RouteNetlinkMessage::GetLink(message), read) {
+        match self.socket.lock().get(RouteNetlinkMessage::GetLink(message), read) {
             Ok(link) => Ok(link),
-            Err(refusal) if refusal.errno == libc::ENODEV => Ok(None),
-            Err(refusal) => Err(refused(format!("look up interface {name}"), &refusal)),
+            Err(error) if error.errno == libc::ENODEV => Ok(None),
+            Err(error) => Err(netlink_error(format!("look up interface {name}"), &error)),
         }
     }
 
-    /// All links.
+    /// Lists all interfaces.
     pub(crate) fn links(&self) -> Result<Vec<LinkMessage>, Error> {
         let message = RouteNetlinkMessage::GetLink(LinkMessage::default());
-        self.socket().dump(message, read).map_err(|refusal| refused("list interfaces", &refusal))
+        self.socket.lock().dump(message, read).map_err(|error| netlink_error("list interfaces", &error))
     }
 }
 
@@ -64,11 +58,11 @@ fn read(kind: u16, payload: &[u8]) -> Option<LinkMessage> {
     (kind == RTM_NEWLINK).then(|| LinkMessage::parse(payload).ok()).flatten()
 }
 
-fn refused(op: impl Into<String>, refusal: &Refusal) -> Error {
-    let errno = refusal.errno;
+fn netlink_error(op: impl Into<String>, error: &Refusal) -> Error {
+    let errno = error.errno;
     let mut reason = io::Error::from_raw_os_error(errno).to_string();
-    if let Some(more) = &refusal.extack {
-        reason = format!("{reason}: {more}");
+    if let Some(extack) = &error.extack {
+        reason = format!("{reason}: {extack}");
     }
     Error::Refused { op: op.into(), reason, errno }
 }

@@ -1,4 +1,4 @@
-//! A ping that goes on while something else happens.
+//! Runs `ping` in the background to detect packet loss during a test.
 
 use crate::{Error, Host};
 use rustix::process::{Pid, Signal, kill_process};
@@ -7,7 +7,7 @@ use std::{
     process::{Child, ChildStdout, Command, Stdio},
 };
 
-/// A ping that goes on until it is told to stop.
+/// A background `ping` process. It is killed when dropped.
 pub struct Ping {
     child: Child,
     lines: BufReader<ChildStdout>,
@@ -15,18 +15,17 @@ pub struct Ping {
 }
 
 impl Ping {
-    /// One from a host to an address, fifty a second. It gives up after so many seconds, so that a fault shows
-    /// instead of hanging whoever waits.
+    /// Starts pinging `target` 50 times per second. The ping exits after `seconds`, so a failing test cannot hang.
     pub fn start(host: &Host, target: &str, seconds: u32) -> Result<Self, Error> {
         Self::start_command(host, host.command("ping", Self::arguments(target, seconds)))
     }
 
-    /// What `ping` is to be given, for those who start it through something else.
+    /// Returns the `ping` arguments, for building a command to pass to [`Self::start_command`].
     pub fn arguments(target: &str, seconds: u32) -> Vec<String> {
         ["-i", "0.02", "-w", &seconds.to_string(), target].map(str::to_owned).to_vec()
     }
 
-    /// One that this command starts.
+    /// Spawns a custom command that runs `ping`.
     pub fn start_command(host: &Host, mut command: Command) -> Result<Self, Error> {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         let failed = |source: std::io::Error| Error::Program {
@@ -39,12 +38,12 @@ impl Ping {
         Ok(Self { child, lines: BufReader::new(output), replies: 0 })
     }
 
-    /// How many replies were read.
+    /// Returns the number of replies read so far.
     pub fn replies(&self) -> usize {
         self.replies
     }
 
-    /// Waits until `count` more replies have come. False: it has given up.
+    /// Waits for `count` more replies. Returns `false` if `ping` exits first.
     pub fn wait_for(&mut self, count: usize) -> bool {
         let wanted = self.replies + count;
         let mut line = String::new();
@@ -58,10 +57,10 @@ impl Ping {
         true
     }
 
-    /// Stops it right after a reply, so that none is under way, and gives its last lines.
+    /// Stops `ping` right after a reply, so that no request is in flight, and returns its statistics.
     pub fn finish(mut self) -> String {
         self.wait_for(1);
-        // Not waited for yet: the pid is its.
+        // The child has not been reaped, so its PID cannot have been reused.
         let _ = kill_process(Pid::from_child(&self.child), Signal::INT);
         let mut rest = String::new();
         let _ = self.lines.read_to_string(&mut rest);
@@ -73,7 +72,7 @@ impl Ping {
 
 impl Drop for Ping {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,25 +1,22 @@
-//! Podman with netavark on a host of the lab, out of the packages of a release of Debian that has a netavark with
-//! plugins.
+//! Runs Podman on a test host, from a Debian release whose netavark supports plugins.
 
-use crate::{ENGINES, Error, Host, Output, TestDaemon, command};
+use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, TestDaemon, command};
 use std::{
     env,
     path::{Path, PathBuf},
 };
 use tempfile::TempDir;
 
-/// That release's tree, below the cache.
-const TREE: &str = "trunkline/podman-trixie";
+/// The path of the Debian root file system, relative to the cache directory.
+const ROOTFS: &str = "trunkline/podman-trixie";
 
-/// Makes the root in which Podman runs: the release's tree with a layer above it that goes with the host's mounts, for
-/// what is written. $1: the tree, $2: an empty directory, $3: the plugin, $4: the daemon's run directory, $5: its
-/// socket.
+/// A script that prepares Podman's chroot as a temporary overlay of the Debian root file system.
 ///
-/// The namespaces that Podman makes below /run/netns are mounts: the daemon finds them by the same paths, as on any
-/// machine, because that directory is one of a shared mount, here and in the root. Containers have no control groups;
-/// crun wants to see a pure second version all the same. What runs in a container has the daemon's socket in its
-/// environment, by which `TestDaemon` finds what is left at the end. The definitions of Podman's networks are where the
-/// daemon looks for them, too.
+/// The arguments are the root file system, an empty directory, the plugin, the daemon's run directory and its socket.
+///
+/// - /run/netns and Podman's network definitions are shared with the test host, so the daemon sees the same paths.
+/// - Containers run without cgroups, but crun still requires a pure cgroup v2 mount.
+/// - Containers have `TRUNKLINE_SOCKET` in their environment so that `TestDaemon` can find and kill them.
 const PREPARE: &str = r#"
 set -e
 tree=$1 dir=$2 plugin=$3 run=$4 socket=$5
@@ -68,25 +65,25 @@ for tool in cat ip ping sh sleep wget; do ln -s busybox "$root/image/bin/$tool";
 tar -C "$root/image" -c . | chroot "$root" podman import --quiet - busybox
 "#;
 
-/// Podman, with the image `busybox`, and with our plugin under the drivers' names. Its containers go with the daemon.
+/// A Podman installation with the `busybox` image and the Trunkline plugin. Dropping the daemon kills its containers.
 pub struct Podman<'h> {
     host: &'h Host,
     root: PathBuf,
     socket: PathBuf,
-    /// Where its root is mounted, on that host.
+    /// The directory in which the chroot is mounted on the test host.
     _directory: TempDir,
 }
 
 impl<'h> Podman<'h> {
-    /// Makes it ready on the daemon's host; `plugin` is the program `trunkline-netavark`.
+    /// Sets up Podman on the daemon's host. `plugin` is the path of `trunkline-netavark`.
     pub fn start(daemon: &TestDaemon<'h>, plugin: &Path) -> Result<Self, Error> {
         let host = daemon.host();
         let directory = TempDir::with_prefix("trunkline-podman-").map_err(Error::io("create a temporary directory"))?;
-        let tree = env::var_os(ENGINES).map_or_else(tree, PathBuf::from);
+        let rootfs = env::var_os(RUNTIMES_ROOTFS_ENV).map_or_else(rootfs, PathBuf::from);
         let socket = daemon.socket();
-        let words = [&tree, directory.path(), plugin, &daemon.run_dir(), &socket];
-        let words = words.map(|path| path.display().to_string());
-        let arguments = ["-c", PREPARE, "sh"].into_iter().chain(words.iter().map(String::as_str));
+        let args = [&rootfs, directory.path(), plugin, &daemon.run_dir(), &socket];
+        let args = args.map(|path| path.display().to_string());
+        let arguments = ["-c", PREPARE, "sh"].into_iter().chain(args.iter().map(String::as_str));
         let mut command = host.command("sh", arguments);
         command.env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
         let mut output = command::run(host.name(), command)?;
@@ -95,17 +92,17 @@ impl<'h> Podman<'h> {
         podman.succeeded(output).map(|_| podman)
     }
 
-    /// Runs `podman ARGUMENTS` to its end, whatever its exit code.
+    /// Runs `podman ARGUMENTS` and captures its output. A nonzero exit code is not an error.
     pub fn podman<S: AsRef<str>>(&self, arguments: impl IntoIterator<Item = S>) -> Result<Output, Error> {
         let root = self.root.display().to_string();
         let arguments: Vec<String> = arguments.into_iter().map(|word| word.as_ref().to_owned()).collect();
-        let words = [root.as_str(), "podman"].into_iter().chain(arguments.iter().map(String::as_str));
-        let mut command = self.host.command("chroot", words);
+        let args = [root.as_str(), "podman"].into_iter().chain(arguments.iter().map(String::as_str));
+        let mut command = self.host.command("chroot", args);
         command.env("TRUNKLINE_SOCKET", &self.socket).env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
         command::run(self.host.name(), command)
     }
 
-    /// Runs `podman` with the words of a line, which must succeed; what it printed, without the last line's end.
+    /// Runs `podman` with whitespace-separated arguments and returns its trimmed stdout. Fails on a nonzero exit code.
     pub fn ok(&self, line: &str) -> Result<String, Error> {
         let output = self.succeeded(self.podman(line.split_whitespace())?)?;
         Ok(output.stdout.trim_end().to_owned())
@@ -121,9 +118,9 @@ impl<'h> Podman<'h> {
     }
 }
 
-/// Where `cargo xtask install` puts the tree.
-pub(crate) fn tree() -> PathBuf {
+/// Returns the path of the root file system that `cargo xtask setup` creates.
+pub(crate) fn rootfs() -> PathBuf {
     let home = || Some(PathBuf::from(env::var_os("HOME")?).join(".cache"));
     let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
-    cache.unwrap_or_else(|| "/root/.cache".into()).join(TREE)
+    cache.unwrap_or_else(|| "/root/.cache".into()).join(ROOTFS)
 }

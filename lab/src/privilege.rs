@@ -1,14 +1,13 @@
-//! Becoming somebody who may make network namespaces.
+//! Acquires the capabilities needed to create network namespaces.
 
 use crate::Error;
 use rustix::thread::{CapabilitySet, UnshareFlags, capabilities, unshare_unsafe};
 use std::{fs, io};
 
-/// Makes this process root in a user namespace of its own, with a network and a mount namespace, if
-/// it has not the capabilities to make network namespaces already. To be called first in `main`: the
-/// kernel lets no process with several threads enter a user namespace (user_namespaces(7)).
+/// Becomes root in new user, network and mount namespaces, unless the process can already create network namespaces.
 ///
-/// Within, files of other users can't be written, and only this user's own id is mapped.
+/// Call this first in `main`, because a multithreaded process cannot enter a user namespace (user_namespaces(7)). Only
+/// the current user's ID is mapped, so other users' files remain unwritable.
 pub fn become_root_in_user_namespace() -> Result<(), Error> {
     if is_capable() {
         return Ok(());
@@ -27,7 +26,7 @@ pub fn become_root_in_user_namespace() -> Result<(), Error> {
     write("gid_map", format!("0 {group} 1"))
 }
 
-/// Whether namespaces can be made and changed without more ado.
+/// Returns whether this thread has CAP_SYS_ADMIN and CAP_NET_ADMIN.
 pub(crate) fn is_capable() -> bool {
     capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_ADMIN | CapabilitySet::NET_ADMIN))
 }

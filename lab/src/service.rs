@@ -1,4 +1,4 @@
-//! A small TCP service to be found by scanners.
+//! A minimal TCP service that gives port scanners an open port to find.
 
 use std::{
     io,
@@ -7,7 +7,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-/// A TCP service that accepts and closes, until this is dropped.
+/// A TCP listener that closes each connection immediately. It stops when dropped.
 pub struct Listener {
     listener: TcpListener,
     thread: Option<JoinHandle<()>>,
@@ -22,7 +22,7 @@ impl Listener {
             for stream in accepting.incoming() {
                 match stream {
                     Ok(stream) => drop(stream.shutdown(Shutdown::Both)),
-                    // A client that has gone already is no reason to stop; a listener shut down is.
+                    // EINVAL means that the listener was shut down. Other errors affect only one client.
                     Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return,
                     Err(_) => {}
                 }

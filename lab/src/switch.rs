@@ -1,4 +1,4 @@
-//! A switch: a bridge in a namespace of its own.
+//! A simulated Ethernet switch, implemented as a bridge in its own namespace.
 
 use crate::{
     Error,
@@ -9,29 +9,29 @@ use crate::{
 };
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// What a switch does with the frames of a port.
+/// The VLAN configuration of a switch port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Port {
-    /// Nothing about VLANs: for [`Switch::plain`].
+    /// A port without VLAN configuration, for [`Switch::plain`].
     Plain,
-    /// Untagged frames, which belong to this VLAN.
+    /// An access port, which carries the given VLAN untagged.
     Access(u16),
-    /// Tagged frames of several VLANs (`switchport mode trunk`).
+    /// A trunk port, which carries several tagged VLANs.
     Trunk {
-        /// The VLAN of untagged frames, if there are to be any.
+        /// The VLAN for untagged frames, or `None` to drop them.
         native: Option<u16>,
-        /// `switchport trunk allowed vlan`.
+        /// The tagged VLANs that the port allows.
         tagged: Vec<u16>,
     },
 }
 
 impl Port {
-    /// A trunk of these VLANs, with no untagged frames.
+    /// Creates a trunk for the given VLANs, without a native VLAN.
     pub fn trunk(tagged: impl IntoIterator<Item = u16>) -> Self {
         Self::Trunk { native: None, tagged: tagged.into_iter().collect() }
     }
 
-    /// The trunk with untagged frames, which belong to this VLAN.
+    /// Sets the VLAN for untagged frames.
     pub fn native(self, vlan: u16) -> Self {
         match self {
             Self::Trunk { tagged, .. } => Self::Trunk { native: Some(vlan), tagged },
@@ -40,7 +40,7 @@ impl Port {
     }
 }
 
-/// A port of a switch: its number, and the link on the switch's side.
+/// A handle to the switch-side interface of a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SwitchPort {
     link: String,
@@ -59,12 +59,12 @@ pub struct Switch {
 const BRIDGE: &str = "br0";
 
 impl Switch {
-    /// One that keeps VLANs apart. Needs CONFIG_BRIDGE_VLAN_FILTERING.
+    /// Creates a VLAN-aware switch. Requires CONFIG_BRIDGE_VLAN_FILTERING.
     pub fn new() -> Result<Self, Error> {
         Self::of_kind(true)
     }
 
-    /// One that knows no VLANs and passes tags on untouched: for any kernel.
+    /// Creates a switch that forwards VLAN tags unchanged. Works without kernel support for VLAN filtering.
     pub fn plain() -> Result<Self, Error> {
         Self::of_kind(false)
     }
@@ -72,48 +72,48 @@ impl Switch {
     fn of_kind(vlans: bool) -> Result<Self, Error> {
         let namespace = Sandbox::new()?;
         let netlink = Netlink::open_in(&namespace)?;
-        // The switch itself shall say nothing on the networks that it joins.
+        // Disable IPv6 so that the switch sends no packets of its own.
         namespace
             .enter(|| std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1"))?
             .map_err(Error::io("disable IPv6 on the switch"))?;
         let op = || format!("create the switch bridge{}", if vlans { " with VLAN filtering" } else { "" });
-        netlink.ask(op, links::bridge(BRIDGE, vlans), NEW)?;
+        netlink.request(op, links::bridge(BRIDGE, vlans), NEW)?;
         let bridge = index(&netlink, BRIDGE)?;
-        netlink.ask(|| "bring up the switch bridge".to_owned(), links::set_state(bridge, true), 0)?;
+        netlink.request(|| "bring up the switch bridge".to_owned(), links::set_state(bridge, true), 0)?;
         Ok(Self { namespace, netlink, bridge, ports: AtomicU32::new(1) })
     }
 
-    /// Makes the pair of links of a new port, the far one in place in `namespace`.
-    pub(crate) fn add_port(&self, far: &str, namespace: &Sandbox, port: &Port) -> Result<SwitchPort, Error> {
-        let near = format!("port{}", self.ports.fetch_add(1, Relaxed));
+    /// Adds a port as a veth pair whose other end is named `peer` and created in `namespace`.
+    pub(crate) fn add_port(&self, peer: &str, namespace: &Sandbox, port: &Port) -> Result<SwitchPort, Error> {
+        let local = format!("port{}", self.ports.fetch_add(1, Relaxed));
         let op = |what: &str| {
-            let text = format!("{what} switch port {near} to {far}");
+            let text = format!("{what} switch port {local} to {peer}");
             move || text
         };
-        self.netlink.ask(op("add"), links::veth(&near, far, namespace.raw_fd()), NEW)?;
-        let index = index(&self.netlink, &near)?;
-        self.netlink.ask(op("attach"), links::set_master(index, self.bridge), 0)?;
+        self.netlink.request(op("add"), links::veth(&local, peer, namespace.raw_fd()), NEW)?;
+        let index = index(&self.netlink, &local)?;
+        self.netlink.request(op("attach"), links::set_master(index, self.bridge), 0)?;
         let vlans = match port {
             Port::Plain => None,
             Port::Access(vlan) => Some(links::port_vlans(index, Some(*vlan), &[])),
             Port::Trunk { native, tagged } => Some(links::port_vlans(index, *native, tagged)),
         };
         if let Some(message) = vlans {
-            self.netlink.ask(op("configure VLANs on"), message, 0)?;
+            self.netlink.request(op("configure VLANs on"), message, 0)?;
         }
-        self.netlink.ask(op("bring up"), links::set_state(index, true), 0)?;
-        Ok(SwitchPort { link: near, index })
+        self.netlink.request(op("bring up"), links::set_state(index, true), 0)?;
+        Ok(SwitchPort { link: local, index })
     }
 
-    /// Captures the frames of a port as they pass the wire, with their tags, from now on.
+    /// Starts capturing the frames on a port, including their VLAN tags.
     pub fn capture(&self, port: &SwitchPort) -> Result<Capture, Error> {
         Capture::start("the switch", &self.namespace, &port.link, port.index)
     }
 
-    /// Takes a port's carrier away, as when a cable is pulled, or gives it back.
+    /// Brings a port up or down, which simulates connecting or unplugging its cable.
     pub fn set_port_state(&self, port: &SwitchPort, up: bool) -> Result<(), Error> {
         let op = || format!("set switch port {} {}", port.link, if up { "up" } else { "down" });
-        self.netlink.ask(op, links::set_state(port.index, up), 0)
+        self.netlink.request(op, links::set_state(port.index, up), 0)
     }
 }
 

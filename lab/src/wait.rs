@@ -1,42 +1,41 @@
-//! Waiting in tests: always with a limit, and with words for what did not come.
+//! Polls for a condition in tests, with a timeout.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Longer than anything takes that a test waits for, even in an emulated machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The time limit for any condition. It is long enough for an emulated machine.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The longest pause between two looks; the first ones are shorter.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The upper limit of the exponential backoff between polls.
+const MAX_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until there is something, and returns it. After three minutes the test fails with `what`.
+/// Calls `poll` until it returns a value.
 ///
 /// # Panics
-/// Nothing came.
+/// Panics with `description` after three minutes.
 #[track_caller]
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let (begun, mut pause) = (Instant::now(), Duration::from_millis(1));
+pub fn wait_for<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let (started, mut interval) = (Instant::now(), Duration::from_millis(1));
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(begun.elapsed() < PATIENCE, "timed out waiting for condition: {what}");
-        sleep(pause);
-        pause = (pause * 2).min(PAUSE);
+        assert!(started.elapsed() < TIMEOUT, "timed out waiting for condition: {description}");
+        sleep(interval);
+        interval = (interval * 2).min(MAX_INTERVAL);
     }
 }
 
-/// Waits until something is so. After three minutes the test fails with `what`; the macro of this name takes the
-/// condition's own text for that.
+/// Waits until `predicate` returns `true`.
 ///
 /// # Panics
-/// It is not so.
+/// Panics with `description` after three minutes.
 #[track_caller]
-pub fn until(what: &str, mut so: impl FnMut() -> bool) {
-    wait_for(what, || so().then_some(()));
+pub fn until(description: &str, mut predicate: impl FnMut() -> bool) {
+    wait_for(description, || predicate().then_some(()));
 }
 
-/// Waits until a condition holds, which is looked at again and again.
+/// Waits until an expression is true. Panics with the expression's source text after three minutes.
 #[macro_export]
 macro_rules! until {
     ($condition:expr $(,)?) => {
@@ -47,12 +46,12 @@ macro_rules! until {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn it_looks_until_it_is_so() {
-        let mut looks = 0;
+    fn until_polls_until_condition_holds() {
+        let mut polls = 0;
         crate::until!({
-            looks += 1;
-            looks == 3
+            polls += 1;
+            polls == 3
         });
-        assert_eq!(looks, 3);
+        assert_eq!(polls, 3);
     }
 }

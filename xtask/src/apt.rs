@@ -1,4 +1,4 @@
-//! Debian's packages. Names of kernels change with each security update, so they are looked up, never written down.
+//! Installs, downloads and searches for Debian packages.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::error::Error;
 use crate::{process, progress, setup};
 
-/// How often a fetch is tried; the package lists are renewed in between.
-const TRIES: u32 = 3;
+/// The maximum number of installation attempts. The package lists are updated between attempts.
+const MAX_ATTEMPTS: u32 = 3;
 
 /// Installs packages without their recommendations.
 pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
@@ -40,7 +40,7 @@ fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
     let arguments = [&["install", "-y", "--no-install-recommends"], flags, packages].concat();
     for attempt in 1.. {
         match get(&[], &arguments) {
-            Err(_) if attempt < TRIES => {
+            Err(_) if attempt < MAX_ATTEMPTS => {
                 std::thread::sleep(Duration::from_secs(u64::from(attempt)));
                 get(&[], &["update"])?;
             }
@@ -50,7 +50,7 @@ fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs apt-get quietly; what it printed becomes part of the error. `options` are `-o` settings.
+/// Runs apt-get and includes its output in the error if it fails. `options` are `-o` settings.
 pub(crate) fn get(options: &[String], arguments: &[&str]) -> Result<(), Error> {
     run(apt_get(options).args(arguments), arguments)
 }
@@ -63,12 +63,12 @@ pub(crate) fn download(options: &[String], package: &str, dir: &Path) -> Result<
 
 fn apt_get(options: &[String]) -> Command {
     let mut command = process::command("apt-get");
-    // The download's own user cannot write below root's home directory.
-    let ours = ["Acquire::Retries=3", "DPkg::Lock::Timeout=300", "APT::Sandbox::User=root"];
+    // Download as root, because apt's sandbox user cannot write under root's home directory.
+    let defaults = ["Acquire::Retries=3", "DPkg::Lock::Timeout=300", "APT::Sandbox::User=root"];
     command.env("DEBIAN_FRONTEND", "noninteractive").env("LC_ALL", "C").arg("-q").stdin(Stdio::null());
     // Keep needrestart from restarting unrelated services such as Docker.
     command.env("NEEDRESTART_SUSPEND", "1");
-    for option in ours.into_iter().chain(options.iter().map(String::as_str)) {
+    for option in defaults.into_iter().chain(options.iter().map(String::as_str)) {
         command.args(["-o", option]);
     }
     command
@@ -86,7 +86,7 @@ fn run(command: &mut Command, arguments: &[&str]) -> Result<(), Error> {
     Err(Error::Apt { arguments: arguments.join(" "), log })
 }
 
-/// The packages whose name matches the regular expression.
+/// Returns the package names that match a regular expression.
 pub(crate) fn search(options: &[String], pattern: &str) -> Result<Vec<String>, Error> {
     let mut command = process::command("apt-cache");
     for option in options {
@@ -96,7 +96,7 @@ pub(crate) fn search(options: &[String], pattern: &str) -> Result<Vec<String>, E
     Ok(found.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
 }
 
-/// Whether a package of this name is in the lists.
+/// Returns whether the package lists contain `package`.
 pub(crate) fn exists(package: &str) -> bool {
     process::command("apt-cache")
         .args(["show", package])
@@ -106,7 +106,7 @@ pub(crate) fn exists(package: &str) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// The addresses of the machine's Debian mirror and its security archive, or Debian's own.
+/// Returns the URLs of this machine's main and security mirrors. Defaults to deb.debian.org.
 pub(crate) fn mirrors() -> (String, String) {
     let mut mirrors = ("http://deb.debian.org/debian/".to_owned(), "http://deb.debian.org/debian-security/".to_owned());
     let mut command = process::command("apt-get");
@@ -121,7 +121,7 @@ pub(crate) fn mirrors() -> (String, String) {
     mirrors
 }
 
-/// Where packages that are not installed are kept between runs: `$XDG_CACHE_HOME/trunkline`.
+/// Creates and returns the download cache directory, `$XDG_CACHE_HOME/trunkline`.
 pub(crate) fn cache() -> Result<PathBuf, Error> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
     let base = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
@@ -130,7 +130,7 @@ pub(crate) fn cache() -> Result<PathBuf, Error> {
     Ok(dir)
 }
 
-/// apt's settings for lists of our own, of another release of Debian: the machine's stay as they are.
+/// Returns apt options that select another Debian release without changing this machine's package lists.
 pub(crate) fn private_lists(suite: &str, cache: &Path) -> Result<Vec<String>, Error> {
     let (main, security) = mirrors();
     let apt = cache.join(format!("apt-{suite}"));

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 
 use crate::error::Error;
-use crate::{cargo, dist, setup, trees, vm};
+use crate::{cargo, dist, rootfs, setup, vm};
 
 /// The arguments of `cargo xtask bench`.
 #[derive(clap::Args)]
@@ -41,7 +41,7 @@ enum Benchmark {
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     setup::require_root_on_debian("installs packages and creates network namespaces")?;
     setup::for_benchmarks()?;
-    let peers = trees::newest()?;
+    let peers = rootfs::newest()?;
     let binaries = dist::build()?;
     let variables = [
         ("TRUNKLINE_BIN", binaries.join("trunkline")),

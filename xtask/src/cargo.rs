@@ -1,4 +1,4 @@
-//! Cargo itself, and what it knows of the workspace.
+//! Runs cargo and reads the workspace metadata.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -9,25 +9,25 @@ use serde::Deserialize;
 use crate::error::Error;
 use crate::{process, progress};
 
-/// The cargo that started xtask, in the workspace's root.
+/// Builds a command that runs the invoking cargo in the workspace root.
 pub(crate) fn command() -> Command {
     let mut command = process::command(env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
     command.current_dir(root());
     command
 }
 
-/// The workspace's root directory: the parent of xtask's own.
+/// Returns the workspace root directory.
 pub(crate) fn root() -> &'static Path {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     here.parent().unwrap_or(here)
 }
 
-/// The answer of `cargo metadata --no-deps`, as far as it is used here.
+/// The fields of `cargo metadata --no-deps` that xtask uses.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Metadata {
     /// The workspace's own packages.
     pub(crate) packages: Vec<Package>,
-    /// Where cargo puts what it builds.
+    /// The directory for build output.
     pub(crate) target_directory: PathBuf,
     /// The directory of the root manifest.
     pub(crate) workspace_root: PathBuf,
@@ -42,17 +42,17 @@ pub(crate) struct Package {
     pub(crate) targets: Vec<Target>,
 }
 
-/// One line of a manifest's dependency tables.
+/// A dependency declared in a manifest.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Dependency {
     pub(crate) name: String,
-    /// None: an ordinary dependency; else "dev" or "build".
+    /// `"dev"` or `"build"`, or `None` for a normal dependency.
     pub(crate) kind: Option<String>,
-    /// Where it lies, when it is one of ours.
+    /// The directory of a path dependency, or `None` for an external crate.
     pub(crate) path: Option<PathBuf>,
 }
 
-/// What cargo builds of a package.
+/// A build target, such as a library or binary.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Target {
     pub(crate) name: String,
@@ -60,17 +60,17 @@ pub(crate) struct Target {
     pub(crate) src_path: PathBuf,
 }
 
-/// Asks cargo for the workspace's packages.
+/// Runs `cargo metadata` and parses its output.
 pub(crate) fn metadata() -> Result<Metadata, Error> {
     let json = process::output(command().args(["metadata", "--format-version", "1", "--no-deps"]))?;
     serde_json::from_str(&json)
         .map_err(|e| Error::UnexpectedOutput { program: "cargo metadata", reason: e.to_string() })
 }
 
-/// What this machine's compiler says of itself: a line of `rustc -vV` by its heading.
+/// Returns the value of a field in the output of `rustc -vV`.
 pub(crate) fn rustc(heading: &str) -> Result<String, Error> {
-    let told = process::output(process::command("rustc").arg("-vV"))?;
-    let mut found = told.lines().filter_map(|line| line.strip_prefix(heading)?.strip_prefix(": "));
+    let output = process::output(process::command("rustc").arg("-vV"))?;
+    let mut found = output.lines().filter_map(|line| line.strip_prefix(heading)?.strip_prefix(": "));
     let missing =
         || Error::UnexpectedOutput { program: "rustc -vV", reason: format!("the \"{heading}\" line is missing") };
     found.next().map(str::to_owned).ok_or_else(missing)

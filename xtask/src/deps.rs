@@ -1,4 +1,4 @@
-//! `cargo xtask deps`: dependencies point downwards, and `unsafe` stays where it may be. ARCHITECTURE.md says why.
+//! `cargo xtask deps`: enforces the crate layering and the limits on `unsafe` that ARCHITECTURE.md describes.
 
 use std::fs;
 use std::path::Path;
@@ -10,38 +10,37 @@ mod modules;
 #[cfg(test)]
 mod tests;
 
-/// Where a crate stands. A crate may use what its layer names below, and nothing else of ours.
+/// A crate's architectural layer, which determines the workspace crates that it may depend on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Layer {
-    /// core/*: pure.
+    /// Pure logic without I/O.
     Core,
-    /// world/*: the kernel, the stores.
+    /// Access to the kernel, the network and the stores.
     World,
     Engine,
-    /// front/api: the types of the interface and its client.
+    /// The API types and client.
     Api,
-    /// front/docker, front/cni: an engine's protocol, which the daemon speaks.
+    /// The Docker and CNI protocol handlers that run inside the daemon.
     Protocol,
-    /// front/daemon and further front ends that the command line starts.
+    /// The daemon and the other servers that the CLI starts.
     Front,
-    /// front/netavark: a small program that engines start for one call.
+    /// The netavark plugin, which is executed for each call.
     Plugin,
-    /// front/relay: one that hands the call on, and uses nothing of ours.
+    /// The CNI shim, which forwards calls to the daemon and uses no workspace crates.
     Relay,
-    /// front/cli: the binary that holds the front ends.
+    /// The `trunkline` binary.
     Binary,
     /// Test networks.
     Lab,
-    /// bench, demo, fuzz: measure, show and try the rest.
+    /// Benchmarks, demos, fuzz targets and system tests.
     Bench,
-    /// This program.
     Xtask,
 }
 
 use Layer::{Api, Bench, Binary, Core, Engine, Front, Lab, Plugin, Protocol, Relay, World, Xtask};
 
 impl Layer {
-    /// By the package's directory below the workspace's root.
+    /// Returns the layer for a directory relative to the workspace root, or `None` if it has none.
     fn of(directory: &str) -> Option<Layer> {
         Some(match directory.split_once('/').unwrap_or((directory, "")) {
             ("core", _) => Core,
@@ -68,7 +67,7 @@ impl Layer {
             Lab => &[Core, World],
             Protocol => &[Core, Engine],
             Front => &[Core, World, Engine, Api, Protocol],
-            // What it loads, every call pays for.
+            // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
             Binary => &[Core, World, Engine, Api, Front],
             Bench => &[Core, World, Engine, Api, Front, Plugin, Protocol, Relay, Lab],
@@ -77,7 +76,7 @@ impl Layer {
         allowed.contains(&other)
     }
 
-    /// Test networks are for everyone's tests but the core's, which need none.
+    /// Returns whether this layer's tests may depend on `other`. Most may also use the test networks.
     fn tests_may_use(self, other: Layer) -> bool {
         // The relay duplicates some API constants, and its tests compare them with the originals.
         let compares_constants = self == Relay && other == Api;
@@ -85,14 +84,15 @@ impl Layer {
     }
 }
 
-/// What the core may use from elsewhere: data types, dates, derives, and functions of bytes (what the gossip is
-/// wrapped in and signed with).
-const CORE_EXTERNAL: [&str; 13] = [
+/// The external crates that core crates may use: data types, derives, codecs and cryptography.
+const CORE_EXTERNAL: [&str; 15] = [
+    "strsim",
     "serde",
     "schemars",
     "thiserror",
     "ipnet",
     "jiff",
+    "base64",
     "weezl",
     "crc32fast",
     "aes-gcm",
@@ -100,23 +100,23 @@ const CORE_EXTERNAL: [&str; 13] = [
     "sha2",
     "regex",
     "dhcproto",
-    "domain",
+    "hickory-proto",
 ];
 
-/// What the core's tests may use besides.
+/// Additional external crates that the tests of core crates may use.
 const CORE_TEST_EXTERNAL: [&str; 1] = ["proptest"];
 
-/// What a program that is started for each container may use from elsewhere, and `front/api` with it: no runtime.
-const PLUGIN_EXTERNAL: [&str; 5] = ["serde", "serde_json", "thiserror", "ipnet", "signal-hook"];
+/// The external crates that plugins and the API crate may use. Async runtimes are excluded on purpose.
+const PLUGIN_EXTERNAL: [&str; 7] =
+    ["serde", "serde_json", "thiserror", "ipnet", "signal-hook", "percent-encoding", "ureq-proto"];
 
-/// What front/relay may use: what does without std.
+/// The external crates that the CNI shim may use. All support `no_std`.
 const RELAY_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
 
-/// What the other crates' tests may use besides what some crate uses anyway.
+/// The test-only crates allowed outside core. Tests may also use any normal dependency of the workspace.
 const TEST_EXTERNAL: [&str; 3] = ["proptest", "pulldown-cmark", "tempfile"];
 
-/// The programs and libraries that may hold `unsafe`: those that speak to the kernel, the one that starts without libc,
-/// and the one that libFuzzer calls. Every other forbids it.
+/// The targets that may contain `unsafe`, for system calls or for entry points without libc or under libFuzzer.
 const UNSAFE: [(&str, &[&str]); 5] = [
     ("world/kernel", &["lib"]),
     ("lab", &["lib", "bin"]),
@@ -125,12 +125,12 @@ const UNSAFE: [(&str, &[&str]); 5] = [
     ("fuzz", &["bin"]),
 ];
 
-/// Checks the workspace.
+/// Checks the workspace's layering, use of `unsafe` and import cycles.
 pub(crate) fn run() -> Result<(), Error> {
     let metadata = cargo::metadata()?;
-    let mut violations = directions(&metadata);
+    let mut violations = layer_violations(&metadata);
     violations.extend(unsafe_code(&metadata, |path| fs::read_to_string(path).map_err(Error::file("read", path)))?);
-    violations.extend(modules::circles(&metadata.workspace_root.join("engine/src"))?);
+    violations.extend(modules::cycles(&metadata.workspace_root.join("engine/src"))?);
     if !violations.is_empty() {
         return Err(Error::Rules { violations });
     }
@@ -138,14 +138,14 @@ pub(crate) fn run() -> Result<(), Error> {
     Ok(())
 }
 
-/// The package's directory below the workspace's root, as "core/model".
+/// Returns the package's directory relative to the workspace root, such as "core/model".
 fn directory<'a>(metadata: &Metadata, package: &'a Package) -> &'a str {
     let directory = package.manifest_path.parent().unwrap_or(&package.manifest_path);
     directory.strip_prefix(&metadata.workspace_root).ok().and_then(Path::to_str).unwrap_or_default()
 }
 
-/// Every dependency that points the wrong way, as "crate → crate: rule".
-fn directions(metadata: &Metadata) -> Vec<String> {
+/// Returns every forbidden dependency, formatted as "crate → crate: rule".
+fn layer_violations(metadata: &Metadata) -> Vec<String> {
     let mut violations = Vec::new();
     let ordinary: Vec<&str> = metadata
         .packages
@@ -162,8 +162,8 @@ fn directions(metadata: &Metadata) -> Vec<String> {
         };
         for dependency in &package.dependencies {
             let broken = match dependency.path {
-                Some(_) => inside(metadata, package, layer, dependency),
-                None => outside(layer, dependency, &ordinary),
+                Some(_) => check_internal(metadata, package, layer, dependency),
+                None => check_external(layer, dependency, &ordinary),
             };
             if let Some(rule) = broken {
                 violations.push(format!("{} → {}: {rule}", package.name, dependency.name));
@@ -173,14 +173,14 @@ fn directions(metadata: &Metadata) -> Vec<String> {
     violations
 }
 
-/// The rule that a dependency on a crate of ours breaks.
-fn inside(metadata: &Metadata, package: &Package, layer: Layer, dependency: &Dependency) -> Option<String> {
+/// Returns the rule that a dependency on a workspace crate violates, if any.
+fn check_internal(metadata: &Metadata, package: &Package, layer: Layer, dependency: &Dependency) -> Option<String> {
     let Some(target) = metadata.packages.iter().find(|p| p.name == dependency.name) else {
         return Some("path dependency is outside the workspace".to_owned());
     };
     let other = Layer::of(directory(metadata, target))?;
     let test = dependency.kind.as_deref() == Some("dev");
-    // A crate's tests may switch its own features on.
+    // A crate may depend on itself to enable features for its tests.
     if test && target.manifest_path == package.manifest_path {
         return None;
     }
@@ -191,8 +191,8 @@ fn inside(metadata: &Metadata, package: &Package, layer: Layer, dependency: &Dep
     })
 }
 
-/// The rule that a dependency on a published crate breaks.
-fn outside(layer: Layer, dependency: &Dependency, ordinary: &[&str]) -> Option<String> {
+/// Returns the rule that a dependency on an external crate violates, if any.
+fn check_external(layer: Layer, dependency: &Dependency, ordinary: &[&str]) -> Option<String> {
     let name = dependency.name.as_str();
     let test = dependency.kind.as_deref() == Some("dev");
     match (layer, test) {
@@ -217,16 +217,16 @@ fn outside(layer: Layer, dependency: &Dependency, ordinary: &[&str]) -> Option<S
     }
 }
 
-/// Every crate root that does not forbid unsafe code and has no leave to hold it.
+/// Reports every crate root that lacks `#![forbid(unsafe_code)]` and is not listed in [`UNSAFE`].
 fn unsafe_code(metadata: &Metadata, read: impl Fn(&Path) -> Result<String, Error>) -> Result<Vec<String>, Error> {
     let is_root =
         |target: &&Target| target.kind.iter().any(|kind| matches!(kind.as_str(), "lib" | "bin" | "proc-macro"));
     let mut violations = Vec::new();
     for package in &metadata.packages {
-        let leave = UNSAFE.iter().find(|(place, _)| *place == directory(metadata, package)).map(|(_, kinds)| *kinds);
-        let has_none =
-            |target: &&Target| !target.kind.iter().any(|kind| leave.unwrap_or_default().contains(&kind.as_str()));
-        for target in package.targets.iter().filter(is_root).filter(has_none) {
+        let allowed = UNSAFE.iter().find(|(path, _)| *path == directory(metadata, package)).map(|(_, kinds)| *kinds);
+        let must_forbid =
+            |target: &&Target| !target.kind.iter().any(|kind| allowed.unwrap_or_default().contains(&kind.as_str()));
+        for target in package.targets.iter().filter(is_root).filter(must_forbid) {
             if !read(&target.src_path)?.lines().any(|line| line.trim() == "#![forbid(unsafe_code)]") {
                 violations.push(format!("{}: target {} is missing #![forbid(unsafe_code)]", package.name, target.name));
             }

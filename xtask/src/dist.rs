@@ -91,7 +91,7 @@ pub(crate) fn supports_freestanding(triple: &str) -> bool {
     ["x86_64-", "aarch64-"].iter().any(|architecture| triple.starts_with(architecture)) && triple.contains("-linux-")
 }
 
-/// Whether a program of 64 bits asks for no interpreter, which is what loads shared libraries (ELF, PT_INTERP).
+/// Returns whether `program` is a 64-bit ELF file without a dynamic loader (PT_INTERP).
 pub(crate) fn is_static(program: &[u8]) -> bool {
     const INTERPRETER: u32 = 3;
     let number = |at: usize, length: usize| {
@@ -109,7 +109,7 @@ pub(crate) fn is_static(program: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// A program's header with one program header of this kind.
+    /// Builds an ELF header followed by one program header of type `kind`.
     fn elf(kind: u8) -> Vec<u8> {
         let mut bytes = vec![0; 64 + 56];
         bytes[..6].copy_from_slice(b"\x7fELF\x02\x01");
@@ -121,12 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn interpreters_are_found() {
+    fn is_static_rejects_dynamic_and_invalid_binaries() {
         assert!(is_static(&elf(1)));
         assert!(!is_static(&elf(3)));
-        assert!(!is_static(&elf(1)[..100][..60]), "cut off");
+        assert!(!is_static(&elf(1)[..100][..60]), "truncated header");
         assert!(!is_static(b"#!/bin/sh"));
-        // This test program itself is linked as cargo does it by default.
+        // The test binary itself is dynamically linked.
         let own = std::env::current_exe().unwrap();
         assert!(!is_static(&fs::read(own).unwrap()));
     }

@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: every target of the fuzz crate, one after the other, driven by libFuzzer.
+//! `cargo xtask fuzz`: runs the fuzz targets sequentially under libFuzzer.
 
 use crate::error::Error;
 use crate::setup::packages;
@@ -6,8 +6,8 @@ use crate::{cargo, process};
 use std::fs;
 use std::path::Path;
 
-/// What `cargo fuzz` has the compiler do, but for the sanitizers, which need a nightly one and find nothing in code
-/// without `unsafe`: each branch counts how often it was taken, and comparisons tell what would have been equal.
+/// The coverage instrumentation flags that `cargo fuzz` uses. Sanitizers are omitted because they require a nightly
+/// compiler and find nothing in safe code.
 const FLAGS: [&str; 6] = [
     "-Cpasses=sancov-module",
     "-Cllvm-args=-sanitizer-coverage-level=4",
@@ -28,8 +28,8 @@ pub(crate) struct Args {
     only: String,
 }
 
-/// Runs the targets; the first that fails ends it. What was found new is kept below the target directory, for the next
-/// run; an input that failed in `fuzz/crashes/`.
+/// Runs the fuzz targets and stops at the first failure. New corpus entries are kept in the target directory, and
+/// crashing inputs in `fuzz/crashes/`.
 pub(crate) fn run(args: &Args) -> Result<(), Error> {
     let corpus = cargo::root().join("fuzz/corpus");
     let mut targets = names(&corpus)?;
@@ -38,29 +38,29 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
         return Err(Error::Usage(format!("no fuzz target's name contains \"{}\"", args.only)));
     }
     packages::install(&[packages::FUZZING])?;
-    let place = cargo::metadata()?.target_directory.join("libfuzzer");
+    let build_dir = cargo::metadata()?.target_directory.join("libfuzzer");
     let host = process::output(process::command("rustc").args(["--print", "host-tuple"]))?.trim().to_owned();
     let mut build = cargo::command();
     build.args(["build", "--profile", "fuzz", "--locked", "--package", "trunkline-fuzz", "--features", "libfuzzer"]);
-    // With a target named, the flags are not for build scripts.
-    build.args(["--target", &host, "--target-dir"]).arg(&place).env("RUSTFLAGS", FLAGS.join(" "));
+    // An explicit target keeps RUSTFLAGS from applying to build scripts.
+    build.args(["--target", &host, "--target-dir"]).arg(&build_dir).env("RUSTFLAGS", FLAGS.join(" "));
     process::run(&mut build)?;
     let crashes = cargo::root().join("fuzz/crashes");
     for target in targets {
-        let (found, words) = (place.join("corpus").join(&target), place.join(format!("{target}.words")));
+        let (found, dictionary) = (build_dir.join("corpus").join(&target), build_dir.join(format!("{target}.words")));
         for directory in [&found, &crashes] {
             fs::create_dir_all(directory).map_err(Error::file("create", directory))?;
         }
-        let mut fuzzer = process::command(place.join(&host).join("fuzz/trunkline-fuzz"));
-        fuzzer.env("TRUNKLINE_FUZZ_TARGET", &target).env("TRUNKLINE_FUZZ_WORDS", &words);
-        fuzzer.args([format!("-max_total_time={}", args.seconds), format!("-dict={}", words.display())]);
+        let mut fuzzer = process::command(build_dir.join(&host).join("fuzz/trunkline-fuzz"));
+        fuzzer.env("TRUNKLINE_FUZZ_TARGET", &target).env("TRUNKLINE_FUZZ_WORDS", &dictionary);
+        fuzzer.args([format!("-max_total_time={}", args.seconds), format!("-dict={}", dictionary.display())]);
         fuzzer.arg(format!("-artifact_prefix={}/{target}-", crashes.display())).arg("-print_final_stats=1");
         process::run(fuzzer.arg(found).arg(corpus.join(&target)))?;
     }
     Ok(())
 }
 
-/// The targets: each has a corpus.
+/// Returns the sorted target names, which are the names of the corpus directories.
 fn names(corpus: &Path) -> Result<Vec<String>, Error> {
     let failed = || Error::file("list", corpus);
     let entries = fs::read_dir(corpus).map_err(failed())?.collect::<Result<Vec<_>, _>>().map_err(failed())?;

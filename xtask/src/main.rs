@@ -1,4 +1,4 @@
-//! The project's own tool: `cargo xtask COMMAND`. Continuous integration and people run the same commands.
+//! Development tasks for contributors and CI, run as `cargo xtask COMMAND`.
 #![forbid(unsafe_code)]
 
 mod apt;
@@ -15,9 +15,9 @@ mod lint;
 mod probe;
 mod process;
 mod progress;
+mod rootfs;
 mod setup;
 mod test;
-mod trees;
 mod vm;
 
 use std::process::ExitCode;
@@ -97,9 +97,9 @@ mod tests {
     use super::*;
     use clap::CommandFactory;
 
-    /// clap finds what does not go together, such as two groups of one name, only when a command is asked for.
+    /// Without this test, clap would detect conflicts such as duplicate groups only when a subcommand is used.
     #[test]
-    fn every_command_can_be_asked_for() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
     }
 }

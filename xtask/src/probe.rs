@@ -1,20 +1,19 @@
-//! Whether this machine's own kernel has what the full-kernel tests need. Proven by making the links, not by looking
-//! for files.
+//! Checks whether the host kernel can run the `vm::` tests, by creating the interface types that they need.
 
 use std::process::Stdio;
 
 use crate::error::Error;
 use crate::process;
 
-/// The modules that a trimmed kernel lacks first.
+/// The required modules that minimal kernels often lack.
 const MODULES: [&str; 3] = ["ipvlan", "8021q", "dummy"];
 
-/// One link of each kind, in a network namespace that ends with the shell.
+/// A script that creates one interface of each type. It runs in a temporary network namespace.
 const LINKS: &str = "ip link add d0 type dummy \
     && ip link add link d0 name d0.5 type vlan id 5 \
     && ip link add link d0 name i0 type ipvlan mode l2";
 
-/// Whether dummy, VLAN and ipvlan links can be made here.
+/// Returns whether this kernel can create dummy, VLAN and ipvlan interfaces.
 pub(crate) fn full_kernel() -> Result<bool, Error> {
     let quiet = |command: &mut std::process::Command| {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -22,7 +21,7 @@ pub(crate) fn full_kernel() -> Result<bool, Error> {
     };
     let mut unshare = process::command("unshare");
     if process::is_root() {
-        // rtnetlink asks for a missing module itself; where it may not, this does. A failure shows below.
+        // Load the modules in case autoloading is disabled. The probe below detects any failure.
         if process::find("modprobe").is_some() {
             let _ = quiet(process::command("modprobe").arg("-a").args(MODULES))?;
         }

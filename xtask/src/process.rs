@@ -1,4 +1,4 @@
-//! Starting programs: found also where a user's PATH does not look, and shown before they run.
+//! Finds and runs external commands.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -9,15 +9,14 @@ use std::process::{Command, ExitStatus};
 
 use crate::error::Error;
 
-/// PATH with the directories of the system tools behind it: Debian keeps `ip`, `modprobe` and others out of a user's
-/// PATH.
+/// Returns `PATH` with the sbin directories appended, which Debian omits for regular users.
 pub(crate) fn search_path() -> OsString {
     let mut path = env::var_os("PATH").unwrap_or_default();
     path.push(":/usr/local/sbin:/usr/sbin:/sbin");
     path
 }
 
-/// A command that will be looked up along [`search_path`].
+/// Builds a command that is resolved with [`search_path`].
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env("PATH", search_path());
@@ -30,60 +29,60 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The file that [`command`] would run.
+/// Returns the executable that [`command`] would run, or `None` if it is not installed.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     env::split_paths(&search_path())
         .map(|dir| dir.join(program))
         .find(|file| std::fs::metadata(file).is_ok_and(|m| m.is_file() && m.mode() & 0o111 != 0))
 }
 
-/// Whether this process is root (its effective user, as the owner of /proc/self).
+/// Returns whether the effective user is root, based on the owner of /proc/self.
 pub(crate) fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|m| m.uid() == 0)
 }
 
-/// Shows the command, runs it with this process's output, and takes any exit code but 0 as an error.
+/// Prints a command and runs it with inherited output. Fails on a nonzero exit code.
 pub(crate) fn run(command: &mut Command) -> Result<(), Error> {
-    let shown = shown(command);
-    eprintln!("+ {shown}");
+    let command_line = command_line(command);
+    eprintln!("+ {command_line}");
     match status(command)? {
         status if status.success() => Ok(()),
-        status => Err(Error::Failed { command: shown, status }),
+        status => Err(Error::Failed { command: command_line, status }),
     }
 }
 
-/// Runs the command with this process's output.
+/// Runs a command and returns its exit status.
 pub(crate) fn status(command: &mut Command) -> Result<ExitStatus, Error> {
     command.status().map_err(start_error(command))
 }
 
-/// Runs the command and returns what it printed; its messages go to this process's stderr.
+/// Runs a command with inherited stderr and returns its stdout. Fails on a nonzero exit code.
 pub(crate) fn output(command: &mut Command) -> Result<String, Error> {
     command.stderr(std::process::Stdio::inherit());
     let output = command.output().map_err(start_error(command))?;
     if !output.status.success() {
-        return Err(Error::Failed { command: shown(command), status: output.status });
+        return Err(Error::Failed { command: command_line(command), status: output.status });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// For `map_err`: the command itself could not be started.
+/// Returns a `map_err` closure for a failure to spawn `command`.
 pub(crate) fn start_error(command: &Command) -> impl FnOnce(std::io::Error) -> Error + use<> {
     let program = command.get_program().to_string_lossy().into_owned();
     move |source| Error::Start { program, source }
 }
 
-/// The exit code as a shell would give it: 128 and the signal for a process that a signal ended.
+/// Converts a status to a shell-style exit code, which is 128 plus the signal number for a killed process.
 pub(crate) fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
     u8::try_from(code).unwrap_or(1)
 }
 
-fn shown(command: &Command) -> String {
-    let mut words = vec![command.get_program().to_string_lossy().into_owned()];
+fn command_line(command: &Command) -> String {
+    let mut args = vec![command.get_program().to_string_lossy().into_owned()];
     if let Some(name) = PathBuf::from(command.get_program()).file_name() {
-        words = vec![name.to_string_lossy().into_owned()];
+        args = vec![name.to_string_lossy().into_owned()];
     }
-    words.extend(command.get_args().map(|a| a.to_string_lossy().into_owned()));
-    words.join(" ")
+    args.extend(command.get_args().map(|a| a.to_string_lossy().into_owned()));
+    args.join(" ")
 }

@@ -1,17 +1,17 @@
-//! One attach and one detach: ours beside the CNI plugins and netavark, one after another in the same
-//! run, each on a veth parent of its own.
+//! Compares attach and detach latency with the CNI reference plugins and netavark. The implementations run interleaved,
+//! each on its own veth parent.
 
-mod ours;
+mod trunkline;
 
 use crate::daemon::{self, Daemon};
 use crate::plugin::{Netavark, Plugin, Reference, Verb};
 use crate::stats::{Quantiles, ratio};
 use crate::table::{ms, render, times};
 use crate::{Error, host};
-use ours::Ours;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use trunkline::Trunkline;
 
 /// The arguments of `attach`.
 #[derive(clap::Args)]
@@ -33,73 +33,73 @@ pub(crate) struct Args {
     directory: PathBuf,
 }
 
-/// One who attaches a namespace to a macvlan network, with an address, and detaches it.
+/// An implementation under test that attaches namespaces to a macvlan network.
 pub(crate) trait Contender {
-    /// What it is, with what it does besides.
+    /// Returns the label for this implementation in the report.
     fn title(&self) -> String;
     /// Attaches the namespace at this path.
     fn attach(&mut self, namespace: &Path) -> Result<(), Error>;
-    /// Detaches it.
+    /// Detaches the namespace at this path.
     fn detach(&mut self, namespace: &Path) -> Result<(), Error>;
 }
 
-/// A plugin, called for one container after the other.
-struct InTurn<P> {
+/// Adapts a [`Plugin`] to [`Contender`] by numbering its containers sequentially.
+struct Sequential<P> {
     plugin: P,
-    turn: usize,
+    container: usize,
 }
 
-impl<P: Plugin> Contender for InTurn<P> {
+impl<P: Plugin> Contender for Sequential<P> {
     fn title(&self) -> String {
         self.plugin.title()
     }
 
     fn attach(&mut self, namespace: &Path) -> Result<(), Error> {
-        self.turn += 1;
-        self.plugin.call(Verb::Attach, self.turn, namespace).map(drop)
+        self.container += 1;
+        self.plugin.call(Verb::Attach, self.container, namespace).map(drop)
     }
 
     fn detach(&mut self, namespace: &Path) -> Result<(), Error> {
-        self.plugin.call(Verb::Detach, self.turn, namespace).map(drop)
+        self.plugin.call(Verb::Detach, self.container, namespace).map(drop)
     }
 }
 
-/// One contender's figures.
+/// The results for one implementation.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Results {
     name: String,
     attach: Quantiles,
     detach: Quantiles,
-    /// Its median over ours.
+    /// The median attach time divided by Trunkline's.
     attach_ratio: Option<f64>,
-    /// Its median over ours.
+    /// The median detach time divided by Trunkline's.
     detach_ratio: Option<f64>,
 }
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
-    // Before there is any other thread: all that is started later is born in the new namespace.
-    host::enter_own()?;
+    // Do this before spawning threads or processes, so that they inherit the new namespace.
+    host::enter_new_namespace()?;
     host::add_parents(&["ours".into(), "cni".into(), "netavark".into()])?;
     let files = tempfile::tempdir_in(&args.directory);
     let files = files.map_err(Error::io(format!("create a directory in {}", args.directory.display())))?;
     let daemon = Daemon::start(&program, &args.directory)?;
     let mut contenders: [Box<dyn Contender>; 4] = [
-        Box::new(Ours::by_api(&daemon)?),
-        Box::new(Ours::by_command(&daemon, &program)),
-        Box::new(InTurn { plugin: Reference::new(files.path(), "cni")?, turn: 0 }),
-        Box::new(InTurn { plugin: Netavark::new(files.path(), "netavark")?, turn: 0 }),
+        Box::new(Trunkline::by_api(&daemon)?),
+        Box::new(Trunkline::by_command(&daemon, &program)),
+        Box::new(Sequential { plugin: Reference::new(files.path(), "cni")?, container: 0 }),
+        Box::new(Sequential { plugin: Netavark::new(files.path(), "netavark")?, container: 0 }),
     ];
     let times = interleaved(&mut contenders, args.count.into(), Duration::from_millis(args.pause))?;
     drop(contenders);
     daemon.stop()?;
-    let figures = figures(times);
+    let results = results(times);
     if args.json {
-        let text = serde_json::to_string_pretty(&figures).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(&results).map_err(|e| Error::Other(e.to_string()))?;
         return Ok(text + "\n");
     }
-    Ok(table(&figures, args.count.into()))
+    Ok(table(&results, args.count.into()))
 }
 
 struct Times {
@@ -108,7 +108,7 @@ struct Times {
     detach: Vec<Duration>,
 }
 
-/// All take turns, each time in a fresh namespace.
+/// Times each contender in round-robin order, using a new namespace for every attach.
 fn interleaved(contenders: &mut [Box<dyn Contender>], count: usize, pause: Duration) -> Result<Vec<Times>, Error> {
     let empty = |name| Times { name, attach: Vec::new(), detach: Vec::new() };
     let mut times: Vec<Times> = contenders.iter().map(|c| empty(c.title())).collect();
@@ -117,33 +117,33 @@ fn interleaved(contenders: &mut [Box<dyn Contender>], count: usize, pause: Durat
         for (contender, times) in contenders.iter_mut().zip(&mut times) {
             let sandbox = lab::Sandbox::new()?;
             let path = sandbox.path();
-            let begin = Instant::now();
+            let started = Instant::now();
             contender.attach(&path)?;
-            times.attach.push(begin.elapsed());
-            let begin = Instant::now();
+            times.attach.push(started.elapsed());
+            let started = Instant::now();
             contender.detach(&path)?;
-            times.detach.push(begin.elapsed());
+            times.detach.push(started.elapsed());
         }
     }
     Ok(times)
 }
 
-fn figures(times: Vec<Times>) -> Vec<Figures> {
-    let mut figures: Vec<Figures> = Vec::new();
+fn results(times: Vec<Times>) -> Vec<Results> {
+    let mut results: Vec<Results> = Vec::new();
     for Times { name, attach, detach } in times {
         let (attach, detach) = (Quantiles::of(attach), Quantiles::of(detach));
-        let ours = figures.first().map_or((attach.p50, detach.p50), |f| (f.attach.p50, f.detach.p50));
-        let ratios = (ratio(attach.p50, ours.0), ratio(detach.p50, ours.1));
-        figures.push(Figures { name, attach, detach, attach_ratio: ratios.0, detach_ratio: ratios.1 });
+        let trunkline = results.first().map_or((attach.p50, detach.p50), |f| (f.attach.p50, f.detach.p50));
+        let ratios = (ratio(attach.p50, trunkline.0), ratio(detach.p50, trunkline.1));
+        results.push(Results { name, attach, detach, attach_ratio: ratios.0, detach_ratio: ratios.1 });
     }
-    figures
+    results
 }
 
-fn table(figures: &[Figures], count: usize) -> String {
+fn table(results: &[Results], count: usize) -> String {
     let mut rows = vec![
         ["ms", "attach p50", "p95", "ratio", "detach p50", "p95", "ratio"].iter().map(|c| (*c).to_owned()).collect(),
     ];
-    rows.extend(figures.iter().map(|f| {
+    rows.extend(results.iter().map(|f| {
         vec![
             f.name.clone(),
             ms(f.attach.p50),

@@ -1,11 +1,11 @@
-//! Overlays: how long after an attach on one host its entries stand on another, and how long the first ping of a host
-//! that joined late takes. On two or three hosts of a lab, one underlay, and a real etcd; and the same of Docker 20.10.
+//! Measures how quickly an overlay endpoint's neighbor and FDB entries reach another host, and the first ping from a
+//! newly joined host. Uses a real etcd, and compares with Docker 20.10 if it is installed.
 
+mod dns;
 mod docker;
-mod late;
-mod named;
+mod fixture;
+mod late_join;
 mod propagation;
-mod stage;
 
 use crate::stats::{Quantiles, ratio};
 use crate::table::{ms, render, times};
@@ -30,37 +30,37 @@ pub(crate) struct Args {
     daemon: Option<PathBuf>,
 }
 
-/// How often the network's first endpoint on a host is attached.
-const FIRST: usize = 20;
+/// The maximum number of samples for the first attach on a host.
+const FIRST_ATTACH_SAMPLES: usize = 20;
 
-/// What was measured, in milliseconds.
+/// The results of the overlay benchmark, in milliseconds.
 #[derive(Debug, Serialize)]
-struct Figures {
-    /// The network's first endpoint on a host, with all that it brings about, until the API answers.
+struct Results {
+    /// The API latency of the first attach on a host, which includes creating the overlay namespace.
     first_attach: Quantiles,
-    /// The same, until neighbour and forwarding entry stand on the other host.
+    /// The time from the first attach on a host until the remote neighbor and FDB entries exist.
     first_entries: Quantiles,
-    /// An attach alone, beside another endpoint of the network, until the API answers.
+    /// The API latency of a sequential attach when the host already has an endpoint on the network.
     attach: Quantiles,
-    /// The same, until neighbour and forwarding entry stand on the other host.
+    /// The time from a sequential attach until the remote neighbor and FDB entries exist.
     entries: Quantiles,
-    /// From the API's answer, on a network with names, until the other host's name server answers for the name.
+    /// The time from the API response until the remote DNS server resolves the endpoint's name.
     name: Quantiles,
-    /// A detach, until both are gone from the other host.
+    /// The time from a detach until the remote neighbor and FDB entries are removed.
     gone: Quantiles,
-    /// A durable commit on the same etcd, alone: what no attach can be quicker than.
+    /// The latency of one durable etcd commit, which is the lower bound for an attach.
     commit: Quantiles,
-    /// The same number of attaches at once: each until the API answers.
+    /// The API latency of concurrent attaches.
     burst_attach: Quantiles,
-    /// Each until its entries stand.
+    /// The time from the start of concurrent attaches until each remote entry exists.
     burst_entries: Quantiles,
-    /// The first ping of a host that joined when all peers were there, a ping a run.
+    /// The round-trip time of the first ping from a newly joined host.
     late_first_ping: Quantiles,
-    /// Of Docker, in the same run.
+    /// Docker's results from the same run, or `None` if it was skipped.
     docker: Option<Docker>,
 }
 
-/// The same of Docker, whose `network connect` is what attaches.
+/// Docker's results, measured with `docker network connect`. The fields match those of [`Results`].
 #[derive(Debug, Serialize)]
 struct Docker {
     version: String,
@@ -73,94 +73,94 @@ struct Docker {
 }
 
 fn docker(version: String, count: usize) -> Result<Docker, Error> {
-    let docker::Measured { alone, burst, late_first_ping } = docker::measure(count)?;
+    let docker::Measured { sequential, burst, late_first_ping } = docker::measure(count)?;
     Ok(Docker {
         version,
-        attach: alone.answered,
-        entries: alone.entries,
-        gone: alone.gone,
-        burst_attach: burst.answered,
+        attach: sequential.responded,
+        entries: sequential.entries,
+        gone: sequential.gone,
+        burst_attach: burst.responded,
         burst_entries: burst.entries,
         late_first_ping,
     })
 }
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
     let count = usize::from(args.count);
-    let underlay = stage::Underlay::build()?;
-    let stage = stage::Stage::begin(&underlay, &program)?;
-    let commit = propagation::commits(&stage, count)?;
-    let first = propagation::each_alone(&stage, FIRST.min(count))?;
-    let _beside = stage.anchor_here()?;
-    let alone = propagation::one_by_one(&stage, count)?;
-    let name = named::first_answers(&stage, count)?;
-    let burst = propagation::at_once(&stage, count)?;
-    let late_first_ping = late::first_pings(&underlay, &stage, &program)?;
-    let figures = Figures {
-        first_attach: first.answered,
+    let underlay = fixture::Underlay::build()?;
+    let fixture = fixture::Fixture::start(&underlay, &program)?;
+    let commit = propagation::commits(&fixture, count)?;
+    let first = propagation::measure_first_attach(&fixture, FIRST_ATTACH_SAMPLES.min(count))?;
+    let _anchor = fixture.attach_anchor()?;
+    let sequential = propagation::measure_sequential(&fixture, count)?;
+    let name = dns::first_answers(&fixture, count)?;
+    let burst = propagation::measure_concurrent(&fixture, count)?;
+    let late_first_ping = late_join::first_pings(&underlay, &fixture, &program)?;
+    let results = Results {
+        first_attach: first.responded,
         first_entries: first.entries,
-        attach: alone.answered,
-        entries: alone.entries,
+        attach: sequential.responded,
+        entries: sequential.entries,
         name,
-        gone: alone.gone,
+        gone: sequential.gone,
         commit,
-        burst_attach: burst.answered,
+        burst_attach: burst.responded,
         burst_entries: burst.entries,
         late_first_ping,
         docker: None,
     };
-    stage.end()?;
+    fixture.stop()?;
     let installed = docker::version().filter(|_| !args.without_docker);
     let docker = installed.map(|version| docker(version, count)).transpose()?;
-    let figures = Figures { docker, ..figures };
+    let results = Results { docker, ..results };
     if args.json {
-        let text = serde_json::to_string_pretty(&figures).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(&results).map_err(|e| Error::Other(e.to_string()))?;
         return Ok(text + "\n");
     }
-    Ok(table(&figures, count))
+    Ok(table(&results, count))
 }
 
-fn table(figures: &Figures, count: usize) -> String {
+fn table(results: &Results, count: usize) -> String {
     let row = |name: &str, q: &Quantiles| {
         vec![name.to_owned(), q.count.to_string(), ms(q.p50), ms(q.p95), ms(q.p99), ms(q.max)]
     };
     let heading = ["ms", "n", "p50", "p95", "p99", "max"].map(str::to_owned).to_vec();
     let rows = [
         heading,
-        row("durable etcd commit", &figures.commit),
-        row("first attach on a host: API response", &figures.first_attach),
-        row("first attach on a host: remote entries installed", &figures.first_entries),
-        row("attach: API response", &figures.attach),
-        row("API response to remote DNS resolution", &figures.name),
-        row("attach: remote entries installed", &figures.entries),
-        row("detach: remote entries removed", &figures.gone),
-        row(&format!("{count} concurrent: API response"), &figures.burst_attach),
-        row(&format!("{count} concurrent: remote entries installed"), &figures.burst_entries),
-        row("first ping from a newly joined host", &figures.late_first_ping),
+        row("durable etcd commit", &results.commit),
+        row("first attach on a host: API response", &results.first_attach),
+        row("first attach on a host: remote entries installed", &results.first_entries),
+        row("attach: API response", &results.attach),
+        row("API response to remote DNS resolution", &results.name),
+        row("attach: remote entries installed", &results.entries),
+        row("detach: remote entries removed", &results.gone),
+        row(&format!("{count} concurrent: API response"), &results.burst_attach),
+        row(&format!("{count} concurrent: remote entries installed"), &results.burst_entries),
+        row("first ping from a newly joined host", &results.late_first_ping),
     ];
-    let beside = figures.docker.as_ref().map(|docker| beside(figures, docker, count)).unwrap_or_default();
-    format!("Overlay network between two hosts, using etcd\n\n{}{beside}", render(&rows))
+    let comparison = results.docker.as_ref().map(|docker| comparison(results, docker, count)).unwrap_or_default();
+    format!("Overlay network between two hosts, using etcd\n\n{}{comparison}", render(&rows))
 }
 
-/// Docker's figures, and how many times ours they are.
-fn beside(figures: &Figures, docker: &Docker, count: usize) -> String {
-    let row = |name: &str, theirs: &Quantiles, ours: &Quantiles| {
-        let figures = [theirs.p50, theirs.p95, theirs.max].map(ms);
-        let ratios = [times(ratio(theirs.p50, ours.p50)), times(ratio(theirs.p95, ours.p95))];
-        let cells = [name.to_owned(), theirs.count.to_string()].into_iter().chain(figures).chain(ratios);
+/// Renders Docker's results and their ratios to Trunkline's.
+fn comparison(results: &Results, docker: &Docker, count: usize) -> String {
+    let row = |name: &str, theirs: &Quantiles, trunkline: &Quantiles| {
+        let results = [theirs.p50, theirs.p95, theirs.max].map(ms);
+        let ratios = [times(ratio(theirs.p50, trunkline.p50)), times(ratio(theirs.p95, trunkline.p95))];
+        let cells = [name.to_owned(), theirs.count.to_string()].into_iter().chain(results).chain(ratios);
         cells.collect::<Vec<_>>()
     };
     let heading = ["ms", "n", "p50", "p95", "max", "p50 ratio", "p95 ratio"].map(str::to_owned).to_vec();
     let rows = [
         heading,
-        row("network connect: API response", &docker.attach, &figures.attach),
-        row("network connect: remote entries installed", &docker.entries, &figures.entries),
-        row("network disconnect: remote entries removed", &docker.gone, &figures.gone),
-        row(&format!("{count} concurrent: API response"), &docker.burst_attach, &figures.burst_attach),
-        row(&format!("{count} concurrent: remote entries installed"), &docker.burst_entries, &figures.burst_entries),
-        row("first ping from a newly joined host", &docker.late_first_ping, &figures.late_first_ping),
+        row("network connect: API response", &docker.attach, &results.attach),
+        row("network connect: remote entries installed", &docker.entries, &results.entries),
+        row("network disconnect: remote entries removed", &docker.gone, &results.gone),
+        row(&format!("{count} concurrent: API response"), &docker.burst_attach, &results.burst_attach),
+        row(&format!("{count} concurrent: remote entries installed"), &docker.burst_entries, &results.burst_entries),
+        row("first ping from a newly joined host", &docker.late_first_ping, &results.late_first_ping),
     ];
     format!("\nDocker {} with etcd, same run; ratio = Docker / Trunkline\n\n{}", docker.version, render(&rows))
 }

@@ -1,50 +1,50 @@
-//! Programs that engines start to attach one container: ours, the CNI reference plugins, netavark.
+//! Invokes the network plugins under test: `trunkline-cni`, the CNI reference plugins and netavark.
 
 mod netavark;
-mod ours;
 pub(crate) mod process;
 mod reference;
+mod trunkline;
 
 pub(crate) use netavark::Netavark;
-pub(crate) use ours::Ours;
 pub(crate) use reference::Reference;
+pub(crate) use trunkline::Trunkline;
 
 use crate::Error;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// What is asked of a plugin.
+/// The operation to request from a plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Attach,
     Detach,
 }
 
-/// One who attaches namespaces to a macvlan network, each with an address, and detaches them.
+/// A plugin binary that attaches namespaces to a macvlan network.
 pub(crate) trait Plugin: Sync {
-    /// What it is, with what it does besides.
+    /// Returns the label for this plugin in the report.
     fn title(&self) -> String;
-    /// The program for one call about this container, and its standard input.
+    /// Builds the command and stdin for one call.
     fn request(&self, verb: Verb, container: usize, namespace: &Path) -> (Command, String);
 
-    /// Makes the call; its time, from the program's start to its end.
+    /// Runs the plugin and returns the time from process start to exit.
     fn call(&self, verb: Verb, container: usize, namespace: &Path) -> Result<Duration, Error> {
         let (mut command, input) = self.request(verb, container, namespace);
-        let begin = Instant::now();
+        let started = Instant::now();
         process::run(&mut command, &input)?;
-        Ok(begin.elapsed())
+        Ok(started.elapsed())
     }
 }
 
-/// The variables of a CNI call.
+/// Sets the environment variables for a CNI call.
 fn cni_variables(command: &mut Command, verb: Verb, container: usize, namespace: &Path) {
-    let word = match verb {
+    let operation = match verb {
         Verb::Attach => "ADD",
         Verb::Detach => "DEL",
     };
     command
-        .env("CNI_COMMAND", word)
+        .env("CNI_COMMAND", operation)
         .env("CNI_CONTAINERID", format!("bench{container}"))
         .env("CNI_NETNS", namespace)
         .env("CNI_IFNAME", "eth0")

@@ -1,5 +1,5 @@
-//! netavark, as Podman calls it: `netavark setup NAMESPACE` with the networks on standard input. The
-//! address is given to it: Podman itself keeps those.
+//! Invokes netavark as Podman does: `netavark setup NAMESPACE` with the networks on stdin. The request includes the
+//! address, because Podman handles IPAM itself.
 
 use super::{Plugin, Verb};
 use crate::Error;
@@ -9,10 +9,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The first of the addresses that it is given.
-const FIRST: Ipv4Addr = Ipv4Addr::new(10, 63, 0, 2);
+/// The address of container 0. Other containers count up from it.
+const FIRST_IP: Ipv4Addr = Ipv4Addr::new(10, 63, 0, 2);
 
-/// netavark.
 pub(crate) struct Netavark {
     binary: NetavarkBinary,
     directory: PathBuf,
@@ -20,10 +19,7 @@ pub(crate) struct Netavark {
 }
 
 impl Netavark {
-    /// On this parent. Keeps its state below `directory`.
-    ///
-    /// # Errors
-    /// Names the package, if it is not there.
+    /// Configures netavark to use `parent` and keep its state under `directory`. Fails if it is not installed.
     pub(crate) fn new(directory: &Path, parent: &str) -> Result<Self, Error> {
         let binary = NetavarkBinary::find()?;
         Ok(Self { binary, directory: directory.join("netavark"), parent: parent.to_owned() })
@@ -35,7 +31,7 @@ impl Netavark {
             "container_id": format!("e4ac7a2ea7b5a4a8a3fd7ab9fb8d9ed3f4e0ce8f5d2b6a3f3b1c0f8a{container:08x}"),
             "container_name": format!("bench{container}"),
             "networks": {
-                "bench": { "interface_name": "eth0", "static_ips": [Ipv4Addr::from_bits(FIRST.to_bits() + offset)] },
+                "bench": { "interface_name": "eth0", "static_ips": [Ipv4Addr::from_bits(FIRST_IP.to_bits() + offset)] },
             },
             "network_info": {
                 "bench": {
@@ -60,12 +56,12 @@ impl Plugin for Netavark {
     }
 
     fn request(&self, verb: Verb, container: usize, namespace: &Path) -> (Command, String) {
-        let word = match verb {
+        let subcommand = match verb {
             Verb::Attach => "setup",
             Verb::Detach => "teardown",
         };
         let mut command = Command::new(&self.binary.program);
-        command.args(&self.binary.args).arg("--config").arg(&self.directory).arg(word).arg(namespace);
+        command.args(&self.binary.args).arg("--config").arg(&self.directory).arg(subcommand).arg(namespace);
         (command, self.configuration(container).to_string())
     }
 }

@@ -1,10 +1,10 @@
-//! Programs that take a request on their standard input.
+//! Runs binaries that read a request from stdin.
 
 use crate::Error;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-/// Runs a program; an error if it fails, with what it said.
+/// Runs a command with `input` on stdin. If it fails, the error includes its output.
 pub(crate) fn run(command: &mut Command, input: &str) -> Result<(), Error> {
     let name = command.get_program().to_string_lossy().into_owned();
     let start = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -16,8 +16,8 @@ pub(crate) fn run(command: &mut Command, input: &str) -> Result<(), Error> {
     if output.status.success() {
         return Ok(());
     }
-    // The CNI plugins and netavark tell errors on their standard output.
-    let said = [output.stderr, output.stdout].concat();
-    let reason = String::from_utf8_lossy(&said).trim().replace('\n', " ");
+    // The CNI plugins and netavark report errors on stdout.
+    let combined = [output.stderr, output.stdout].concat();
+    let reason = String::from_utf8_lossy(&combined).trim().replace('\n', " ");
     Err(Error::Program { command: name, reason: format!("{}: {reason}", output.status) })
 }

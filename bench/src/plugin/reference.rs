@@ -20,10 +20,7 @@ pub(crate) struct Reference {
 }
 
 impl Reference {
-    /// On this parent. Keeps its address files below `directory`.
-    ///
-    /// # Errors
-    /// Names the package, if the plugins are not there.
+    /// Configures the plugins to use `parent` and keep IPAM state under `directory`. Fails if they are not installed.
     pub(crate) fn new(directory: &Path, parent: &str) -> Result<Self, Error> {
         let version = peer::version(&peer::root(), "containernetworking-plugins")?;
         let configuration = serde_json::json!({

@@ -1,16 +1,16 @@
-//! The talk's workload: everything made and removed, more than once, through the daemon's API, beside
-//! the kernel's floor in the same run.
+//! Repeatedly creates and removes the workload in `workload.json` through the daemon's API, and compares the times with
+//! a raw rtnetlink baseline.
 
-mod alone;
+mod baseline;
 mod check;
-mod floor;
-mod ours;
 mod report;
+mod sequential;
 mod spec;
+mod trunkline;
 
 use crate::daemon::{self, Daemon};
 use crate::{Error, host};
-use floor::{Scene, Tries};
+use baseline::{Scenario, Trials};
 use kernel::Rtnl;
 use report::Report;
 use spec::Workload;
@@ -43,13 +43,13 @@ pub(crate) struct Args {
     directory: PathBuf,
 }
 
-/// Measures; what is to be printed.
+/// Runs the benchmark and returns the formatted report.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let program = daemon::program(args.daemon.as_deref())?;
-    let workload = if args.macvlan_only { Workload::plain() } else { Workload::talk()? };
-    // Before there is any other thread: all that is started later is born in the new namespace.
-    host::enter_own()?;
-    host::add_parents(&workload.given)?;
+    let workload = if args.macvlan_only { Workload::macvlan_only() } else { Workload::full()? };
+    // Do this before spawning threads or processes, so that they inherit the new namespace.
+    host::enter_new_namespace()?;
+    host::add_parents(&workload.preexisting)?;
     let manual =
         workload.manual.iter().map(|l| format!("link add link {} name {} up type vlan id {}", l.link, l.name, l.vlan));
     host::ip(&manual.collect::<Vec<_>>())?;
@@ -57,30 +57,30 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
 
     let daemon = Daemon::start(&program, &args.directory)?;
     let clients = usize::from(args.clients);
-    let (mut rounds, mut tries, mut made) = (Vec::new(), Tries::default(), None);
+    let (mut rounds, mut trials, mut inventory) = (Vec::new(), Trials::default(), None);
     for _ in 0..args.rounds {
-        thread::sleep(floor::PAUSE);
-        let (round, seen) = ours::round(&workload, &daemon, &kernel, clients, args.sandboxes_beforehand)?;
+        thread::sleep(baseline::COOLDOWN);
+        let (round, observed) = trunkline::round(&workload, &daemon, &kernel, clients, args.sandboxes_beforehand)?;
         rounds.push(round);
-        let scene = Scene::new(&seen, args.sandboxes_beforehand, &kernel)?;
-        daemon.aside(|| tries.add(&scene))?;
-        made = Some(seen);
+        let scenario = Scenario::new(&observed, args.sandboxes_beforehand, &kernel)?;
+        daemon.while_paused(|| trials.add(&scenario))?;
+        inventory = Some(observed);
     }
-    let made = made.ok_or_else(|| Error::Wrong("no rounds were run".into()))?;
-    let scene = Scene::new(&made, args.sandboxes_beforehand, &kernel)?;
-    let alone = alone::measure(&workload, &daemon, &scene, &args.directory)?;
+    let inventory = inventory.ok_or_else(|| Error::Other("no rounds were run".into()))?;
+    let scenario = Scenario::new(&inventory, args.sandboxes_beforehand, &kernel)?;
+    let sequential = sequential::measure(&workload, &daemon, &scenario, &args.directory)?;
     daemon.stop()?;
-    survivors(&workload, &kernel)?;
+    verify_manual_links(&workload, &kernel)?;
 
-    let report = Report::new(args, &workload, rounds, alone, tries.floor());
+    let report = Report::new(args, &workload, rounds, sequential, trials.baseline());
     if args.json { report.json() } else { Ok(report.table()) }
 }
 
-/// Asserts that the links made by hand are there still.
-fn survivors(workload: &Workload, kernel: &Rtnl) -> Result<(), Error> {
+/// Verifies that the manually created interfaces still exist.
+fn verify_manual_links(workload: &Workload, kernel: &Rtnl) -> Result<(), Error> {
     let links = check::links_of_host(kernel)?;
     match workload.manual.iter().find(|l| !links.contains(&l.name)) {
-        Some(lost) => Err(Error::Wrong(format!("manually created interface {} was deleted", lost.name))),
+        Some(lost) => Err(Error::Other(format!("manually created interface {} was deleted", lost.name))),
         None => Ok(()),
     }
 }

@@ -1,10 +1,10 @@
-//! What a run found, for people and for programs.
+//! Formats the workload results as tables or JSON.
 
 use super::Args;
-use super::alone::Alone;
-use super::floor::Floor;
-use super::ours::Round;
+use super::baseline::Baseline;
+use super::sequential::Sequential;
 use super::spec::Workload;
+use super::trunkline::Round;
 use crate::Error;
 use crate::stats::{Quantiles, Spread, ratio};
 use crate::table::{ms, render, times};
@@ -12,8 +12,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Docker's time for one round of the macvlan form, in seconds: Docker 20.10.24 on a 2-core machine of
-/// the class this was written on.
+/// Recorded times for one round of the macvlan-only workload with Docker 20.10.24 on a 2-core machine, in seconds.
 const DOCKER: Docker =
     Docker { create_networks_s: 2.28, run_s: 35.3, remove_s: 7.6, remove_networks_s: 0.25, total_s: 45.8 };
 
@@ -26,7 +25,7 @@ struct Docker {
     total_s: f64,
 }
 
-/// All figures of a run.
+/// The results of a workload run and the environment in which it ran.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     form: &'static str,
@@ -35,33 +34,41 @@ pub(crate) struct Report {
     clients: usize,
     networks: usize,
     sandboxes: usize,
-    /// Their namespaces are in no figure; else making them is part of creating all, here and in the floor.
+    /// Whether namespace creation is excluded from both the Trunkline and baseline timings.
     sandboxes_beforehand: bool,
-    /// Where the store lies, and on what file system.
+    /// The directory that contains the store.
     directory: String,
     file_system: String,
     rounds: Vec<Round>,
-    /// The rounds together.
+    /// The total creation time, summarized over all rounds.
     create_all: Spread,
-    /// The rounds together.
+    /// The total removal time, summarized over all rounds.
     remove_all: Spread,
-    floor: Floor,
-    /// Ours over the floor's, medians.
+    #[serde(rename = "floor")]
+    baseline: Baseline,
+    /// Trunkline's median creation time divided by the baseline's.
     create_all_ratio: Option<f64>,
-    /// Ours over the floor's, medians.
+    /// Trunkline's median removal time divided by the baseline's.
     remove_all_ratio: Option<f64>,
-    alone: Alone,
-    /// One attach over (the floor's attach + the store's commit), medians.
+    #[serde(rename = "alone")]
+    sequential: Sequential,
+    /// The median attach time divided by the sum of a baseline attach and a store commit.
     attach_ratio: Option<f64>,
-    /// The same with redb's own commit.
+    /// The median attach time divided by the sum of a baseline attach and a raw redb commit.
     attach_redb_ratio: Option<f64>,
-    /// Recorded, not measured in this run.
+    /// Previously recorded Docker times. Present only for the macvlan-only workload.
     #[serde(skip_serializing_if = "Option::is_none")]
     docker_recorded: Option<Docker>,
 }
 
 impl Report {
-    pub(crate) fn new(args: &Args, workload: &Workload, rounds: Vec<Round>, alone: Alone, floor: Floor) -> Self {
+    pub(crate) fn new(
+        args: &Args,
+        workload: &Workload,
+        rounds: Vec<Round>,
+        sequential: Sequential,
+        baseline: Baseline,
+    ) -> Self {
         let directory = &args.directory;
         let create_all = Spread::of(rounds.iter().map(|r| r.create_all_ms));
         let remove_all = Spread::of(rounds.iter().map(|r| r.remove_all_ms));
@@ -77,24 +84,27 @@ impl Report {
             file_system: file_system(directory),
             create_all,
             remove_all,
-            create_all_ratio: ratio(create_all.median, floor.create_all.median),
-            remove_all_ratio: ratio(remove_all.median, floor.remove_all.median),
-            attach_ratio: ratio(alone.attach.p50, alone.floor_attach.p50 + alone.store_commit.p50),
-            attach_redb_ratio: ratio(alone.attach.p50, alone.floor_attach.p50 + alone.redb_commit.p50),
+            create_all_ratio: ratio(create_all.median, baseline.create_all.median),
+            remove_all_ratio: ratio(remove_all.median, baseline.remove_all.median),
+            attach_ratio: ratio(sequential.attach.p50, sequential.baseline_attach.p50 + sequential.store_commit.p50),
+            attach_redb_ratio: ratio(
+                sequential.attach.p50,
+                sequential.baseline_attach.p50 + sequential.redb_commit.p50,
+            ),
             docker_recorded: args.macvlan_only.then_some(DOCKER),
             rounds,
-            floor,
-            alone,
+            baseline,
+            sequential,
         }
     }
 
-    /// One JSON object.
+    /// Renders the report as a JSON object.
     pub(crate) fn json(&self) -> Result<String, Error> {
-        let text = serde_json::to_string_pretty(self).map_err(|e| Error::Wrong(e.to_string()))?;
+        let text = serde_json::to_string_pretty(self).map_err(|e| Error::Other(e.to_string()))?;
         Ok(text + "\n")
     }
 
-    /// Tables.
+    /// Renders the report as human-readable tables.
     pub(crate) fn table(&self) -> String {
         let Self { networks, sandboxes, clients, cpus, kernel, directory, file_system, .. } = self;
         let (namespaces, objects) = match self.sandboxes_beforehand {
@@ -106,11 +116,11 @@ impl Report {
              {kernel}, {cpus} CPUs, store in {directory} ({file_system})\n\n"
         );
         text += &render(&self.totals());
-        text += &self.floor_text(objects);
+        text += &self.baseline_section(objects);
         text.push('\n');
         text += &render(&self.calls());
         text.push('\n');
-        text += &render(&self.one());
+        text += &render(&self.sequential_rows());
         if let Some(d) = self.docker_recorded {
             text += &format!(
                 "\nDocker 20.10, one round: {} s (networks {} s, run {} s, rm {} s, network rm {} s), with a \
@@ -151,30 +161,30 @@ impl Report {
         rows
     }
 
-    /// What was made, and how, to be held against the rounds.
-    fn floor_text(&self, objects: &str) -> String {
+    /// Renders the baseline section of the report.
+    fn baseline_section(&self, objects: &str) -> String {
         let heading = format!(
             "\nBaseline: the same {objects}, addresses and routes, created with raw rtnetlink after each \
              round.\nRatio = Trunkline / baseline.\n\n"
         );
-        heading + &render(&self.beside_the_floor())
+        heading + &render(&self.baseline_rows())
     }
 
-    /// Each way of the floor, and what the daemon took over it: medians, and the best of either.
-    fn beside_the_floor(&self) -> Vec<Vec<String>> {
+    /// Builds the rows that compare Trunkline's median and best times with each baseline strategy.
+    fn baseline_rows(&self) -> Vec<Vec<String>> {
         let mut rows = vec![cells(&["ms", "best", "median", "worst", "median ratio", "best ratio"])];
         let row = |name: String, spread: &Spread| vec![name, ms(spread.best), ms(spread.median), ms(spread.worst)];
-        let mut add = |what: &str, ours: &Spread, floor: &BTreeMap<String, Spread>| {
-            rows.push(row(what.to_owned(), ours));
-            for (way, floor) in floor {
-                let over = [ratio(ours.median, floor.median), ratio(ours.best, floor.best)];
-                let line = row(format!("  baseline: {way}"), floor).into_iter().chain(over.map(times));
+        let mut add = |what: &str, trunkline: &Spread, baseline: &BTreeMap<String, Spread>| {
+            rows.push(row(what.to_owned(), trunkline));
+            for (strategy, baseline) in baseline {
+                let over = [ratio(trunkline.median, baseline.median), ratio(trunkline.best, baseline.best)];
+                let line = row(format!("  baseline: {strategy}"), baseline).into_iter().chain(over.map(times));
                 rows.push(line.collect());
             }
         };
-        add("create all", &self.create_all, &self.floor.create);
-        add("create all, with IPv6 sysctls and alias", &self.create_all, &self.floor.create_declared);
-        add("remove all", &self.remove_all, &self.floor.remove);
+        add("create all", &self.create_all, &self.baseline.create);
+        add("create all, with IPv6 sysctls and alias", &self.create_all, &self.baseline.create_declared);
+        add("remove all", &self.remove_all, &self.baseline.remove);
         rows
     }
 
@@ -192,28 +202,32 @@ impl Report {
         rows
     }
 
-    fn one(&self) -> Vec<Vec<String>> {
-        let alone = &self.alone;
+    fn sequential_rows(&self) -> Vec<Vec<String>> {
+        let sequential = &self.sequential;
         let sum = |name: &str, commit: &Quantiles, over| {
-            vec![name.to_owned(), ms(alone.floor_attach.p50 + commit.p50), format!("one attach: {}", times(over))]
+            vec![
+                name.to_owned(),
+                ms(sequential.baseline_attach.p50 + commit.p50),
+                format!("one attach: {}", times(over)),
+            ]
         };
         vec![
             cells(&["ms, sequential, interleaved", "p50", "p95", "p99", "max"]),
-            quantiles("one attach", &alone.attach),
-            quantiles("one detach", &alone.detach),
-            quantiles("baseline: one attach", &alone.floor_attach),
-            quantiles("baseline: one DELLINK", &alone.floor_detach),
-            quantiles("durable commit (raw redb)", &alone.redb_commit),
-            quantiles("durable commit (store)", &alone.store_commit),
-            quantiles("durable write (fdatasync)", &alone.fdatasync),
-            sum("baseline + redb commit", &alone.redb_commit, self.attach_redb_ratio),
-            sum("baseline + store commit", &alone.store_commit, self.attach_ratio),
+            quantiles("one attach", &sequential.attach),
+            quantiles("one detach", &sequential.detach),
+            quantiles("baseline: one attach", &sequential.baseline_attach),
+            quantiles("baseline: one DELLINK", &sequential.baseline_detach),
+            quantiles("durable commit (raw redb)", &sequential.redb_commit),
+            quantiles("durable commit (store)", &sequential.store_commit),
+            quantiles("durable write (fdatasync)", &sequential.fdatasync),
+            sum("baseline + redb commit", &sequential.redb_commit, self.attach_redb_ratio),
+            sum("baseline + store commit", &sequential.store_commit, self.attach_ratio),
         ]
     }
 }
 
-fn cells(words: &[&str]) -> Vec<String> {
-    words.iter().map(|w| (*w).to_owned()).collect()
+fn cells(labels: &[&str]) -> Vec<String> {
+    labels.iter().map(|w| (*w).to_owned()).collect()
 }
 
 fn quantiles(name: &str, q: &Quantiles) -> Vec<String> {
@@ -224,7 +238,7 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-/// The type of the file system that a directory is on: the mount with the longest path above it.
+/// Returns the file system type of `directory`, from the longest matching mount point.
 fn file_system(directory: &Path) -> String {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_path_buf());
     let mounts = read("/proc/self/mounts");

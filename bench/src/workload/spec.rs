@@ -1,4 +1,4 @@
-//! What is made: the talk's workload as written, and its form on macvlan alone.
+//! Defines the full workload and its macvlan-only variant.
 
 use crate::Error;
 use model::NetworkSpec;
@@ -6,40 +6,39 @@ use model::request::EndpointSpec;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The talk's workload: `workload.json` beside the sources.
-const TALK: &str = include_str!("../../workload.json");
+/// The definition of the full workload.
+const FULL_WORKLOAD: &str = include_str!("../../workload.json");
 
-/// The macvlan form: networks, each on a parent of its own, and sandboxes.
-const PLAIN: (usize, usize) = (50, 125);
+/// The numbers of networks and sandboxes in the macvlan-only workload.
+const MACVLAN_ONLY_SIZE: (usize, usize) = (50, 125);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
-    #[allow(dead_code, reason = "for people who read the file")]
+    #[allow(dead_code, reason = "documents the JSON file")]
     about: String,
     manual_links: Vec<ManualLink>,
     networks: Vec<NetworkEntry>,
     containers: Vec<Container>,
 }
 
-/// A VLAN sub-interface that is there before, made by hand, and must be there afterwards.
+/// A manually created VLAN subinterface that must survive the run.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ManualLink {
-    #[allow(dead_code, reason = "for people who read the file")]
+    #[allow(dead_code, reason = "documents the JSON file")]
     group: String,
-    /// The link below.
+    /// The underlying interface.
     pub(crate) link: String,
-    /// Its name.
     pub(crate) name: String,
-    /// Its VLAN identifier.
+    /// The VLAN ID.
     pub(crate) vlan: u16,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NetworkEntry {
-    #[allow(dead_code, reason = "for people who read the file")]
+    #[allow(dead_code, reason = "documents the JSON file")]
     group: String,
     driver: String,
     subnets: Vec<String>,
@@ -54,7 +53,7 @@ struct NetworkEntry {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Container {
-    #[allow(dead_code, reason = "for people who read the file")]
+    #[allow(dead_code, reason = "documents the JSON file")]
     group: String,
     net: String,
     #[serde(default)]
@@ -63,34 +62,34 @@ struct Container {
     ip6: Option<String>,
 }
 
-/// Everything that a run makes.
+/// The interfaces, networks and endpoints that a run creates.
 #[derive(Debug, Clone)]
 pub(crate) struct Workload {
-    /// Veth pairs to be there before.
-    pub(crate) given: Vec<String>,
-    /// VLANs to be there before.
+    /// The names of the veth parents to create before the run.
+    pub(crate) preexisting: Vec<String>,
+    /// The VLAN subinterfaces to create before the run.
     pub(crate) manual: Vec<ManualLink>,
-    /// The networks.
     pub(crate) networks: Vec<NetworkSpec>,
-    /// The endpoints, one a sandbox.
+    /// The endpoints, one per sandbox.
     pub(crate) endpoints: Vec<EndpointSpec>,
 }
 
 impl Workload {
-    /// The talk's.
-    pub(crate) fn talk() -> Result<Self, Error> {
-        let file: File = serde_json::from_str(TALK).map_err(|e| Error::Wrong(format!("workload.json: {e}")))?;
+    /// Loads the full workload from `workload.json`.
+    pub(crate) fn full() -> Result<Self, Error> {
+        let file: File =
+            serde_json::from_str(FULL_WORKLOAD).map_err(|e| Error::Other(format!("workload.json: {e}")))?;
         Ok(Self {
-            given: vec!["eth0".into()],
+            preexisting: vec!["eth0".into()],
             manual: file.manual_links,
             networks: file.networks.into_iter().map(network).collect(),
             endpoints: file.containers.into_iter().map(endpoint).collect(),
         })
     }
 
-    /// Macvlan networks on veth parents, a /24 each: runs on kernels without VLANs.
-    pub(crate) fn plain() -> Self {
-        let (networks, sandboxes) = PLAIN;
+    /// Builds a workload for kernels without VLAN support: macvlan networks with one veth parent and one /24 each.
+    pub(crate) fn macvlan_only() -> Self {
+        let (networks, sandboxes) = MACVLAN_ONLY_SIZE;
         let network = |n: usize| NetworkSpec {
             name: format!("net{n}"),
             driver: "macvlan".into(),
@@ -101,7 +100,7 @@ impl Workload {
         };
         let endpoint = |n: usize| EndpointSpec { network: format!("net{}", n % networks), ..EndpointSpec::default() };
         Self {
-            given: (0..networks).map(|n| format!("pv{n}")).collect(),
+            preexisting: (0..networks).map(|n| format!("pv{n}")).collect(),
             manual: Vec::new(),
             networks: (0..networks).map(network).collect(),
             endpoints: (0..sandboxes).map(endpoint).collect(),
@@ -139,23 +138,26 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn the_talk_has_54_networks_and_123_containers() {
-        let talk = Workload::talk().unwrap();
-        assert_eq!((talk.networks.len(), talk.endpoints.len(), talk.manual.len()), (54, 123, 5));
-        assert!(talk.manual.iter().any(|l| l.name == "foo.19" && l.vlan == 19 && l.link == "eth0"));
-        let names: BTreeSet<_> = talk.networks.iter().map(|n| &n.name).collect();
+    fn full_workload_has_54_networks_and_123_containers() {
+        let full = Workload::full().unwrap();
+        assert_eq!((full.networks.len(), full.endpoints.len(), full.manual.len()), (54, 123, 5));
+        assert!(full.manual.iter().any(|l| l.name == "foo.19" && l.vlan == 19 && l.link == "eth0"));
+        let names: BTreeSet<_> = full.networks.iter().map(|n| &n.name).collect();
         assert_eq!(names.len(), 54);
-        assert!(talk.endpoints.iter().all(|e| names.contains(&e.network)));
-        for spec in &talk.networks {
+        assert!(full.endpoints.iter().all(|e| names.contains(&e.network)));
+        for spec in &full.networks {
             spec.resolve().unwrap();
         }
     }
 
     #[test]
-    fn the_plain_form_has_50_networks_and_125_sandboxes() {
-        let plain = Workload::plain();
-        assert_eq!((plain.networks.len(), plain.endpoints.len(), plain.given.len()), (50, 125, 50));
-        for spec in &plain.networks {
+    fn macvlan_workload_has_50_networks_and_125_sandboxes() {
+        let macvlan_only = Workload::macvlan_only();
+        assert_eq!(
+            (macvlan_only.networks.len(), macvlan_only.endpoints.len(), macvlan_only.preexisting.len()),
+            (50, 125, 50)
+        );
+        for spec in &macvlan_only.networks {
             spec.resolve().unwrap();
         }
     }

@@ -1,4 +1,4 @@
-//! An exchange with the DHCP servers of a LAN, from the first question to the outcome.
+//! The DHCPv4 client state machine.
 
 use crate::offer::{Reply, ReplyKind, Unusable};
 use crate::request::{discover, request};
@@ -7,98 +7,99 @@ use model::{Lease, LeaseClient, Timestamp};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-/// How long the first answer is waited for; each wait is twice the one before. RFC 2131 section 4.1 has four seconds
-/// for the first: nobody waits that long for a container.
-const FIRST: Duration = Duration::from_secs(1);
-/// How often an offer is asked for before the others' count again.
-const TRIES: u32 = 3;
-/// The pause before a new start after a refusal.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The first retransmission timeout, which doubles on each retry.
+///
+/// RFC 2131 section 4.1 suggests four seconds, which is too long for container startup.
+const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of DHCPREQUESTs to send for an offer before restarting discovery.
+const MAX_REQUEST_ATTEMPTS: u32 = 3;
+/// The delay before restarting discovery after a DHCPNAK.
+const NAK_BACKOFF: Duration = Duration::from_millis(500);
 
-/// What is wanted of the servers.
+/// The purpose of a DHCPv4 exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
-    /// To know what they would give. Nothing is leased.
+    /// Get an offer without leasing the address.
     Look,
-    /// An address, and this one if it is free.
+    /// Obtain a lease, preferably for the given address.
     Obtain(Option<Ipv4Addr>),
-    /// More time for this address (RFC 2131 section 3.2).
+    /// Extend the lease on the given address (RFC 2131 section 3.2).
     Extend(Ipv4Addr),
 }
 
-/// A client's exchange with DHCP servers, of IPv4 or IPv6. All times count from its start.
+/// A DHCPv4 or DHCPv6 client state machine. All times are relative to the start of the exchange.
 pub trait Conversation {
-    /// How it may end.
+    /// The result of a completed exchange.
     type Outcome;
 
-    /// What to do at this time.
+    /// Advances the state machine to `now` and returns the caller's next action.
     fn turn(&mut self, now: Duration) -> Turn<Self::Outcome>;
 
-    /// Takes a frame that somebody on the LAN has sent. Most are none of its business.
+    /// Handles a received Ethernet frame. Frames that do not belong to this exchange are ignored.
     fn hear(&mut self, now: Duration, frame: &[u8]);
 }
 
-/// What to do now.
+/// The next action for the caller that drives an exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn<O = Outcome> {
-    /// Send this frame, and ask again.
+    /// Send this frame, then poll again.
     Send(Vec<u8>),
-    /// Wait for frames until then.
+    /// Receive frames until this time, measured from the start of the exchange.
     Wait(Duration),
-    /// It is over.
+    /// The exchange is complete.
     Done(O),
 }
 
-/// How an exchange ended.
+/// The result of a DHCPv4 exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// With a lease; with [`Goal::Look`] it is only an offer.
+    /// A lease was granted or, with [`Goal::Look`], offered.
     Lease(Lease),
-    /// The server that the address is from, or the only one that answered, says that it is no longer the client's.
+    /// A server sent a DHCPNAK, and no server granted a lease before the timeout.
     Refused {
-        /// The server.
+        /// The server that sent the DHCPNAK.
         server: Ipv4Addr,
-        /// Its words.
+        /// The server's error message.
         reason: Option<String>,
     },
-    /// Nobody gave an address in time. Why not, if somebody offered one.
+    /// No usable lease arrived before the timeout. Contains the reason if an offer was rejected.
     Unanswered(Option<Unusable>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
-    /// Looking for offers (SELECTING).
+    /// Waiting for offers (SELECTING).
     Discovering,
-    /// Asking for an address: one that was offered by this server (REQUESTING), or an earlier one (REBOOTING).
+    /// Requesting an offered address from the given server (REQUESTING), or a previous one from any server (REBOOTING).
     Requesting(Ipv4Addr, Option<Ipv4Addr>),
-    Ended(Outcome),
+    Done(Outcome),
 }
 
-/// An exchange.
+/// The client state of one DHCPv4 exchange.
 #[derive(Debug, Clone)]
 pub struct Exchange {
     client: LeaseClient,
     goal: Goal,
     xid: u32,
-    began: Timestamp,
-    patience: Duration,
+    started_at: Timestamp,
+    timeout: Duration,
     within: Option<Ipv4Net>,
-    /// Whether an address outside that subnet is taken where nobody offers one in it.
-    may_move: bool,
-    /// The latest offer of such an address.
-    elsewhere: Option<Lease>,
+    /// Whether to accept an address outside `within` if no server offers one inside it.
+    allow_fallback: bool,
+    /// The latest offer outside `within`.
+    fallback_offer: Option<Lease>,
     phase: Phase,
-    /// How often the question was asked, when last, and when it is to be asked next.
-    asked: u32,
-    asked_at: Duration,
-    next: Duration,
-    refused: Option<(Ipv4Addr, Option<String>)>,
+    /// The number of times that the current message has been sent.
+    attempts: u32,
+    last_sent: Duration,
+    next_send: Duration,
+    last_nak: Option<(Ipv4Addr, Option<String>)>,
     unusable: Option<Unusable>,
 }
 
 impl Exchange {
-    /// Begins one. `xid` is random: it tells its answers from others', and spreads the questions of many clients.
-    pub fn new(client: LeaseClient, goal: Goal, xid: u32, began: Timestamp, patience: Duration) -> Self {
+    /// Starts an exchange. `xid` must be random because it sets both the transaction ID and the retransmission jitter.
+    pub fn new(client: LeaseClient, goal: Goal, xid: u32, started_at: Timestamp, timeout: Duration) -> Self {
         let phase = match goal {
             Goal::Extend(address) => Phase::Requesting(address, None),
             Goal::Look | Goal::Obtain(_) => Phase::Discovering,
@@ -107,57 +108,58 @@ impl Exchange {
             client,
             goal,
             xid,
-            began,
-            patience,
+            started_at,
+            timeout,
             within: None,
-            may_move: false,
-            elsewhere: None,
+            allow_fallback: false,
+            fallback_offer: None,
             phase,
-            asked: 0,
-            asked_at: Duration::ZERO,
-            next: Duration::ZERO,
-            refused: None,
+            attempts: 0,
+            last_sent: Duration::ZERO,
+            next_send: Duration::ZERO,
+            last_nak: None,
             unusable: None,
         }
     }
 
-    /// Has it take no address outside a subnet.
+    /// Rejects addresses outside `subnet`.
     #[must_use]
     pub fn within(mut self, subnet: Option<Ipv4Net>) -> Self {
         self.within = subnet;
         self
     }
 
-    /// Has it take an address outside a subnet only if nobody has offered one in it after half of the time: the LAN was
-    /// renumbered. Before that, the offer may be of a server that does not belong there.
+    /// Prefers addresses in `subnet`, but accepts others if none is offered within half of the timeout.
+    ///
+    /// The fallback handles a renumbered LAN. The delay keeps a rogue server from winning by responding first.
     #[must_use]
     pub fn preferring(self, subnet: Option<Ipv4Net>) -> Self {
-        Self { may_move: true, ..self.within(subnet) }
+        Self { allow_fallback: true, ..self.within(subnet) }
     }
 
-    fn ask(&mut self, phase: Phase, at: Duration) {
-        (self.phase, self.asked, self.next) = (phase, 0, at);
+    fn enter_phase(&mut self, phase: Phase, at: Duration) {
+        (self.phase, self.attempts, self.next_send) = (phase, 0, at);
     }
 
-    /// The lease of an answer, from when its question was asked.
-    fn usable(&mut self, reply: Reply) -> Option<Lease> {
-        let asked_at = u64::try_from(self.asked_at.as_millis()).unwrap_or_default();
-        let since = Timestamp(self.began.0.saturating_add(asked_at));
+    /// Converts a reply to a lease that starts when the request was sent. Records the reason if the reply is unusable.
+    fn validate(&mut self, reply: Reply) -> Option<Lease> {
+        let last_sent = u64::try_from(self.last_sent.as_millis()).unwrap_or_default();
+        let since = Timestamp(self.started_at.0.saturating_add(last_sent));
         let outside = self.within.is_some_and(|subnet| !subnet.contains(&reply.address));
-        if outside && self.may_move && reply.kind == ReplyKind::Offer {
-            self.elsewhere = reply.clone().lease(&self.client, since, None).ok();
+        if outside && self.allow_fallback && reply.kind == ReplyKind::Offer {
+            self.fallback_offer = reply.clone().lease(&self.client, since, None).ok();
         }
         reply.lease(&self.client, since, self.within).map_err(|unusable| self.unusable = Some(unusable)).ok()
     }
 
-    /// The subnet that the servers have now, if nobody offers an address in the one of before.
-    fn move_on(&mut self, now: Duration) {
-        if self.phase != Phase::Discovering || now < self.patience / 2 {
+    /// Requests the fallback offer once half of the timeout has passed without an offer in the preferred subnet.
+    fn try_fallback(&mut self, now: Duration) {
+        if self.phase != Phase::Discovering || now < self.timeout / 2 {
             return;
         }
-        if let Some(offer) = self.elsewhere.take() {
+        if let Some(offer) = self.fallback_offer.take() {
             self.within = None;
-            self.ask(Phase::Requesting(offer.address.addr(), Some(offer.server)), now);
+            self.enter_phase(Phase::Requesting(offer.address.addr(), Some(offer.server)), now);
         }
     }
 }
@@ -166,34 +168,37 @@ impl Conversation for Exchange {
     type Outcome = Outcome;
 
     fn turn(&mut self, now: Duration) -> Turn {
-        if !matches!(self.phase, Phase::Ended(_)) && now >= self.patience {
-            self.phase = Phase::Ended(match self.refused.take() {
+        if !matches!(self.phase, Phase::Done(_)) && now >= self.timeout {
+            self.phase = Phase::Done(match self.last_nak.take() {
                 Some((server, reason)) => Outcome::Refused { server, reason },
                 None => Outcome::Unanswered(self.unusable.take()),
             });
         }
-        if matches!(self.phase, Phase::Requesting(_, Some(_))) && now >= self.next && self.asked >= TRIES {
-            // The server that made the offer is gone: others may be there.
-            self.ask(Phase::Discovering, now);
+        if matches!(self.phase, Phase::Requesting(_, Some(_)))
+            && now >= self.next_send
+            && self.attempts >= MAX_REQUEST_ATTEMPTS
+        {
+            // The server stopped responding, so restart discovery to find another.
+            self.enter_phase(Phase::Discovering, now);
         }
-        self.move_on(now);
-        if let Phase::Ended(outcome) = &self.phase {
+        self.try_fallback(now);
+        if let Phase::Done(outcome) = &self.phase {
             return Turn::Done(outcome.clone());
         }
-        if now < self.next {
-            let half = self.elsewhere.as_ref().map(|_| self.patience / 2).filter(|half| now < *half);
-            return Turn::Wait(self.next.min(half.unwrap_or(self.patience)));
+        if now < self.next_send {
+            let half = self.fallback_offer.as_ref().map(|_| self.timeout / 2).filter(|half| now < *half);
+            return Turn::Wait(self.next_send.min(half.unwrap_or(self.timeout)));
         }
-        // Up to a quarter of a second more: many containers may have started at once.
-        let spread = Duration::from_millis(u64::from(self.xid % 256));
-        self.next = now + FIRST * 2_u32.pow(self.asked.min(6)) + spread;
-        (self.asked, self.asked_at) = (self.asked + 1, now);
+        // Add up to 255 ms of jitter because many containers may start at the same time.
+        let jitter = Duration::from_millis(u64::from(self.xid % 256));
+        self.next_send = now + INITIAL_RETRY_TIMEOUT * 2_u32.pow(self.attempts.min(6)) + jitter;
+        (self.attempts, self.last_sent) = (self.attempts + 1, now);
         let seconds = u16::try_from(now.as_secs()).unwrap_or(u16::MAX);
         Turn::Send(match &self.phase {
             Phase::Requesting(address, server) => request(&self.client, self.xid, seconds, *address, *server),
-            Phase::Discovering | Phase::Ended(_) => {
-                let wanted = if let Goal::Obtain(wanted) = self.goal { wanted } else { None };
-                discover(&self.client, self.xid, seconds, wanted)
+            Phase::Discovering | Phase::Done(_) => {
+                let preferred = if let Goal::Obtain(preferred) = self.goal { preferred } else { None };
+                discover(&self.client, self.xid, seconds, preferred)
             }
         })
     }
@@ -202,30 +207,30 @@ impl Conversation for Exchange {
         let Some(reply) = Reply::read(frame).filter(|r| r.xid == self.xid && r.mac == self.client.mac) else { return };
         if reply.kind == ReplyKind::Offer && self.within.is_some_and(|subnet| subnet.contains(&reply.address)) {
             // The subnet is still served, so the LAN was not renumbered, even if this offer is never confirmed.
-            (self.may_move, self.elsewhere) = (false, None);
+            (self.allow_fallback, self.fallback_offer) = (false, None);
         }
         match (&self.phase, reply.kind) {
             (Phase::Discovering, ReplyKind::Offer) => {
-                let Some(offer) = self.usable(reply) else { return };
+                let Some(offer) = self.validate(reply) else { return };
                 match self.goal {
-                    Goal::Look => self.phase = Phase::Ended(Outcome::Lease(offer)),
-                    _ => self.ask(Phase::Requesting(offer.address.addr(), Some(offer.server)), now),
+                    Goal::Look => self.phase = Phase::Done(Outcome::Lease(offer)),
+                    _ => self.enter_phase(Phase::Requesting(offer.address.addr(), Some(offer.server)), now),
                 }
             }
             (Phase::Requesting(address, server), ReplyKind::Ack)
                 if reply.address == *address && (server.is_none() || reply.server == *server) =>
             {
-                if let Some(lease) = self.usable(reply) {
-                    self.phase = Phase::Ended(Outcome::Lease(lease));
+                if let Some(lease) = self.validate(reply) {
+                    self.phase = Phase::Done(Outcome::Lease(lease));
                 }
             }
             (Phase::Requesting(_, Some(server)), ReplyKind::Nak) if reply.server == Some(*server) => {
-                self.refused = Some((*server, reply.reason));
-                self.ask(Phase::Discovering, now + PAUSE);
+                self.last_nak = Some((*server, reply.reason));
+                self.enter_phase(Phase::Discovering, now + NAK_BACKOFF);
             }
-            // Another server than the one that gave the address may not know of it: that one has time to speak up.
+            // The NAK may come from a server that did not issue the lease, so keep waiting for an ACK.
             (Phase::Requesting(_, None), ReplyKind::Nak) => {
-                self.refused = Some((reply.server.unwrap_or(Ipv4Addr::UNSPECIFIED), reply.reason));
+                self.last_nak = Some((reply.server.unwrap_or(Ipv4Addr::UNSPECIFIED), reply.reason));
             }
             _ => {}
         }

@@ -1,6 +1,6 @@
-//! A DHCP server in memory, for tests of what uses this client. Frames go in, and frames come out.
+//! An in-memory DHCPv4 server for tests.
 
-use crate::{CLIENT, SERVER};
+use crate::{CLIENT_PORT, SERVER_PORT};
 use dhcproto::Encodable;
 pub use dhcproto::v4::MessageType;
 use dhcproto::v4::borrowed::Message;
@@ -10,29 +10,29 @@ use model::MacAddr;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-/// The server of a subnet.
+/// An in-memory DHCPv4 server for one subnet.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// Its own address with its subnet's prefix length.
+    /// The server's address and prefix length.
     pub address: Ipv4Net,
-    /// What it gives out, in this order.
+    /// Addresses to lease, in allocation order.
     pub pool: Vec<Ipv4Addr>,
-    /// Its leases by client identifier.
+    /// Active leases, keyed by client identifier.
     pub leases: BTreeMap<Vec<u8>, Ipv4Addr>,
-    /// Addresses that somebody else was found to have.
+    /// Addresses that clients have declined.
     pub declined: Vec<Ipv4Addr>,
-    /// Options besides those of the lease itself; they win over these.
+    /// Additional options to include in replies.
     pub options: Vec<DhcpOption>,
     /// How long a lease lasts, in seconds.
     pub seconds: u32,
-    /// Whether it says nothing.
+    /// Whether to drop requests without replying.
     pub silent: bool,
-    /// The kinds of message that it heard.
+    /// The types of all received messages, in order.
     pub heard: Vec<MessageType>,
 }
 
 impl Server {
-    /// A server that is its subnet's router, too.
+    /// Creates a server that advertises itself as the router.
     pub fn new(address: Ipv4Net, pool: impl IntoIterator<Item = Ipv4Addr>) -> Self {
         Self {
             address,
@@ -46,9 +46,9 @@ impl Server {
         }
     }
 
-    /// Its answer to a frame, if it has one.
+    /// Handles a client frame and returns the reply frame, if any.
     pub fn answer(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
-        let message = Message::new(packet::udp_payload(frame, SERVER)?).ok()?;
+        let message = Message::new(packet::udp_payload(frame, SERVER_PORT)?).ok()?;
         let options: BTreeMap<OptionCode, DhcpOption> =
             message.opts().filter_map(|option| Some((option.code(), option.into_option().ok()?))).collect();
         let Some(DhcpOption::MessageType(kind)) = options.get(&OptionCode::MessageType) else { return None };
@@ -56,7 +56,7 @@ impl Server {
         let Some(DhcpOption::ClientIdentifier(client)) = options.get(&OptionCode::ClientIdentifier) else {
             return None;
         };
-        let asked = match options.get(&OptionCode::RequestedIpAddress) {
+        let requested = match options.get(&OptionCode::RequestedIpAddress) {
             Some(DhcpOption::RequestedIpAddress(address)) => Some(*address),
             _ => None,
         };
@@ -68,14 +68,14 @@ impl Server {
             return None;
         }
         let (kind, address) = match kind {
-            MessageType::Discover => (MessageType::Offer, self.choose(client, asked)?),
+            MessageType::Discover => (MessageType::Offer, self.choose(client, requested)?),
             MessageType::Request => {
-                let theirs = self
+                let assigned = self
                     .leases
                     .get(client)
                     .copied()
-                    .or_else(|| self.choose(client, asked).filter(|_| chosen.is_some()));
-                match theirs.filter(|address| asked == Some(*address)) {
+                    .or_else(|| self.choose(client, requested).filter(|_| chosen.is_some()));
+                match assigned.filter(|address| requested == Some(*address)) {
                     Some(address) => {
                         self.leases.insert(client.clone(), address);
                         (MessageType::Ack, address)
@@ -89,7 +89,7 @@ impl Server {
             }
             MessageType::Decline => {
                 self.leases.remove(client);
-                self.declined.extend(asked);
+                self.declined.extend(requested);
                 return None;
             }
             _ => return None,
@@ -97,15 +97,15 @@ impl Server {
         Some(self.reply(&message, kind, address))
     }
 
-    /// The client's address, or the one that it asks for if that is free, or the next.
-    fn choose(&self, client: &[u8], asked: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
+    /// Selects the client's current address, then its requested address if free, then the first free address.
+    fn choose(&self, client: &[u8], requested: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
         let free = |a: &Ipv4Addr| !self.declined.contains(a) && !self.leases.values().any(|leased| leased == a);
         let known = self.leases.get(client).copied();
-        let asked = asked.filter(|address| self.pool.contains(address) && free(address));
-        known.or(asked).or_else(|| self.pool.iter().copied().find(free))
+        let requested = requested.filter(|address| self.pool.contains(address) && free(address));
+        known.or(requested).or_else(|| self.pool.iter().copied().find(free))
     }
 
-    fn reply(&self, question: &Message<'_>, kind: MessageType, address: Ipv4Addr) -> Vec<u8> {
+    fn reply(&self, request: &Message<'_>, kind: MessageType, address: Ipv4Addr) -> Vec<u8> {
         let mut options = self.options.clone();
         if kind != MessageType::Nak {
             options
@@ -114,14 +114,14 @@ impl Server {
         options.extend([DhcpOption::MessageType(kind), DhcpOption::ServerIdentifier(self.address.addr())]);
         let options: DhcpOptions = options.into_iter().collect();
         let mut message = vec![2, 1, 6, 0];
-        message.extend(question.xid().to_be_bytes());
+        message.extend(request.xid().to_be_bytes());
         message.extend([0, 0, 0x80, 0, 0, 0, 0, 0]);
         message.extend(address.octets());
         message.extend([0; 8]);
-        message.extend(question.chaddr());
+        message.extend(request.chaddr());
         message.resize(236, 0);
         message.extend(dhcproto::v4::MAGIC);
         message.extend(options.to_vec().unwrap_or_default());
-        packet::udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), self.address.addr(), [SERVER, CLIENT], &message)
+        packet::udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), self.address.addr(), [SERVER_PORT, CLIENT_PORT], &message)
     }
 }

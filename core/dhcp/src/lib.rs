@@ -1,15 +1,16 @@
-//! A DHCPv4 client as a value (RFC 2131): frames and the time go in, frames and the outcome come out.
+//! Sans-I/O clients for DHCPv4 (RFC 2131) and [DHCPv6](v6). The caller supplies frames and the current time.
 //!
-//! It asks on behalf of an endpoint that has no link yet, or whose link is its container's own. So every question is a
-//! broadcast from the endpoint's MAC address, and asks for a broadcast in answer, which reaches whoever listens on the
-//! LAN. A lease is extended in the same way, by the question of a client that has restarted (INIT-REBOOT): a server
-//! answers a renewal proper to the address itself (RFC 2131 section 4.1), where the container would hear it, and not
-//! we.
+//! The DHCPv4 client acts for an endpoint whose interface does not exist yet or belongs to a container. It therefore
+//! broadcasts from the endpoint's MAC address and requests broadcast replies.
+//!
+//! Leases are extended with INIT-REBOOT requests. The reply to a normal renewal is unicast to the leased address (RFC
+//! 2131 section 4.1), so it would reach the container instead of the daemon.
 
 #![forbid(unsafe_code)]
 
 mod client;
 mod exchange;
+#[cfg(feature = "fake")]
 pub mod fake;
 mod offer;
 mod request;
@@ -21,6 +22,6 @@ pub use offer::{Reply, ReplyKind, Unusable, is_host};
 pub use request::{decline, release};
 
 /// The port that clients listen on.
-const CLIENT: u16 = 68;
+const CLIENT_PORT: u16 = 68;
 /// The port that servers and relays listen on.
-const SERVER: u16 = 67;
+const SERVER_PORT: u16 = 67;

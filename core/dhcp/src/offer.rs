@@ -1,6 +1,6 @@
-//! What a server says, and whether an endpoint can live on it.
+//! Parsing and validation of DHCPv4 server replies.
 
-use crate::CLIENT;
+use crate::CLIENT_PORT;
 use dhcproto::v4::borrowed::Message;
 use dhcproto::v4::{DhcpOption, MessageType, OptionCode};
 use ipnet::Ipv4Net;
@@ -10,87 +10,87 @@ use std::net::Ipv4Addr;
 /// The prefix length of the largest private range, 10.0.0.0/8.
 const MIN_PREFIX_LENGTH: u8 = 8;
 
-/// The kinds of answer.
+/// The message type of a server reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyKind {
-    /// An address that may be asked for.
+    /// DHCPOFFER: the server offers an address.
     Offer,
-    /// The address is leased.
+    /// DHCPACK: the server grants the lease.
     Ack,
-    /// It is not.
+    /// DHCPNAK: the server rejects the request.
     Nak,
 }
 
-/// An answer as it was read; whatever is not in it, or is not as it should be, is missing.
+/// A parsed server reply. Missing or malformed options are `None` or empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// What it says.
+    /// The message type (option 53).
     pub kind: ReplyKind,
-    /// Which question it answers.
+    /// The transaction ID.
     pub xid: u32,
-    /// Whom it is for.
+    /// The client's hardware address (`chaddr`).
     pub mac: MacAddr,
-    /// The address.
+    /// The offered address (`yiaddr`).
     pub address: Ipv4Addr,
-    /// Who says so.
+    /// The server identifier (option 54).
     pub server: Option<Ipv4Addr>,
-    /// The subnet's mask.
+    /// The subnet mask (option 1).
     pub mask: Option<Ipv4Addr>,
-    /// The lease's time in seconds.
+    /// The lease duration in seconds (option 51).
     pub seconds: Option<u32>,
-    /// When it is to be renewed, likewise.
+    /// The renewal time T1 in seconds (option 58).
     pub renew_after: Option<u32>,
-    /// The first router.
+    /// The first router (option 3).
     pub router: Option<Ipv4Addr>,
-    /// Routes in place of it.
+    /// Classless static routes (option 121), which override `router`.
     pub routes: Vec<LeaseRoute>,
-    /// The MTU.
+    /// The interface MTU in bytes (option 26).
     pub mtu: Option<u16>,
-    /// Name servers.
+    /// DNS servers (option 6).
     pub dns: Vec<Ipv4Addr>,
-    /// Domains in which names are looked for.
+    /// DNS search domains (option 119, falling back to option 15).
     pub search: Vec<String>,
-    /// Why not, in the server's words.
+    /// The server's error message (option 56).
     pub reason: Option<String>,
 }
 
-/// Why an address that a server gives is not taken.
+/// The reason that an offered lease was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// RFC 2131 section 4.3.1 demands these.
+    /// A required option is missing or invalid (see RFC 2131 section 4.3.1).
     #[error("DHCP server {server} offered {address} without a {missing}")]
     Missing {
-        /// The server, or 0.0.0.0.
+        /// The server's address, or 0.0.0.0 if unknown.
         server: Ipv4Addr,
-        /// The address.
+        /// The offered address.
         address: Ipv4Addr,
-        /// What it does not say.
+        /// The name of the missing option.
         missing: &'static str,
     },
-    /// No station can have such an address.
+    /// The offered address is not a valid host address.
     #[error("DHCP server {server} offered {address}, which is not a valid host address in a /{length}")]
     NoHost {
-        /// The server.
+        /// The server's address.
         server: Ipv4Addr,
-        /// The address.
+        /// The offered address.
         address: Ipv4Addr,
-        /// The prefix length that it names.
+        /// The offered prefix length.
         length: u8,
     },
-    /// The network has another subnet.
+    /// The offered address is outside the network's subnet.
     #[error("DHCP server {server} offered {address}, which is outside the network's subnet {subnet}")]
     OtherSubnet {
-        /// The server.
+        /// The server's address.
         server: Ipv4Addr,
         /// The address with its prefix length.
         address: Ipv4Net,
-        /// The network's.
+        /// The network's subnet.
         subnet: Ipv4Net,
     },
     /// The router is the client itself, or has an address that no host can have.
     #[error("DHCP server {server} offered {address} with invalid router {router}")]
     InvalidRouter {
-        /// The server.
+        /// The server's address.
         server: Ipv4Addr,
         /// The offered address with its prefix length.
         address: Ipv4Net,
@@ -100,15 +100,15 @@ pub enum Unusable {
     /// The subnet is larger than any LAN.
     #[error("DHCP server {server} offered {address}, whose subnet is larger than a /{MIN_PREFIX_LENGTH}")]
     SubnetTooLarge {
-        /// The server.
+        /// The server's address.
         server: Ipv4Addr,
         /// The offered address with its prefix length.
         address: Ipv4Net,
     },
-    /// Nobody could reach the router.
+    /// The router is not reachable from the offered subnet.
     #[error("DHCP server {server} offered router {router}, which is outside the offered subnet {subnet}")]
     RouterOutside {
-        /// The server.
+        /// The server's address.
         server: Ipv4Addr,
         /// The router.
         router: Ipv4Addr,
@@ -118,10 +118,10 @@ pub enum Unusable {
 }
 
 impl Reply {
-    /// Reads a frame. None: it is no answer of a DHCP server.
+    /// Parses an Ethernet frame. Returns `None` if it is not a DHCPv4 server reply.
     pub fn read(frame: &[u8]) -> Option<Self> {
-        let message = Message::new(packet::udp_payload(frame, CLIENT)?).ok()?;
-        // The length first: the library believes it.
+        let message = Message::new(packet::udp_payload(frame, CLIENT_PORT)?).ok()?;
+        // Check `hlen` first because dhcproto's `chaddr` does not validate it.
         let mac = (u8::from(message.opcode()) == 2 && message.hlen() == 6).then(|| message.chaddr())?;
         let mut reply = Self {
             kind: ReplyKind::Offer,
@@ -140,8 +140,8 @@ impl Reply {
             reason: None,
         };
         let (mut kind, mut domain) = (None, None);
-        // Only what is asked for is decoded: the library does not expect a wrong length everywhere.
-        for option in message.opts().filter(|option| is_wanted(option.code())) {
+        // Decode only the options that are needed, because dhcproto does not validate the length of every option.
+        for option in message.opts().filter(|option| is_supported(option.code())) {
             match option.into_option() {
                 Ok(DhcpOption::MessageType(MessageType::Offer)) => kind = Some(ReplyKind::Offer),
                 Ok(DhcpOption::MessageType(MessageType::Ack)) => kind = Some(ReplyKind::Ack),
@@ -170,28 +170,29 @@ impl Reply {
         Some(reply)
     }
 
-    /// The lease that it gives. `within`: the subnet that the address must be in.
+    /// Validates the reply and converts it to a lease that starts at `since`.
     ///
     /// # Errors
-    /// An endpoint could not live on it.
+    /// Fails if a required option is missing, the address, subnet or router is invalid, or the address is outside
+    /// `within`.
     pub fn lease(mut self, client: &LeaseClient, since: Timestamp, within: Option<Ipv4Net>) -> Result<Lease, Unusable> {
         let (server, address) = (self.server.unwrap_or(Ipv4Addr::UNSPECIFIED), self.address);
         let missing = |missing| Unusable::Missing { server, address, missing };
         let mask = self.mask.ok_or_else(|| missing("subnet mask"))?;
         let length = ipnet::ipv4_mask_to_prefix(mask).map_err(|_| missing("subnet mask"))?;
         let seconds = self.seconds.filter(|seconds| *seconds > 0).ok_or_else(|| missing("lease time"))?;
-        let own = Ipv4Net::new(address, length).map_err(|_| missing("subnet mask"))?;
+        let offered = Ipv4Net::new(address, length).map_err(|_| missing("subnet mask"))?;
         if self.server.is_none() {
             return Err(missing("server identifier"));
         }
-        if !is_host(own) {
+        if !is_host(offered) {
             return Err(Unusable::NoHost { server, address, length });
         }
         if let Some(subnet) = within.filter(|subnet| !subnet.contains(&address)) {
-            return Err(Unusable::OtherSubnet { server, address: own, subnet });
+            return Err(Unusable::OtherSubnet { server, address: offered, subnet });
         }
         if length < MIN_PREFIX_LENGTH {
-            return Err(Unusable::SubnetTooLarge { server, address: own });
+            return Err(Unusable::SubnetTooLarge { server, address: offered });
         }
         // Some servers mark an on-link route by naming the client as its next hop.
         for route in &mut self.routes {
@@ -200,23 +201,23 @@ impl Reply {
         let gateway = self.router.filter(|_| self.routes.is_empty());
         let on_link = |router: &Ipv4Addr| {
             let by_link = |route: &LeaseRoute| route.gateway.is_none() && route.destination.contains(router);
-            // Where there is no room for a router, it is outside (RFC 3442 has an example).
-            own.contains(router) || own.prefix_len() >= 31 || self.routes.iter().any(by_link)
+            // A /31 or /32 may use a router outside the subnet. An on-link route also allows this (RFC 3442).
+            offered.contains(router) || offered.prefix_len() >= 31 || self.routes.iter().any(by_link)
         };
         let mut next_hops = self.routes.iter().filter_map(|route| route.gateway).chain(gateway);
         if let Some(router) = next_hops.clone().find(|router| !on_link(router)) {
-            return Err(Unusable::RouterOutside { server, router, subnet: own.trunc() });
+            return Err(Unusable::RouterOutside { server, router, subnet: offered.trunc() });
         }
         let is_router = |router: Ipv4Addr| {
-            let length = if own.contains(&router) { length } else { 32 };
+            let length = if offered.contains(&router) { length } else { 32 };
             router != address && Ipv4Net::new(router, length).is_ok_and(is_host)
         };
         if let Some(router) = next_hops.find(|router| !is_router(*router)) {
-            return Err(Unusable::InvalidRouter { server, address: own, router });
+            return Err(Unusable::InvalidRouter { server, address: offered, router });
         }
         Ok(Lease {
             client: client.clone(),
-            address: own,
+            address: offered,
             server,
             since,
             seconds,
@@ -230,7 +231,7 @@ impl Reply {
     }
 }
 
-fn is_wanted(code: OptionCode) -> bool {
+fn is_supported(code: OptionCode) -> bool {
     use OptionCode as O;
     matches!(
         code,
@@ -249,13 +250,13 @@ fn is_wanted(code: OptionCode) -> bool {
     )
 }
 
-/// RFC 3442: the next hop 0.0.0.0 is the link itself.
+/// Converts a classless static route. A next hop of 0.0.0.0 means on-link (RFC 3442).
 fn route((destination, gateway): (Ipv4Net, Ipv4Addr)) -> LeaseRoute {
     let gateway = Some(gateway).filter(|gateway| !gateway.is_unspecified());
     LeaseRoute { destination: destination.trunc(), gateway }
 }
 
-/// What may stand in a resolver's configuration.
+/// Returns whether `name` is a domain name that is safe to write to `resolv.conf`.
 fn is_domain(name: &str) -> bool {
     let label = |label: &str| (1..=63).contains(&label.len());
     let letters = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
@@ -264,8 +265,8 @@ fn is_domain(name: &str) -> bool {
 
 /// Returns whether a host can have this IP address in its subnet.
 pub fn is_host(address: Ipv4Net) -> bool {
-    let own = address.addr();
-    let outer = address.prefix_len() < 31 && (own == address.network() || own == address.broadcast());
-    // 0.0.0.0/8, and classes D and E (RFC 6890).
-    !(outer || own.is_loopback() || own.octets()[0] == 0 || own.octets()[0] >= 224)
+    let offered = address.addr();
+    let reserved = address.prefix_len() < 31 && (offered == address.network() || offered == address.broadcast());
+    // Also exclude 0.0.0.0/8, multicast and class E addresses (RFC 6890).
+    !(reserved || offered.is_loopback() || offered.octets()[0] == 0 || offered.octets()[0] >= 224)
 }

@@ -1,15 +1,15 @@
-//! What a client says.
+//! Encoding of DHCPv4 client messages.
 
-use crate::{CLIENT, SERVER};
+use crate::{CLIENT_PORT, SERVER_PORT};
 use dhcproto::Encodable;
 use dhcproto::v4::{DhcpOption, DhcpOptions, MessageType, OptionCode};
 use model::{Lease, LeaseClient};
 use std::net::Ipv4Addr;
 
-/// What is asked of servers.
-const WANTED: [OptionCode; 10] = [
+/// The parameter request list (option 55).
+const REQUESTED_OPTIONS: [OptionCode; 10] = [
     OptionCode::SubnetMask,
-    // Before the router: the order tells servers with little room what matters (RFC 3442).
+    // RFC 3442 requires this option to precede the Router option.
     OptionCode::ClasslessStaticRoute,
     OptionCode::Router,
     OptionCode::DomainNameServer,
@@ -21,20 +21,20 @@ const WANTED: [OptionCode; 10] = [
     OptionCode::ServerIdentifier,
 ];
 
-/// The least length of a message in bytes: relays and servers drop shorter ones (RFC 1542 section 2.1).
-const LEAST: usize = 300;
+/// The minimum message length in bytes. Relays and servers drop shorter messages (RFC 1542 section 2.1).
+const MIN_MESSAGE_LEN: usize = 300;
 
-/// The longest host name that DNS takes as one label.
-const LABEL: usize = 63;
+/// The maximum length of a DNS label, in bytes.
+const MAX_LABEL_LEN: usize = 63;
 
-/// Who has an offer, an address, or anything?
+/// Builds a DHCPDISCOVER frame, optionally with a preferred address.
 pub(crate) fn discover(client: &LeaseClient, xid: u32, seconds: u16, address: Option<Ipv4Addr>) -> Vec<u8> {
-    let mut options = asking(client, MessageType::Discover);
+    let mut options = common_options(client, MessageType::Discover);
     options.extend(address.map(DhcpOption::RequestedIpAddress));
     broadcast(client, xid, seconds, Ipv4Addr::UNSPECIFIED, options)
 }
 
-/// Asks for an address: one that a server has offered, or, without a server, one that the client had before.
+/// Builds a DHCPREQUEST frame for an offer from `server`, or for a previous lease if `server` is `None`.
 pub(crate) fn request(
     client: &LeaseClient,
     xid: u32,
@@ -42,72 +42,72 @@ pub(crate) fn request(
     address: Ipv4Addr,
     server: Option<Ipv4Addr>,
 ) -> Vec<u8> {
-    let mut options = asking(client, MessageType::Request);
+    let mut options = common_options(client, MessageType::Request);
     options.push(DhcpOption::RequestedIpAddress(address));
     options.extend(server.map(DhcpOption::ServerIdentifier));
     broadcast(client, xid, seconds, Ipv4Addr::UNSPECIFIED, options)
 }
 
-/// The frame that gives a lease back. Nobody answers it.
+/// Builds a DHCPRELEASE frame. Servers do not reply to it.
 pub fn release(lease: &Lease, xid: u32) -> Vec<u8> {
     let options = vec![
         DhcpOption::MessageType(MessageType::Release),
-        identifier(&lease.client),
+        client_id(&lease.client),
         DhcpOption::ServerIdentifier(lease.server),
     ];
     broadcast(&lease.client, xid, 0, lease.address.addr(), options)
 }
 
-/// The frame that tells the server that somebody else has the address. Nobody answers it.
+/// Builds a DHCPDECLINE frame, which reports that another device uses the address. Servers do not reply to it.
 pub fn decline(lease: &Lease, xid: u32) -> Vec<u8> {
     let options = vec![
         DhcpOption::MessageType(MessageType::Decline),
-        identifier(&lease.client),
+        client_id(&lease.client),
         DhcpOption::RequestedIpAddress(lease.address.addr()),
         DhcpOption::ServerIdentifier(lease.server),
     ];
     broadcast(&lease.client, xid, 0, Ipv4Addr::UNSPECIFIED, options)
 }
 
-/// Type 1, Ethernet (RFC 2132 section 9.14).
-fn identifier(client: &LeaseClient) -> DhcpOption {
+/// Builds the client identifier option with hardware type 1, Ethernet (RFC 2132 section 9.14).
+fn client_id(client: &LeaseClient) -> DhcpOption {
     DhcpOption::ClientIdentifier([&[1], &client.id.0[..]].concat())
 }
 
-fn asking(client: &LeaseClient, kind: MessageType) -> Vec<DhcpOption> {
+fn common_options(client: &LeaseClient, kind: MessageType) -> Vec<DhcpOption> {
     let mut options = vec![
         DhcpOption::MessageType(kind),
-        identifier(client),
+        client_id(client),
         DhcpOption::MaxMessageSize(1500),
-        DhcpOption::ParameterRequestList(WANTED.to_vec()),
+        DhcpOption::ParameterRequestList(REQUESTED_OPTIONS.to_vec()),
     ];
     options.extend(client.hostname.as_deref().map(label).filter(|name| !name.is_empty()).map(DhcpOption::Hostname));
     options
 }
 
-/// A name as DNS takes it: servers register it there.
+/// Converts a host name to a valid DNS label, because servers may register it in DNS.
 fn label(name: &str) -> String {
-    let fitting = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-    let label: String = name.chars().map(fitting).take(LABEL).collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+    let label: String = name.chars().map(sanitize).take(MAX_LABEL_LEN).collect();
     label.trim_matches('-').to_owned()
 }
 
-/// A message (RFC 2131 section 2) in its frame. `own`: the client's address, if it still has one.
-fn broadcast(client: &LeaseClient, xid: u32, seconds: u16, own: Ipv4Addr, options: Vec<DhcpOption>) -> Vec<u8> {
-    // A request, Ethernet, six bytes of address, no relay.
+/// Encodes a message (RFC 2131 section 2) as a broadcast frame. `source` is the client's address, or 0.0.0.0.
+fn broadcast(client: &LeaseClient, xid: u32, seconds: u16, source: Ipv4Addr, options: Vec<DhcpOption>) -> Vec<u8> {
+    // op = BOOTREQUEST, htype = Ethernet, hlen = 6, hops = 0.
     let mut message = vec![1, 1, 6, 0];
     message.extend(xid.to_be_bytes());
     message.extend(seconds.to_be_bytes());
-    // The flag that asks for a broadcast. Whoever has an address must not set it.
-    message.extend(if own.is_unspecified() { [0x80, 0] } else { [0, 0] });
-    message.extend(own.octets());
+    // Set the BROADCAST flag only if the client has no address.
+    message.extend(if source.is_unspecified() { [0x80, 0] } else { [0, 0] });
+    message.extend(source.octets());
     message.extend([0; 12]);
     message.extend(client.mac.0);
     message.resize(236, 0);
     message.extend(dhcproto::v4::MAGIC);
     let options: DhcpOptions = options.into_iter().collect();
-    // It fails for values that are too long, and none is.
+    // Encoding fails only for oversized options, which are never built here.
     message.extend(options.to_vec().unwrap_or_default());
-    message.resize(message.len().max(LEAST), 0);
-    packet::udp_broadcast(client.mac, own, [CLIENT, SERVER], &message)
+    message.resize(message.len().max(MIN_MESSAGE_LEN), 0);
+    packet::udp_broadcast(client.mac, source, [CLIENT_PORT, SERVER_PORT], &message)
 }

@@ -1,6 +1,6 @@
-//! The client against servers in memory, and against anything that a frame may bring.
+//! Tests for the DHCPv4 client, using in-memory servers and malformed replies.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use dhcproto::v4::{DhcpOption, MessageType};
 use ipnet::Ipv4Net;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use trunkline_dhcp::fake::Server;
 use trunkline_dhcp::{Conversation, Exchange, Goal, Outcome, Reply, Turn, Unusable, decline, release};
 
-const BEGAN: Timestamp = Timestamp(1_000_000);
-const PATIENCE: Duration = Duration::from_secs(10);
+const START_TIME: Timestamp = Timestamp(1_000_000);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn client(last: u8) -> LeaseClient {
     let mac = MacAddr([2, 0, 0, 0, 1, last]);
@@ -21,22 +21,22 @@ fn client(last: u8) -> LeaseClient {
 }
 
 fn server(last: u8) -> Server {
-    let own = Ipv4Net::new(Ipv4Addr::new(10, 0, 0, last), 24).unwrap();
-    Server::new(own, (0..5).map(|n| Ipv4Addr::new(10, 0, 0, last * 10 + n)))
+    let source = Ipv4Net::new(Ipv4Addr::new(10, 0, 0, last), 24).unwrap();
+    Server::new(source, (0..5).map(|n| Ipv4Addr::new(10, 0, 0, last * 10 + n)))
 }
 
-/// Plays an exchange on a LAN with these servers; the time passes at once.
-fn play(servers: &mut [Server], mut exchange: Exchange) -> (Outcome, Duration) {
+/// Runs an exchange against `servers` in simulated time. Returns the outcome and the elapsed time.
+fn run(servers: &mut [Server], mut exchange: Exchange) -> (Outcome, Duration) {
     let mut now = Duration::ZERO;
     loop {
         match exchange.turn(now) {
             Turn::Send(frame) => {
                 now += Duration::from_millis(3);
-                let answers: Vec<_> = servers.iter_mut().filter_map(|server| server.answer(&frame)).collect();
-                answers.iter().for_each(|answer| exchange.hear(now, answer));
+                let replies: Vec<_> = servers.iter_mut().filter_map(|server| server.answer(&frame)).collect();
+                replies.iter().for_each(|answer| exchange.hear(now, answer));
             }
             Turn::Wait(until) => {
-                assert!(until > now, "it would wait for the past");
+                assert!(until > now, "the deadline must be in the future");
                 now = until;
             }
             Turn::Done(outcome) => return (outcome, now),
@@ -45,7 +45,7 @@ fn play(servers: &mut [Server], mut exchange: Exchange) -> (Outcome, Duration) {
 }
 
 fn exchange(client: LeaseClient, goal: Goal) -> Exchange {
-    Exchange::new(client, goal, 0x0102_0304, BEGAN, PATIENCE)
+    Exchange::new(client, goal, 0x0102_0304, START_TIME, TIMEOUT)
 }
 
 fn leased(outcome: Outcome) -> Lease {
@@ -54,12 +54,12 @@ fn leased(outcome: Outcome) -> Lease {
 }
 
 #[test]
-fn an_address_is_obtained_extended_and_given_back() {
+fn lease_is_obtained_renewed_and_released() {
     let mut servers = [server(1)];
     servers[0].options.push(DhcpOption::InterfaceMtu(1400));
     servers[0].options.push(DhcpOption::DomainNameServer(vec![[10, 0, 0, 53].into()]));
     servers[0].options.push(DhcpOption::DomainName("example.net".into()));
-    let (outcome, after) = play(&mut servers, exchange(client(1), Goal::Obtain(None)));
+    let (outcome, after) = run(&mut servers, exchange(client(1), Goal::Obtain(None)));
     let lease = leased(outcome);
     assert_eq!((lease.address.to_string().as_str(), after.as_millis()), ("10.0.0.10/24", 6));
     assert_eq!((lease.gateway, lease.mtu), (Some([10, 0, 0, 1].into()), Some(1400)));
@@ -67,10 +67,10 @@ fn an_address_is_obtained_extended_and_given_back() {
         (lease.dns.as_slice(), lease.search.as_slice()),
         (&[[10, 0, 0, 53].into()][..], &["example.net".into()][..])
     );
-    // It counts from when it was asked for.
+    // The lease starts when the DHCPREQUEST is sent.
     assert_eq!((lease.since, lease.renew_at()), (Timestamp(1_000_003), Some(Timestamp(2_800_003))));
 
-    let again = leased(play(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr()))).0);
+    let again = leased(run(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr()))).0);
     assert_eq!(again.address, lease.address);
     assert_eq!(servers[0].heard, [MessageType::Discover, MessageType::Request, MessageType::Request]);
     assert_eq!(servers[0].answer(&release(&lease, 7)), None);
@@ -78,72 +78,69 @@ fn an_address_is_obtained_extended_and_given_back() {
 }
 
 #[test]
-fn a_look_leases_nothing() {
+fn discovery_alone_creates_no_lease() {
     let mut servers = [server(1)];
-    assert_eq!(
-        leased(play(&mut servers, exchange(client(1), Goal::Look)).0).address.trunc().to_string(),
-        "10.0.0.0/24"
-    );
+    assert_eq!(leased(run(&mut servers, exchange(client(1), Goal::Look)).0).address.trunc().to_string(), "10.0.0.0/24");
     assert!(servers[0].leases.is_empty());
 }
 
 #[test]
-fn a_declined_address_is_not_offered_again() {
+fn declined_address_is_not_offered_again() {
     let mut servers = [server(1)];
-    let lease = leased(play(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
+    let lease = leased(run(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
     servers[0].answer(&decline(&lease, 7));
-    let next = leased(play(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
+    let next = leased(run(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
     assert_ne!(next.address, lease.address);
 }
 
 #[test]
-fn of_two_servers_one_gives_the_address() {
+fn renewal_prefers_ack_over_nak_from_other_server() {
     let mut servers = [server(1), server(2)];
-    let lease = leased(play(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
+    let lease = leased(run(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
     assert_eq!(lease.server, Ipv4Addr::new(10, 0, 0, 1));
     assert!(servers[1].leases.is_empty());
-    // The other one does not know of it and says no: the right one counts, whoever is quicker.
+    // The issuing server's ACK wins even if the other server's NAK arrives first.
     servers.reverse();
     assert_eq!(
-        leased(play(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr()))).0).server,
+        leased(run(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr()))).0).server,
         lease.server
     );
-    // Without the right one the refusal counts.
+    // If the issuing server is silent, the other server's NAK decides the outcome.
     servers[1].silent = true;
-    let (outcome, _) = play(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr())));
+    let (outcome, _) = run(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr())));
     assert!(matches!(outcome, Outcome::Refused { server, .. } if server == Ipv4Addr::new(10, 0, 0, 2)), "{outcome:?}");
 }
 
-/// A server that somebody plugged in by mistake renumbers nobody; the LAN's own one does.
+/// The client must follow a renumbered LAN but ignore a rogue server while the original subnet is still served.
 #[test]
-fn another_subnet_is_taken_where_nobody_knows_the_one_of_before() {
-    let before = || Some("10.0.0.0/24".parse().unwrap());
-    let stranger = || Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
-    let ask = || exchange(client(1), Goal::Obtain(None));
+fn client_changes_subnet_only_when_old_subnet_is_not_offered() {
+    let old_subnet = || Some("10.0.0.0/24".parse().unwrap());
+    let rogue = || Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
+    let obtain = || exchange(client(1), Goal::Obtain(None));
     let address = |outcome| leased(outcome).address.to_string();
-    let (outcome, _) = play(&mut [stranger(), server(1)], ask().preferring(before()));
+    let (outcome, _) = run(&mut [rogue(), server(1)], obtain().preferring(old_subnet()));
     assert_eq!(address(outcome), "10.0.0.10/24");
-    let (outcome, spent) = play(&mut [stranger()], ask().preferring(before()));
+    let (outcome, spent) = run(&mut [rogue()], obtain().preferring(old_subnet()));
     assert_eq!(address(outcome), "10.8.0.5/24");
-    assert!((PATIENCE / 2..PATIENCE).contains(&spent), "{spent:?}");
-    let (outcome, _) = play(&mut [stranger()], ask().within(before()));
+    assert!((TIMEOUT / 2..TIMEOUT).contains(&spent), "{spent:?}");
+    let (outcome, _) = run(&mut [rogue()], obtain().within(old_subnet()));
     assert!(matches!(outcome, Outcome::Unanswered(Some(Unusable::OtherSubnet { .. }))), "{outcome:?}");
 }
 
 #[test]
-fn an_unconfirmed_offer_does_not_move_the_client_to_another_subnet() {
+fn unconfirmed_offer_in_preferred_subnet_prevents_fallback() {
     let mut rogue = Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
     let mut exchange = exchange(client(1), Goal::Obtain(None)).preferring("10.0.0.0/24".parse().ok());
     let Turn::Send(discover) = exchange.turn(Duration::ZERO) else { panic!("no DISCOVER was sent") };
     exchange.hear(Duration::ZERO, &rogue.answer(&discover).unwrap());
     exchange.hear(Duration::ZERO, &server(2).answer(&discover).unwrap());
-    let (outcome, _) = play(&mut [rogue, server(1)], exchange);
+    let (outcome, _) = run(&mut [rogue, server(1)], exchange);
     assert_eq!(leased(outcome).address.to_string(), "10.0.0.10/24");
 }
 
 #[test]
 fn implausible_offers_are_rejected() {
-    let outcome = |server| play(&mut [server], exchange(client(1), Goal::Obtain(None))).0;
+    let outcome = |server| run(&mut [server], exchange(client(1), Goal::Obtain(None))).0;
     for last in [0, 10, 255] {
         let mut server = server(1);
         server.options = vec![DhcpOption::Router(vec![[10, 0, 0, last].into()])];
@@ -154,32 +151,32 @@ fn implausible_offers_are_rejected() {
 }
 
 #[test]
-fn an_end_comes_in_time_whatever_the_servers_do() {
+fn exchange_times_out_without_offers() {
     let mut silent = server(1);
     silent.silent = true;
     let mut empty = server(1);
     empty.pool.clear();
     for server in [silent, empty] {
-        let (outcome, after) = play(&mut [server.clone()], exchange(client(1), Goal::Obtain(None)));
-        assert_eq!((outcome, after), (Outcome::Unanswered(None), PATIENCE));
-        assert_eq!(play(&mut [server], exchange(client(1), Goal::Look)).0, Outcome::Unanswered(None));
+        let (outcome, after) = run(&mut [server.clone()], exchange(client(1), Goal::Obtain(None)));
+        assert_eq!((outcome, after), (Outcome::Unanswered(None), TIMEOUT));
+        assert_eq!(run(&mut [server], exchange(client(1), Goal::Look)).0, Outcome::Unanswered(None));
     }
 }
 
-/// The first server answers, and is gone when its offer is asked for.
+/// The first server sends an offer and then ignores the DHCPREQUEST.
 #[test]
-fn a_server_that_went_does_not_keep_the_others() {
-    let (mut gone, mut there) = (server(1), server(2));
+fn client_tries_another_server_when_first_stops_responding() {
+    let (mut failed, mut healthy) = (server(1), server(2));
     let mut exchange = exchange(client(1), Goal::Obtain(None));
-    let Turn::Send(question) = exchange.turn(Duration::ZERO) else { panic!("nothing is asked") };
-    exchange.hear(Duration::ZERO, &gone.answer(&question).unwrap());
-    there.answer(&question);
-    gone.silent = true;
+    let Turn::Send(request) = exchange.turn(Duration::ZERO) else { panic!("no DISCOVER was sent") };
+    exchange.hear(Duration::ZERO, &failed.answer(&request).unwrap());
+    healthy.answer(&request);
+    failed.silent = true;
     let mut now = Duration::from_millis(1);
     let lease = loop {
         match exchange.turn(now) {
             Turn::Send(frame) => {
-                for answer in [gone.answer(&frame), there.answer(&frame)].into_iter().flatten() {
+                for answer in [failed.answer(&frame), healthy.answer(&frame)].into_iter().flatten() {
                     exchange.hear(now, &answer);
                 }
             }
@@ -191,35 +188,35 @@ fn a_server_that_went_does_not_keep_the_others() {
 }
 
 #[test]
-fn what_nobody_could_live_on_is_not_taken() {
-    let refused = |change: &dyn Fn(&mut Server)| {
+fn unusable_offers_are_rejected_with_reason() {
+    let rejection = |change: &dyn Fn(&mut Server)| {
         let mut server = server(1);
         change(&mut server);
         let outside = exchange(client(1), Goal::Obtain(None)).within(Some("10.0.0.0/16".parse().unwrap()));
-        match play(&mut [server], outside).0 {
+        match run(&mut [server], outside).0 {
             Outcome::Unanswered(Some(unusable)) => unusable.to_string(),
             outcome => panic!("{outcome:?}"),
         }
     };
     let router = |s: &mut Server| s.options = vec![DhcpOption::Router(vec![[192, 0, 2, 1].into()])];
     assert_eq!(
-        refused(&router),
+        rejection(&router),
         "DHCP server 10.0.0.1 offered router 192.0.2.1, which is outside the offered subnet 10.0.0.0/24"
     );
     let route = |s: &mut Server| {
         let to = ("192.0.2.0/24".parse().unwrap(), [10, 9, 9, 9].into());
         s.options = vec![DhcpOption::ClasslessStaticRoute(vec![to])];
     };
-    assert!(refused(&route).contains("router 10.9.9.9"));
-    assert_eq!(refused(&|s| s.seconds = 0), "DHCP server 10.0.0.1 offered 10.0.0.10 without a lease time");
-    assert!(refused(&|s| s.pool = vec![[10, 0, 0, 255].into()]).contains("not a valid host address in a /24"));
-    assert!(refused(&|s| s.pool = vec![[127, 0, 0, 5].into()]).contains("not a valid host address"));
+    assert!(rejection(&route).contains("router 10.9.9.9"));
+    assert_eq!(rejection(&|s| s.seconds = 0), "DHCP server 10.0.0.1 offered 10.0.0.10 without a lease time");
+    assert!(rejection(&|s| s.pool = vec![[10, 0, 0, 255].into()]).contains("not a valid host address in a /24"));
+    assert!(rejection(&|s| s.pool = vec![[127, 0, 0, 5].into()]).contains("not a valid host address"));
     let elsewhere = |s: &mut Server| s.pool = vec![[10, 7, 0, 9].into()];
-    assert!(refused(&elsewhere).contains("10.7.0.9/24, which is outside the network's subnet 10.0.0.0/16"));
+    assert!(rejection(&elsewhere).contains("10.7.0.9/24, which is outside the network's subnet 10.0.0.0/16"));
 }
 
 #[test]
-fn routes_take_the_place_of_the_router() {
+fn classless_routes_override_router_option() {
     let mut server = server(1);
     let routes = vec![
         ("0.0.0.0/0".parse().unwrap(), Ipv4Addr::new(10, 0, 0, 2)),
@@ -227,12 +224,12 @@ fn routes_take_the_place_of_the_router() {
         ("198.51.100.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 7)),
     ];
     server.options.push(DhcpOption::ClasslessStaticRoute(routes));
-    let lease = leased(play(&mut [server], exchange(client(1), Goal::Obtain(None))).0);
+    let lease = leased(run(&mut [server], exchange(client(1), Goal::Obtain(None))).0);
     assert_eq!((lease.gateway, lease.routes.len(), lease.routes[1].gateway), (None, 3, None));
 }
 
-/// An answer whose options were changed: what a hostile server may send.
-fn answer_with(options: &[u8]) -> Vec<u8> {
+/// Builds a server reply with arbitrary raw options.
+fn reply_with(options: &[u8]) -> Vec<u8> {
     let mut message = vec![2, 1, 6, 0, 1, 2, 3, 4];
     message.resize(28, 0);
     message[16..20].copy_from_slice(&[10, 0, 0, 9]);
@@ -245,8 +242,8 @@ fn answer_with(options: &[u8]) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn no_option_is_believed(options in collection::vec(any::<u8>(), 0..600)) {
-        let frame = answer_with(&options);
+    fn exchange_never_panics_on_random_options(options in collection::vec(any::<u8>(), 0..600)) {
+        let frame = reply_with(&options);
         let mut exchange = exchange(client(1), Goal::Obtain(None));
         exchange.turn(Duration::ZERO);
         exchange.hear(Duration::ZERO, &frame);
@@ -254,9 +251,9 @@ proptest! {
         exchange.hear(Duration::ZERO, &frame);
     }
 
-    /// Options with the right codes and any length and content.
+    /// Generates options with valid codes but arbitrary lengths and contents.
     #[test]
-    fn no_length_is_believed(
+    fn malformed_options_never_produce_invalid_lease(
         options in collection::vec((0_usize..13, any::<u8>(), collection::vec(any::<u8>(), 0..40)), 0..12),
         kind in 0_u8..9,
     ) {
@@ -266,8 +263,8 @@ proptest! {
             bytes.extend([codes[code], length.min(50)]);
             bytes.extend(value);
         }
-        if let Some(reply) = Reply::read(&answer_with(&bytes)) {
-            let usable = reply.lease(&client(1), BEGAN, None);
+        if let Some(reply) = Reply::read(&reply_with(&bytes)) {
+            let usable = reply.lease(&client(1), START_TIME, None);
             if let Ok(lease) = usable {
                 prop_assert!(lease.renew_after <= lease.seconds && lease.seconds > 0);
                 prop_assert!(lease.search.iter().all(|domain| !domain.contains(char::is_whitespace)));
@@ -276,20 +273,20 @@ proptest! {
     }
 
     #[test]
-    fn any_frame_is_read(frame in collection::vec(any::<u8>(), 0..400)) {
+    fn parser_never_panics_on_random_frames(frame in collection::vec(any::<u8>(), 0..400)) {
         Reply::read(&frame);
     }
 }
 
 #[test]
-fn a_hardware_address_of_any_length_is_read() {
+fn reply_requires_six_byte_hardware_address() {
     for length in 0..=255 {
-        let mut frame = answer_with(&[53, 1, 2]);
+        let mut frame = reply_with(&[53, 1, 2]);
         frame[14 + 20 + 8 + 2] = length;
         assert_eq!(Reply::read(&frame).is_some(), length == 6);
     }
     assert!(matches!(
-        Reply::read(&answer_with(&[53, 1, 2])).unwrap().lease(&client(1), BEGAN, None),
+        Reply::read(&reply_with(&[53, 1, 2])).unwrap().lease(&client(1), START_TIME, None),
         Err(Unusable::Missing { missing: "subnet mask", .. })
     ));
 }

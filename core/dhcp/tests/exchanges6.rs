@@ -1,6 +1,6 @@
-//! The client for IPv6 against a server in memory, and against anything that a frame may bring.
+//! Tests for the DHCPv6 client, using an in-memory server and malformed replies.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use dhcproto::v6::MessageType as M;
 use model::{Lease6, LeaseClient, MacAddr, Timestamp};
@@ -24,15 +24,15 @@ fn exchange(goal: Goal) -> Exchange {
     Exchange::new(client, goal, XID, Timestamp(1_000_000), Duration::from_secs(10))
 }
 
-/// Plays an exchange; the time passes at once.
-fn play(server: &mut Server, goal: Goal) -> Outcome {
+/// Runs an exchange to completion in simulated time.
+fn run(server: &mut Server, goal: Goal) -> Outcome {
     let (mut exchange, mut now) = (exchange(goal), Duration::ZERO);
     server.heard.clear();
     loop {
         match exchange.turn(now) {
             Turn::Send(frame) => server.answer(&frame).iter().for_each(|answer| exchange.hear(now, answer)),
             Turn::Wait(until) => {
-                assert!(until > now, "it would wait for the past");
+                assert!(until > now, "the deadline must be in the future");
                 now = until;
             }
             Turn::Done(outcome) => return outcome,
@@ -46,47 +46,47 @@ fn leased(outcome: Outcome) -> Lease6 {
 }
 
 #[test]
-fn an_address_is_obtained_extended_and_given_back() {
+fn lease_is_obtained_renewed_and_released() {
     let mut server = server();
-    let lease = leased(play(&mut server, Goal::Obtain));
+    let lease = leased(run(&mut server, Goal::Obtain));
     assert_eq!((lease.address, lease.seconds, lease.renew_after), (server.pool[0], 3600, 1800));
     assert_eq!(server.heard, [M::Solicit, M::Request]);
-    assert_eq!(leased(play(&mut server, Goal::Renew(lease.clone()))), lease);
+    assert_eq!(leased(run(&mut server, Goal::Renew(lease.clone()))), lease);
     assert_eq!(server.heard, [M::Renew]);
-    assert_eq!(leased(play(&mut server, Goal::Rebind(lease.clone()))), lease);
+    assert_eq!(leased(run(&mut server, Goal::Rebind(lease.clone()))), lease);
     assert_eq!(server.heard, [M::Rebind]);
     server.answer(&release(&lease, XID));
     assert!(server.leases.is_empty());
 }
 
 #[test]
-fn a_server_that_has_lost_its_records_is_asked_for_another_address() {
+fn renewal_solicits_new_address_when_server_lost_binding() {
     let mut server = server();
-    let lease = leased(play(&mut server, Goal::Obtain));
+    let lease = leased(run(&mut server, Goal::Obtain));
     server.leases.clear();
     server.pool.remove(0);
-    let other = leased(play(&mut server, Goal::Renew(lease)));
+    let other = leased(run(&mut server, Goal::Renew(lease)));
     assert_eq!((other.address, &server.heard[..]), (server.pool[0], &[M::Renew, M::Solicit, M::Request][..]));
 }
 
 #[test]
-fn a_server_without_an_address_says_why() {
+fn outcome_includes_server_status_when_pool_is_empty() {
     let mut server = server();
     server.pool.clear();
-    assert_eq!(play(&mut server, Goal::Obtain), Outcome::Unanswered(Some("no binding for this client".into())));
+    assert_eq!(run(&mut server, Goal::Obtain), Outcome::Unanswered(Some("no binding for this client".into())));
 }
 
 proptest! {
     #[test]
-    fn no_answer_confuses_it(options in collection::vec(any::<u8>(), 0..200), kind in 0..9_u8) {
-        let own = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
+    fn random_reply_does_not_end_exchange(options in collection::vec(any::<u8>(), 0..200), kind in 0..9_u8) {
+        let source = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
         let message = [&[kind], &XID[..], &options].concat();
-        let frame = packet::udp_multicast(MacAddr([2, 0, 0, 0, 0, 1]), own, own, [547, 546], &message);
+        let frame = packet::udp_multicast(MacAddr([2, 0, 0, 0, 0, 1]), source, source, [547, 546], &message);
         Reply::read(&frame);
         let mut exchange = exchange(Goal::Obtain);
         exchange.turn(Duration::ZERO);
         exchange.hear(Duration::ZERO, &frame);
-        let asks_on = !matches!(exchange.turn(Duration::ZERO), Turn::Done(_));
-        prop_assert!(asks_on);
+        let in_progress = !matches!(exchange.turn(Duration::ZERO), Turn::Done(_));
+        prop_assert!(in_progress);
     }
 }

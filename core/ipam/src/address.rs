@@ -1,4 +1,4 @@
-//! Addresses as numbers: both families in one `u128`, so that one implementation serves both.
+//! Conversions between IP addresses and `u128`, so that one allocator handles both address families.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,7 +15,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// The family of an address.
+    /// Returns the family of an address.
     pub fn of(address: IpAddr) -> Self {
         match address {
             IpAddr::V4(_) => Family::V4,
@@ -23,7 +23,7 @@ impl Family {
         }
     }
 
-    /// The family of a prefix.
+    /// Returns the family of a prefix.
     pub fn of_net(net: &IpNet) -> Self {
         match net {
             IpNet::V4(_) => Family::V4,
@@ -31,7 +31,7 @@ impl Family {
         }
     }
 
-    /// Bits of an address: 32 or 128.
+    /// Returns the address width in bits: 32 or 128.
     pub fn bits(self) -> u8 {
         match self {
             Family::V4 => 32,
@@ -39,7 +39,7 @@ impl Family {
         }
     }
 
-    /// The address of this family with the given number; bits above the family's width are cut.
+    /// Converts an integer to an address, truncating it to the family's width.
     pub(crate) fn address(self, number: u128) -> IpAddr {
         match self {
             #[allow(clippy::cast_possible_truncation)] // the upper bits of an IPv4 number are zero
@@ -58,7 +58,7 @@ impl fmt::Display for Family {
     }
 }
 
-/// The number of an address.
+/// Converts an address to an integer.
 pub(crate) fn number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(a) => u128::from(a.to_bits()),
@@ -66,13 +66,12 @@ pub(crate) fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// The numbers of the first and last address of a prefix. First and last rather than first and
-/// size: the size of `::/0` does not fit a `u128`.
+/// Returns the first and last address of a prefix. Bounds are inclusive because the size of `::/0` overflows `u128`.
 pub(crate) fn bounds(net: &IpNet) -> (u128, u128) {
     (number(net.network()), number(net.broadcast()))
 }
 
-/// Whether two prefixes have an address in common.
+/// Returns whether two prefixes overlap.
 pub(crate) fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }

@@ -1,4 +1,4 @@
-//! The subnets of networks that name none.
+//! Default address pools for networks that are created without a subnet.
 
 use std::net::Ipv4Addr;
 
@@ -7,7 +7,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use crate::address::{Family, bounds, overlap};
 use crate::{Error, Result};
 
-/// A prefix to be cut into subnets of one size, as Docker's `default-address-pools` has them.
+/// A prefix that is split into equally sized subnets, as in Docker's `default-address-pools`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SplitPool {
     base: IpNet,
@@ -15,15 +15,15 @@ pub struct SplitPool {
 }
 
 impl SplitPool {
-    /// Whether this subnet is one of its blocks.
+    /// Returns whether `subnet` is one of the pool's subnets.
     pub fn has_block(&self, subnet: &IpNet) -> bool {
         subnet.prefix_len() == self.size && self.base.contains(subnet)
     }
 
-    /// The prefix `base`, cut into blocks of prefix length `size`. Host bits of `base` are dropped.
+    /// Creates a pool that splits `base` into subnets of prefix length `size`. Host bits in `base` are cleared.
     ///
     /// # Errors
-    /// [`Error::InvalidSplit`] if a block is larger than the base or longer than an address.
+    /// Fails if `size` is less than the prefix length of `base` or greater than the address width.
     pub fn new(base: IpNet, size: u8) -> Result<Self> {
         if size < base.prefix_len() || size > base.max_prefix_len() {
             return Err(Error::InvalidSplit { base, size });
@@ -31,34 +31,34 @@ impl SplitPool {
         Ok(SplitPool { base: base.trunc(), size })
     }
 
-    /// The prefix that is cut.
+    /// Returns the prefix that covers the whole pool.
     pub fn base(&self) -> IpNet {
         self.base
     }
 
-    /// The prefix length of the blocks.
+    /// Returns the prefix length of each subnet.
     pub fn size(&self) -> u8 {
         self.size
     }
 }
 
-/// Docker's local default pools (moby's ipamutils): 172.17.0.0/16 to 172.31.0.0/16 as they are,
-/// then 192.168.0.0/16 in blocks of /20.
+/// Returns Docker's default local pools: 172.17.0.0/16 to 172.31.0.0/16, then 192.168.0.0/16 split into /20s.
+///
+/// The values come from Moby's `ipamutils`.
 pub fn local_default_pools() -> Vec<SplitPool> {
     let v4 = |a, b, size| SplitPool { base: IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(a, b, 0, 0), 16)), size };
     (17..=31).map(|b| v4(172, b, 16)).chain([v4(192, 168, 20)]).collect()
 }
 
-/// Docker's default pools of networks that hosts share (moby's ipamutils): 10.0.0.0/8 in blocks of /24.
+/// Returns Docker's default pools for multi-host networks: 10.0.0.0/8 split into /24s (Moby's `ipamutils`).
 pub fn global_default_pools() -> Vec<SplitPool> {
     vec![SplitPool { base: IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8)), size: 24 }]
 }
 
-/// A locally assigned unique local prefix (RFC 4193 section 3.1), cut into /64s: 65536 of them in
-/// the usual /48.
+/// Splits a locally assigned unique local prefix (RFC 4193 section 3.1) into /64s.
 ///
 /// # Errors
-/// [`Error::NotUla`] if the prefix is not in fd00::/8 or is longer than 64 bits.
+/// Fails if the prefix is not in fd00::/8 or is longer than 64 bits.
 pub fn ula_pool(prefix: Ipv6Net) -> Result<SplitPool> {
     let net = IpNet::V6(prefix);
     let locally_assigned = prefix.prefix_len() >= 8 && prefix.addr().octets().first() == Some(&0xfd);
@@ -68,13 +68,13 @@ pub fn ula_pool(prefix: Ipv6Net) -> Result<SplitPool> {
     SplitPool::new(net, 64).map_err(|_| Error::NotUla { prefix: net })
 }
 
-/// The first block of the pool that overlaps none of `taken`.
+/// Returns the first subnet in `pool` that overlaps no prefix in `taken`.
 ///
-/// One pass over the taken prefixes in ascending order, however many blocks they cover.
+/// The cost depends on the number of taken prefixes, not on the number of subnets that they cover.
 pub(crate) fn first_free(pool: &SplitPool, taken: &[IpNet]) -> Option<IpNet> {
     let family = Family::of_net(&pool.base);
     let (mut first, end) = bounds(&pool.base);
-    // A block's addresses but the first: all the host bits set.
+    // `host` is the host mask, which is also the offset of a subnet's last address.
     let host_bits = u32::from(family.bits() - pool.size);
     let host = 1u128.checked_shl(host_bits).map_or(u128::MAX, |size| size - 1);
 
@@ -87,7 +87,7 @@ pub(crate) fn first_free(pool: &SplitPool, taken: &[IpNet]) -> Option<IpNet> {
         if taken_first > first + host {
             break;
         }
-        // The first block that starts behind the taken prefix, unless that is the pool's end.
+        // Skip to the first subnet after the taken prefix, or stop at the end of the pool.
         first = (taken_last | host).checked_add(1).filter(|&next| next <= end)?;
     }
     IpNet::new(family.address(first), pool.size).ok()

@@ -1,26 +1,27 @@
-//! The order of dynamic addresses: lowest never used first, freed ones last, oldest first.
+//! Allocation order for dynamic addresses: the lowest never-used address, then the least recently released.
 //!
-//! A freed address rests as long as it can: neighbours' caches, DNS and peers may still point at
-//! its last holder. One that [`REMEMBERED`] others were freed after has rested enough, and passes for
-//! never used. Every operation here costs O(log n) in the number of addresses in use and remembered, at
-//! any fill, and memory follows that number and not the size of the subnet; addresses used in sequence
-//! share one interval.
+//! Reuse is delayed because neighbor caches, DNS and peers may still refer to an address's previous holder. After
+//! [`MAX_RELEASE_HISTORY`] further releases, an address is treated as never used.
+//!
+//! Allocation and release take O(log n) time, where n counts allocated and recently released addresses. Memory use also
+//! depends on n rather than on the subnet size.
 
 use std::collections::BTreeMap;
 
-/// How many freed addresses a pool remembers: all that an IPv4 /16 has. In an IPv6 subnet there is a new one for
-/// every endpoint for ever.
-pub(crate) const REMEMBERED: usize = 1 << 16;
+/// The number of released addresses that a pool tracks, enough for an IPv4 /16.
+///
+/// Without a limit, the history of an IPv6 subnet would grow with every endpoint ever created.
+pub(crate) const MAX_RELEASE_HISTORY: usize = 1 << 16;
 
-/// A set of numbers as disjoint intervals that never touch each other.
+/// A set of integers stored as disjoint, non-adjacent intervals.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Intervals {
-    /// First to last, both inclusive.
+    /// Maps the start of each interval to its inclusive end.
     spans: BTreeMap<u128, u128>,
 }
 
 impl Intervals {
-    /// Adds a number; adding it again changes nothing.
+    /// Inserts `number`, merging adjacent intervals.
     pub(crate) fn insert(&mut self, number: u128) {
         let mut first = number;
         let mut last = number;
@@ -41,17 +42,17 @@ impl Intervals {
         self.spans.insert(first, last);
     }
 
-    /// Adds all of another set that has no number in common with this one.
+    /// Inserts all numbers from `other`, which must be disjoint from this set.
     pub(crate) fn extend(&mut self, other: &Intervals) {
         for (&first, &last) in &other.spans {
             let before = self.spans.range(..first).next_back().filter(|(_, l)| l.checked_add(1) == Some(first));
             let first = before.map_or(first, |(&f, _)| f);
-            let behind = last.checked_add(1).and_then(|next| self.spans.remove(&next));
-            self.spans.insert(first, behind.unwrap_or(last));
+            let after = last.checked_add(1).and_then(|next| self.spans.remove(&next));
+            self.spans.insert(first, after.unwrap_or(last));
         }
     }
 
-    /// Takes a number out; it need not be in.
+    /// Removes `number` if it is present.
     pub(crate) fn remove(&mut self, number: u128) {
         let Some((&first, &last)) = self.spans.range(..=number).next_back().filter(|(_, l)| **l >= number) else {
             return;
@@ -65,41 +66,41 @@ impl Intervals {
         }
     }
 
-    /// The lowest number from `first` to `last` that is not in the set.
+    /// Returns the lowest number in `first..=last` that is not in the set.
     pub(crate) fn lowest_missing(&self, first: u128, last: u128) -> Option<u128> {
         let candidate = match self.spans.range(..=first).next_back() {
-            // Spans never touch, so the number after one is missing.
+            // Intervals are never adjacent, so the number after an interval is not in the set.
             Some((_, &l)) if l >= first => l.checked_add(1)?,
             _ => first,
         };
         (candidate <= last).then_some(candidate)
     }
 
-    /// How many intervals there are: the memory the set takes.
+    /// Returns the number of intervals.
     #[cfg(test)]
     fn spans(&self) -> usize {
         self.spans.len()
     }
 }
 
-/// The part of a subnet from which one network's dynamic addresses come.
+/// The allocation state of one network's dynamic address range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Window {
+pub(crate) struct DynamicRange {
     first: u128,
     last: u128,
-    /// How many addresses of the window are in use, by whatever.
+    /// The number of claimed or reserved addresses in the range.
     in_use: u128,
-    /// The free addresses of the window that were in use before, by when they were freed.
+    /// Released addresses in the range, keyed by release sequence number.
     freed: BTreeMap<u64, u128>,
 }
 
-impl Window {
-    /// A window from `first` to `last`, with what is in use and what was freed in it so far.
+impl DynamicRange {
+    /// Creates a range from its inclusive bounds and current usage.
     pub(crate) fn new(bounds: (u128, u128), in_use: u128, freed: BTreeMap<u64, u128>) -> Self {
-        Window { first: bounds.0, last: bounds.1, in_use, freed }
+        DynamicRange { first: bounds.0, last: bounds.1, in_use, freed }
     }
 
-    /// Notes that `number` came into use; `freed_at` is when it had been freed, if it ever was.
+    /// Marks `number` as in use. `freed_at` is its release sequence number, if it was previously released.
     pub(crate) fn occupy(&mut self, number: u128, freed_at: Option<u64>) {
         if !self.contains(number) {
             return;
@@ -110,7 +111,7 @@ impl Window {
         }
     }
 
-    /// Notes that `number` was freed as the `at`th of its pool.
+    /// Marks `number` as released with sequence number `at`.
     pub(crate) fn vacate(&mut self, number: u128, at: u64) {
         if self.contains(number) {
             self.in_use -= 1;
@@ -118,30 +119,29 @@ impl Window {
         }
     }
 
-    /// Notes that the one that was freed as the `at`th of its pool is remembered no more.
-    pub(crate) fn forget(&mut self, at: u64) {
+    /// Removes the release with sequence number `at` from the history.
+    pub(crate) fn remove_from_history(&mut self, at: u64) {
         self.freed.remove(&at);
     }
 
-    /// The next dynamic address, given all the numbers that were in use.
+    /// Returns the next address to allocate. `used` contains all current and recently released addresses.
     pub(crate) fn next(&self, used: &Intervals) -> Option<u128> {
         used.lowest_missing(self.first, self.last).or_else(|| self.freed.first_key_value().map(|(_, &number)| number))
     }
 
-    /// The next dynamic addresses, so many at most.
+    /// Returns up to `count` free addresses in allocation order.
     pub(crate) fn upcoming(&self, used: &Intervals, count: usize) -> Vec<u128> {
         let missing = |from: u128| used.lowest_missing(from, self.last);
         let fresh = std::iter::successors(missing(self.first), |n| missing(n.checked_add(1)?));
         fresh.chain(self.freed.values().copied()).take(count).collect()
     }
 
-    /// How many addresses are left for dynamic claims; `u128::MAX` for an empty `::/0`.
+    /// Returns the number of free addresses, saturating at `u128::MAX`.
     pub(crate) fn available(&self) -> u128 {
         let last = self.last - self.first;
         if self.in_use > last { 0 } else { (last - self.in_use).saturating_add(1) }
     }
 
-    /// Whether the window has `number`, in use or not.
     pub(crate) fn contains(&self, number: u128) -> bool {
         (self.first..=self.last).contains(&number)
     }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn disjoint_sets_are_joined() {
+    fn extend_merges_disjoint_sets() {
         let set = |numbers: &[u128]| {
             let mut set = Intervals::default();
             numbers.iter().for_each(|n| set.insert(*n));
@@ -177,16 +177,16 @@ mod tests {
     }
 
     #[test]
-    fn the_next_addresses_are_known_beforehand() {
+    fn upcoming_lists_unused_before_released_addresses() {
         let mut used = Intervals::default();
         [0, 2, 3, 5].into_iter().for_each(|n| used.insert(n));
-        let window = Window::new((0, 6), 2, BTreeMap::from([(1, 5), (2, 3)]));
-        assert_eq!(window.upcoming(&used, 9), [1, 4, 6, 5, 3]);
-        assert_eq!(window.upcoming(&used, 2), [1, 4]);
+        let range = DynamicRange::new((0, 6), 2, BTreeMap::from([(1, 5), (2, 3)]));
+        assert_eq!(range.upcoming(&used, 9), [1, 4, 6, 5, 3]);
+        assert_eq!(range.upcoming(&used, 2), [1, 4]);
     }
 
     #[test]
-    fn what_is_taken_out_leaves_the_rest() {
+    fn remove_splits_or_shrinks_intervals() {
         let mut set = Intervals::default();
         [0, 1, 2, 3, 4, 9, u128::MAX].into_iter().for_each(|n| set.insert(n));
         for (number, spans) in [(2, 4), (0, 4), (1, 3), (7, 3), (9, 2), (u128::MAX, 1), (4, 1), (3, 0), (3, 0)] {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_used_in_sequence_take_one_interval() {
+    fn consecutive_numbers_share_one_interval() {
         let mut set = Intervals::default();
         for n in (0..65536).rev() {
             set.insert(n);
@@ -206,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn a_window_of_all_addresses_does_not_overflow() {
-        let mut window = Window::new((0, u128::MAX), 0, BTreeMap::new());
-        assert_eq!(window.available(), u128::MAX);
-        window.occupy(0, None);
-        assert_eq!(window.available(), u128::MAX);
-        window.occupy(1, None);
-        assert_eq!(window.available(), u128::MAX - 1);
+    fn available_saturates_for_full_ipv6_range() {
+        let mut range = DynamicRange::new((0, u128::MAX), 0, BTreeMap::new());
+        assert_eq!(range.available(), u128::MAX);
+        range.occupy(0, None);
+        assert_eq!(range.available(), u128::MAX);
+        range.occupy(1, None);
+        assert_eq!(range.available(), u128::MAX - 1);
     }
 }

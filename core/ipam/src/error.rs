@@ -1,4 +1,4 @@
-//! What can go wrong, in Docker's words where Docker has words for it.
+//! IPAM errors. Messages match Docker's where an equivalent exists.
 
 use std::net::IpAddr;
 
@@ -7,9 +7,7 @@ use model::AddressRange;
 
 use crate::{Family, Holder};
 
-/// A refused operation on an address space. Nothing was changed.
-///
-/// Networks appear by the text of their key.
+/// An error from an IPAM operation. The address space is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A subnet with host bits set.
@@ -33,62 +31,62 @@ pub enum Error {
     RangeTooBig {
         /// The range.
         range: AddressRange,
-        /// The subnet it was given for.
+        /// The subnet being configured.
         subnet: IpNet,
     },
-    /// An ip-range elsewhere than its subnet, or of the other family.
+    /// An IP range is outside its subnet or in a different address family.
     #[error("invalid ip-range {range}: parent subnet {subnet} doesn't contain ip-range")]
     RangeOutside {
         /// The range.
         range: AddressRange,
-        /// The subnet it was given for.
+        /// The subnet being configured.
         subnet: IpNet,
     },
-    /// A gateway of the other family.
+    /// A gateway's address family differs from its subnet's.
     #[error("invalid gateway {gateway}: address family does not match subnet {subnet}")]
     GatewayFamily {
         /// The gateway.
         gateway: IpAddr,
-        /// The subnet it was given for.
+        /// The subnet being configured.
         subnet: IpNet,
     },
     /// An auxiliary address outside its subnet.
     #[error("auxiliary address: ({name}:{address}) must belong to the master pool: {subnet}")]
     AuxiliaryOutside {
-        /// The name it was given.
+        /// The name of the auxiliary address.
         name: String,
         /// The address.
         address: IpAddr,
-        /// The subnet it was given for.
+        /// The subnet being configured.
         subnet: IpNet,
     },
-    /// One network names an address twice, as gateway and auxiliary or under two auxiliary names.
+    /// A network specifies the same address more than once among its gateway and auxiliary addresses.
     #[error("address {address} is specified as both {first} and {second}")]
     NamedTwice {
         /// The address.
         address: IpAddr,
-        /// What it is named as: `gateway` or `auxiliary address "k"`.
+        /// The first use of the address, such as `gateway` or `auxiliary address "k"`.
         first: String,
-        /// What it is named as besides.
+        /// The conflicting use of the address.
         second: String,
     },
-    /// Two subnets that have addresses in common where none may: of one network, or of overlays.
+    /// Two subnets overlap within one network or between overlays.
     #[error("subnet {subnet} overlaps with {other} of network {network}; hint: choose a different subnet")]
     Overlap {
-        /// The subnet asked for.
+        /// The requested subnet.
         subnet: IpNet,
-        /// The subnet that is there.
+        /// The existing subnet.
         other: IpNet,
-        /// A network that has it.
+        /// The network that owns the existing subnet.
         network: String,
     },
-    /// The network is in the space already.
+    /// The network has already been added.
     #[error("address pools for network {network} already exist")]
     NetworkExists {
         /// The network.
         network: String,
     },
-    /// The network is not in the space.
+    /// The network has not been added.
     #[error("network {network} has no address pools")]
     UnknownNetwork {
         /// The network.
@@ -99,18 +97,18 @@ pub enum Error {
     UnknownSubnet {
         /// The network.
         network: String,
-        /// The subnet asked for.
+        /// The requested subnet.
         subnet: IpNet,
     },
-    /// A dynamic address of a family of which the network has no subnet.
+    /// The network has no subnet of the requested address family.
     #[error("network {network} has no {family} subnet")]
     NoSubnet {
         /// The network.
         network: String,
-        /// The family asked for.
+        /// The requested address family.
         family: Family,
     },
-    /// Every address that dynamic claims may take is in use.
+    /// All addresses in the dynamic ranges are in use.
     #[error(
         "no available {family} addresses on this network's address pools: {network} ({}); hint: all addresses are in \
          use by endpoints or other devices on the LAN; detach an endpoint, or create a network with a different \
@@ -120,12 +118,12 @@ pub enum Error {
     Exhausted {
         /// The network.
         network: String,
-        /// The family asked for.
+        /// The requested address family.
         family: Family,
         /// The ranges (or whole subnets) that were tried, in order.
         ranges: Vec<AddressRange>,
     },
-    /// An explicit address in none of the network's subnets.
+    /// A static address is outside all of the network's subnets.
     #[error("invalid address {address}: it does not belong to any of this network's subnets ({})", list(subnets))]
     NotInSubnets {
         /// The address.
@@ -138,31 +136,31 @@ pub enum Error {
     InUse {
         /// The address.
         address: IpAddr,
-        /// What has it.
+        /// The current holder of the address.
         by: Holder<String>,
     },
-    /// A release of an address that no endpoint of the network has.
+    /// The address to release is not claimed by an endpoint of the network.
     #[error("address {address} is not allocated to an endpoint of network {network}{}", holder(by))]
     NotClaimed {
         /// The address.
         address: IpAddr,
         /// The network.
         network: String,
-        /// What has it instead, if anything.
+        /// The current holder of the address, if any.
         by: Option<Holder<String>>,
     },
-    /// The network cannot go while endpoints have its addresses.
+    /// The network cannot be removed because it still has claimed addresses.
     #[error("network {network} still has {claims} allocated addresses; hint: detach its endpoints first")]
     HasClaims {
         /// The network.
         network: String,
-        /// How many.
+        /// The number of claimed addresses.
         claims: u64,
     },
     /// No default pool has a free block left.
     #[error("all predefined address pools have been fully subnetted; hint: specify a subnet with --subnet")]
     DefaultsExhausted,
-    /// A default pool that cannot be cut into blocks of the size asked for.
+    /// A default pool cannot be split into subnets of the requested size.
     #[error(
         "invalid default address pool {base}: subnet size /{size} must be between /{} and /{}",
         base.prefix_len(), base.max_prefix_len()
@@ -170,10 +168,10 @@ pub enum Error {
     InvalidSplit {
         /// The pool's prefix.
         base: IpNet,
-        /// The prefix length of its blocks.
+        /// The requested prefix length.
         size: u8,
     },
-    /// A prefix that is not a locally assigned unique local one of at most 64 bits (RFC 4193).
+    /// A prefix is not a locally assigned unique local prefix (RFC 4193) of at most 64 bits.
     #[error(
         "invalid ULA prefix {prefix}: must be within fd00::/8 and have a prefix length of at most 64 (typically 48)"
     )]
@@ -183,7 +181,7 @@ pub enum Error {
     },
 }
 
-/// What an operation on an address space gives.
+/// The result of an IPAM operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
 fn list(nets: &[impl ToString]) -> String {

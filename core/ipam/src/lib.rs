@@ -1,20 +1,15 @@
-//! The address plan of a host or a cluster, in memory: pools, ranges, reservations and claims.
+//! In-memory IP address management (IPAM): pools, ranges, reservations and claims.
 //!
-//! [`AddressSpace`] is deterministic and does no I/O. The same calls in the same order give the
-//! same addresses, so the engine keeps only networks and claims in its store and rebuilds the
-//! space at start: [`AddressSpace::add_network`] for each network, then [`AddressSpace::replay`]
-//! for each claim.
+//! [`AddressSpace`] is deterministic and performs no I/O. The engine stores only networks and claims, and rebuilds the
+//! state at startup with [`AddressSpace::add_network`] and [`AddressSpace::replay`]. A failed call leaves the state
+//! unchanged.
 //!
-//! The rules are Docker's (moby's default IPAM) with three deliberate differences, each noted at
-//! its place:
+//! Allocation follows Moby's default IPAM driver, with three deliberate differences:
 //!
-//! * dynamic addresses come lowest-never-used first and freed ones last, oldest first, instead of
-//!   from a rotating cursor ([`AddressSpace::claim_dynamic`]);
-//! * an IPv6 /127 has two usable addresses and a /128 one ([`AddressSpace::add_network`]);
-//! * networks may share a subnet, or have overlapping ones, and may name the same gateway or auxiliary address
-//!   ([`AddressSpace::add_network`]).
-//!
-//! A call that fails changes nothing.
+//! - [`AddressSpace::claim_dynamic`] picks the lowest never-used address, then the least recently released one. Moby
+//!   uses a rotating cursor.
+//! - An IPv6 /127 has two usable addresses, and a /128 has one.
+//! - Networks can have overlapping subnets and share gateways and auxiliary addresses.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! One subnet with everything in use in it, shared by the networks that have it.
+//! Address pools, each shared by the networks whose subnets overlap.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::address::{Family, bounds, number};
-use crate::dynamic::{Intervals, REMEMBERED, Window};
+use crate::dynamic::{DynamicRange, Intervals, MAX_RELEASE_HISTORY};
 use crate::spec::Role;
 use crate::{NetworkKey, PoolSpec};
 
-/// What has an address. `N` is the key of a network.
+/// The owner of a claimed or reserved address. `N` is the network key type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder<N> {
     /// The network address of an IPv4 subnet.
@@ -26,17 +26,17 @@ pub enum Holder<N> {
     Auxiliary {
         /// The network.
         network: N,
-        /// The name it was given there.
+        /// The name of the auxiliary address.
         name: String,
     },
     /// An endpoint of a network.
     Endpoint(N),
-    /// Somebody outside the plan: see [`Outsider`].
+    /// A device that Trunkline does not manage, with its description.
     Outsider(String),
 }
 
 impl<N: fmt::Display> Holder<N> {
-    /// The same with the text of the network's key.
+    /// Converts the network key to a string.
     pub fn named(self) -> Holder<String> {
         match self {
             Holder::NetworkAddress(subnet) => Holder::NetworkAddress(subnet),
@@ -68,104 +68,103 @@ impl<N: fmt::Display> fmt::Display for Holder<N> {
     }
 }
 
-/// Somebody who has an address without asking the plan: the host itself, a name server, a machine on the LAN.
+/// An unmanaged user of an address, such as the host itself, a DNS server or another device on the LAN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outsider {
-    /// Who, for people: `this host's own address on eth0`.
+    /// A human-readable description of the device.
     pub who: String,
-    /// Whether nobody may have the address. Otherwise it is kept from dynamic claims alone: who asks for it by name
-    /// may be the very one who is meant, such as a name server in a container.
+    /// Whether static claims are rejected too. If false, the address is excluded only from dynamic allocation.
+    ///
+    /// A static claim may come from the address's intended user, such as a DNS server that runs in a container.
     pub strict: bool,
 }
 
-/// How full a subnet is, as moby's API (1.52) reports it in a network's status.
+/// Address usage of a subnet, as reported in the network status of Docker Engine API 1.52.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
     /// Addresses in use in the whole subnet by all the networks that share it: network and
     /// broadcast address, gateways, auxiliary addresses and endpoints (moby's `IPsInUse`).
     pub in_use: u128,
-    /// Addresses left for dynamic claims of this network (moby's `DynamicIPsAvailable`): those of
-    /// its ip-range that are not in use. `u128::MAX` stands for 2^128 too.
+    /// Free addresses in this network's dynamic range (Moby's `DynamicIPsAvailable`). Saturates at `u128::MAX`.
     pub dynamic_available: u128,
 }
 
-/// An address that is set aside counts as freed after so many others: more than a pool ever frees.
-const SET_ASIDE: u64 = 1 << 62;
+/// Added to a release sequence number so that the address sorts after all normally released addresses.
+const LOW_PRIORITY_OFFSET: u64 = 1 << 62;
 
 /// Why an address is in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Use<N> {
-    /// It is kept free, for the reasons that [`Pool::kept_for`] finds.
-    Kept,
-    /// By an endpoint of this network.
+    /// Reserved for a reason returned by [`Pool::reservation`].
+    Reserved,
+    /// Claimed by an endpoint of the given network.
     Endpoint(N),
 }
 
-/// A subnet of a network in a pool.
+/// One network's subnet within a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Member {
     spec: PoolSpec,
-    window: Window,
-    /// How many endpoints of the network have an address of the subnet.
+    range: DynamicRange,
+    /// The number of addresses in the subnet that the network's endpoints have claimed.
     claims: u64,
 }
 
-/// The addresses of one LAN that belong together: a subnet, those that overlap it, and the networks that have them.
+/// The shared allocation state of a group of overlapping subnets on one LAN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pool<N> {
     family: Family,
     in_use: BTreeMap<u128, Use<N>>,
-    /// What is or was in use.
+    /// Addresses that are in use or in the release history.
     used: Intervals,
-    /// When each address that is free again was freed, as far as is remembered.
+    /// Maps each recently released address to its release sequence number.
     freed: BTreeMap<u128, u64>,
-    /// The same by when.
-    rested: BTreeMap<u64, u128>,
-    /// How many addresses were freed so far.
+    /// Maps release sequence numbers to addresses (the inverse of `freed`).
+    release_order: BTreeMap<u64, u128>,
+    /// The total number of releases, used to assign sequence numbers.
     frees: u64,
-    /// By network and subnet: one network may have several parts of what is a single subnet to another.
+    /// Keyed by network and subnet, because one network can have several subnets in the same pool.
     members: BTreeMap<(N, IpNet), Member>,
-    outsiders: BTreeMap<u128, Outsider>,
+    external: BTreeMap<u128, Outsider>,
 }
 
 impl<N: NetworkKey> Pool<N> {
-    /// A pool without members.
     pub(crate) fn new(family: Family) -> Self {
         Pool {
             family,
             in_use: BTreeMap::new(),
             used: Intervals::default(),
             freed: BTreeMap::new(),
-            rested: BTreeMap::new(),
+            release_order: BTreeMap::new(),
             frees: 0,
             members: BTreeMap::new(),
-            outsiders: BTreeMap::new(),
+            external: BTreeMap::new(),
         }
     }
 
-    /// Takes over all of another pool, whose addresses are others.
+    /// Merges `other` into this pool. The pools must not overlap.
     pub(crate) fn absorb(&mut self, other: Pool<N>) {
         self.in_use.extend(other.in_use);
         self.used.extend(&other.used);
-        for (at, n) in other.rested {
+        for (at, n) in other.release_order {
             self.freed.insert(n, self.frees + at);
-            self.rested.insert(self.frees + at, n);
+            self.release_order.insert(self.frees + at, n);
         }
         self.frees += other.frees;
         self.members.extend(other.members);
-        self.outsiders.extend(other.outsiders);
-        let windows: Vec<_> = self.members.iter().map(|(key, m)| (key.clone(), self.window(&m.spec))).collect();
-        for (key, window) in windows {
-            self.members.entry(key).and_modify(|m| m.window = window);
+        self.external.extend(other.external);
+        let ranges: Vec<_> = self.members.iter().map(|(key, m)| (key.clone(), self.dynamic_range(&m.spec))).collect();
+        for (key, range) in ranges {
+            self.members.entry(key).and_modify(|m| m.range = range);
         }
     }
 
-    /// What a network asked for with this subnet.
+    /// Returns the configuration of a network's subnet.
     pub(crate) fn spec(&self, network: &N, subnet: &IpNet) -> Option<&PoolSpec> {
         self.member(network, subnet).map(|m| &m.spec)
     }
 
-    /// How many endpoints of the network have an address of its subnet.
+    /// Returns the number of addresses that `network` has claimed in `subnet`.
     pub(crate) fn claims(&self, network: &N, subnet: &IpNet) -> u64 {
         self.member(network, subnet).map_or(0, |m| m.claims)
     }
@@ -174,32 +173,33 @@ impl<N: NetworkKey> Pool<N> {
         self.members.get(&(network.clone(), *subnet))
     }
 
-    /// The addresses of the subnet that endpoints of the network have, in ascending order.
+    /// Returns the addresses that `network` has claimed in `subnet`, in ascending order.
     pub(crate) fn claimed(&self, network: &N, subnet: &IpNet) -> impl Iterator<Item = IpAddr> {
         let (first, last) = bounds(subnet);
         let all = self.in_use.range(first..=last);
         all.filter(move |(_, u)| matches!(u, Use::Endpoint(n) if n == network)).map(|(&n, _)| self.family.address(n))
     }
 
-    /// What has an address; of several networks that reserve it, the first.
+    /// Returns the holder that blocks a static claim on `address`. If several networks reserve it, returns the first.
     pub(crate) fn holder(&self, address: IpAddr) -> Option<Holder<N>> {
         match self.in_use.get(&number(address))? {
             Use::Endpoint(network) => Some(Holder::Endpoint(network.clone())),
-            Use::Kept => match self.kept_for(number(address))? {
-                Reason::Strict(holder) => Some(holder),
-                Reason::Lenient => None,
+            Use::Reserved => match self.reservation(number(address))? {
+                Reservation::Strict(holder) => Some(holder),
+                Reservation::StaticOnly => None,
             },
         }
     }
 
-    /// Whether a network may reserve this address: no endpoint has it.
+    /// Returns whether `address` can be reserved, which requires that no endpoint has claimed it.
     pub(crate) fn reservable(&self, address: IpAddr) -> bool {
         !matches!(self.in_use.get(&number(address)), Some(Use::Endpoint(_)))
     }
 
-    /// What keeps an address of this subnet from an endpoint that is on record with it. What was said later does not:
-    /// outsiders, and the network and broadcast addresses of other subnets.
-    pub(crate) fn holder_by_plan(&self, subnet: &IpNet, address: IpAddr) -> Option<Holder<N>> {
+    /// Returns the holder that prevents a stored claim on `address` from being restored.
+    ///
+    /// Ignores external devices and other subnets' network and broadcast addresses, which may postdate the claim.
+    pub(crate) fn holder_for_replay(&self, subnet: &IpNet, address: IpAddr) -> Option<Holder<N>> {
         self.holder(address).filter(|holder| match holder {
             Holder::Outsider(_) => false,
             Holder::NetworkAddress(of) | Holder::Broadcast(of) | Holder::SubnetRouterAnycast(of) => of == subnet,
@@ -207,15 +207,15 @@ impl<N: NetworkKey> Pool<N> {
         })
     }
 
-    /// Why an address is kept from endpoints; none: it is not. The strictest reason counts.
-    fn kept_for(&self, n: u128) -> Option<Reason<N>> {
+    /// Returns the strictest reservation on address `n`, or `None` if it is not reserved.
+    fn reservation(&self, n: u128) -> Option<Reservation<N>> {
         let address = self.family.address(n);
-        let mut lenient = None;
+        let mut static_only = None;
         for ((network, subnet), member) in &self.members {
             let holder = match member.spec.role(address) {
                 None => continue,
-                Some(Role::OnRequest) => {
-                    lenient = Some(Reason::Lenient);
+                Some(Role::StaticOnly) => {
+                    static_only = Some(Reservation::StaticOnly);
                     continue;
                 }
                 Some(Role::NetworkAddress) => Holder::NetworkAddress(*subnet),
@@ -224,21 +224,21 @@ impl<N: NetworkKey> Pool<N> {
                 Some(Role::Gateway) => Holder::Gateway(network.clone()),
                 Some(Role::Auxiliary(name)) => Holder::Auxiliary { network: network.clone(), name },
             };
-            return Some(Reason::Strict(holder));
+            return Some(Reservation::Strict(holder));
         }
-        match self.outsiders.get(&n) {
-            Some(outsider) if outsider.strict => Some(Reason::Strict(Holder::Outsider(outsider.who.clone()))),
-            Some(_) => Some(Reason::Lenient),
-            None => lenient,
+        match self.external.get(&n) {
+            Some(device) if device.strict => Some(Reservation::Strict(Holder::Outsider(device.who.clone()))),
+            Some(_) => Some(Reservation::StaticOnly),
+            None => static_only,
         }
     }
 
-    /// Brings an address in line with what it is kept for; one that an endpoint has stays the endpoint's.
-    fn settle(&mut self, n: u128) {
-        let kept = self.kept_for(n).is_some();
+    /// Marks address `n` as reserved or free to match the current reservations. Does not affect claimed addresses.
+    fn sync_reservation(&mut self, n: u128) {
+        let reserved = self.reservation(n).is_some();
         match self.in_use.get(&n) {
-            None if kept => self.occupy(n, Use::Kept),
-            Some(Use::Kept) if !kept => self.vacate(n),
+            None if reserved => self.occupy(n, Use::Reserved),
+            Some(Use::Reserved) if !reserved => self.vacate(n),
             _ => {}
         }
     }
@@ -247,101 +247,102 @@ impl<N: NetworkKey> Pool<N> {
     /// [`reservable`](Self::reservable).
     pub(crate) fn join(&mut self, network: N, spec: PoolSpec) {
         let (reserved, key) = (spec.reservations(), (network, spec.subnet));
-        let window = Window::new((0, 0), 0, BTreeMap::new());
-        self.members.insert(key.clone(), Member { spec: spec.clone(), window, claims: 0 });
-        reserved.into_iter().for_each(|address| self.settle(number(address)));
-        let window = self.window(&spec);
-        self.members.entry(key).and_modify(|m| m.window = window);
+        let range = DynamicRange::new((0, 0), 0, BTreeMap::new());
+        self.members.insert(key.clone(), Member { spec: spec.clone(), range, claims: 0 });
+        reserved.into_iter().for_each(|address| self.sync_reservation(number(address)));
+        let range = self.dynamic_range(&spec);
+        self.members.entry(key).and_modify(|m| m.range = range);
     }
 
-    /// The dynamic addresses of a spec as they are now.
-    fn window(&self, spec: &PoolSpec) -> Window {
+    /// Computes the current state of the dynamic range of `spec`.
+    fn dynamic_range(&self, spec: &PoolSpec) -> DynamicRange {
         let dynamic = spec.dynamic();
         let (first, last) = (number(dynamic.first()), number(dynamic.last()));
         let in_use = self.in_use.range(first..=last).map(|_| 1).sum();
         let freed = self.freed.range(first..=last).map(|(&n, &at)| (at, n)).collect();
-        Window::new((first, last), in_use, freed)
+        DynamicRange::new((first, last), in_use, freed)
     }
 
-    /// Takes a network's subnet out, with its reservations; those that no other network shares count as
-    /// freed. The caller has checked that it has no claims. True if it was the last one.
+    /// Removes a network's subnet and releases its unshared reservations. Returns whether the pool is now empty.
+    ///
+    /// The subnet must have no claims.
     pub(crate) fn leave(&mut self, network: &N, subnet: &IpNet) -> bool {
         if let Some(member) = self.members.remove(&(network.clone(), *subnet)) {
-            member.spec.reservations().into_iter().for_each(|address| self.settle(number(address)));
+            member.spec.reservations().into_iter().for_each(|address| self.sync_reservation(number(address)));
         }
         self.members.is_empty()
     }
 
-    /// Replaces what is known of outsiders.
-    pub(crate) fn set_outsiders(&mut self, outsiders: BTreeMap<u128, Outsider>) {
-        let before = std::mem::replace(&mut self.outsiders, outsiders);
-        let concerned: Vec<u128> = before.keys().chain(self.outsiders.keys()).copied().collect();
-        concerned.into_iter().for_each(|n| self.settle(n));
+    /// Replaces the set of addresses used by external devices.
+    pub(crate) fn set_outsiders(&mut self, external: BTreeMap<u128, Outsider>) {
+        let before = std::mem::replace(&mut self.external, external);
+        let affected: Vec<u128> = before.keys().chain(self.external.keys()).copied().collect();
+        affected.into_iter().for_each(|n| self.sync_reservation(n));
     }
 
-    /// Gives an address of a network's subnet to an endpoint of it. The caller has checked that it may have it.
+    /// Assigns `address` to an endpoint of `network`. The caller must check that it is available.
     pub(crate) fn claim(&mut self, network: &N, subnet: &IpNet, address: IpAddr) {
         let (n, by) = (number(address), Use::Endpoint(network.clone()));
         match self.in_use.get_mut(&n) {
-            Some(kept) => *kept = by,
+            Some(reserved) => *reserved = by,
             None => self.occupy(n, by),
         }
         self.members.entry((network.clone(), *subnet)).and_modify(|m| m.claims += 1);
     }
 
-    /// The address that the network's next dynamic claim takes.
+    /// Returns the next dynamic address without claiming it, or `None` if the range is exhausted.
     pub(crate) fn next_dynamic(&self, network: &N, subnet: &IpNet) -> Option<IpAddr> {
         let member = self.member(network, subnet)?;
-        member.window.next(&self.used).map(|n| self.family.address(n))
+        member.range.next(&self.used).map(|n| self.family.address(n))
     }
 
-    /// The addresses that the network's next dynamic claims take, so many at most.
+    /// Returns up to `count` free addresses in allocation order.
     pub(crate) fn upcoming(&self, network: &N, subnet: &IpNet, count: usize) -> Vec<IpAddr> {
-        let next = self.member(network, subnet).map(|member| member.window.upcoming(&self.used, count));
+        let next = self.member(network, subnet).map(|member| member.range.upcoming(&self.used, count));
         next.into_iter().flatten().map(|n| self.family.address(n)).collect()
     }
 
-    /// Takes an address back from an endpoint of the network; false if no endpoint of it has it.
+    /// Releases `address`. Returns `false` if no endpoint of `network` has claimed it.
     pub(crate) fn release(&mut self, network: &N, subnet: &IpNet, address: IpAddr) -> bool {
         let n = number(address);
         if !matches!(self.in_use.get(&n), Some(Use::Endpoint(by)) if by == network) {
             return false;
         }
-        self.in_use.insert(n, Use::Kept);
-        self.settle(n);
+        self.in_use.insert(n, Use::Reserved);
+        self.sync_reservation(n);
         self.members.entry((network.clone(), *subnet)).and_modify(|m| m.claims -= 1);
         true
     }
 
-    /// Whether an address may come to a dynamic claim of the network: it is in its range, and free.
+    /// Returns whether `address` is free and within the network's dynamic range.
     pub(crate) fn is_spare(&self, network: &N, subnet: &IpNet, address: IpAddr) -> bool {
         let n = number(address);
-        self.member(network, subnet).is_some_and(|member| member.window.contains(n)) && !self.in_use.contains_key(&n)
+        self.member(network, subnet).is_some_and(|member| member.range.contains(n)) && !self.in_use.contains_key(&n)
     }
 
-    /// Counts an address as just freed, unless it is in use.
+    /// Marks a free address as just released, which delays its reuse.
     pub(crate) fn rest(&mut self, address: IpAddr) {
         let n = number(address);
         if !self.in_use.contains_key(&n) {
-            self.occupy(n, Use::Kept);
+            self.occupy(n, Use::Reserved);
             self.vacate(n);
         }
     }
 
-    /// How full the subnet is, as the network sees it; `None` if the network does not have it.
+    /// Returns the address usage of `subnet`, or `None` if it does not belong to `network`.
     pub(crate) fn counts(&self, network: &N, subnet: &IpNet) -> Option<Counts> {
         let member = self.member(network, subnet)?;
         let (first, last) = bounds(subnet);
         let in_use = self.in_use.range(first..=last).map(|_| 1).sum();
-        Some(Counts { in_use, dynamic_available: member.window.available() })
+        Some(Counts { in_use, dynamic_available: member.range.available() })
     }
 
-    /// Has a free address given out after all others, until it is used again.
+    /// Gives a free address the lowest allocation priority until it is next used.
     pub(crate) fn set_aside(&mut self, address: IpAddr) {
         let n = number(address);
         if !self.in_use.contains_key(&n) {
-            self.occupy(n, Use::Kept);
-            self.vacate_at(n, SET_ASIDE);
+            self.occupy(n, Use::Reserved);
+            self.vacate_at(n, LOW_PRIORITY_OFFSET);
         }
     }
 
@@ -350,10 +351,10 @@ impl<N: NetworkKey> Pool<N> {
         self.used.insert(n);
         let freed_at = self.freed.remove(&n);
         if let Some(at) = freed_at {
-            self.rested.remove(&at);
+            self.release_order.remove(&at);
         }
         for member in self.members.values_mut() {
-            member.window.occupy(n, freed_at);
+            member.range.occupy(n, freed_at);
         }
     }
 
@@ -361,36 +362,36 @@ impl<N: NetworkKey> Pool<N> {
         self.vacate_at(n, 0);
     }
 
-    /// Frees an address; how much later than now it counts as freed.
-    fn vacate_at(&mut self, n: u128, later: u64) {
+    /// Frees address `n`, adding `offset` to its release sequence number to delay reuse.
+    fn vacate_at(&mut self, n: u128, offset: u64) {
         self.in_use.remove(&n);
         self.frees += 1;
-        let at = self.frees + later;
+        let at = self.frees + offset;
         self.freed.insert(n, at);
-        self.rested.insert(at, n);
+        self.release_order.insert(at, n);
         for member in self.members.values_mut() {
-            member.window.vacate(n, at);
+            member.range.vacate(n, at);
         }
-        if self.rested.len() > REMEMBERED {
-            self.forget_oldest();
+        if self.release_order.len() > MAX_RELEASE_HISTORY {
+            self.evict_oldest_release();
         }
     }
 
-    /// The address that was freed first passes for never used.
-    fn forget_oldest(&mut self) {
-        let Some((at, n)) = self.rested.pop_first() else { return };
+    /// Drops the oldest entry from the release history, so that its address counts as never used.
+    fn evict_oldest_release(&mut self) {
+        let Some((at, n)) = self.release_order.pop_first() else { return };
         self.freed.remove(&n);
         self.used.remove(n);
         for member in self.members.values_mut() {
-            member.window.forget(at);
+            member.range.remove_from_history(at);
         }
     }
 }
 
-/// Why an address is kept from endpoints.
-enum Reason<N> {
-    /// Nobody may have it.
+/// The strength of an address reservation.
+enum Reservation<N> {
+    /// The address cannot be claimed.
     Strict(Holder<N>),
-    /// It is not given out, but who asks for it gets it.
-    Lenient,
+    /// The address can be claimed statically but is never allocated dynamically.
+    StaticOnly,
 }

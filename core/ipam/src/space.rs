@@ -1,4 +1,4 @@
-//! All pools of a host or a cluster, and the networks that have them.
+//! The allocator that manages all address pools of a host or cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::defaults::{SplitPool, first_free, global_default_pools, local_default
 use crate::pool::Pool;
 use crate::{Counts, Error, Family, Holder, Outsider, PoolSpec, Result};
 
-/// What may name a network: its id, its name, or what else the caller has.
+/// A type that identifies a network, such as an ID or a name.
 pub trait NetworkKey: Ord + Clone + fmt::Debug + fmt::Display {}
 
 impl<T: Ord + Clone + fmt::Debug + fmt::Display> NetworkKey for T {}
@@ -21,47 +21,44 @@ impl<T: Ord + Clone + fmt::Debug + fmt::Display> NetworkKey for T {}
 pub struct Claim {
     /// The address.
     pub address: IpAddr,
-    /// The subnet it was claimed in.
+    /// The subnet that contains the address.
     pub subnet: IpNet,
 }
 
 impl Claim {
-    /// The address with the subnet's prefix length, as an interface carries it.
+    /// Returns the address with its subnet's prefix length.
     pub fn cidr(&self) -> IpNet {
-        // Cannot fail: the address was in the subnet, so they are of one family.
+        // This cannot fail because the address and the subnet are in the same family.
         IpNet::new(self.address, self.subnet.prefix_len()).unwrap_or_else(|_| IpNet::from(self.address))
     }
 }
 
-/// The address plans: pools, which network has which, and every address in use.
+/// Tracks address pools, the networks that use them, and all claimed addresses.
 ///
-/// Each subnet belongs to a plan ([`PoolSpec::plan`]). Within one, subnets that overlap share a pool, whatever their
-/// prefix lengths: no address is ever in use twice, and each network's dynamic addresses come from its own ip-range or
-/// subnet. Plans know nothing of each other.
+/// Each subnet belongs to an independent, numbered address space ([`PoolSpec::plan`]). Overlapping subnets in the same
+/// space share a pool, so an address is never allocated twice. Each network allocates from its own range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressSpace<N> {
-    /// By plan and the largest of the pool's subnets. Those of a plan are disjoint, so their order is the order of
-    /// their addresses.
+    /// Keyed by address space and largest subnet. Pools within a space are disjoint, so they sort by address.
     pools: BTreeMap<PoolKey, Pool<N>>,
     /// The subnets of each network, in the order given.
-    networks: BTreeMap<N, Own>,
-    outsiders: Outsiders,
+    networks: BTreeMap<N, NetworkEntry>,
+    external: Outsiders,
 }
 
 type PoolKey = (u32, IpNet);
 
-/// Who has addresses without asking, by plan and address; without a plan: in all of them.
+/// Addresses used by external devices, keyed by address space and address. A space of `None` applies to all spaces.
 pub type Outsiders = BTreeMap<(Option<u32>, IpAddr), Outsider>;
 
-/// What a network has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Own {
+struct NetworkEntry {
     subnets: Vec<IpNet>,
-    /// The plan of each.
+    /// The address space number of each entry in `subnets`.
     plans: Vec<u32>,
 }
 
-impl Own {
+impl NetworkEntry {
     fn pools(&self) -> impl Iterator<Item = PoolKey> {
         self.plans.iter().copied().zip(self.subnets.iter().copied())
     }
@@ -69,30 +66,26 @@ impl Own {
 
 impl<N> Default for AddressSpace<N> {
     fn default() -> Self {
-        AddressSpace { pools: BTreeMap::new(), networks: BTreeMap::new(), outsiders: BTreeMap::new() }
+        AddressSpace { pools: BTreeMap::new(), networks: BTreeMap::new(), external: BTreeMap::new() }
     }
 }
 
 impl<N: NetworkKey> AddressSpace<N> {
-    /// A space without pools.
+    /// Creates an empty allocator.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a network with all its subnets, or nothing. No subnets are fine: such a network has no
-    /// addresses.
+    /// Atomically adds a network and its subnets. `specs` may be empty.
     ///
-    /// Networks whose subnets overlap in one plan share the addresses. Gateways and auxiliary addresses of each are
-    /// kept from the endpoints of all, and so are a smaller subnet's network and broadcast address. Two networks may
-    /// name the same gateway, as they sit on the same LAN; moby refuses that, and two networks with one subnet.
+    /// Networks with overlapping subnets in one address space share claims and reservations, including the network and
+    /// broadcast addresses of the smaller subnet. Unlike in Moby, networks can have the same subnet and gateway.
     ///
     /// # Errors
-    /// [`Error::NetworkExists`]; [`Error::SubnetHostBits`], [`Error::RangeHostBits`],
-    /// [`Error::RangeTooBig`], [`Error::RangeOutside`], [`Error::GatewayFamily`],
-    /// [`Error::AuxiliaryOutside`] and [`Error::NamedTwice`] for a spec that contradicts itself;
-    /// [`Error::Overlap`] for a subnet that the network itself has;
-    /// [`Error::InUse`] for a gateway or auxiliary address that an endpoint has or that the subnet
-    /// reserves.
+    /// - [`Error::NetworkExists`] if the network was already added.
+    /// - [`Error::Overlap`] if two of the network's own subnets overlap.
+    /// - [`Error::InUse`] if a gateway or auxiliary address is claimed by an endpoint or reserved by the subnet.
+    /// - A validation error, such as [`Error::RangeOutside`], if a spec is inconsistent.
     pub fn add_network(&mut self, network: N, specs: &[PoolSpec]) -> Result<()> {
         if self.networks.contains_key(&network) {
             return Err(Error::NetworkExists { network: network.to_string() });
@@ -100,28 +93,27 @@ impl<N: NetworkKey> AddressSpace<N> {
         self.add(network, specs)
     }
 
-    /// Adds one more subnet to a network, and the network itself if it is not there.
+    /// Adds a subnet to a network, creating the network if needed.
     ///
     /// # Errors
-    /// As [`add_network`](Self::add_network), but for [`Error::NetworkExists`].
+    /// Fails like [`add_network`](Self::add_network), except that the network may already exist.
     pub fn add_pool(&mut self, network: N, spec: PoolSpec) -> Result<()> {
         self.add(network, &[spec])
     }
 
-    /// Takes a network out, with its reservations; a subnet that no other network has goes, with
-    /// its history of freed addresses.
+    /// Removes a network and its reservations. Pools that become unused are dropped with their release history.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`]; [`Error::HasClaims`] while endpoints have addresses of it.
+    /// Fails if the network is unknown or still has claimed addresses.
     pub fn remove_network(&mut self, network: &N) -> Result<()> {
-        let own = self.own(network)?.clone();
+        let entry = self.entry(network)?.clone();
         let pool = |key: &PoolKey| Some((containing(&self.pools, key.0, key.1.addr())?.1, key.1));
-        let claims: u64 = own.pools().filter_map(|key| pool(&key)).map(|(p, s)| p.claims(network, &s)).sum();
+        let claims: u64 = entry.pools().filter_map(|key| pool(&key)).map(|(p, s)| p.claims(network, &s)).sum();
         if claims > 0 {
             return Err(Error::HasClaims { network: network.to_string(), claims });
         }
         self.networks.remove(network);
-        for (plan, subnet) in own.pools() {
+        for (plan, subnet) in entry.pools() {
             let Some((key, pool)) = containing_mut(&mut self.pools, plan, subnet.addr()) else { continue };
             let key = *key;
             if pool.leave(network, &subnet) {
@@ -131,40 +123,39 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(())
     }
 
-    /// Claims an address of the network's subnets of this family, tried in order until one has an
-    /// address in its ip-range: the lowest that was never in use, or else the one that was freed
-    /// the longest time ago. One that 65536 others of its subnet were freed after counts as never in use.
-    /// (moby goes round with a cursor and forgets it at a restart.)
+    /// Claims a dynamic address from the network's first subnet of `family` that has one available.
+    ///
+    /// Picks the lowest never-used address, or else the least recently released one. An address counts as never used
+    /// again after 65,536 later releases in its pool.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`]; [`Error::NoSubnet`]; [`Error::Exhausted`].
+    /// Fails if the network is unknown, has no subnet of `family`, or has no free addresses.
     pub fn claim_dynamic(&mut self, network: &N, family: Family) -> Result<Claim> {
-        let own = self.own(network)?;
-        let of_family: Vec<PoolKey> = own.pools().filter(|(_, subnet)| Family::of_net(subnet) == family).collect();
+        let entry = self.entry(network)?;
+        let of_family: Vec<PoolKey> = entry.pools().filter(|(_, subnet)| Family::of_net(subnet) == family).collect();
         if of_family.is_empty() {
             return Err(Error::NoSubnet { network: network.to_string(), family });
         }
         self.claim_from(network, &of_family)
     }
 
-    /// Claims an address in one of the network's subnets, in the order of
-    /// [`claim_dynamic`](Self::claim_dynamic).
+    /// Claims a dynamic address from `subnet`, in the same order as [`claim_dynamic`](Self::claim_dynamic).
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`]; [`Error::UnknownSubnet`]; [`Error::Exhausted`].
+    /// Fails if the network or subnet is unknown, or if the range is exhausted.
     pub fn claim_dynamic_in(&mut self, network: &N, subnet: &IpNet) -> Result<Claim> {
-        let key = self.own(network)?.pools().find(|(_, own)| own == subnet);
+        let key = self.entry(network)?.pools().find(|(_, prefix)| prefix == subnet);
         let key = key.ok_or_else(|| Error::UnknownSubnet { network: network.to_string(), subnet: *subnet })?;
         self.claim_from(network, &[key])
     }
 
-    /// The addresses that the network's next dynamic claims take, so many of each subnet at most.
+    /// Returns up to `count` free addresses per subnet in allocation order, without claiming them.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`].
+    /// Fails if the network is unknown.
     pub fn upcoming(&self, network: &N, count: usize) -> Result<Vec<Claim>> {
         let mut all = Vec::new();
-        for (plan, subnet) in self.own(network)?.pools() {
+        for (plan, subnet) in self.entry(network)?.pools() {
             let Some((_, pool)) = containing(&self.pools, plan, subnet.addr()) else { continue };
             let next = pool.upcoming(network, &subnet, count);
             all.extend(next.into_iter().map(|address| Claim { address, subnet }));
@@ -172,21 +163,20 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(all)
     }
 
-    /// Claims this very address, in or outside the ip-range.
+    /// Claims a static address, which may be outside the dynamic range.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`]; [`Error::NotInSubnets`]; [`Error::InUse`].
+    /// Fails if the network is unknown, or if the address is in use or outside the network's subnets.
     pub fn claim(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
         self.take(network, address, |pool, _| pool.holder(address))
     }
 
-    /// Claims an address that somebody was given for good, such as an endpoint on another host: whatever outsiders are
-    /// said to have it.
+    /// Claims an address that is already assigned, such as a remote endpoint's, even if an external device uses it.
     ///
     /// # Errors
-    /// As [`claim`](Self::claim).
+    /// Otherwise fails like [`claim`](Self::claim).
     pub fn claim_recorded(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
-        self.take(network, address, |pool, subnet| pool.holder_by_plan(subnet, address))
+        self.take(network, address, |pool, subnet| pool.holder_for_replay(subnet, address))
     }
 
     fn take(
@@ -206,12 +196,12 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(Claim { address, subnet })
     }
 
-    /// Notes a claim made earlier or elsewhere, as read from the store. Replaying it again is fine
-    /// and changes nothing. An address replayed is one in use: dynamic claims go on with the
-    /// lowest that is not; which addresses were freed before a restart [`rest`](Self::rest) is to be told.
+    /// Restores a claim that was read from the store. This is idempotent.
+    ///
+    /// The release history must be restored separately with [`Self::rest`].
     ///
     /// # Errors
-    /// As [`claim`](Self::claim), but an endpoint of the same network may have the address.
+    /// Fails like [`claim_recorded`](Self::claim_recorded), unless this network has already claimed the address.
     pub fn replay(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
         let (plan, subnet) = self.subnet_of(network, address)?;
         let holder = containing(&self.pools, plan, address).and_then(|(_, pool)| pool.holder(address));
@@ -221,27 +211,27 @@ impl<N: NetworkKey> AddressSpace<N> {
         }
     }
 
-    /// Marks a free address as just released, so that it is given out last.
+    /// Marks a free address as just released, which delays its reuse.
     pub fn rest(&mut self, network: &N, address: IpAddr) {
-        let home = self.subnet_of(network, address).ok();
-        let pool = home.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
+        let enclosing = self.subnet_of(network, address).ok();
+        let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
         pool.into_iter().for_each(|(_, pool)| pool.rest(address));
     }
 
-    /// Has a free address given out after all others: somebody has asked for it by name, and may do so again.
+    /// Gives a free address the lowest allocation priority. Used for static addresses that may be requested again.
     pub fn set_aside(&mut self, network: &N, address: IpAddr) {
-        let home = self.subnet_of(network, address).ok();
-        let pool = home.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
+        let enclosing = self.subnet_of(network, address).ok();
+        let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
         pool.into_iter().for_each(|(_, pool)| pool.set_aside(address));
     }
 
-    /// Takes an address back from an endpoint of the network.
+    /// Releases a claimed address.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`]; [`Error::NotClaimed`].
+    /// Fails if the network is unknown or has not claimed the address.
     pub fn release(&mut self, network: &N, address: IpAddr) -> Result<()> {
-        let own = self.own(network)?;
-        let subnet = own.pools().find(|(_, subnet)| subnet.contains(&address));
+        let entry = self.entry(network)?;
+        let subnet = entry.pools().find(|(_, subnet)| subnet.contains(&address));
         let released = subnet.is_some_and(|(plan, subnet)| {
             let pool = containing_mut(&mut self.pools, plan, address);
             pool.is_some_and(|(_, pool)| pool.release(network, &subnet, address))
@@ -256,83 +246,82 @@ impl<N: NetworkKey> AddressSpace<N> {
         Err(Error::NotClaimed { address, network: network.to_string(), by: by.map(Holder::named) })
     }
 
-    /// How full a subnet of the network is.
+    /// Returns the address usage of a subnet.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`]; [`Error::UnknownSubnet`].
+    /// Fails if the network or subnet is unknown.
     pub fn counts(&self, network: &N, subnet: &IpNet) -> Result<Counts> {
-        let plan = self.own(network)?.pools().find(|(_, own)| own == subnet).map(|(plan, _)| plan);
+        let plan = self.entry(network)?.pools().find(|(_, prefix)| prefix == subnet).map(|(plan, _)| plan);
         plan.and_then(|plan| containing(&self.pools, plan, subnet.addr())?.1.counts(network, subnet))
             .ok_or_else(|| Error::UnknownSubnet { network: network.to_string(), subnet: *subnet })
     }
 
-    /// Replaces what is known of those who have addresses without asking. An endpoint keeps what it has. True if that
-    /// is news.
-    pub fn set_outsiders(&mut self, outsiders: Outsiders) -> bool {
-        if self.outsiders == outsiders {
+    /// Replaces the set of addresses used by external devices, keeping existing claims. Returns whether it changed.
+    pub fn set_outsiders(&mut self, external: Outsiders) -> bool {
+        if self.external == external {
             return false;
         }
-        self.outsiders = outsiders;
+        self.external = external;
         for (key, pool) in &mut self.pools {
-            pool.set_outsiders(concerning(&self.outsiders, key));
+            pool.set_outsiders(external_in_pool(&self.external, key));
         }
         true
     }
 
-    /// What has an address in the first plan that has anything on it; of several networks that reserve it, the first.
+    /// Returns the first holder of `address` in any address space.
     pub fn holder(&self, address: IpAddr) -> Option<Holder<N>> {
         let mut pools = self.pools.iter().filter(|((_, subnet), _)| subnet.contains(&address));
         pools.find_map(|(_, pool)| pool.holder(address))
     }
 
-    /// What keeps an address of one of the network's subnets from its endpoints, if anything.
+    /// Returns the holder that prevents `network` from claiming `address`, if any.
     pub fn holder_for(&self, network: &N, address: IpAddr) -> Option<Holder<N>> {
         let (plan, _) = self.subnet_of(network, address).ok()?;
         containing(&self.pools, plan, address)?.1.holder(address)
     }
 
-    /// Whether an address is one that the network gives out without being asked for it, and nobody has it.
+    /// Returns whether `address` is free and within the network's dynamic range.
     pub fn is_spare(&self, network: &N, address: IpAddr) -> bool {
         let Ok((plan, subnet)) = self.subnet_of(network, address) else { return false };
         containing(&self.pools, plan, address).is_some_and(|(_, pool)| pool.is_spare(network, &subnet, address))
     }
 
-    /// The networks, in the order of their keys.
+    /// Returns the network keys in ascending order.
     pub fn networks(&self) -> impl Iterator<Item = &N> {
         self.networks.keys()
     }
 
-    /// The subnets of a network, in the order given.
+    /// Returns a network's subnets in insertion order.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`].
+    /// Fails if the network is unknown.
     pub fn subnets(&self, network: &N) -> Result<&[IpNet]> {
-        self.own(network).map(|own| own.subnets.as_slice())
+        self.entry(network).map(|entry| entry.subnets.as_slice())
     }
 
-    fn own(&self, network: &N) -> Result<&Own> {
+    fn entry(&self, network: &N) -> Result<&NetworkEntry> {
         self.networks.get(network).ok_or_else(|| Error::UnknownNetwork { network: network.to_string() })
     }
 
-    /// What a network asked for, in the order given.
+    /// Returns a network's pool configurations in insertion order.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`].
+    /// Fails if the network is unknown.
     pub fn specs(&self, network: &N) -> Result<Vec<&PoolSpec>> {
         let spec = |(plan, subnet): PoolKey| {
             let (_, pool) = containing(&self.pools, plan, subnet.addr())?;
             pool.spec(network, &subnet)
         };
-        Ok(self.own(network)?.pools().filter_map(spec).collect())
+        Ok(self.entry(network)?.pools().filter_map(spec).collect())
     }
 
-    /// The addresses that endpoints of a network have, by subnet in the order given and ascending.
+    /// Returns a network's claims, grouped by subnet and sorted by address.
     ///
     /// # Errors
-    /// [`Error::UnknownNetwork`].
+    /// Fails if the network is unknown.
     pub fn claims(&self, network: &N) -> Result<Vec<Claim>> {
         let mut claims = Vec::new();
-        for (plan, subnet) in self.own(network)?.pools() {
+        for (plan, subnet) in self.entry(network)?.pools() {
             if let Some((_, pool)) = containing(&self.pools, plan, subnet.addr()) {
                 claims.extend(pool.claimed(network, &subnet).map(|address| Claim { address, subnet }));
             }
@@ -340,67 +329,64 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(claims)
     }
 
-    /// The first IPv4 subnet of Docker's local default pools that overlaps nothing in the space and
-    /// none of `avoid`, the prefixes in use on the host. Nothing is added.
+    /// Returns the first free IPv4 subnet in Docker's default local pools. See [`Self::next_from`].
     ///
     /// # Errors
-    /// [`Error::DefaultsExhausted`].
+    /// Fails if the pools are exhausted.
     pub fn next_default_v4(&self, avoid: &[IpNet]) -> Result<IpNet> {
         self.next_from(&local_default_pools(), avoid)
     }
 
-    /// The first IPv4 subnet of Docker's default pools for networks that hosts share that overlaps nothing in the
-    /// space and none of `avoid`. Nothing is added.
+    /// Returns the first free IPv4 subnet in Docker's default multi-host pools. See [`Self::next_from`].
     ///
     /// # Errors
-    /// [`Error::DefaultsExhausted`].
+    /// Fails if the pools are exhausted.
     pub fn next_default_global_v4(&self, avoid: &[IpNet]) -> Result<IpNet> {
         self.next_from(&global_default_pools(), avoid)
     }
 
-    /// The first /64 of a unique local prefix (RFC 4193, a /48 as a rule; the caller made up its
-    /// global id) that overlaps nothing in the space and none of `avoid`. Nothing is added.
+    /// Returns the first free /64 in `ula`, which is typically a /48. See [`Self::next_from`].
     ///
     /// # Errors
-    /// [`Error::NotUla`]; [`Error::DefaultsExhausted`].
+    /// Fails if `ula` is exhausted or is not a unique local prefix (RFC 4193).
     pub fn next_default_v6(&self, ula: Ipv6Net, avoid: &[IpNet]) -> Result<IpNet> {
         self.next_from(&[ula_pool(ula)?], avoid)
     }
 
-    /// The first block of these pools, in order, that overlaps nothing in the space and none of
-    /// `avoid`. Nothing is added. A default route among `avoid` (a prefix of length 0) says
-    /// nothing about who uses an address and is passed over.
+    /// Returns the first subnet in `pools` that overlaps neither an existing subnet nor a prefix in `avoid`.
+    ///
+    /// The subnet is not reserved. Default routes (/0) in `avoid` are ignored.
     ///
     /// # Errors
-    /// [`Error::DefaultsExhausted`].
+    /// Fails if the pools are exhausted.
     pub fn next_from(&self, pools: &[SplitPool], avoid: &[IpNet]) -> Result<IpNet> {
         let avoid = avoid.iter().filter(|net| net.prefix_len() > 0);
-        let own = self.networks.values().flat_map(|own| &own.subnets);
-        let taken: Vec<IpNet> = own.chain(avoid).copied().collect();
+        let subnets = self.networks.values().flat_map(|entry| &entry.subnets);
+        let taken: Vec<IpNet> = subnets.chain(avoid).copied().collect();
         pools.iter().find_map(|pool| first_free(pool, &taken)).ok_or(Error::DefaultsExhausted)
     }
 
     fn add(&mut self, network: N, specs: &[PoolSpec]) -> Result<()> {
-        let there = self.networks.get(&network).map(|own| own.subnets.as_slice()).unwrap_or_default();
+        let existing = self.networks.get(&network).map(|entry| entry.subnets.as_slice()).unwrap_or_default();
         for (i, spec) in specs.iter().enumerate() {
             spec.validate()?;
-            let earlier = there.iter().copied().chain(specs.iter().take(i).map(|s| s.subnet));
+            let earlier = existing.iter().copied().chain(specs.iter().take(i).map(|s| s.subnet));
             if let Some(other) = earlier.into_iter().find(|o| overlap(o, &spec.subnet)) {
                 return Err(Error::Overlap { subnet: spec.subnet, other, network: network.to_string() });
             }
             self.check_reservations(spec)?;
         }
-        // Nothing below fails.
-        let own = self.networks.entry(network.clone()).or_default();
+        // Validation is complete. The remaining steps cannot fail, which keeps the operation atomic.
+        let entry = self.networks.entry(network.clone()).or_default();
         for spec in specs {
-            own.subnets.push(spec.subnet);
-            own.plans.push(spec.plan);
-            pool_for(&mut self.pools, &self.outsiders, (spec.plan, spec.subnet)).join(network.clone(), spec.clone());
+            entry.subnets.push(spec.subnet);
+            entry.plans.push(spec.plan);
+            pool_for(&mut self.pools, &self.external, (spec.plan, spec.subnet)).join(network.clone(), spec.clone());
         }
         Ok(())
     }
 
-    /// Whether the gateway and the auxiliary addresses of a spec can be kept from endpoints.
+    /// Checks that the gateway and auxiliary addresses of `spec` can be reserved.
     fn check_reservations(&self, spec: &PoolSpec) -> Result<()> {
         for address in spec.named() {
             let by_subnet = spec.subnet_holder(address);
@@ -413,9 +399,9 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(())
     }
 
-    /// Claims a dynamic address in the first of the network's `subnets` that has one.
-    fn claim_from(&mut self, network: &N, own: &[PoolKey]) -> Result<Claim> {
-        for &(plan, subnet) in own {
+    /// Claims a dynamic address from the first of the given pools that has one available.
+    fn claim_from(&mut self, network: &N, keys: &[PoolKey]) -> Result<Claim> {
+        for &(plan, subnet) in keys {
             let Some((_, pool)) = containing_mut(&mut self.pools, plan, subnet.addr()) else { continue };
             if let Some(address) = pool.next_dynamic(network, &subnet) {
                 pool.claim(network, &subnet, address);
@@ -428,52 +414,52 @@ impl<N: NetworkKey> AddressSpace<N> {
         };
         Err(Error::Exhausted {
             network: network.to_string(),
-            family: own.first().map_or(Family::V4, |(_, subnet)| Family::of_net(subnet)),
-            ranges: own.iter().filter_map(spec).map(PoolSpec::dynamic).collect(),
+            family: keys.first().map_or(Family::V4, |(_, subnet)| Family::of_net(subnet)),
+            ranges: keys.iter().filter_map(spec).map(PoolSpec::dynamic).collect(),
         })
     }
 
-    /// Which of the network's subnets has this address, and its plan.
+    /// Returns the address space and subnet of `network` that contain `address`.
     fn subnet_of(&self, network: &N, address: IpAddr) -> Result<PoolKey> {
-        let own = self.own(network)?;
-        let found = own.pools().find(|(_, subnet)| subnet.contains(&address));
-        found.ok_or_else(|| Error::NotInSubnets { address, subnets: own.subnets.clone() })
+        let entry = self.entry(network)?;
+        let found = entry.pools().find(|(_, subnet)| subnet.contains(&address));
+        found.ok_or_else(|| Error::NotInSubnets { address, subnets: entry.subnets.clone() })
     }
 }
 
-/// The pool that a subnet belongs to, made if there is none. A subnet that is larger than the pools that it overlaps
-/// makes one of them.
+/// Returns the pool for a subnet, creating it if needed. Smaller pools inside the subnet are merged into a new pool.
 fn pool_for<'a, N: NetworkKey>(
     pools: &'a mut BTreeMap<PoolKey, Pool<N>>,
-    outsiders: &Outsiders,
+    external: &Outsiders,
     key: PoolKey,
 ) -> &'a mut Pool<N> {
     let (plan, subnet) = key;
-    let home = containing(pools, plan, subnet.addr()).map(|(key, _)| *key).filter(|(_, s)| s.contains(&subnet));
-    let key = home.unwrap_or(key);
-    if home.is_none() {
+    let enclosing = containing(pools, plan, subnet.addr()).map(|(key, _)| *key).filter(|(_, s)| s.contains(&subnet));
+    let key = enclosing.unwrap_or(key);
+    if enclosing.is_none() {
         let mut pool = Pool::new(Family::of_net(&subnet));
-        // Subnets sort by their first address, then the larger first.
+        // Subnets sort by network address, then from largest to smallest.
         let within = (plan, subnet)..=(plan, IpNet::from(subnet.broadcast()));
         let smaller: Vec<PoolKey> = pools.range(within).map(|(key, _)| *key).collect();
         for key in smaller {
             pools.remove(&key).into_iter().for_each(|other| pool.absorb(other));
         }
-        pool.set_outsiders(concerning(outsiders, &key));
+        pool.set_outsiders(external_in_pool(external, &key));
         pools.insert(key, pool);
     }
     pools.entry(key).or_insert_with(|| Pool::new(Family::of_net(&subnet)))
 }
 
-/// The outsiders that a pool has to know of. What is said of its own plan counts before what is said of all.
-fn concerning(outsiders: &Outsiders, (plan, subnet): &PoolKey) -> BTreeMap<u128, Outsider> {
-    let here =
-        outsiders.iter().filter(|((of, address), _)| of.is_none_or(|of| of == *plan) && subnet.contains(address));
-    here.map(|((_, address), outsider)| (number(*address), outsider.clone())).collect()
+/// Returns the externally used addresses within a pool. Entries for its address space override global entries.
+fn external_in_pool(external: &Outsiders, (plan, subnet): &PoolKey) -> BTreeMap<u128, Outsider> {
+    let matching =
+        external.iter().filter(|((of, address), _)| of.is_none_or(|of| of == *plan) && subnet.contains(address));
+    matching.map(|((_, address), device)| (number(*address), device.clone())).collect()
 }
 
-/// The pool that has an address. Those of a plan are disjoint: if any has it, then the one with the highest subnet that
-/// does not start behind it does.
+/// Returns the pool that contains `address`.
+///
+/// Pools in an address space are disjoint, so the only candidate is the last one that starts at or before `address`.
 fn containing<N>(pools: &BTreeMap<PoolKey, Pool<N>>, plan: u32, address: IpAddr) -> Option<(&PoolKey, &Pool<N>)> {
     let last = pools.range(..=(plan, IpNet::from(address))).next_back();
     last.filter(|((of, subnet), _)| *of == plan && subnet.contains(&address))

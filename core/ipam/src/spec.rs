@@ -1,4 +1,4 @@
-//! What a network asks of the space: a subnet with its range, gateway and auxiliary addresses.
+//! Pool configuration: a subnet with its range, gateway and auxiliary addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,43 +8,38 @@ use model::AddressRange;
 
 use crate::{Error, Holder, Result};
 
-/// One subnet of a network.
+/// The IPAM configuration for one subnet of a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSpec {
-    /// Which address plan it belongs to. An address is unique in its plan; LANs that never meet have plans of their
-    /// own.
+    /// The address space number. Addresses are unique within a space, and separate LANs use separate spaces.
     pub plan: u32,
     /// The subnet, without host bits.
     pub subnet: IpNet,
-    /// Where dynamic addresses come from; `None` is the whole subnet. Explicit addresses may be
-    /// anywhere in the subnet.
+    /// The range for dynamic allocation, or `None` for the whole subnet. Static addresses can be outside the range.
     pub range: Option<AddressRange>,
-    /// The gateway, in or outside the range; it is given to no endpoint. One outside the subnet takes none of its
-    /// addresses.
+    /// The gateway. If it is inside the subnet, its address is reserved.
     pub gateway: Option<IpAddr>,
-    /// The address that the LAN's router has if it goes by custom, where nobody named a gateway. It is kept from
-    /// dynamic claims; who asks for it gets it.
+    /// The presumed router address if no gateway was specified. It can only be claimed statically.
     pub usual_router: Option<IpAddr>,
-    /// Addresses that are kept from dynamic claims in the same way, because somebody asked for it.
+    /// Addresses that the user excluded from dynamic allocation. They can still be claimed statically.
     pub excluded: BTreeSet<IpAddr>,
-    /// Addresses of the subnet that others have, by name, in or outside the range; they are given
-    /// to no endpoint.
+    /// Auxiliary addresses, keyed by name. They are never assigned to endpoints.
     pub aux: BTreeMap<String, IpAddr>,
 }
 
 impl PoolSpec {
-    /// A subnet without range, gateway and auxiliary addresses.
+    /// Creates a configuration with no range, gateway or auxiliary addresses.
     pub fn new(subnet: IpNet) -> Self {
         let (excluded, aux) = (BTreeSet::new(), BTreeMap::new());
         PoolSpec { plan: 0, subnet, range: None, gateway: None, usual_router: None, excluded, aux }
     }
 
-    /// Where dynamic addresses come from: the range, or the whole subnet.
+    /// Returns the range for dynamic allocation, which defaults to the whole subnet.
     pub fn dynamic(&self) -> AddressRange {
         self.range.unwrap_or(self.subnet.into())
     }
 
-    /// Checks the spec against itself, as moby's `ValidateIPAM` does at network creation.
+    /// Checks that the configuration is consistent, like Moby's `ValidateIPAM`.
     pub(crate) fn validate(&self) -> Result<()> {
         let subnet = self.subnet;
         if subnet != subnet.trunc() {
@@ -72,25 +67,26 @@ impl PoolSpec {
         Ok(())
     }
 
-    /// The gateway, if it is in the subnet, and the auxiliary addresses.
+    /// Returns the gateway, if it is inside the subnet, and the auxiliary addresses.
     pub(crate) fn named(&self) -> impl Iterator<Item = IpAddr> {
         self.gateway.into_iter().filter(|g| self.subnet.contains(g)).chain(self.aux.values().copied())
     }
 
-    /// The subnet itself, if it reserves the address.
+    /// Returns a holder if `address` is the subnet's network, broadcast or subnet-router anycast address.
     pub(crate) fn subnet_holder(&self, address: IpAddr) -> Option<Holder<String>> {
         match self.subnet_role(address)? {
             Role::NetworkAddress => Some(Holder::NetworkAddress(self.subnet)),
             Role::Broadcast => Some(Holder::Broadcast(self.subnet)),
             Role::SubnetRouterAnycast => Some(Holder::SubnetRouterAnycast(self.subnet)),
-            Role::Gateway | Role::Auxiliary(_) | Role::OnRequest => None,
+            Role::Gateway | Role::Auxiliary(_) | Role::StaticOnly => None,
         }
     }
 
-    /// The addresses that the spec keeps from endpoints, the subnet's own first.
+    /// Returns all reserved addresses, starting with the network and broadcast addresses.
     pub(crate) fn reservations(&self) -> Vec<IpAddr> {
-        let own = [self.subnet.network(), self.subnet.broadcast()];
-        own.into_iter()
+        let implicit = [self.subnet.network(), self.subnet.broadcast()];
+        implicit
+            .into_iter()
             .chain(self.named())
             .chain(self.usual_router)
             .chain(self.excluded.iter().copied())
@@ -98,7 +94,7 @@ impl PoolSpec {
             .collect()
     }
 
-    /// What an address is to the spec.
+    /// Returns the reason that `address` is reserved, or `None` if it is not.
     pub(crate) fn role(&self, address: IpAddr) -> Option<Role> {
         if !self.subnet.contains(&address) {
             return None;
@@ -110,16 +106,15 @@ impl PoolSpec {
             return Some(Role::Gateway);
         }
         let named = self.aux.iter().find(|(_, a)| **a == address).map(|(name, _)| Role::Auxiliary(name.clone()));
-        let is_lenient = self.usual_router == Some(address) || self.excluded.contains(&address);
-        named.or_else(|| is_lenient.then_some(Role::OnRequest))
+        let is_static_only = self.usual_router == Some(address) || self.excluded.contains(&address);
+        named.or_else(|| is_static_only.then_some(Role::StaticOnly))
     }
 
-    /// What the family reserves.
+    /// Returns the role of `address` if the IP protocol reserves it.
     ///
-    /// IPv4: network and broadcast address but in a /31 (RFC 3021) and a /32. IPv6: the
-    /// subnet-router anycast address but in a /127, whose two ends are a point-to-point link's
-    /// (RFC 6164 section 5 has routers disable the anycast address there), and a /128. moby
-    /// reserves it in these two as well, which leaves one and no usable address.
+    /// IPv4 reserves the network and broadcast addresses, except in a /31 (RFC 3021) or /32. IPv6 reserves the
+    /// subnet-router anycast address, except in a /127 (RFC 6164 section 5) or /128. Moby does not make the IPv6
+    /// exceptions.
     pub(crate) fn subnet_role(&self, address: IpAddr) -> Option<Role> {
         let subnet = &self.subnet;
         let (ipv4, tiny) = (address.is_ipv4(), subnet.max_prefix_len() - subnet.prefix_len() < 2);
@@ -134,21 +129,17 @@ impl PoolSpec {
     }
 }
 
-/// What an address is to a network.
+/// The reason that a network reserves an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The network address of its subnet.
     NetworkAddress,
-    /// The broadcast address of its subnet.
     Broadcast,
-    /// The subnet-router anycast address of its subnet.
     SubnetRouterAnycast,
-    /// Its gateway.
     Gateway,
-    /// An auxiliary address of this name.
+    /// An auxiliary address, with its name.
     Auxiliary(String),
-    /// Its [`usual_router`](PoolSpec::usual_router), or [`excluded`](PoolSpec::excluded): for who asks for it.
-    OnRequest,
+    /// The presumed router address or an excluded address, which can only be claimed statically.
+    StaticOnly,
 }
 
 fn validate_range(subnet: IpNet, range: AddressRange) -> Result<()> {

@@ -1,11 +1,11 @@
-//! Subnets for networks that name none.
+//! Tests for default subnet selection.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
+use fixture::*;
 use ipnet::{IpNet, Ipv6Net};
-use shorthand::*;
 use trunkline_ipam::{Error, SplitPool, local_default_pools};
 
 fn nets(texts: &[&str]) -> Vec<IpNet> {
@@ -16,9 +16,9 @@ fn pools(texts: &[(&str, u8)]) -> Vec<SplitPool> {
     texts.iter().map(|&(base, size)| SplitPool::new(net(base), size).unwrap()).collect()
 }
 
-/// moby: `TestPredefinedPool`, to the end of the list: 172.17 to 172.31, then 192.168 in /20s.
+/// Extends Moby's `TestPredefinedPool` to exhaust all default pools.
 #[test]
-fn test_predefined_pool() {
+fn default_subnets_are_allocated_in_docker_order() {
     const NAMES: [&str; 31] = [
         "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q", "r", "s", "t", "u", "v",
         "w", "x", "y", "z", "A", "B", "C", "D", "E",
@@ -39,7 +39,7 @@ fn test_predefined_pool() {
         error.to_string(),
         "all predefined address pools have been fully subnetted; hint: specify a subnet with --subnet"
     );
-    // A subnet that is released is there again.
+    // A released subnet becomes available again.
     space.remove_network(&"c").unwrap();
     assert_eq!(space.next_default_v4(&[]).unwrap(), net("172.19.0.0/16"));
 }
@@ -51,14 +51,14 @@ fn prefixes_in_use_on_the_host_are_avoided() {
     assert_eq!(next(&["172.17.0.0/16", "172.18.5.0/24"]), "172.19.0.0/16");
     assert_eq!(next(&["172.16.0.0/12"]), "192.168.0.0/20");
     assert_eq!(next(&["172.16.0.0/12", "192.168.1.0/24", "192.168.16.1/32"]), "192.168.32.0/20");
-    // The default route is no use of an address.
+    // Default routes do not count as used prefixes.
     assert_eq!(next(&["0.0.0.0/0", "::/0"]), "172.17.0.0/16");
     assert_eq!(space.next_default_v4(&nets(&["128.0.0.0/1"])), Err(Error::DefaultsExhausted));
 }
 
-/// moby: `TestDynamicPoolAllocation`, case by case (allocated and reserved are one list here).
+/// Ports Moby's `TestDynamicPoolAllocation`, with its allocated and reserved lists merged.
 #[test]
-fn test_dynamic_pool_allocation() {
+fn next_from_returns_first_free_subnet() {
     type Case<'a> = (&'a [(&'a str, u8)], &'a [&'a str], Option<&'a str>);
     const TWO: [(&str, u8); 2] = [("10.20.0.0/16", 24), ("192.168.0.0/16", 24)];
     let cases: &[Case<'_>] = &[
@@ -115,7 +115,7 @@ fn test_dynamic_pool_allocation() {
             &["172.16.0.0/16", "172.16.120.0/24", "172.17.128.0/17", "172.17.128.0/24"],
             Some("192.168.0.0/24"),
         ),
-        // moby: TestNewAddrSpaceDedup: a pool within another adds nothing and breaks nothing.
+        // A pool nested in another provides no additional subnets (Moby's `TestNewAddrSpaceDedup`).
         (&[("10.0.0.0/8", 24), ("10.10.0.0/16", 24)], &["10.0.0.0/8"], None),
     ];
     for (split, taken, expected) in cases {
@@ -124,9 +124,9 @@ fn test_dynamic_pool_allocation() {
     }
 }
 
-/// moby: `TestPoolAllocateAndRelease`: released subnets are given again, none is given twice.
+/// Ports Moby's `TestPoolAllocateAndRelease`.
 #[test]
-fn test_pool_allocate_and_release() {
+fn released_subnet_is_reused() {
     let split = pools(&[("10.0.0.0/8", 24)]);
     let mut space = Space::new();
     let allocate = |space: &mut Space, name| {
@@ -158,11 +158,11 @@ fn ipv6_defaults_come_from_the_callers_ula_prefix() {
 }
 
 #[test]
-fn a_split_must_fit() {
+fn split_pool_validates_subnet_size() {
     for (base, size) in [("10.0.0.0/16", 15), ("10.0.0.0/16", 33), ("fd00::/64", 129)] {
         assert!(SplitPool::new(net(base), size).is_err());
     }
-    // The far ends of both families.
+    // Pools at the limits of the IPv4 and IPv6 ranges must not overflow.
     let split = pools(&[("255.255.255.254/31", 32)]);
     let taken = nets(&["255.255.255.254/32"]);
     assert_eq!(Space::new().next_from(&split, &taken).unwrap(), net("255.255.255.255/32"));

@@ -1,16 +1,16 @@
-//! The order of dynamic addresses, at any fill and after a restart.
+//! Tests for dynamic allocation order, including nearly full pools and restarts.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
 use std::net::IpAddr;
 
-use shorthand::*;
+use fixture::*;
 use trunkline_ipam::{Error, Family};
 
 #[test]
-fn lowest_never_used_first_and_freed_ones_last_in_the_order_freed() {
+fn allocation_prefers_unused_then_least_recently_released() {
     let mut space = space(&[spec("10.0.0.0/29")]); // .1 to .6
     for last in 1..=4 {
         assert_eq!(next4(&mut space, "n"), format!("10.0.0.{last}"));
@@ -24,7 +24,7 @@ fn lowest_never_used_first_and_freed_ones_last_in_the_order_freed() {
 }
 
 #[test]
-fn an_address_claimed_and_freed_again_goes_to_the_end() {
+fn address_released_again_is_reused_last() {
     let mut space = space(&[spec("10.0.0.0/30")]); // .1 and .2
     next4(&mut space, "n");
     next4(&mut space, "n");
@@ -37,7 +37,7 @@ fn an_address_claimed_and_freed_again_goes_to_the_end() {
 }
 
 #[test]
-fn an_explicit_address_is_used_from_then_on() {
+fn released_static_address_is_not_reused_immediately() {
     let mut space = space(&[spec("10.0.0.0/29")]);
     space.claim(&"n", ip("10.0.0.1")).unwrap();
     space.release(&"n", ip("10.0.0.1")).unwrap();
@@ -45,12 +45,12 @@ fn an_explicit_address_is_used_from_then_on() {
 }
 
 #[test]
-fn what_was_freed_before_a_restart_comes_last_if_that_is_told() {
+fn restored_release_history_delays_reuse() {
     let mut space = space(&[spec("10.0.0.0/29")]); // .1 to .6
     space.replay(&"n", ip("10.0.0.2")).unwrap();
-    // The second is in use, the gateway's subnet has no seventh, and nobody knows the last.
-    for told in ["10.0.0.3", "10.0.0.1", "10.0.0.2", "10.0.0.7", "10.0.9.1"] {
-        space.rest(&"n", ip(told));
+    // The last three addresses are ignored: .2 is claimed, .7 is the broadcast address and 10.0.9.1 is out of range.
+    for released in ["10.0.0.3", "10.0.0.1", "10.0.0.2", "10.0.0.7", "10.0.9.1"] {
+        space.rest(&"n", ip(released));
     }
     let spare = |n: u8| space.is_spare(&"n", ip(&format!("10.0.0.{n}")));
     assert_eq!((0..9).filter(|n| spare(*n)).collect::<Vec<_>>(), [1, 3, 4, 5, 6]);
@@ -59,7 +59,7 @@ fn what_was_freed_before_a_restart_comes_last_if_that_is_told() {
 }
 
 #[test]
-fn what_is_set_aside_comes_after_all_others() {
+fn deprioritized_address_is_allocated_last() {
     let mut space = space(&[spec("10.0.0.0/29")]); // .1 to .6
     space.set_aside(&"n", ip("10.0.0.1"));
     for n in [5, 2] {
@@ -69,15 +69,15 @@ fn what_is_set_aside_comes_after_all_others() {
     }
     let order: Vec<String> = (0..6).map(|_| next4(&mut space, "n")).collect();
     assert_eq!(order, ["10.0.0.3", "10.0.0.4", "10.0.0.6", "10.0.0.5", "10.0.0.2", "10.0.0.1"]);
-    // From then on it is one like any other.
+    // After it has been allocated once, the address has normal priority again.
     space.release(&"n", ip("10.0.0.1")).unwrap();
     space.release(&"n", ip("10.0.0.2")).unwrap();
     assert_eq!(next4(&mut space, "n"), "10.0.0.1");
 }
 
-/// A pool remembers as many freed addresses as an IPv4 /16 has, and no more: in a /64 there would be no end of them.
+/// The release history is capped because it would otherwise grow without bound in a /64.
 #[test]
-fn one_that_rested_while_65536_others_were_freed_passes_for_never_used() {
+fn address_is_reused_after_65536_later_releases() {
     let mut space = space(&[spec("2001:db8::/64")]);
     let mut use_one = |expected: u32| {
         let claim = space.claim_dynamic(&"n", Family::V6).unwrap();
@@ -100,7 +100,7 @@ fn pools_of_the_family_are_tried_in_order() {
          with a different --ip-range"
     );
     assert_eq!(next6(&mut space, "n"), "2001:db8::1");
-    // A freed address of the first pool goes before the second pool's.
+    // A released address in the first pool is preferred over any address in the second.
     space.release(&"n", ip("10.0.0.1")).unwrap();
     space.release(&"n", ip("10.0.1.2")).unwrap();
     assert_eq!(next4(&mut space, "n"), "10.0.1.2");
@@ -108,9 +108,9 @@ fn pools_of_the_family_are_tried_in_order() {
     assert_eq!(second.address, ip("10.0.0.1"));
 }
 
-/// A restart: networks, then claims in any order, some of them twice.
+/// Simulates a restart that replays claims out of order and with duplicates.
 #[test]
-fn replayed_claims_are_in_use_and_the_lowest_others_come_next() {
+fn allocation_skips_replayed_claims() {
     let mut space = space(&[reserving(spec("10.0.0.0/24"), Some("10.0.0.1"), &[])]);
     for address in ["10.0.0.200", "10.0.0.2", "10.0.0.4", "10.0.0.2"] {
         let claim = space.replay(&"n", ip(address)).unwrap();
@@ -124,10 +124,9 @@ fn replayed_claims_are_in_use_and_the_lowest_others_come_next() {
     space.release(&"n", ip("10.0.0.200")).unwrap();
 }
 
-/// 65534 addresses, then a hundred thousand claims and releases at 99 % fill and full: this ends in
-/// a moment only if no claim and no refusal walks the pool.
+/// Runs 100,000 operations on a full /16 and again at 99% usage. This is fast only if claims do not scan the pool.
 #[test]
-fn churn_at_99_percent_of_a_16() {
+fn allocation_stays_fast_when_pool_is_nearly_full() {
     let mut space = space(&[spec("10.0.0.0/16")]);
     let mut held = std::collections::VecDeque::new();
     for _ in 0..65534 {
@@ -153,9 +152,9 @@ fn churn_at_99_percent_of_a_16() {
     assert_eq!(counts(&space, "n", "10.0.0.0/16"), (65536 - 655, 655));
 }
 
-/// The same with every other address taken beforehand, the worst shape for an interval set.
+/// Claims every other address first, which is the worst case for an interval set.
 #[test]
-fn a_comb_of_explicit_addresses_is_skipped_without_a_walk() {
+fn allocation_stays_fast_when_pool_is_fragmented() {
     let mut space = space(&[spec("10.0.0.0/16")]);
     let at = |n: u32| IpAddr::V4((0x0a00_0000 + n).into());
     for n in (1..65535).step_by(2) {
@@ -167,9 +166,9 @@ fn a_comb_of_explicit_addresses_is_skipped_without_a_walk() {
     assert_eq!(counts(&space, "n", "10.0.0.0/16"), (65536, 0));
 }
 
-/// A /64 costs what is used of it, and its last address is an address.
+/// A /64 needs memory only for claimed addresses, and its last address is usable.
 #[test]
-fn a_sparse_64() {
+fn ipv6_subnet_supports_sparse_allocation() {
     let mut space = space(&[spec("2001:db8::/64")]);
     space.claim(&"n", ip("2001:db8::ffff:ffff:ffff:ffff")).unwrap();
     space.claim(&"n", ip("2001:db8::2")).unwrap();
@@ -184,9 +183,9 @@ fn a_sparse_64() {
     assert_eq!(space.claims(&"n").unwrap().len(), 100_004);
 }
 
-/// The largest prefix there is: 2^128 addresses are one more than can be counted.
+/// The size of `::/0` (2^128) does not fit in a `u128`.
 #[test]
-fn all_of_ipv6() {
+fn counts_do_not_overflow_for_entire_ipv6_space() {
     let mut space = space(&[spec("::/0")]);
     assert_eq!(counts(&space, "n", "::/0"), (1, u128::MAX));
     assert_eq!(next6(&mut space, "n"), "::1");

@@ -1,11 +1,10 @@
-//! The cases of moby's defaultipam tests, by name. Where moby's rotating cursor and our order
-//! (never used first, freed ones last) differ, the test says so.
+//! Tests ported from Moby's `defaultipam` package. Comments note where Trunkline deliberately differs.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
-use shorthand::*;
+use fixture::*;
 use trunkline_ipam::{AddressSpace, Error, Family};
 
 fn fill(space: &mut Space) -> Option<String> {
@@ -19,10 +18,9 @@ fn fill(space: &mut Space) -> Option<String> {
     }
 }
 
-/// moby refuses a subnet that overlaps another, unless the ip-ranges differ. Here all networks of a LAN share its
-/// addresses.
+/// Unlike Moby (`TestAddSubnets`), Trunkline accepts overlapping subnets and allocates them from a shared pool.
 #[test]
-fn test_add_subnets() {
+fn overlapping_subnets_are_accepted() {
     let mut space = Space::new();
     for (network, spec) in [
         ("a", spec("10.0.0.0/8")),
@@ -41,23 +39,22 @@ fn test_add_subnets() {
     );
 }
 
-/// Two spaces know nothing of each other.
 #[test]
-fn test_add_subnets_in_different_spaces() {
+fn separate_allocators_accept_same_subnet() {
     let (mut local, mut global) = (Space::new(), Space::new());
     local.add_pool("a", spec("10.0.0.0/8")).unwrap();
     global.add_pool("a", spec("10.0.0.0/8")).unwrap();
 }
 
 #[test]
-fn test_double_pool_release() {
+fn removing_network_twice_fails() {
     let mut space = space(&[spec("10.0.0.0/8")]);
     space.remove_network(&"n").unwrap();
     assert_eq!(space.remove_network(&"n"), Err(Error::UnknownNetwork { network: "n".into() }));
 }
 
 #[test]
-fn test_add_release_pool_id() {
+fn shared_pool_is_removed_with_last_network() {
     let mut space = space(&[spec("10.0.0.0/8")]);
     space.add_pool("sub", ranged("10.0.0.0/8", "10.0.0.0/16")).unwrap();
     space.remove_network(&"sub").unwrap();
@@ -68,7 +65,7 @@ fn test_add_release_pool_id() {
 }
 
 #[test]
-fn test_remove_subnet() {
+fn removing_all_networks_empties_allocator() {
     let mut space = Space::new();
     let networks = [
         ("a", "192.168.0.0/16"),
@@ -87,19 +84,19 @@ fn test_remove_subnet() {
 }
 
 #[test]
-fn test_get_same_address() {
+fn claiming_address_twice_fails() {
     let mut space = space(&[spec("192.168.100.0/24")]);
     space.claim(&"n", ip("192.168.100.250")).unwrap();
     assert!(matches!(space.claim(&"n", ip("192.168.100.250")), Err(Error::InUse { .. })));
 }
 
 #[test]
-fn test_request_from_same_pool() {
+fn networks_with_same_range_get_distinct_addresses() {
     let mut space = Space::new();
     space.add_pool("a", ranged("10.0.0.0/8", "10.10.0.0/16")).unwrap();
     space.add_pool("b", ranged("10.0.0.0/8", "10.10.0.0/16")).unwrap();
     space.add_pool("c", ranged("10.0.0.0/8", "10.11.0.0/16")).unwrap();
-    // moby's second one is refused; here they take turns.
+    // Moby rejects the second network. Trunkline lets both allocate from the same range.
     assert_eq!(
         ["a", "b", "a", "c"].map(|n| next4(&mut space, n)),
         ["10.10.0.0", "10.10.0.1", "10.10.0.2", "10.11.0.0"]
@@ -107,25 +104,24 @@ fn test_request_from_same_pool() {
 }
 
 #[test]
-fn test_get_address_sub_pool_equal_pool() {
+fn range_equal_to_subnet_skips_network_address() {
     let mut space = space(&[ranged("172.18.0.0/16", "172.18.0.0/16")]);
     assert_eq!(next4(&mut space, "n"), "172.18.0.1");
 }
 
-/// moby gives an address that was freed as soon as its cursor comes round; we when no other is
-/// left, so the end of moby's test (fresh pool, freed address at once) is the other way round here.
+/// Unlike Moby (`TestRequestReleaseAddressFromSubPool`), Trunkline reuses an address only when no unused one remains.
 #[test]
-fn test_request_release_address_from_sub_pool() {
-    for (range, last, back) in
+fn released_address_is_reused_only_when_range_is_full() {
+    for (range, last, released) in
         [("172.28.30.0/24", "172.28.30.255/16", "172.28.30.97"), ("172.28.0.0/24", "172.28.0.255/16", "172.28.0.79")]
     {
         let mut space = space(&[ranged("172.28.0.0/16", range)]);
         assert_eq!(fill(&mut space).unwrap(), last);
-        space.release(&"n", ip(back)).unwrap();
-        assert_eq!(next4(&mut space, "n"), back);
+        space.release(&"n", ip(released)).unwrap();
+        assert_eq!(next4(&mut space, "n"), released);
     }
 
-    // Dynamic addresses after an explicit one.
+    // Dynamic allocation skips a static address.
     let mut space = space(&[ranged("10.2.0.0/16", "10.2.2.0/24")]);
     space.claim(&"n", ip("10.2.2.1")).unwrap();
     assert_eq!(next4(&mut space, "n"), "10.2.2.0");
@@ -137,7 +133,7 @@ fn test_request_release_address_from_sub_pool() {
 }
 
 #[test]
-fn test_get_address() {
+fn every_host_address_can_be_allocated() {
     for len in 16..=31 {
         let mut space = space(&[spec(&format!("10.0.0.0/{len}"))]);
         let mut got = 0u32;
@@ -150,7 +146,7 @@ fn test_get_address() {
 }
 
 #[test]
-fn test_request_syntax_check() {
+fn requests_fail_for_unknown_network_or_subnet() {
     let mut space = space(&[ranged("192.168.0.0/16", "192.168.0.0/24")]);
     assert!(matches!(space.claim(&"other", ip("192.168.0.50")), Err(Error::UnknownNetwork { .. })));
     assert!(matches!(space.claim(&"n", ip("172.17.0.23")), Err(Error::NotInSubnets { .. })));
@@ -160,7 +156,7 @@ fn test_request_syntax_check() {
 }
 
 #[test]
-fn test_request() {
+fn addresses_are_allocated_sequentially() {
     for (subnet, requests, last) in [
         ("192.168.59.0/24", 254, "192.168.59.254"),
         ("192.168.240.0/20", 255, "192.168.240.255"),
@@ -181,29 +177,29 @@ fn test_request() {
     }
 }
 
-/// moby's table. What it refuses shares the addresses that both have.
+/// Uses the cases from Moby's `TestOverlappingRequests`. Subnets that Moby rejects share a pool instead.
 #[test]
-fn test_overlapping_requests() {
-    for (there, subnet, apart) in [
+fn overlapping_subnets_share_claims() {
+    for (existing, subnet, disjoint) in [
         ("10.0.0.0/8", "11.0.0.0/8", true),
         ("74.0.0.0/7", "9.111.99.72/30", true),
         ("110.192.0.0/10", "16.0.0.0/10", true),
-        // What is there contains the request.
+        // The existing subnet contains the new one.
         ("10.0.0.0/8", "10.0.0.0/8", false),
         ("0.0.0.0/1", "16.182.0.0/15", false),
         ("16.0.0.0/4", "17.11.66.0/23", false),
-        // It overlaps the beginning.
+        // The existing subnet overlaps the start of the new one.
         ("0.0.0.0/1", "0.0.0.0/0", false),
         ("64.0.0.0/6", "64.0.0.0/3", false),
         ("112.0.0.0/6", "112.0.0.0/4", false),
-        // It overlaps the end.
+        // The existing subnet overlaps the end of the new one.
         ("96.0.0.0/3", "0.0.0.0/1", false),
         ("192.0.0.0/2", "128.0.0.0/1", false),
         ("95.0.0.0/8", "92.0.0.0/6", false),
-        // It is contained.
+        // The new subnet contains the existing one.
         ("10.0.0.0/8", "8.0.0.0/6", false),
         ("25.173.144.0/20", "0.0.0.0/0", false),
-        // IPv6, the same four.
+        // IPv6 versions of the four overlap cases.
         ("::/0", "f656:3484:c878:a05:e540:a6ed:4d70:3740/123", false),
         ("8000::/1", "8fe8:e7c4:5779::/49", false),
         ("f000::/4", "ffc7:6000::/19", false),
@@ -216,25 +212,25 @@ fn test_overlapping_requests() {
         ("ff77:93f8::/29", "::/0", false),
         ("9287:2e20:5134:fab6:9061:a0c6:bfe3:9400/119", "8000::/1", false),
         ("3ea1:bfa9:8691:d1c6:8c46:519b:db6d:e700/120", "3000::/4", false),
-        // The families are apart.
+        // IPv4 and IPv6 subnets never overlap.
         ("0.0.0.0/0", "::/0", true),
     ] {
-        let mut space = space(&[spec(there)]);
+        let mut space = space(&[spec(existing)]);
         space.add_pool("m", spec(subnet)).unwrap();
-        let small = if net(there).contains(&net(subnet)) { "m" } else { "n" };
-        let family = if there.contains(':') { Family::V6 } else { Family::V4 };
+        let small = if net(existing).contains(&net(subnet)) { "m" } else { "n" };
+        let family = if existing.contains(':') { Family::V6 } else { Family::V4 };
         let first = space.claim_dynamic(&small, family).unwrap().address;
         let other = if small == "m" { "n" } else { "m" };
-        match (space.claim(&other, first), apart) {
+        match (space.claim(&other, first), disjoint) {
             (Err(Error::InUse { .. }), false) | (Err(Error::NotInSubnets { .. }), true) => {}
-            (result, _) => panic!("{there} then {subnet}: {result:?}"),
+            (result, _) => panic!("{existing} then {subnet}: {result:?}"),
         }
     }
 }
 
-/// moby's /31 (RFC 3021), with the other lengths that have nothing to spare.
+/// Extends Moby's `TestUnusualSubnets` from a /31 (RFC 3021) to other very small subnets.
 #[test]
-fn test_unusual_subnets() {
+fn tiny_subnets_allocate_all_usable_addresses() {
     for (subnet, usable) in [
         ("192.168.0.2/31", &["192.168.0.2", "192.168.0.3"][..]),
         ("192.168.0.7/32", &["192.168.0.7"]),
@@ -259,9 +255,9 @@ fn test_unusual_subnets() {
     }
 }
 
-/// With every address in use, the one that is released is the one that comes next.
+/// Ports Moby's `TestRelease`.
 #[test]
-fn test_release() {
+fn full_pool_reuses_released_address() {
     let mut space = space(&[spec("192.168.0.0/23")]);
     fill(&mut space);
     for freed in ["0.1", "0.2", "0.10", "0.30", "1.32", "0.254", "1.1", "1.253", "1.254"] {
@@ -271,10 +267,9 @@ fn test_release() {
     }
 }
 
-/// moby's concurrent test against duplicates, without the threads, which a pure crate leaves to its
-/// caller: 384 addresses, half released in a scattered order, and again.
+/// Ports Moby's `TestAllocateRandomDeallocate` without threads, because locking is the caller's responsibility.
 #[test]
-fn test_allocate_random_deallocate() {
+fn scattered_releases_cause_no_duplicates() {
     for pool in [spec("172.25.0.0/16"), ranged("172.25.0.0/16", "172.25.252.0/22")] {
         let mut space = space(&[pool]);
         let mut held: Vec<String> = (0..384).map(|_| next4(&mut space, "n")).collect();
@@ -290,10 +285,9 @@ fn test_allocate_random_deallocate() {
     }
 }
 
-/// moby: `TestRequestReleaseAddressDuplicate`: a second release is refused, and another endpoint's
-/// address stays where it is.
+/// Ports Moby's `TestRequestReleaseAddressDuplicate`.
 #[test]
-fn test_request_release_address_duplicate() {
+fn release_fails_unless_network_holds_address() {
     let mut space = AddressSpace::new();
     space.add_pool("a", ranged("198.168.0.0/23", "198.168.0.0/24")).unwrap();
     space.add_pool("b", ranged("198.168.0.0/23", "198.168.1.0/24")).unwrap();

@@ -2,14 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
-use shorthand::*;
+use fixture::*;
 use trunkline_ipam::{Error, Family};
 
-/// moby: integration/network/macvlan `TestMacvlanIPAM`, cases dual stack, v4 only and v6 only.
+/// Ports the dual-stack, IPv4-only and IPv6-only cases of Moby's `TestMacvlanIPAM`.
 #[test]
-fn test_macvlan_ipam() {
+fn usage_counts_match_moby() {
     let v4 = reserving(
         ranged("10.66.77.0/24", "10.66.77.64/30"),
         Some("10.66.77.1"),
@@ -23,8 +23,8 @@ fn test_macvlan_ipam() {
             space.claim_dynamic(&"n", family).unwrap(); // the container
             let counts = counts(&space, "n", &spec.subnet.to_string());
             match family {
-                // In use: network, gateway, 2x aux, broadcast, container. Available: all of the
-                // range but the container and aux "inrange".
+                // In use: network, gateway, broadcast, container and two auxiliary addresses. The container and
+                // `inrange` occupy two of the four dynamic addresses.
                 Family::V4 => assert_eq!(counts, (6, 2)),
                 // In use: subnet-router anycast, container.
                 Family::V6 => assert_eq!(counts, (2, 254)),
@@ -33,12 +33,12 @@ fn test_macvlan_ipam() {
     }
 }
 
-/// The case "no ipam" of the same test: a network without subnets has no addresses.
+/// Ports the "no ipam" case of Moby's `TestMacvlanIPAM`.
 #[test]
-fn test_macvlan_ipam_no_ipam() {
+fn claims_fail_without_subnets() {
     let mut space = space(&[]);
-    let refused = space.claim_dynamic(&"n", Family::V4);
-    assert_eq!(refused, Err(Error::NoSubnet { network: "n".into(), family: Family::V4 }));
+    let result = space.claim_dynamic(&"n", Family::V4);
+    assert_eq!(result, Err(Error::NoSubnet { network: "n".into(), family: Family::V4 }));
     assert_eq!(
         space.claim(&"n", ip("10.0.0.1")).unwrap_err().to_string(),
         "invalid address 10.0.0.1: it does not belong to any of this network's subnets (none)"
@@ -46,9 +46,9 @@ fn test_macvlan_ipam_no_ipam() {
     space.remove_network(&"n").unwrap();
 }
 
-/// moby: integration/network/macvlan `TestMacvlanIPAMOverlap`.
+/// Ports Moby's `TestMacvlanIPAMOverlap`.
 #[test]
-fn test_macvlan_ipam_overlap() {
+fn overlapping_networks_share_usage_counts() {
     const V4: &str = "192.168.0.0/24";
     const V6: &str = "2001:db8:abcd::/64";
     let mut space = Space::new();
@@ -67,7 +67,7 @@ fn test_macvlan_ipam_overlap() {
     assert_eq!(counts(&space, "net3", V4), (4, 127));
     assert_eq!(counts(&space, "net3", V6), (1, 16));
 
-    // A container on the first network counts in all three.
+    // A claim on the first network appears in the usage of all three networks.
     assert_eq!(next4(&mut space, "net1"), "192.168.0.2");
     assert_eq!(next6(&mut space, "net1"), "2001:db8:abcd::1");
     assert_eq!(counts(&space, "net1", V4), (5, 124));
@@ -77,7 +77,7 @@ fn test_macvlan_ipam_overlap() {
     assert_eq!(counts(&space, "net3", V4), (5, 127));
     assert_eq!(counts(&space, "net3", V6), (2, 16));
 
-    // The networks may go in any order; the reservations of one go with it.
+    // Networks can be removed in any order, and each removal releases that network's reservations.
     space.release(&"net1", ip("192.168.0.2")).unwrap();
     space.release(&"net1", ip("2001:db8:abcd::1")).unwrap();
     space.remove_network(&"net1").unwrap();
@@ -87,9 +87,9 @@ fn test_macvlan_ipam_overlap() {
     assert_eq!(space, Space::new());
 }
 
-/// moby: `TestPointToPoint`: both addresses of a /31 are given out; so are our /127's.
+/// Ports Moby's `TestPointToPoint` and extends it to an IPv6 /127.
 #[test]
-fn test_point_to_point() {
+fn point_to_point_subnet_has_two_usable_addresses() {
     let mut space = space(&[spec("192.168.135.0/31"), spec("2001:db8::4/127")]);
     assert_eq!(next4(&mut space, "n"), "192.168.135.0");
     assert_eq!(next4(&mut space, "n"), "192.168.135.1");
@@ -99,10 +99,9 @@ fn test_point_to_point() {
     assert!(next6(&mut space, "n").starts_with("no available IPv6 addresses"));
 }
 
-/// What Docker did when asked the same (ip-range, auxiliary addresses and gateway of a macvlan
-/// network, then explicit addresses).
+/// The expected values were recorded from a Docker macvlan network with the same configuration.
 #[test]
-fn range_with_auxiliary_addresses_as_docker_gives_it_out() {
+fn allocation_skips_auxiliary_addresses_like_docker() {
     let mut space = space(&[reserving(
         ranged("10.53.0.0/24", "10.53.0.128/29"),
         Some("10.53.0.254"),
@@ -130,10 +129,9 @@ fn range_with_auxiliary_addresses_as_docker_gives_it_out() {
     }
 }
 
-/// Docker's dual-stack network with two IPv4 subnets: dynamic addresses come from the first, an
-/// explicit address picks its subnet.
+/// As in Docker, dynamic addresses come from the first subnet, and a static address selects its own subnet.
 #[test]
-fn several_subnets_as_docker_gives_them_out() {
+fn allocation_from_multiple_subnets_matches_docker() {
     let mut space = space(&[
         reserving(spec("192.168.216.0/24"), Some("192.168.216.1"), &[]),
         reserving(spec("192.168.218.0/24"), Some("192.168.218.1"), &[]),

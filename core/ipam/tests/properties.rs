@@ -1,22 +1,21 @@
-//! Random operations against a naive model: a set of claims, a list of freed addresses, and the
-//! rules written out as scans.
+//! Property tests that compare the allocator with a naive reference model under random operations.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use fixture::*;
 use ipnet::IpNet;
 use model::AddressRange;
 use proptest::prelude::*;
-use shorthand::*;
 use trunkline_ipam::{Claim, Family, PoolSpec};
 
 const NETWORKS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// The networks of the model: three share an IPv4 subnet, two an IPv6 one, the rest is their own.
+/// Returns a test network's pools. Three networks share an IPv4 subnet, and two share an IPv6 subnet.
 fn specs(network: &str) -> Vec<PoolSpec> {
     const V4: &str = "10.0.0.0/27";
     const V6: &str = "2001:db8::/123";
@@ -43,7 +42,7 @@ enum Op {
     Claim(usize, IpAddr),
     Replay(usize, IpAddr),
     Release(usize, IpAddr),
-    /// Releases the claim at this place among the network's claims, if it has any.
+    /// Releases the network's nth claim, if it has any claims.
     ReleaseNth(usize, usize),
 }
 
@@ -73,7 +72,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// The `i`th address from the start of a prefix, or of what lies behind it.
+/// Returns the address at offset `i` from the start of `net`. The result may be outside `net`.
 fn nth(net: &IpNet, i: u128) -> IpAddr {
     match net {
         IpNet::V4(n) => IpAddr::V4((u32::from(n.network()) + u32::try_from(i).unwrap()).into()),
@@ -86,7 +85,7 @@ fn addresses(range: AddressRange) -> impl Iterator<Item = IpAddr> {
     (0..).map(move |i| nth(&first, i)).take_while(move |address| range.contains(address))
 }
 
-fn by_the_subnet(subnet: &IpNet) -> Vec<IpAddr> {
+fn implicit_reservations(subnet: &IpNet) -> Vec<IpAddr> {
     if subnet.max_prefix_len() - subnet.prefix_len() < 2 {
         return vec![];
     }
@@ -96,7 +95,7 @@ fn by_the_subnet(subnet: &IpNet) -> Vec<IpAddr> {
     }
 }
 
-fn named(spec: &PoolSpec) -> Vec<IpAddr> {
+fn explicit_reservations(spec: &PoolSpec) -> Vec<IpAddr> {
     spec.gateway.into_iter().chain(spec.aux.values().copied()).collect()
 }
 
@@ -104,9 +103,9 @@ fn named(spec: &PoolSpec) -> Vec<IpAddr> {
 struct Model {
     networks: BTreeMap<&'static str, Vec<PoolSpec>>,
     claims: BTreeMap<IpAddr, &'static str>,
-    /// Addresses in use at some time, of subnets that are still there.
+    /// All addresses that have ever been used in the current subnets.
     used: BTreeSet<IpAddr>,
-    /// Those of them that are free, in the order they were freed.
+    /// Released addresses, oldest first.
     freed: Vec<IpAddr>,
 }
 
@@ -115,35 +114,35 @@ impl Model {
         self.networks.values().flatten()
     }
 
-    /// Reserved or claimed addresses.
+    /// Returns all reserved or claimed addresses.
     fn in_use(&self) -> BTreeSet<IpAddr> {
         let mut all: BTreeSet<IpAddr> = self.claims.keys().copied().collect();
         for spec in self.subnet_specs() {
-            all.extend(by_the_subnet(&spec.subnet));
-            all.extend(named(spec));
+            all.extend(implicit_reservations(&spec.subnet));
+            all.extend(explicit_reservations(spec));
         }
         all
     }
 
-    /// Brings the history in line with what is in use now; `order` is that of addresses freed.
-    fn settle(&mut self, order: &[IpAddr]) {
+    /// Updates the usage history after a change. `order` lists the newly released addresses.
+    fn update_history(&mut self, order: &[IpAddr]) {
         let in_use = self.in_use();
         self.used.extend(&in_use);
         let subnets: Vec<IpNet> = self.subnet_specs().map(|s| s.subnet).collect();
-        let there = |a: &IpAddr| subnets.iter().any(|s| s.contains(a));
+        let in_subnet = |a: &IpAddr| subnets.iter().any(|s| s.contains(a));
         self.freed.extend(order);
-        self.freed.retain(|a| there(a) && !in_use.contains(a));
-        self.used.retain(there);
+        self.freed.retain(|a| in_subnet(a) && !in_use.contains(a));
+        self.used.retain(in_subnet);
     }
 
     fn add(&mut self, network: &'static str) -> bool {
         let specs = specs(network);
         let taken = |a: IpAddr| self.claims.contains_key(&a);
-        if self.networks.contains_key(network) || specs.iter().flat_map(named).any(taken) {
+        if self.networks.contains_key(network) || specs.iter().flat_map(explicit_reservations).any(taken) {
             return false;
         }
         self.networks.insert(network, specs);
-        self.settle(&[]);
+        self.update_history(&[]);
         true
     }
 
@@ -152,14 +151,14 @@ impl Model {
             return false;
         }
         let Some(specs) = self.networks.remove(network) else { return false };
-        let order: Vec<IpAddr> = specs.iter().flat_map(named).collect();
-        self.settle(&order);
+        let order: Vec<IpAddr> = specs.iter().flat_map(explicit_reservations).collect();
+        self.update_history(&order);
         true
     }
 
-    fn dynamic(&self, network: &str, wanted: impl Fn(&IpNet) -> bool) -> Option<Claim> {
+    fn dynamic(&self, network: &str, filter: impl Fn(&IpNet) -> bool) -> Option<Claim> {
         let specs = self.networks.get(network)?;
-        specs.iter().filter(|s| wanted(&s.subnet)).find_map(|spec| {
+        specs.iter().filter(|s| filter(&s.subnet)).find_map(|spec| {
             let range = spec.dynamic();
             let unused = addresses(range).find(|a| !self.used.contains(a));
             let address = unused.or(self.freed.iter().copied().find(|a| range.contains(a)))?;
@@ -175,8 +174,8 @@ impl Model {
 
     fn take(&mut self, network: &'static str, claim: Option<Claim>) -> Option<Claim> {
         let claim = claim?;
-        assert_eq!(self.claims.insert(claim.address, network), None, "given twice");
-        self.settle(&[]);
+        assert_eq!(self.claims.insert(claim.address, network), None, "address allocated twice");
+        self.update_history(&[]);
         Some(claim)
     }
 
@@ -185,16 +184,16 @@ impl Model {
             return false;
         }
         self.claims.remove(&address);
-        self.settle(&[address]);
+        self.update_history(&[address]);
         true
     }
 
-    fn of(&self, network: &str) -> Vec<IpAddr> {
+    fn claims_of(&self, network: &str) -> Vec<IpAddr> {
         self.claims.iter().filter(|(_, n)| **n == network).map(|(a, _)| *a).collect()
     }
 }
 
-/// Does an operation on both; says whether they agree, and whether the space refused.
+/// Applies `op` to the allocator and the model, and asserts that they agree. Returns whether `op` succeeded.
 fn step(space: &mut Space, model: &mut Model, op: &Op) -> bool {
     let name = |n: &usize| NETWORKS[*n];
     match op {
@@ -239,7 +238,7 @@ fn step(space: &mut Space, model: &mut Model, op: &Op) -> bool {
             let got = space.replay(&name(n), *address).ok();
             assert_eq!(got.is_some(), expected.is_some() || again);
             if let Some(before) = before {
-                assert_eq!(*space, before, "a second replay changes nothing");
+                assert_eq!(*space, before, "replay must be idempotent");
             }
             got.is_some()
         }
@@ -249,7 +248,7 @@ fn step(space: &mut Space, model: &mut Model, op: &Op) -> bool {
             released
         }
         Op::ReleaseNth(n, i) => {
-            let claims = model.of(name(n));
+            let claims = model.claims_of(name(n));
             let Some(address) = claims.get(i % claims.len().max(1)) else { return true };
             step(space, model, &Op::Release(*n, *address))
         }
@@ -269,7 +268,7 @@ fn check(space: &Space, model: &Model) {
         }
         let mut claims: Vec<IpAddr> = space.claims(&network).unwrap().iter().map(|c| c.address).collect();
         claims.sort();
-        assert_eq!(claims, model.of(network));
+        assert_eq!(claims, model.claims_of(network));
     }
     for &address in &in_use {
         assert!(space.holder(address).is_some());
@@ -279,23 +278,22 @@ fn check(space: &Space, model: &Model) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The space does what the model does, address by address, and a refusal changes nothing.
+    /// The allocator returns the same addresses as the model, and failed operations leave it unchanged.
     #[test]
-    fn the_space_behaves_as_the_model(ops in prop::collection::vec(op(), 1..160)) {
+    fn allocator_matches_reference_model(ops in prop::collection::vec(op(), 1..160)) {
         let (mut space, mut model) = (Space::new(), Model::default());
         for op in &ops {
             let before = space.clone();
             if !step(&mut space, &mut model, op) {
-                prop_assert_eq!(&space, &before, "{:?} was refused but changed something", op);
+                prop_assert_eq!(&space, &before, "{:?} failed but changed the state", op);
             }
             check(&space, &model);
         }
     }
 
-    /// Whatever went before, a range gives out every address it has left, then none; and with all
-    /// claims released it gives out just as many again.
+    /// After any sequence of operations, exactly the reported number of addresses can be claimed and reclaimed.
     #[test]
-    fn pool_equals_demand_after_any_churn(ops in prop::collection::vec(op(), 0..80)) {
+    fn available_count_is_exact_after_churn(ops in prop::collection::vec(op(), 0..80)) {
         let (mut space, mut model) = (Space::new(), Model::default());
         for op in &ops {
             step(&mut space, &mut model, op);
@@ -304,23 +302,23 @@ proptest! {
             for spec in specs(network) {
                 let text = spec.subnet.to_string();
                 let available = counts(&space, network, &text).1;
-                let mut given = Vec::new();
+                let mut allocated = Vec::new();
                 while let Ok(claim) = space.claim_dynamic_in(&network, &spec.subnet) {
                     prop_assert!(spec.dynamic().contains(&claim.address));
-                    given.push(claim.address);
+                    allocated.push(claim.address);
                 }
-                prop_assert_eq!(given.len() as u128, available);
+                prop_assert_eq!(allocated.len() as u128, available);
                 prop_assert_eq!(counts(&space, network, &text).1, 0);
-                for &address in &given {
+                for &address in &allocated {
                     space.release(&network, address).unwrap();
                 }
-                // All freed ones now, in the order freed.
-                for &address in &given {
+                // Only released addresses remain, so they are allocated in release order.
+                for &address in &allocated {
                     let claim = space.claim_dynamic_in(&network, &spec.subnet).unwrap();
                     prop_assert_eq!(claim.address, address);
                 }
                 prop_assert!(space.claim_dynamic_in(&network, &spec.subnet).is_err());
-                for &address in &given {
+                for &address in &allocated {
                     space.release(&network, address).unwrap();
                 }
             }
@@ -330,7 +328,7 @@ proptest! {
     /// A space rebuilt from its networks and claims has the same addresses in use and free, and
     /// each network's next dynamic address is the lowest that is not in use.
     #[test]
-    fn a_rebuilt_space_has_the_same_addresses_in_use(ops in prop::collection::vec(op(), 0..80)) {
+    fn replay_restores_addresses_in_use(ops in prop::collection::vec(op(), 0..80)) {
         let (mut space, mut model) = (Space::new(), Model::default());
         for op in &ops {
             step(&mut space, &mut model, op);

@@ -1,20 +1,20 @@
-//! Networks that share a subnet, and networks that come and go.
+//! Tests for shared subnets, reservations and network removal.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
-use shorthand::*;
+use fixture::*;
 use trunkline_ipam::{Error, Holder, Outsider, Outsiders, PoolSpec};
 
-const S: &str = "10.0.0.0/24";
+const SUBNET: &str = "10.0.0.0/24";
 
 #[test]
-fn a_shared_subnet_has_one_set_of_addresses() {
+fn networks_with_same_subnet_share_claims() {
     let mut space = Space::new();
-    // The order does not matter: a range of one's own, then none.
-    space.add_pool("low", ranged(S, "10.0.0.0/29")).unwrap();
-    space.add_pool("all", spec(S)).unwrap();
+    // A network with a range can be added before one that uses the whole subnet.
+    space.add_pool("low", ranged(SUBNET, "10.0.0.0/29")).unwrap();
+    space.add_pool("all", spec(SUBNET)).unwrap();
     assert_eq!(next4(&mut space, "low"), "10.0.0.1");
     assert_eq!(next4(&mut space, "all"), "10.0.0.2");
     assert_eq!(next4(&mut space, "low"), "10.0.0.3");
@@ -26,17 +26,17 @@ fn a_shared_subnet_has_one_set_of_addresses() {
 }
 
 #[test]
-fn an_address_freed_by_one_network_is_a_freed_one_for_all() {
+fn networks_with_same_subnet_share_release_history() {
     let mut space = Space::new();
-    space.add_pool("a", ranged(S, "10.0.0.0/29")).unwrap();
-    space.add_pool("b", ranged(S, "10.0.0.0/28")).unwrap();
+    space.add_pool("a", ranged(SUBNET, "10.0.0.0/29")).unwrap();
+    space.add_pool("b", ranged(SUBNET, "10.0.0.0/28")).unwrap();
     for _ in 0..3 {
         next4(&mut space, "a");
     }
     space.release(&"a", ip("10.0.0.2")).unwrap();
     space.release(&"a", ip("10.0.0.1")).unwrap();
-    // A network that joins later knows the history too.
-    space.add_pool("c", ranged(S, "10.0.0.0/30")).unwrap();
+    // A network that is added later inherits the release history.
+    space.add_pool("c", ranged(SUBNET, "10.0.0.0/30")).unwrap();
     assert_eq!(next4(&mut space, "b"), "10.0.0.4");
     assert_eq!(next4(&mut space, "c"), "10.0.0.2");
     assert_eq!(next4(&mut space, "c"), "10.0.0.1");
@@ -45,8 +45,8 @@ fn an_address_freed_by_one_network_is_a_freed_one_for_all() {
 }
 
 #[test]
-fn subnets_of_different_lengths_share_what_both_have() {
-    let parts = [("half", "10.0.0.0/25"), ("rest", "10.0.0.128/25"), ("whole", S), ("more", "10.0.0.0/16")];
+fn nested_subnets_share_claims_and_reservations() {
+    let parts = [("half", "10.0.0.0/25"), ("rest", "10.0.0.128/25"), ("whole", SUBNET), ("more", "10.0.0.0/16")];
     for reversed in [false, true] {
         let mut parts = parts;
         if reversed {
@@ -55,7 +55,7 @@ fn subnets_of_different_lengths_share_what_both_have() {
         let mut space = Space::new();
         for (i, (network, subnet)) in parts.iter().enumerate() {
             space.add_pool(network, spec(subnet)).unwrap();
-            // Claims of before are claims after others came.
+            // Claim an address now, so that it must survive the addition of the remaining subnets.
             space
                 .claim(
                     network,
@@ -71,14 +71,14 @@ fn subnets_of_different_lengths_share_what_both_have() {
             let error = space.claim(&network, ip("10.0.0.127")).unwrap_err();
             assert_eq!(error.to_string(), "address 10.0.0.127 is already in use: broadcast address of 10.0.0.0/25");
         }
-        // The smaller subnets go, and with them what they kept free.
+        // Removing the smaller subnet releases its broadcast address.
         for claim in space.claims(&"half").unwrap() {
             space.release(&"half", claim.address).unwrap();
         }
         space.remove_network(&"half").unwrap();
         space.claim(&"whole", ip("10.0.0.127")).unwrap();
         space.add_pool("half", spec("10.0.0.0/25")).unwrap();
-        // It is on record: a restart reads it again.
+        // The address is reserved again, so a new claim fails, but a stored claim can still be replayed.
         space.release(&"whole", ip("10.0.0.127")).unwrap();
         assert!(space.claim(&"whole", ip("10.0.0.127")).is_err());
         space.replay(&"whole", ip("10.0.0.127")).unwrap();
@@ -86,10 +86,10 @@ fn subnets_of_different_lengths_share_what_both_have() {
 }
 
 #[test]
-fn plans_know_nothing_of_each_other() {
+fn address_spaces_are_independent() {
     let mut space = Space::new();
-    let second = || PoolSpec { plan: 1, ..spec(S) };
-    space.add_pool("east", spec(S)).unwrap();
+    let second = || PoolSpec { plan: 1, ..spec(SUBNET) };
+    space.add_pool("east", spec(SUBNET)).unwrap();
     space.add_pool("west", second()).unwrap();
     space.add_pool("west too", PoolSpec { plan: 1, ..spec("10.0.0.0/25") }).unwrap();
     assert_eq!(["east", "west", "west too"].map(|n| next4(&mut space, n)), ["10.0.0.1", "10.0.0.1", "10.0.0.2"]);
@@ -102,10 +102,10 @@ fn plans_know_nothing_of_each_other() {
 }
 
 #[test]
-fn outsiders_keep_their_addresses() {
-    let mut space = space(&[spec(S)]);
+fn allocation_skips_addresses_of_external_devices() {
+    let mut space = space(&[spec(SUBNET)]);
     let who = |who: &str, strict| Outsider { who: who.into(), strict };
-    let outsiders = || -> Outsiders {
+    let external = || -> Outsiders {
         [
             ((Some(0), ip("10.0.0.1")), who("this host's own address on eth0", true)),
             ((None, ip("10.0.0.2")), who("a name server of this host", false)),
@@ -113,7 +113,7 @@ fn outsiders_keep_their_addresses() {
         ]
         .into()
     };
-    assert!(space.set_outsiders(outsiders()) && !space.set_outsiders(outsiders()));
+    assert!(space.set_outsiders(external()) && !space.set_outsiders(external()));
     assert_eq!(
         space.upcoming(&"n", 2).unwrap().iter().map(|c| c.address).collect::<Vec<_>>(),
         [ip("10.0.0.3"), ip("10.0.0.4")]
@@ -123,13 +123,13 @@ fn outsiders_keep_their_addresses() {
         space.claim(&"n", ip("10.0.0.1")).unwrap_err().to_string(),
         "address 10.0.0.1 is already in use: this host's own address on eth0"
     );
-    // A name server in a container asks for its own address, and keeps it from others when it stops.
+    // A containerized DNS server can claim its address statically. The address stays excluded after release.
     space.claim(&"n", ip("10.0.0.2")).unwrap();
     space.release(&"n", ip("10.0.0.2")).unwrap();
     assert_eq!(next4(&mut space, "n"), "10.0.0.4");
-    // What is on record stands.
+    // A stored claim takes precedence over an external device.
     space.replay(&"n", ip("10.0.0.1")).unwrap();
-    // A network that comes later knows them too; and who is gone has left his address.
+    // Exclusions apply to networks added later, and end when the external device is removed.
     space.add_pool("late", ranged("10.0.0.0/16", "10.0.0.0/29")).unwrap();
     assert_eq!(next4(&mut space, "late"), "10.0.0.5");
     space.set_outsiders(Outsiders::new());
@@ -137,18 +137,18 @@ fn outsiders_keep_their_addresses() {
 }
 
 #[test]
-fn excluded_addresses_are_for_who_asks() {
+fn excluded_address_can_only_be_claimed_statically() {
     let excluded = [ip("10.0.0.1"), ip("10.0.0.3")].into();
-    let mut space = space(&[PoolSpec { excluded, ..spec(S) }]);
+    let mut space = space(&[PoolSpec { excluded, ..spec(SUBNET) }]);
     assert_eq!((next4(&mut space, "n"), next4(&mut space, "n")), ("10.0.0.2".into(), "10.0.0.4".into()));
     space.claim(&"n", ip("10.0.0.3")).unwrap();
-    // An endpoint that has one already is in nobody's way.
-    space.add_pool("later", PoolSpec { excluded: [ip("10.0.0.3")].into(), ..spec(S) }).unwrap();
+    // An address can be excluded even if an endpoint has already claimed it.
+    space.add_pool("later", PoolSpec { excluded: [ip("10.0.0.3")].into(), ..spec(SUBNET) }).unwrap();
 }
 
 #[test]
-fn the_usual_routers_address_is_for_who_asks() {
-    let mut space = space(&[PoolSpec { usual_router: Some(ip("10.0.0.1")), ..spec(S) }]);
+fn presumed_router_address_can_only_be_claimed_statically() {
+    let mut space = space(&[PoolSpec { usual_router: Some(ip("10.0.0.1")), ..spec(SUBNET) }]);
     assert_eq!(next4(&mut space, "n"), "10.0.0.2");
     space.claim(&"n", ip("10.0.0.1")).unwrap();
     space.release(&"n", ip("10.0.0.1")).unwrap();
@@ -156,14 +156,14 @@ fn the_usual_routers_address_is_for_who_asks() {
 }
 
 #[test]
-fn reservations_hold_for_all_and_may_be_shared() {
+fn reservations_apply_to_all_networks_in_pool() {
     let mut space = Space::new();
     let gateway = Some("10.0.0.1");
-    space.add_pool("a", reserving(ranged(S, "10.0.0.0/25"), gateway, &[])).unwrap();
-    // The same router for both; what one calls its gateway may be an auxiliary address elsewhere.
-    space.add_pool("b", reserving(ranged(S, "10.0.0.128/25"), gateway, &[])).unwrap();
-    space.add_pool("c", reserving(spec(S), None, &[("router", "10.0.0.1")])).unwrap();
-    assert_eq!(counts(&space, "c", S), (3, 253));
+    space.add_pool("a", reserving(ranged(SUBNET, "10.0.0.0/25"), gateway, &[])).unwrap();
+    // Several networks can reserve the same address, as a gateway or as an auxiliary address.
+    space.add_pool("b", reserving(ranged(SUBNET, "10.0.0.128/25"), gateway, &[])).unwrap();
+    space.add_pool("c", reserving(spec(SUBNET), None, &[("router", "10.0.0.1")])).unwrap();
+    assert_eq!(counts(&space, "c", SUBNET), (3, 253));
     let error = space.claim(&"c", ip("10.0.0.1")).unwrap_err();
     assert_eq!(error.to_string(), "address 10.0.0.1 is already in use: gateway of network a");
 
@@ -173,13 +173,13 @@ fn reservations_hold_for_all_and_may_be_shared() {
 }
 
 #[test]
-fn a_reservation_must_not_take_an_endpoints_address() {
-    let mut space = space(&[spec(S)]);
+fn reserving_claimed_address_fails() {
+    let mut space = space(&[spec(SUBNET)]);
     space.claim(&"n", ip("10.0.0.7")).unwrap();
     let before = space.clone();
     for spec in [
-        reserving(ranged(S, "10.0.0.128/25"), Some("10.0.0.7"), &[]),
-        reserving(ranged(S, "10.0.0.128/25"), None, &[("k", "10.0.0.7")]),
+        reserving(ranged(SUBNET, "10.0.0.128/25"), Some("10.0.0.7"), &[]),
+        reserving(ranged(SUBNET, "10.0.0.128/25"), None, &[("k", "10.0.0.7")]),
     ] {
         let error = space.add_pool("m", spec).unwrap_err();
         assert_eq!(error.to_string(), "address 10.0.0.7 is already in use: endpoint of network n");
@@ -188,10 +188,10 @@ fn a_reservation_must_not_take_an_endpoints_address() {
 }
 
 #[test]
-fn a_released_reservation_comes_last_like_any_freed_address() {
+fn released_reservation_is_allocated_last() {
     let mut space = Space::new();
-    space.add_pool("a", ranged(S, "10.0.0.0/30")).unwrap();
-    space.add_pool("b", reserving(spec(S), Some("10.0.0.1"), &[])).unwrap();
+    space.add_pool("a", ranged(SUBNET, "10.0.0.0/30")).unwrap();
+    space.add_pool("b", reserving(spec(SUBNET), Some("10.0.0.1"), &[])).unwrap();
     space.remove_network(&"b").unwrap();
     assert_eq!(next4(&mut space, "a"), "10.0.0.2");
     assert_eq!(next4(&mut space, "a"), "10.0.0.3");
@@ -199,8 +199,8 @@ fn a_released_reservation_comes_last_like_any_freed_address() {
 }
 
 #[test]
-fn a_network_with_claims_stays() {
-    let mut space = space(&[spec(S), spec("2001:db8::/64")]);
+fn remove_network_fails_while_addresses_are_claimed() {
+    let mut space = space(&[spec(SUBNET), spec("2001:db8::/64")]);
     next4(&mut space, "n");
     next6(&mut space, "n");
     let before = space.clone();
@@ -217,30 +217,30 @@ fn a_network_with_claims_stays() {
 }
 
 #[test]
-fn the_history_of_a_subnet_goes_with_its_last_network() {
-    let mut space = space(&[spec(S)]);
+fn release_history_is_dropped_with_last_network() {
+    let mut space = space(&[spec(SUBNET)]);
     assert_eq!(next4(&mut space, "n"), "10.0.0.1");
     space.release(&"n", ip("10.0.0.1")).unwrap();
     space.remove_network(&"n").unwrap();
-    space.add_pool("n", spec(S)).unwrap();
+    space.add_pool("n", spec(SUBNET)).unwrap();
     assert_eq!(next4(&mut space, "n"), "10.0.0.1");
 }
 
 #[test]
 fn unknown_networks_and_subnets_are_errors() {
-    let mut space = space(&[spec(S)]);
+    let mut space = space(&[spec(SUBNET)]);
     let network = || "x".to_owned();
     let unknown = Error::UnknownNetwork { network: network() };
     assert_eq!(space.release(&"x", ip("10.0.0.1")), Err(unknown.clone()));
-    assert_eq!(space.counts(&"x", &net(S)), Err(unknown.clone()));
+    assert_eq!(space.counts(&"x", &net(SUBNET)), Err(unknown.clone()));
     assert_eq!(space.claims(&"x"), Err(unknown));
     let no_subnet = Error::UnknownSubnet { network: "n".into(), subnet: net("10.0.1.0/24") };
     assert_eq!(space.counts(&"n", &net("10.0.1.0/24")), Err(no_subnet.clone()));
     assert_eq!(space.claim_dynamic_in(&"n", &net("10.0.1.0/24")), Err(no_subnet));
-    // A subnet that only another network has.
+    // Another network's subnet is also reported as unknown.
     space.add_pool("m", spec("10.0.1.0/24")).unwrap();
     assert!(matches!(space.counts(&"n", &net("10.0.1.0/24")), Err(Error::UnknownSubnet { .. })));
-    // A reservation is no claim.
+    // A reserved address cannot be released.
     let error = space.release(&"n", ip("10.0.0.0")).unwrap_err();
     assert_eq!(
         error.to_string(),

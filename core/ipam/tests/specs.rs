@@ -1,23 +1,23 @@
-//! What a network may ask for, and that a refusal changes nothing.
+//! Tests for pool validation.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-mod shorthand;
+mod fixture;
 
-use shorthand::*;
+use fixture::*;
 use trunkline_ipam::PoolSpec;
 
-/// The message with which a spec is refused in a space that has 10.9.0.0/16 on network `n`.
-fn refusal(specs: &[PoolSpec]) -> String {
+/// Asserts that adding `specs` fails without changing the allocator, and returns the error message.
+fn add_error(specs: &[PoolSpec]) -> String {
     let mut space = space(&[reserving(spec("10.9.0.0/16"), Some("10.9.0.1"), &[])]);
     let before = space.clone();
     let error = space.add_network("m", specs).unwrap_err();
-    assert_eq!(space, before, "a refusal must change nothing");
+    assert_eq!(space, before, "a failed call must not change the state");
     error.to_string()
 }
 
 #[test]
-fn a_spec_must_not_contradict_itself() {
+fn inconsistent_spec_is_rejected() {
     let s = "10.0.0.0/24";
     for (spec, message) in [
         (spec("10.50.9.5/24"), "invalid subnet 10.50.9.5/24: it should be 10.50.9.0/24"),
@@ -65,19 +65,19 @@ fn a_spec_must_not_contradict_itself() {
             "address 2001:db8:: is already in use: subnet-router anycast address of 2001:db8::/64",
         ),
     ] {
-        assert_eq!(refusal(&[spec]), message);
+        assert_eq!(add_error(&[spec]), message);
     }
 }
 
 #[test]
-fn all_subnets_of_a_network_or_none() {
+fn add_network_is_atomic() {
     let good = spec("10.1.0.0/24");
     assert_eq!(
-        refusal(&[good.clone(), spec("10.1.0.0/25")]),
+        add_error(&[good.clone(), spec("10.1.0.0/25")]),
         "subnet 10.1.0.0/25 overlaps with 10.1.0.0/24 of network m; hint: choose a different subnet"
     );
     let twice = [ranged("10.1.0.0/24", "10.1.0.0/25"), ranged("10.1.0.0/24", "10.1.0.128/25")];
-    assert!(refusal(&twice).contains("overlaps with 10.1.0.0/24 of network m"));
+    assert!(add_error(&twice).contains("overlaps with 10.1.0.0/24 of network m"));
 
     let mut space = space(&[good]);
     let before = space.clone();

@@ -14,10 +14,10 @@ macro_rules! mode {
         pub enum $name { $($(#[$vdoc])* $variant),+ }
 
         impl $name {
-            /// Every value, in the order of the documentation.
+            /// All values, in documentation order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The word used on the command line and by `ip`.
+            /// Returns the name used on the command line and by `ip`.
             pub fn word(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }
             }
@@ -29,7 +29,7 @@ macro_rules! mode {
 
         impl FromStr for $name {
             type Err = Error;
-            /// The empty text stands for the default, as in Docker.
+            /// Parses a mode name. An empty string selects the default, as in Docker.
             fn from_str(text: &str) -> Result<Self, Error> {
                 match text {
                     "" => Ok(Self::$default),
@@ -152,7 +152,7 @@ pub enum Driver {
 }
 
 impl Driver {
-    /// Which driver this is.
+    /// Returns the driver type without its settings.
     pub fn kind(self) -> DriverKind {
         match self {
             Self::Macvlan { .. } => DriverKind::Macvlan,
@@ -161,53 +161,54 @@ impl Driver {
         }
     }
 
-    /// What follows from a driver and its mode, for all who need not know which it is. CONTRIBUTING.md says what else a
-    /// new driver needs.
+    /// Returns the driver's capabilities, so that callers need not match on the driver and mode.
+    ///
+    /// See CONTRIBUTING.md for how to add a driver.
     pub fn traits(self) -> DriverTraits {
-        let usual = DriverTraits { has_own_mac: true, is_routed: false, takes_parent: false, has_stored_peers: false };
+        let base = DriverTraits { has_own_mac: true, is_routed: false, takes_parent: false, has_stored_peers: false };
         match self {
             Self::Macvlan { mode: MacvlanMode::Passthru } => {
-                DriverTraits { has_own_mac: false, takes_parent: true, ..usual }
+                DriverTraits { has_own_mac: false, takes_parent: true, ..base }
             }
-            Self::Macvlan { mode: MacvlanMode::Bridge | MacvlanMode::Private | MacvlanMode::Vepa } => usual,
+            Self::Macvlan { mode: MacvlanMode::Bridge | MacvlanMode::Private | MacvlanMode::Vepa } => base,
             Self::Ipvlan { mode, .. } => {
                 let is_routed = match mode {
                     IpvlanMode::L2 => false,
                     IpvlanMode::L3 | IpvlanMode::L3s => true,
                 };
-                DriverTraits { has_own_mac: false, is_routed, ..usual }
+                DriverTraits { has_own_mac: false, is_routed, ..base }
             }
-            Self::Overlay { resolution: Resolution::Store, .. } => DriverTraits { has_stored_peers: true, ..usual },
-            Self::Overlay { resolution: Resolution::Remote(_) | Resolution::Group(_), .. } => usual,
+            Self::Overlay { resolution: Resolution::Store, .. } => DriverTraits { has_stored_peers: true, ..base },
+            Self::Overlay { resolution: Resolution::Remote(_) | Resolution::Group(_), .. } => base,
         }
     }
 
-    /// Whether links are routed rather than switched: `default dev eth0`, no ARP, gateways ignored.
+    /// Returns whether interfaces are routed (ipvlan L3 or L3S). Routed interfaces use neither ARP nor gateways.
     pub fn is_routed(self) -> bool {
         self.traits().is_routed
     }
 
-    /// Whether it is an overlay.
+    /// Returns whether this is the overlay driver.
     pub fn is_overlay(self) -> bool {
         matches!(self, Self::Overlay { .. })
     }
 
-    /// Whether its peers come from the store: an overlay that is neither point-to-point nor multicast.
+    /// Returns whether this is an overlay that discovers peers through the store (not point-to-point or multicast).
     pub fn has_stored_peers(self) -> bool {
         self.traits().has_stored_peers
     }
 }
 
-/// What follows from a driver and its mode.
+/// The capabilities of a driver in a given mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DriverTraits {
-    /// Each endpoint has a MAC address of its own; others have their parent's.
+    /// Whether each endpoint has its own MAC address instead of sharing the parent's.
     pub has_own_mac: bool,
     /// Links are routed rather than switched.
     pub is_routed: bool,
-    /// An endpoint takes its parent as a whole: there can be no second one.
+    /// Whether one endpoint has exclusive use of the parent interface.
     pub takes_parent: bool,
-    /// The endpoints on other hosts come from the store.
+    /// Whether remote endpoints are discovered through the store.
     pub has_stored_peers: bool,
 }
 

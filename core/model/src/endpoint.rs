@@ -1,4 +1,4 @@
-//! Endpoints: a network's presence in a sandbox.
+//! Endpoint records. An endpoint attaches a network namespace to a network.
 
 use crate::{
     EndpointId, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts, SandboxId,
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// The addresses of an endpoint, under the names of libnetwork's records.
+/// The addresses of an endpoint. Field names match libnetwork's records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointInterface {
     /// IPv4 address with its subnet's prefix length.
@@ -18,13 +18,13 @@ pub struct EndpointInterface {
     /// IPv6 address with its subnet's prefix length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addrv6: Option<Ipv6Net>,
-    /// Its MAC address; none where it shares its parent's (ipvlan, macvlan passthru).
+    /// MAC address, or `None` if the endpoint shares the parent's (ipvlan and macvlan passthru).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<MacAddr>,
 }
 
 impl EndpointInterface {
-    /// Its addresses, v4 first.
+    /// Returns the IP addresses, IPv4 first.
     pub fn addresses(&self) -> impl Iterator<Item = IpNet> {
         self.addr.map(IpNet::V4).into_iter().chain(self.addrv6.map(IpNet::V6))
     }
@@ -44,91 +44,91 @@ pub struct EndpointRoute {
     pub metric: Option<u32>,
 }
 
-/// Where an endpoint's link lives.
+/// The network namespace that contains an endpoint's interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The namespace's file.
+    /// Path of the namespace file.
     pub path: PathBuf,
     /// The namespace's identity.
     pub namespace: NamespaceId,
-    /// The process that the path leads through, if it was named by pid.
+    /// The process whose `/proc` entry `path` refers to, if the namespace was specified by PID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<SandboxProcess>,
-    /// The sandbox of `trunkline run`, if it is one.
+    /// Sandbox ID, if `trunkline run` created the namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<SandboxId>,
 }
 
 impl Attachment {
-    /// That of an endpoint as other hosts know it: where its link lives is its own host's affair.
+    /// Returns an empty placeholder for an endpoint on another host, whose namespace is not known locally.
     pub fn elsewhere() -> Self {
         let namespace = NamespaceId { device: 0, inode: 0, boot: String::new() };
         Self { path: PathBuf::new(), namespace, process: None, sandbox: None }
     }
 }
 
-/// An endpoint: the record in the store, written in one transaction with its addresses' claims.
+/// The stored record of an endpoint. It is written in the same transaction as its address claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// Version of the record's shape.
+    /// Record schema version.
     pub schema: u32,
-    /// Its identifier.
+    /// Endpoint ID.
     pub id: EndpointId,
-    /// Its name, unique on its network.
+    /// Endpoint name, unique within the network.
     pub name: Name,
-    /// Its network.
+    /// ID of the endpoint's network.
     pub network: NetworkId,
-    /// Its addresses.
+    /// IP and MAC addresses.
     pub ep_iface: EndpointInterface,
-    /// The host that it is on.
+    /// ID of the endpoint's host.
     pub host: HostId,
-    /// That host's vtep, under the name of libnetwork's records.
+    /// VTEP address of the endpoint's host. The field name matches libnetwork's records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<IpAddr>,
-    /// Where its link lives.
+    /// Namespace that contains the interface.
     pub attachment: Attachment,
-    /// The engine that it is attached for; none: whoever called the API.
+    /// Container that owns the endpoint, or `None` if it was created directly through the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-    /// An overlay's endpoint: its addresses on its host's own bridge, by which it leaves the host.
+    /// Addresses on the host's egress bridge. Overlay endpoints only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub way_out: Vec<IpNet>,
-    /// The link's name in the sandbox, if one was asked for; otherwise the next free `eth` number.
+    /// Requested interface name. If `None`, the next free `ethN` is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ifname: Option<LinkName>,
-    /// The routes by its link, in place of what its network would give it; none: what its network gives.
+    /// Custom routes. If `None`, the network's routes are used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<Vec<EndpointRoute>>,
-    /// Its default route's rank among those of its namespace's endpoints: 0 comes first.
-    #[serde(default, skip_serializing_if = "is_first")]
+    /// Priority of the default route among the endpoints in the namespace. 0 is the highest.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub route_priority: u32,
-    /// Its default route's metric, if one was asked for.
+    /// Explicit metric for the default route, which overrides `route_priority`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route_metric: Option<u32>,
-    /// Its link's MTU in bytes where its DHCP server names one, and its network none.
+    /// MTU from the DHCP lease, in bytes. Used only if the network does not set an MTU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
-    /// Its ports that are published on its host.
+    /// Ports published on the host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
-    /// Its other names in the name service. Several endpoints may share one.
+    /// Additional DNS names. Several endpoints can share an alias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<Name>,
-    /// Whether its address was asked for by name. While the store is away its host gives it to nobody who asks for any.
+    /// Whether the address is static. During a store outage, the host does not reuse it for dynamic allocation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }
 
-fn is_first(priority: &u32) -> bool {
+fn is_zero(priority: &u32) -> bool {
     *priority == 0
 }
 
 impl Endpoint {
-    /// The version of the record that this program writes.
+    /// The current record schema version.
     pub const SCHEMA: u32 = 1;
 
-    /// How many other names one may have.
+    /// The maximum number of DNS aliases per endpoint.
     pub const MAX_ALIASES: usize = 32;
 }

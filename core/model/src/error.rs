@@ -1,142 +1,141 @@
-//! What can be wrong with something a user wrote. Every message is one line that names the object
-//! and, where there is one, the remedy.
+//! Validation errors. Each message is one line that identifies the invalid value and may end with a hint.
 
 use ipnet::IpNet;
 
-/// A value that is not valid. Nothing was changed.
+/// An error caused by invalid user input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A name with a character or a length that names may not have.
+    /// A name has an invalid character or length.
     #[error("invalid {kind} name {name:?}: {reason}")]
     Name {
-        /// What is named: network, endpoint, sandbox.
+        /// The object type: `network`, `endpoint` or `sandbox`.
         kind: &'static str,
-        /// As written.
+        /// The rejected input.
         name: String,
-        /// What a name must look like.
+        /// The violated rule.
         reason: &'static str,
     },
-    /// A link name that the kernel would not take (net/core/dev.c, `dev_valid_name`).
+    /// An interface name would be rejected by the kernel (`dev_valid_name` in net/core/dev.c).
     #[error("invalid interface name {name:?}: {reason}")]
     LinkName {
-        /// As written.
+        /// The rejected input.
         name: String,
-        /// The rule it breaks.
+        /// The violated rule.
         reason: &'static str,
     },
-    /// Not a MAC address of a single station.
+    /// A string is not a valid unicast MAC address.
     #[error("invalid MAC address {text:?}: {reason}")]
     Mac {
-        /// As written.
+        /// The rejected input.
         text: String,
-        /// The rule it breaks.
+        /// The violated rule.
         reason: &'static str,
     },
     /// A VLAN id outside 1-4094.
     #[error("invalid VLAN ID {text:?}: must be between 1 and 4094")]
     VlanId {
-        /// As written.
+        /// The rejected input.
         text: String,
     },
     /// A VNI that does not fit into 24 bits, or 0.
     #[error("invalid VNI {text:?}: must be between 1 and 16777215")]
     Vni {
-        /// As written.
+        /// The rejected input.
         text: String,
     },
     /// An identifier that is not 64 hexadecimal digits.
     #[error("invalid ID {text:?}: expected 64 hexadecimal digits")]
     Id {
-        /// As written.
+        /// The rejected input.
         text: String,
     },
     /// A prefix or an address that does not parse.
     #[error("invalid {what} {text:?}: {expected}")]
     Syntax {
-        /// Which argument.
+        /// The argument name.
         what: &'static str,
-        /// As written.
+        /// The rejected input.
         text: String,
-        /// What it should look like.
+        /// A description of the expected format.
         expected: &'static str,
     },
     /// A prefix with bits set beyond its mask.
     #[error("invalid {what} {given}: it should be {meant}")]
     HostBits {
-        /// Which argument.
+        /// The argument name.
         what: &'static str,
-        /// As written.
+        /// The rejected input.
         given: IpNet,
-        /// The same with the host part cleared.
+        /// The prefix with its host bits cleared.
         meant: IpNet,
     },
-    /// A gateway outside the subnets that no router of theirs is likely to have.
+    /// A gateway is outside all subnets, and `onlink` is not set.
     #[error("no matching subnet for gateway {gateway}; hint: to use a gateway outside the subnet, add -o onlink=true")]
     GatewayOutside {
         /// The gateway.
         gateway: std::net::IpAddr,
     },
-    /// A gateway, range or auxiliary address without a subnet that holds it.
+    /// No subnet contains a gateway, range or auxiliary address.
     #[error("no matching subnet for {what} {value}")]
     NoMatchingSubnet {
-        /// gateway, range or aux-address.
+        /// The argument name: `gateway`, `range` or `aux-address`.
         what: &'static str,
-        /// As written.
+        /// The rejected input.
         value: String,
     },
     /// Two gateways or ranges for one subnet.
     #[error("cannot configure multiple {what}s ({first}, {second}) on the same subnet ({subnet})")]
     Repeated {
-        /// gateway or range.
+        /// The argument name: `gateway` or `range`.
         what: &'static str,
-        /// The one given first.
+        /// The first value.
         first: String,
-        /// The one given second.
+        /// The conflicting value.
         second: String,
-        /// The subnet both lie in.
+        /// The subnet that both values apply to.
         subnet: IpNet,
     },
     /// Two subnets of one network that overlap.
     #[error("multiple overlapping subnet configuration is not supported: {first} and {second}")]
     OverlappingSubnets {
-        /// The one given first.
+        /// The first subnet.
         first: IpNet,
-        /// The one given second.
+        /// The subnet that overlaps `first`.
         second: IpNet,
     },
     /// A driver name that Trunkline does not know.
     #[error("unknown driver {name:?}; hint: use macvlan, ipvlan or overlay")]
     Driver {
-        /// As written.
+        /// The rejected input.
         name: String,
     },
-    /// A value that its option does not take.
+    /// An option has an invalid value.
     #[error("invalid value {value:?} for option {option}: {expected}")]
     OptionValue {
         /// The option's key.
         option: String,
-        /// As written.
+        /// The rejected input.
         value: String,
-        /// The values it takes.
+        /// A description of the accepted values.
         expected: String,
     },
-    /// An option that no driver knows.
+    /// No driver supports the option.
     #[error(
         "unknown option {option:?} for driver {driver}{}",
         nearest.as_ref().map(|n| format!("; hint: did you mean {n}?")).unwrap_or_default()
     )]
     UnknownOption {
-        /// As written.
+        /// The rejected input.
         option: String,
         /// The network's driver.
         driver: String,
-        /// The known option with the least edit distance, if one is near.
+        /// A similarly spelled option to suggest, if any.
         nearest: Option<String>,
     },
-    /// Options that exclude each other, or one that lacks its companion.
+    /// Options conflict, or an option requires another that is missing.
     #[error("{0}")]
     Options(String),
-    /// A parent that can never be one.
+    /// The parent is the loopback interface.
     #[error("loopback interface is not a valid {driver} parent; hint: use an Ethernet interface, such as eth0")]
     LoopbackParent {
         /// The network's driver.

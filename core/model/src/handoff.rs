@@ -1,41 +1,42 @@
-//! Endpoints whose link an engine takes over: it moves it into the sandbox, names it, and gives it its addresses and
-//! routes itself; at the end it brings the link back.
+//! State of endpoints whose interface is handed off to the container runtime (Docker).
+//!
+//! The runtime moves the interface into the sandbox, configures it, and moves it back when the container leaves.
 
 use crate::{Attachment, EndpointId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// How far an engine has got with an endpoint's link.
+/// The progress of an interface handoff to a container runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// There is none yet: addresses and MAC are the endpoint's.
+    /// The IP and MAC addresses are allocated, but the interface does not exist yet.
     Reserved,
-    /// It waits in the host's namespace, down, for the engine to take it.
+    /// The interface is down in the host namespace, waiting for the runtime to move it.
     Staged,
-    /// It is in the sandbox, and the engine's.
+    /// The interface is in the sandbox and managed by the runtime.
     Live,
-    /// The engine has said that it brings it back.
+    /// The runtime has reported that it is moving the interface back to the host.
     Returned,
 }
 
-/// What this host knows of such an endpoint besides its record; kept in the host's own store.
+/// The handoff state of an endpoint, saved in the host's local store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handoff {
     /// The endpoint.
     pub endpoint: EndpointId,
-    /// The engine's own identifier of the network that it is on there.
+    /// The container runtime's ID for the network.
     pub network: String,
-    /// How far it is.
+    /// The current handoff stage.
     pub stage: Stage,
-    /// The namespace's file that the engine named. It may be made after that.
+    /// The namespace path supplied by the runtime. The file may not exist yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<PathBuf>,
-    /// That namespace, once the link is in it.
+    /// The container's namespace, set once the interface has been moved into it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attachment: Option<Attachment>,
-    /// Whether the engine asked us for the addresses beforehand, and gives them back afterwards.
+    /// Whether the runtime allocates and releases the addresses through separate IPAM calls.
     pub leased: bool,
-    /// Since when it is at this stage.
+    /// The time when the current stage was entered.
     pub since: Timestamp,
 }

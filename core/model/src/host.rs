@@ -4,31 +4,31 @@ use crate::{HostId, NamespaceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
-/// A host: the record in the store, held by a lease that the host's daemon keeps alive.
+/// The stored record of a host. It is attached to a store lease that the host's daemon renews.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Version of the record's shape.
+    /// Record schema version.
     pub schema: u32,
-    /// Its identifier, made once and kept in its state directory.
+    /// Host ID, generated once and saved in the state directory.
     pub id: HostId,
-    /// Its name, unique; also its name in the gossip.
+    /// Unique host name, also used as the gossip node name.
     pub name: String,
-    /// The address that the others send VXLAN packets to.
+    /// Address to which other hosts send VXLAN packets.
     pub vtep: IpAddr,
-    /// Where its gossip listens.
+    /// Gossip listen address.
     pub gossip: Option<SocketAddr>,
-    /// The largest packet that leaves by the vtep's link, in bytes.
+    /// MTU of the VTEP's interface, in bytes.
     pub underlay_mtu: u32,
-    /// The program's version.
+    /// Trunkline version.
     pub version: String,
-    /// When its daemon registered.
+    /// Time when the daemon registered.
     pub registered: Timestamp,
-    /// Where it runs: another host with the same identifier has a copy of its state. None before this field was there.
+    /// The daemon's network namespace, used to detect cloned hosts that share an ID. `None` in older records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_in: Option<NamespaceId>,
 }
 
 impl Host {
-    /// The version of the record that this program writes.
+    /// The current record schema version.
     pub const SCHEMA: u32 = 1;
 }

@@ -1,4 +1,4 @@
-//! Identifiers: 256 random bits, written as 64 hexadecimal digits, as Docker's.
+//! Object IDs: 256 random bits formatted as 64 hexadecimal digits, as in Docker.
 
 use crate::{Error, hex};
 use serde::{Deserialize, Serialize, Serializer};
@@ -11,20 +11,20 @@ macro_rules! id {
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[cfg_attr(feature = "schema", schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$")))]
         #[serde(try_from = "String")]
-        // Shared: every index of the records, and every view of them, has copies.
+        // IDs are cloned into every index and view, so the string is reference-counted.
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// An identifier out of 32 bytes of entropy.
+            /// Creates an ID from 32 random bytes.
             pub fn from_entropy(bytes: [u8; 32]) -> Self {
                 let digits = bytes.into_iter().flat_map(hex::digits);
                 Self(digits.map(char::from).collect::<String>().into())
             }
 
-            /// All 64 digits.
+            /// Returns the full 64-digit ID.
             pub fn as_str(&self) -> &str { &self.0 }
 
-            /// The first 12 digits, as listings show them.
+            /// Returns the first 12 digits, for display.
             pub fn short(&self) -> &str { &self.0[..12] }
         }
 

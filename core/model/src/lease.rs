@@ -1,4 +1,4 @@
-//! The lease of an address: what a DHCP server gave an endpoint, and until when (RFC 2131).
+//! DHCPv4 leases (RFC 2131).
 
 use crate::{MacAddr, Timestamp};
 use ipnet::Ipv4Net;
@@ -64,20 +64,20 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The time of a lease that does not end (RFC 2131 section 3.3).
+    /// The duration that denotes an infinite lease (RFC 2131 section 3.3).
     pub const FOREVER: u32 = u32::MAX;
 
-    /// When it is to be renewed; none: never.
+    /// Returns the renewal time, or `None` if the lease is infinite.
     pub fn renew_at(&self) -> Option<Timestamp> {
         self.after(self.renew_after)
     }
 
-    /// When it ends; none: never.
+    /// Returns the expiration time, or `None` if the lease is infinite.
     pub fn ends_at(&self) -> Option<Timestamp> {
         self.after(self.seconds)
     }
 
-    /// The next hop of its default route.
+    /// Returns the default gateway from the router option or the classless static routes.
     pub fn default_gateway(&self) -> Option<Ipv4Addr> {
         let default = self.routes.iter().find(|route| route.destination.prefix_len() == 0);
         self.gateway.or_else(|| default?.gateway)

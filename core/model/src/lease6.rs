@@ -45,12 +45,12 @@ pub struct Lease6 {
 }
 
 impl Lease6 {
-    /// When it ends.
+    /// Returns the expiration time.
     pub fn ends_at(&self) -> Timestamp {
         Timestamp(self.since.0.saturating_add(u64::from(self.seconds) * 1000))
     }
 
-    /// Whether any server may be asked: four fifths of its time are over (section 21.4, T2).
+    /// Returns whether the rebind time (T2, 80% of the lifetime) has passed. See RFC 8415 section 21.4.
     pub fn is_late(&self, now: Timestamp) -> bool {
         now.0 >= self.since.0.saturating_add(u64::from(self.seconds) * 800)
     }
@@ -61,7 +61,7 @@ mod tests {
     use super::Duid;
 
     #[test]
-    fn a_duid_is_read_as_it_was_written() {
+    fn duid_round_trips_through_hex() {
         let duid = Duid(vec![0, 3, 0, 1, 0xab]);
         assert_eq!(String::from(duid.clone()), "00030001ab");
         assert_eq!(Duid::try_from("00030001ab".to_owned()), Ok(duid));

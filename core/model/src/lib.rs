@@ -1,8 +1,7 @@
-//! The words of the field, typed: networks, endpoints, sandboxes, parents, subnets, and the
-//! parsing and validation of everything a user may write about them.
+//! Domain types for networks, endpoints, sandboxes, parent interfaces and subnets, with parsing and validation.
 //!
-//! A value of one of these types is valid by construction: front ends parse into them, the engine
-//! computes with them, the store keeps them. Nothing here does I/O or knows the time.
+//! Frontends parse user input into these types, the engine operates on them, and the store persists them. This crate
+//! performs no I/O and does not read the clock.
 
 #![forbid(unsafe_code)]
 

@@ -4,18 +4,20 @@ use crate::Error;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// The name of a link: 1 to 15 bytes, no `/`, no `:`, no white space, not `.` or `..`
-/// (net/core/dev.c, `dev_valid_name`), no `%`, which the kernel would take for a pattern, and neither `all` nor
-/// `default`, whose settings are not those of one link.
+/// A validated network interface name.
+///
+/// Names have 1 to 15 bytes, contain no `/`, `:` or whitespace, and are not `.` or `..` (`dev_valid_name` in
+/// net/core/dev.c). Also rejected are `%`, which the kernel treats as a pattern, and the reserved sysctl names `all`
+/// and `default`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LinkName(String);
 
 impl LinkName {
-    /// Longest name, in bytes: IFNAMSIZ less the terminator.
+    /// The maximum length in bytes: `IFNAMSIZ` minus the NUL terminator.
     pub const MAX: usize = 15;
 
-    /// The name as text.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -34,7 +36,7 @@ impl FromStr for LinkName {
         } else if text == "." || text == ".." {
             Some("must not be '.' or '..'")
         } else if text == "all" || text == "default" {
-            // include/net/ip.h, `sysctl_dev_name_is_allowed`: settings of all links, and of links to come.
+            // These names are reserved for sysctl directories (`sysctl_dev_name_is_allowed` in include/net/ip.h).
             Some("the name is reserved by the kernel")
         } else if text.chars().any(|c| !c.is_ascii_graphic() || matches!(c, '/' | ':' | '%')) {
             Some("must not contain whitespace, '/', ':', '%' or control characters")

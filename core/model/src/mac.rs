@@ -18,25 +18,24 @@ impl Serialize for MacAddr {
 }
 
 impl MacAddr {
-    /// `02:42` and the four bytes of the address, as Docker shows it in both documents: stable for
-    /// one address, and locally administered.
+    /// Derives a locally administered address from an IPv4 address: `02:42` followed by its four octets, as in Docker.
     pub fn from_ipv4(address: Ipv4Addr) -> Self {
         let [a, b, c, d] = address.octets();
         Self([0x02, 0x42, a, b, c, d])
     }
 
-    /// A locally administered unicast address out of six bytes of entropy.
+    /// Creates a locally administered unicast address from six random bytes.
     pub fn from_entropy(mut bytes: [u8; 6]) -> Self {
         bytes[0] = (bytes[0] & 0xfc) | 0x02;
         Self(bytes)
     }
 
-    /// Whether the local bit (U/L) is set: somebody chose it, and no card came with it.
+    /// Returns whether the address is locally administered (the U/L bit is set).
     pub fn is_local(self) -> bool {
         self.0[0] & 2 == 2
     }
 
-    /// Whether the group bit (I/G) is set: not the address of a single station.
+    /// Returns whether this is a multicast address (the I/G bit is set).
     pub fn is_multicast(self) -> bool {
         self.0[0] & 1 == 1
     }
@@ -44,24 +43,24 @@ impl MacAddr {
 
 impl FromStr for MacAddr {
     type Err = Error;
-    /// Six bytes in hexadecimal, separated by `:` or `-`; unicast and not all zero.
+    /// Parses six hexadecimal bytes separated by `:` or `-`. Rejects multicast and all-zero addresses.
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = |reason| Error::Mac { text: text.to_owned(), reason };
+        let invalid = |reason| Error::Mac { text: text.to_owned(), reason };
         let mut bytes = [0; 6];
         let mut parts = text.split([':', '-']);
         for byte in &mut bytes {
-            let part = parts.next().ok_or_else(|| wrong("expected six bytes, such as 02:42:c0:a8:01:14"))?;
+            let part = parts.next().ok_or_else(|| invalid("expected six bytes, such as 02:42:c0:a8:01:14"))?;
             let digits = part.len() == 2 && part.bytes().all(|b| b.is_ascii_hexdigit());
             *byte = digits
                 .then(|| u8::from_str_radix(part, 16).ok())
                 .flatten()
-                .ok_or_else(|| wrong("each byte must be two hexadecimal digits"))?;
+                .ok_or_else(|| invalid("each byte must be two hexadecimal digits"))?;
         }
         let mac = Self(bytes);
         match () {
-            () if parts.next().is_some() => Err(wrong("expected six bytes, such as 02:42:c0:a8:01:14")),
-            () if mac.is_multicast() => Err(wrong("must not be a multicast address (the first byte must be even)")),
-            () if bytes == [0; 6] => Err(wrong("must not be all zeros")),
+            () if parts.next().is_some() => Err(invalid("expected six bytes, such as 02:42:c0:a8:01:14")),
+            () if mac.is_multicast() => Err(invalid("must not be a multicast address (the first byte must be even)")),
+            () if bytes == [0; 6] => Err(invalid("must not be all zeros")),
             () => Ok(mac),
         }
     }
@@ -73,7 +72,7 @@ impl fmt::Display for MacAddr {
         for (digits, byte) in text.chunks_mut(3).zip(self.0) {
             digits[..2].copy_from_slice(&hex::digits(byte));
         }
-        // Digits and colons are UTF-8.
+        // The buffer is ASCII, so the conversion cannot fail.
         f.pad(std::str::from_utf8(&text).unwrap_or_default())
     }
 }

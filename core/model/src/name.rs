@@ -1,11 +1,11 @@
-//! Names of networks, endpoints and sandboxes, by Docker's rule.
+//! Network, endpoint and sandbox names, validated with Docker's rules.
 
 use crate::{EndpointId, Error};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 
-/// What a name belongs to; only for messages.
+/// The type of object being named, for error messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameKind {
     /// A network.
@@ -17,7 +17,7 @@ pub enum NameKind {
 }
 
 impl NameKind {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Network => "network",
             Self::Endpoint => "endpoint",
@@ -29,14 +29,17 @@ impl NameKind {
 /// A name: a letter or digit, then letters, digits, `_`, `.` or `-`; at most 128 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
-// Shared: the address plan names the owner of each address, and so do indexes and views.
+// Names are cloned into IPAM entries, indexes and views, so the string is reference-counted.
 pub struct Name(Arc<str>);
 
 impl Name {
-    /// Longest name taken, in bytes.
+    /// The maximum length in bytes.
     pub const MAX: usize = 128;
 
-    /// Checks `text` and takes it as the name of a `kind`.
+    /// Validates a name.
+    ///
+    /// # Errors
+    /// Returns [`Error::Name`] if `text` is empty, too long or contains an invalid character.
     pub fn new(kind: NameKind, text: &str) -> Result<Self, Error> {
         let reason = if text.is_empty() {
             Some("must not be empty")
@@ -51,17 +54,18 @@ impl Name {
         };
         match reason {
             None => Ok(Self(text.into())),
-            Some(reason) => Err(Error::Name { kind: kind.word(), name: text.to_owned(), reason }),
+            Some(reason) => Err(Error::Name { kind: kind.as_str(), name: text.to_owned(), reason }),
         }
     }
 
-    /// The name of an endpoint that can't have its own, made of its identifier: longer than those that are given to the
-    /// nameless.
+    /// Derives a fallback name from the ID, for an endpoint whose preferred name is unavailable.
+    ///
+    /// The result is longer than the default name of an unnamed endpoint.
     pub fn of_endpoint(id: &EndpointId) -> Self {
         Self(format!("ep-{}", &id.as_str()[..24]).into())
     }
 
-    /// The name as text.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,60 +1,61 @@
-//! What the daemon tells the name server (`trunkline dns`): a JSON value a packet, and sockets beside some.
+//! Messages from the daemon to the DNS server (`trunkline dns`).
+//!
+//! Each packet contains one JSON value and may carry socket file descriptors.
 
 use crate::{EndpointId, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
-/// An endpoint as the name server knows it.
+/// The DNS data for an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedEndpoint {
-    /// Its identifier.
+    /// Endpoint ID.
     pub id: EndpointId,
-    /// Its name, unique on its network but for upper and lower case.
+    /// Endpoint name. It is unique within the network, although two names may differ only in case.
     pub name: String,
-    /// Its other names, which several endpoints may share.
+    /// Additional DNS names. Several endpoints can share an alias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Its network's name.
+    /// Network name.
     pub network: String,
-    /// Its addresses.
+    /// IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// Whether its network has no way out.
+    /// Whether the network is internal (has no external connectivity).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
-    /// The namespace that it is in, on this host: who is on several networks may ask for the names of all of them.
+    /// Namespace of a local endpoint. A client can resolve names on every network that its namespace is attached to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<NamespaceId>,
 }
 
-/// Where the name server is asked.
+/// An address on which the DNS server accepts queries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NameListener {
-    /// The network whose endpoints ask there; none: it is an address of the host, for the host and its LAN.
+    /// The network served, or `None` for a host address that serves the host and its LAN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
-    /// Whether that network has no way out: then its endpoints learn nothing of the world either.
+    /// Whether the network is internal, in which case external names are not resolved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
-    /// The namespace that the socket is in, which another one of the same network may follow.
+    /// The socket's namespace, which changes if the network's namespace is re-created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<NamespaceId>,
     /// The address, for UDP and for TCP.
     pub address: SocketAddr,
 }
 
-/// One thing that the name server is told.
+/// An update sent to the DNS server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NameNews {
-    /// An endpoint came, or changed.
+    /// An endpoint was added or changed.
     Endpoint(NamedEndpoint),
-    /// An endpoint went.
+    /// An endpoint was removed.
     EndpointGone(EndpointId),
-    /// A place to listen at. Two sockets come with it, UDP's and TCP's; none if the name server has them already.
+    /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them.
     Listener(NameListener),
-    /// That place is no more: its sockets are to be closed.
+    /// A listener was removed, and its sockets must be closed.
     ListenerGone(NameListener),
-    /// All has been told that there was when the name server asked. What it knew from before and did not hear again is
-    /// gone.
+    /// The initial snapshot is complete. The DNS server must drop any older entries that were not sent again.
     Complete,
 }

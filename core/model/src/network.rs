@@ -1,4 +1,4 @@
-//! Networks.
+//! Network records and settings.
 
 use crate::{Driver, DriverKind, LinkName, Name, NetworkId, Subnet, Timestamp, Vni};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub struct Advertise {
 }
 
 impl Default for Advertise {
-    /// Docker's: three messages, a second apart.
+    /// Returns Docker's default of three announcements, one second apart.
     fn default() -> Self {
         Self { count: 3, interval_ms: 1000 }
     }
@@ -54,7 +54,7 @@ pub struct Settings {
     /// Whether the network is internal (has no default route).
     pub internal: bool,
     /// Whether to probe the LAN for conflicts before assigning an IP address. True if omitted.
-    #[serde(default = "yes", skip_serializing_if = "is_true")]
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub probe: bool,
     /// Whether endpoints get their IPv4 addresses from the LAN's DHCP server. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -64,96 +64,96 @@ pub struct Settings {
     pub names: bool,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// A network: the record in the store.
+/// The stored record of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Version of the record's shape.
+    /// Record schema version.
     pub schema: u32,
-    /// Its identifier.
+    /// Network ID.
     pub id: NetworkId,
-    /// Its name, unique.
+    /// Unique network name.
     pub name: Name,
-    /// The link that its endpoints attach to; of an overlay with a multicast group, the one that joins it. Other
-    /// overlays have none.
+    /// Parent interface. An overlay has one only in multicast mode, where it is used to join the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<LinkName>,
     /// An overlay's VNI.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vni: Option<Vni>,
-    /// Its settings.
+    /// Settings that apply to all endpoints.
     pub settings: Settings,
-    /// Its subnets, in the order given.
+    /// Subnets, in the order specified.
     pub subnets: Vec<Subnet>,
-    /// Labels for filters.
+    /// User-defined labels.
     pub labels: BTreeMap<String, String>,
     /// The driver options, as returned by [`crate::option::to_stored`].
     pub options: BTreeMap<String, String>,
-    /// Whether it is being removed: no endpoint may join it any more.
+    /// Whether the network is being removed. If set, new endpoints are rejected.
     #[serde(default, rename = "inDelete")]
     pub in_delete: bool,
-    /// The addresses of the host's shim (`host_access`), once claimed. Hosts that share a store have a record each.
+    /// Addresses allocated to the host-access interface. With a shared store, each host uses a separate record instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shim: Vec<std::net::IpAddr>,
-    /// What a host must support before it attaches endpoints, by names that [`Network::SUPPORTED`] has. A host of an
-    /// earlier version, which ignores the fields that it does not know, would else attach without it.
+    /// Features that a host must support to attach endpoints (see [`Network::SUPPORTED`]).
+    ///
+    /// Without this list, an older host would ignore unknown settings and attach endpoints incorrectly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
-    /// When it was made. libnetwork's records have the same as a text, under `created`.
+    /// Creation time. Stored as `created_ms` because libnetwork's records use `created` for a string.
     #[serde(rename = "created_ms")]
     pub created: Timestamp,
 }
 
 impl Network {
-    /// The version of the record that this program writes.
+    /// The current record schema version.
     pub const SCHEMA: u32 = 1;
 
-    /// What [`Network::requires`] may name so that this program attaches endpoints.
+    /// The features in [`Network::requires`] that this version supports.
     pub const SUPPORTED: &[&str] = &[Self::DHCP];
 
-    /// Addresses are a DHCP server's to give: an older host would give out the same ones.
+    /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
     pub const DHCP: &str = "dhcp";
 
-    /// What the network requires and this program does not support.
+    /// Returns the required features that this version does not support.
     pub fn unsupported(&self) -> Vec<&str> {
         self.requires.iter().map(String::as_str).filter(|name| !Self::SUPPORTED.contains(name)).collect()
     }
 
-    /// Whether its parent is a dummy of its own: there is no way out whatever is asked for.
+    /// Returns whether the parent is a dummy interface created for this network, which isolates the network.
     pub fn has_own_dummy(&self) -> bool {
         let id = |prefix| self.parent.as_ref()?.as_str().strip_prefix(prefix);
         dummy_prefix(self.settings.driver.kind()).and_then(id) == Some(self.id.short())
     }
 
-    /// The name of the dummy of a network without a parent, as Docker's drivers name it; an overlay needs none.
+    /// Returns the dummy interface name for a network without a parent, following Docker. Returns `None` for overlays.
     pub fn dummy_name(driver: DriverKind, id: &NetworkId) -> Option<String> {
         dummy_prefix(driver).map(|prefix| format!("{prefix}{}", id.short()))
     }
 
-    /// The subnet that an address of the network lies in.
+    /// Returns the subnet that contains `address`, if any.
     pub fn subnet_of(&self, address: std::net::IpAddr) -> Option<&Subnet> {
         self.subnets.iter().find(|s| s.prefix.contains(&address))
     }
 
-    /// Whether the network itself gives out the addresses of a subnet; otherwise a DHCP server does.
+    /// Returns whether addresses in `subnet` are allocated by Trunkline rather than by a DHCP server.
     pub fn gives_out(&self, subnet: &Subnet) -> bool {
         subnet.is_ipv6() || !self.settings.dhcp
     }
 
-    /// Whether it has IPv6 subnets.
+    /// Returns whether the network has an IPv6 subnet.
     pub fn ipv6(&self) -> bool {
         self.subnets.iter().any(Subnet::is_ipv6)
     }
 
-    /// Whether it has IPv4 subnets.
+    /// Returns whether the network has an IPv4 subnet.
     pub fn ipv4(&self) -> bool {
         self.subnets.iter().any(|s| !s.is_ipv6())
     }

@@ -1,5 +1,4 @@
-//! The one table of driver options (`-o KEY=VALUE`): parsing, help texts, completions and the man
-//! page come from it.
+//! Driver options (`-o KEY=VALUE`). One table drives parsing, help, shell completions and the man page.
 
 mod table;
 
@@ -15,9 +14,9 @@ pub struct DriverOption {
     pub key: &'static str,
     /// Another accepted key: Docker's long name or a former name.
     pub alias: Option<&'static str>,
-    /// The drivers that take it.
+    /// The drivers that support the option.
     pub drivers: &'static [&'static str],
-    /// The values, for people.
+    /// The accepted values, in human-readable form.
     pub values: &'static str,
     /// The default value, or a phrase that describes it.
     pub default: Option<&'static str>,
@@ -69,18 +68,21 @@ fn rename(options: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<
     options.iter().map(|(key, value)| (if key == from { to } else { key }.to_owned(), value.clone())).collect()
 }
 
-/// Sorts options as written into those of `driver`, by their short key, and warnings about those of
-/// other drivers, which are ignored as the talk's own script needs. One that no driver knows is an
-/// error, and so is one given under both of its names with different values.
+/// Returns the options that apply to `driver`, by canonical key, and warnings about ignored options.
+///
+/// Options of other drivers are ignored for compatibility with existing Docker scripts.
+///
+/// # Errors
+/// Fails if an option is unknown or runtime-specific, or if its key and alias have conflicting values.
 pub fn sort(
     driver: DriverKind,
     given: &BTreeMap<String, String>,
 ) -> Result<(BTreeMap<&'static str, String>, Vec<String>), Error> {
-    let (mut taken, mut warnings) = (BTreeMap::<_, String>::new(), Vec::new());
-    let word = driver.to_string();
+    let (mut accepted, mut warnings) = (BTreeMap::<_, String>::new(), Vec::new());
+    let driver_name = driver.to_string();
     for (key, value) in given {
         let Some(known) = TABLE.iter().find(|o| o.key == key || o.alias == Some(key)) else {
-            // Left over from another driver's network: Docker's own drivers ignore each other's.
+            // Docker's built-in drivers ignore each other's options, so only warn about these.
             if key.starts_with("com.docker.network.") {
                 warnings.push(format!("ignoring unsupported Docker option {}", key.escape_debug()));
                 continue;
@@ -99,47 +101,29 @@ pub fn sort(
             return Err(Error::UnknownOption {
                 option: key.clone(),
                 nearest: nearest(key, TABLE.iter().map(|o| o.key)).map(str::to_owned),
-                driver: word,
+                driver: driver_name,
             });
         };
-        if !known.drivers.contains(&word.as_str()) {
+        if !known.drivers.contains(&driver_name.as_str()) {
             warnings.push(format!("ignoring option {key}, which applies only to {}", known.drivers.join(" and ")));
             continue;
         }
-        if taken.insert(known.key, value.clone()).is_some_and(|other| !known.values_match(&other, value)) {
+        if accepted.insert(known.key, value.clone()).is_some_and(|other| !known.values_match(&other, value)) {
             let (key, alias) = (known.key, known.alias.unwrap_or(known.key));
             return Err(Error::Options(format!(
                 "options {key} and {alias} have conflicting values; hint: set only {key}"
             )));
         }
     }
-    Ok((taken, warnings))
+    Ok((accepted, warnings))
 }
 
-/// Of these words the nearest to what was written, if at most a third of its letters differ.
-pub fn nearest<'a>(written: &str, words: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let (distance, word) = words.map(|word| (distance(written, word), word)).min()?;
-    (distance <= written.chars().count().max(3) / 3).then_some(word)
-}
-
-/// How many letters are wrong, missing, too many, or changed with their neighbour: Levenshtein's distance with
-/// transpositions (optimal string alignment), a row at a time.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let (mut above, mut last): (Vec<usize>, Vec<usize>) = (Vec::new(), (0..=b.len()).collect());
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let substituted = last[j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut least = substituted.min(last[j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(above[j - 2] + 1);
-            }
-            row.push(least);
-        }
-        (above, last) = (last, row);
-    }
-    last[b.len()]
+/// Returns the candidate closest to `input`, or `None` if the edit distance exceeds a third of the input's length.
+///
+/// One edit is always allowed. Swapping adjacent characters counts as one edit.
+pub fn nearest<'a>(input: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let (distance, closest) = candidates.map(|candidate| (strsim::osa_distance(input, candidate), candidate)).min()?;
+    (distance <= input.chars().count().max(3) / 3).then_some(closest)
 }
 
 #[cfg(test)]
@@ -151,23 +135,23 @@ mod tests {
     }
 
     #[test]
-    fn foreign_options_are_ignored_aloud() {
-        let (taken, warnings) =
+    fn options_of_other_drivers_are_ignored_with_warning() {
+        let (accepted, warnings) =
             sort(DriverKind::Ipvlan, &given(&[("macvlan_mode", "l3"), ("parent", "eth0.69")])).unwrap();
-        assert_eq!(taken.into_iter().collect::<Vec<_>>(), [("parent", "eth0.69".to_owned())]);
+        assert_eq!(accepted.into_iter().collect::<Vec<_>>(), [("parent", "eth0.69".to_owned())]);
         assert_eq!(warnings, ["ignoring option macvlan_mode, which applies only to macvlan"]);
     }
 
     #[test]
-    fn what_was_a_bridges_is_ignored_aloud() {
+    fn docker_bridge_options_are_ignored_with_warning() {
         let left_over = given(&[("com.docker.network.bridge.name", "mv0"), ("parent", "eth0")]);
-        let (taken, warnings) = sort(DriverKind::Macvlan, &left_over).unwrap();
-        assert_eq!((taken.len(), warnings.len()), (1, 1));
+        let (accepted, warnings) = sort(DriverKind::Macvlan, &left_over).unwrap();
+        assert_eq!((accepted.len(), warnings.len()), (1, 1));
         assert!(warnings[0].contains("com.docker.network.bridge.name"));
     }
 
     #[test]
-    fn unknown_options_name_the_nearest() {
+    fn unknown_option_error_suggests_closest_key() {
         let error = sort(DriverKind::Macvlan, &given(&[("macvlan_mod", "bridge")])).unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -213,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn both_names_of_an_option() {
+    fn key_and_alias_must_have_same_value() {
         let long = "com.docker.network.driver.mtu";
         assert!(sort(DriverKind::Macvlan, &given(&[("mtu", "1400"), (long, "1400")])).is_ok());
         assert!(sort(DriverKind::Macvlan, &given(&[("mtu", "1400"), (long, "1300")])).is_err());

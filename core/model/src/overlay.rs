@@ -1,4 +1,4 @@
-//! How an overlay's hosts find each other's endpoints.
+//! Peer discovery modes for overlay networks.
 
 use crate::Error;
 use serde::{Deserialize, Serialize};

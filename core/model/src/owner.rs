@@ -1,4 +1,4 @@
-//! The container engine that an endpoint is attached for.
+//! The container runtime and container that own an endpoint.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -41,7 +41,7 @@ pub struct Owner {
 }
 
 impl fmt::Display for Owner {
-    /// As `cni 3f9a02c1 eth0`.
+    /// Formats the runtime, container and interface, as in `cni 3f9a02c1 eth0`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.engine, self.container)?;
         if self.ifname.is_empty() { Ok(()) } else { write!(f, " {}", self.ifname) }

@@ -1,38 +1,40 @@
-//! Parents: the host's links that networks attach to.
+//! Parent interfaces: the host interfaces that networks attach to.
 
 use crate::{Error, LinkName, VlanId, VlanProtocol, VlanTag};
 use serde::{Deserialize, Serialize};
 
-/// A VLAN sub-interface to be: its name and the tag that it adds to the link below.
+/// A VLAN subinterface to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VlanStep {
     /// The sub-interface's name.
     pub name: LinkName,
-    /// The link below.
+    /// The underlying interface.
     pub lower: LinkName,
-    /// Its tag.
+    /// The VLAN tag.
     pub tag: VlanTag,
 }
 
-/// The parent as a user asks for it, before the host was looked at.
+/// A requested parent interface that has not yet been checked against the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Parent {
-    /// None: a dummy of the network's own, internal.
+    /// No parent. A macvlan or ipvlan network gets its own dummy interface and is isolated.
     None,
-    /// A link by name. If it is not there and the name is made of a link's and one or two VLAN ids
-    /// (`eth0.215`, `eth0.100.10`), these steps make it, the lowest first.
+    /// An interface name. A missing interface with a VLAN suffix (`eth0.215`, `eth0.100.10`) is created.
     Named {
         /// The parent's name.
         name: LinkName,
-        /// How to make it, if its name says so.
+        /// The VLAN subinterfaces implied by the name, outer tag first.
         steps: Vec<VlanStep>,
     },
-    /// A VLAN sub-interface that the options describe in full: if it is there it must be just so.
+    /// A fully specified VLAN subinterface. An existing interface with this name must match exactly.
     Vlan(VlanStep),
 }
 
 impl Parent {
-    /// Reads `parent`, `vlan`, `vlan_protocol` and `link`.
+    /// Parses the `parent`, `vlan`, `vlan_protocol` and `link` options.
+    ///
+    /// # Errors
+    /// Fails if a value is invalid or the options are inconsistent.
     pub fn parse(
         parent: Option<&str>,
         vlan: Option<&str>,
@@ -81,8 +83,9 @@ impl Parent {
     }
 }
 
-/// The steps that a dotted name stands for: one tag or two, the outer one with `protocol`. No steps if
-/// the parts after the first dot are not numbers (`bond0.lan`) or there are more than two.
+/// Returns the VLAN subinterfaces implied by a name such as `eth0.100.10`. `protocol` applies to the outer tag.
+///
+/// The list is empty if a suffix is not numeric (`bond0.lan`) or there are more than two suffixes.
 fn dotted_steps(name: &LinkName, protocol: VlanProtocol) -> Result<Vec<VlanStep>, Error> {
     let mut parts = name.as_str().split('.');
     let base = parts.next().unwrap_or_default();
@@ -102,37 +105,38 @@ fn dotted_steps(name: &LinkName, protocol: VlanProtocol) -> Result<Vec<VlanStep>
     Ok(steps)
 }
 
-/// What a link that Trunkline provisioned is.
+/// The type of a parent interface that Trunkline created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ProvisionedKind {
     /// A VLAN sub-interface.
     Vlan {
-        /// The link below.
+        /// The underlying interface.
         lower: LinkName,
-        /// Its tag.
+        /// The VLAN tag.
         tag: VlanTag,
     },
-    /// A dummy.
+    /// A dummy interface.
     Dummy,
 }
 
-/// The record of a parent that Trunkline made, and will remove with its last network. A parent
-/// without such a record is somebody else's, and never touched.
+/// The stored record of a parent interface that Trunkline created and will delete with its last network.
+///
+/// Parents without a record are unmanaged and are never modified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvisionedLink {
-    /// Its name.
+    /// Interface name.
     pub name: LinkName,
-    /// What it is.
+    /// Interface type.
     pub kind: ProvisionedKind,
-    /// The IFLA_GROUP that marks it.
+    /// The `IFLA_GROUP` value that identifies the interface.
     pub group: u32,
-    /// Its owner in words, the ifalias.
+    /// Human-readable description, set as the interface alias.
     pub alias: String,
 }
 
 impl ProvisionedLink {
-    /// The link below, if it has one.
+    /// Returns the underlying interface, or `None` for a dummy.
     pub fn lower(&self) -> Option<&LinkName> {
         match &self.kind {
             ProvisionedKind::Vlan { lower, .. } => Some(lower),
@@ -156,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn test_validate_sub_link() {
+    fn dotted_name_is_parsed_into_vlans() {
         let q = VlanProtocol::Dot1Q;
         assert_eq!(named("eth0"), []);
         assert_eq!(named("eth0.215"), [("eth0.215".into(), "eth0".into(), 215, q)]);
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn free_names_and_protocols() {
+    fn vlan_options_set_custom_name_and_protocol() {
         let step = |r: Result<Parent, Error>| match r.unwrap() {
             Parent::Vlan(step) => step,
             other => panic!("{other:?}"),

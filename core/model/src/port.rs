@@ -39,22 +39,25 @@ pub struct PublishedPorts {
 }
 
 impl PublishedPorts {
-    /// `count` ports from these on; none if there are not so many, or none at all.
+    /// Maps `count` consecutive ports. Returns `None` if `count` is 0 or either range is not within 1 to 65535.
     pub fn new(address: Option<IpAddr>, host: u16, endpoint: u16, count: u16, protocol: PortProtocol) -> Option<Self> {
         let last = |first: u16| first.checked_add(count.checked_sub(1)?).filter(|_| first > 0);
         (last(host).is_some() && last(endpoint).is_some()).then_some(Self { address, host, endpoint, count, protocol })
     }
 
-    /// The ports on the host.
+    /// Returns the range of host ports.
     pub fn host_ports(&self) -> RangeInclusive<u16> {
         self.host..=self.host.saturating_add(self.count.saturating_sub(1))
     }
 
-    /// Whether a packet could be meant for both.
+    /// Returns whether both mappings could match the same incoming packet.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let apart = matches!((self.address, other.address), (Some(a), Some(b)) if a != b);
+        let addresses_differ = matches!((self.address, other.address), (Some(a), Some(b)) if a != b);
         let (own, others) = (self.host_ports(), other.host_ports());
-        self.protocol == other.protocol && !apart && own.start() <= others.end() && others.start() <= own.end()
+        self.protocol == other.protocol
+            && !addresses_differ
+            && own.start() <= others.end()
+            && others.start() <= own.end()
     }
 }
 
@@ -94,9 +97,9 @@ impl fmt::Display for PublishedPorts {
 impl FromStr for PublishedPorts {
     type Err = Error;
 
-    /// Reads Docker's `[ADDRESS:]HOST:PORT[/PROTOCOL]`, in which both ports may be ranges of the same length.
+    /// Parses Docker's `[ADDRESS:]HOST:PORT[/PROTOCOL]`, in which both ports may be ranges of the same length.
     fn from_str(text: &str) -> Result<Self, Error> {
-        read(text).ok_or_else(|| Error::Syntax {
+        parse_mapping(text).ok_or_else(|| Error::Syntax {
             what: "--publish",
             text: text.to_owned(),
             expected: "expected [ADDRESS:]HOST_PORT:PORT[/tcp|udp|sctp], such as 8080:80 or 192.168.1.5:53:53/udp",
@@ -104,7 +107,7 @@ impl FromStr for PublishedPorts {
     }
 }
 
-fn read(text: &str) -> Option<PublishedPorts> {
+fn parse_mapping(text: &str) -> Option<PublishedPorts> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (rest, endpoint) = ports.rsplit_once(':')?;
     let (address, host) = match rest.rsplit_once(':') {
@@ -129,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_as_docker_writes_them() {
+    fn parse_accepts_docker_publish_syntax() {
         for (text, shown) in [
             ("8080:80", "8080:80/tcp"),
             ("0.0.0.0:8080:80/tcp", "8080:80/tcp"),
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_published_twice() {
+    fn mappings_overlap_when_port_protocol_and_address_match() {
         let overlap = |a: &str, b: &str| {
             let (a, b): (PublishedPorts, PublishedPorts) = (a.parse().unwrap(), b.parse().unwrap());
             a.overlaps(&b) && b.overlaps(&a)

@@ -1,4 +1,4 @@
-//! The part of a subnet that dynamic addresses come from.
+//! IP address ranges for dynamic allocation.
 
 use crate::Error;
 use crate::subnet::parse_prefix;
@@ -14,26 +14,26 @@ use std::{fmt, str::FromStr};
 pub enum AddressRange {
     /// All addresses of a prefix.
     Prefix(IpNet),
-    /// From the first to the last, which are of one family and in this order. [`AddressRange::span`] makes it.
+    /// The first and last address, in ascending order and of the same family. See [`AddressRange::span`].
     Span(IpAddr, IpAddr),
 }
 
 impl AddressRange {
-    /// From one address to another; none if they are of different families or in the wrong order.
+    /// Creates an inclusive range. Returns `None` if the address families differ or `first` is greater than `last`.
     pub fn span(first: IpAddr, last: IpAddr) -> Option<Self> {
-        let (low, high) = (number(first), number(last));
+        let (low, high) = (to_bits(first), to_bits(last));
         if first.is_ipv6() != last.is_ipv6() || low > high {
             return None;
         }
         // A prefix has its host bits all clear in its first address and all set in its last.
         let host = low ^ high;
-        let whole = host & host.wrapping_add(1) == 0 && low & host == 0;
+        let is_prefix = host & host.wrapping_add(1) == 0 && low & host == 0;
         let length = if first.is_ipv6() { 128 } else { 32 } - u8::try_from(host.count_ones()).unwrap_or(0);
-        let prefix = IpNet::new(first, length).ok().filter(|_| whole);
+        let prefix = IpNet::new(first, length).ok().filter(|_| is_prefix);
         Some(prefix.map_or(Self::Span(first, last), Self::Prefix))
     }
 
-    /// Its first address.
+    /// Returns the first address in the range.
     pub fn first(&self) -> IpAddr {
         match self {
             Self::Prefix(prefix) => prefix.network(),
@@ -41,7 +41,7 @@ impl AddressRange {
         }
     }
 
-    /// Its last address.
+    /// Returns the last address in the range.
     pub fn last(&self) -> IpAddr {
         match self {
             Self::Prefix(prefix) => prefix.broadcast(),
@@ -49,26 +49,26 @@ impl AddressRange {
         }
     }
 
-    /// Whether an address is one of it.
+    /// Returns whether the range contains `address`.
     pub fn contains(&self, address: &IpAddr) -> bool {
         let family = self.first().is_ipv6() == address.is_ipv6();
-        family && (number(self.first())..=number(self.last())).contains(&number(*address))
+        family && (to_bits(self.first())..=to_bits(self.last())).contains(&to_bits(*address))
     }
 
-    /// Whether all of it lies in a prefix.
+    /// Returns whether the range is entirely within `prefix`.
     pub fn is_in(&self, prefix: &IpNet) -> bool {
         prefix.contains(&self.first()) && prefix.contains(&self.last())
     }
 
-    /// Whether it has all addresses of a prefix.
+    /// Returns whether the range contains every address in `prefix`.
     pub fn covers(&self, prefix: &IpNet) -> bool {
         self.first().is_ipv6() == prefix.addr().is_ipv6()
-            && number(self.first()) <= number(prefix.network())
-            && number(self.last()) >= number(prefix.broadcast())
+            && to_bits(self.first()) <= to_bits(prefix.network())
+            && to_bits(self.last()) >= to_bits(prefix.broadcast())
     }
 }
 
-fn number(address: IpAddr) -> u128 {
+fn to_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(a) => u128::from(a.to_bits()),
         IpAddr::V6(a) => a.to_bits(),
@@ -96,18 +96,18 @@ impl From<Ipv6Net> for AddressRange {
 impl FromStr for AddressRange {
     type Err = Error;
 
-    /// `192.168.1.128/25`, or `192.168.1.20-192.168.1.60`.
+    /// Parses a prefix (`192.168.1.128/25`) or a pair of addresses (`192.168.1.20-192.168.1.60`).
     fn from_str(text: &str) -> Result<Self, Error> {
         let Some((first, last)) = text.split_once('-') else {
             return parse_prefix("ip-range", text).map(Self::Prefix);
         };
-        let wrong = || Error::Syntax {
+        let invalid = || Error::Syntax {
             what: "ip-range",
             text: text.into(),
             expected: "expected CIDR notation or an address range such as 192.168.1.20-192.168.1.60",
         };
-        let address = |text: &str| text.trim().parse().map_err(|_| wrong());
-        Self::span(address(first)?, address(last)?).ok_or_else(wrong)
+        let address = |text: &str| text.trim().parse().map_err(|_| invalid());
+        Self::span(address(first)?, address(last)?).ok_or_else(invalid)
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_that_is_a_prefix_is_one() {
+    fn span_is_normalized_to_cidr_when_aligned() {
         for (span, written) in [
             ("10.0.0.0-10.0.0.255", "10.0.0.0/24"),
             ("10.0.0.7-10.0.0.7", "10.0.0.7/32"),
@@ -159,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range() {
+    fn parse_rejects_invalid_ranges() {
         for text in ["", "-", "10.0.0.1", "10.0.0.2-10.0.0.1", "10.0.0.1-fd00::1", "10.0.0.1/24", "10.0.0.1-x"] {
             assert!(text.parse::<AddressRange>().is_err(), "{text}");
         }
     }
 
     #[test]
-    fn its_place() {
+    fn containment_respects_bounds_and_family() {
         let subnet: IpNet = "10.0.0.0/24".parse().unwrap();
         assert!(range("10.0.0.5-10.0.0.9").is_in(&subnet) && !range("10.0.0.5-10.0.1.9").is_in(&subnet));
         assert!(range("10.0.0.0/16").covers(&subnet) && !range("10.0.0.1-10.0.0.255").covers(&subnet));

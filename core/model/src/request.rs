@@ -1,4 +1,4 @@
-//! What front ends ask of the engine, besides a [`crate::NetworkSpec`].
+//! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
 use crate::{EndpointRoute, EngineKind, NetworkSpec, Owner, PublishedPorts};
 use ipnet::IpNet;
@@ -26,7 +26,7 @@ pub struct EndpointSpec {
     /// Container that owns the endpoint.
     pub owner: Option<Owner>,
     /// Routes through the interface. Defaults to the network's routes.
-    #[serde(deserialize_with = "given_routes")]
+    #[serde(deserialize_with = "deserialize_routes")]
     pub routes: Option<Vec<EndpointRoute>>,
     /// Metric of the default route. By default, endpoints attached earlier take priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,9 +39,10 @@ pub struct EndpointSpec {
     pub aliases: Vec<String>,
 }
 
-/// Reads the routes of a request. A field that is not known is a mistake here; in a record of the store, which has
-/// routes of the same type, it comes from a later version.
-fn given_routes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<EndpointRoute>>, D::Error> {
+/// Deserializes the routes in a request, rejecting unknown fields.
+///
+/// `EndpointRoute` itself must accept unknown fields because a newer version may have written a stored record.
+fn deserialize_routes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<EndpointRoute>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Given {
@@ -95,13 +96,13 @@ pub struct CheckRequest {
     pub define: Option<NetworkSpec>,
 }
 
-/// A request to detach what an engine no longer has, of one network on this host.
+/// A request to detach a container runtime's stale endpoints from one network on this host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectRequest {
-    /// The engine.
+    /// The container runtime.
     pub engine: EngineKind,
-    /// What it still has: all other endpoints of it go.
+    /// The owners that still exist. All other endpoints of the runtime are detached.
     pub keep: Vec<Owner>,
 }
 

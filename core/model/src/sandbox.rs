@@ -1,4 +1,4 @@
-//! Sandboxes: network namespaces with a name, a process or a path.
+//! Sandbox records and network namespace identities.
 
 use crate::{Name, SandboxId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ pub struct NamespaceId {
 }
 
 impl fmt::Display for NamespaceId {
-    /// As `readlink /proc/PID/ns/net` shows it.
+    /// Formats the ID like `readlink /proc/PID/ns/net`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "net:[{}]", self.inode)
     }
@@ -43,34 +43,34 @@ pub enum SandboxStatus {
 /// The process that holds a sandbox's namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxProcess {
-    /// Its pid in the host's pid namespace.
+    /// Process ID in the host's PID namespace.
     pub pid: u32,
-    /// Field 22 of `/proc/PID/stat`, clock ticks since boot: tells a pid from the same pid used again.
+    /// Start time in clock ticks since boot (field 22 of `/proc/PID/stat`), used to detect PID reuse.
     pub started: u64,
 }
 
-/// A namespace made by `trunkline run`, known by name.
+/// The stored record of a namespace created by `trunkline run`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
-    /// Its identifier.
+    /// Sandbox ID.
     pub id: SandboxId,
-    /// Its name.
+    /// Sandbox name.
     pub name: Name,
-    /// The user that registered it.
+    /// ID of the user who registered the sandbox.
     #[serde(default)]
     pub uid: u32,
-    /// The process in it.
+    /// Process that holds the namespace.
     pub process: SandboxProcess,
-    /// Its namespace.
+    /// Identity of the network namespace.
     pub namespace: NamespaceId,
     /// The command with its arguments.
     pub command: Vec<String>,
-    /// Where the command's output is kept, when it is detached.
+    /// Path of the log file, if the sandbox is detached.
     pub log: Option<PathBuf>,
-    /// Whether the record goes when the command ends (`--rm`).
+    /// Whether to delete the record when the command exits (`--rm`).
     pub remove: bool,
-    /// Where the command stands.
+    /// Process state.
     pub status: SandboxStatus,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! A network as a user asks for it, and what is meant by it.
+//! Parsing and validation of user-supplied network definitions.
 
 use crate::network::{Advertise, Settings};
 use crate::{
@@ -35,37 +35,41 @@ pub struct NetworkSpec {
     pub options: BTreeMap<String, String>,
 }
 
-/// A request, read and checked as far as that goes without looking at the host.
+/// A parsed network definition that has passed all checks that do not depend on the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
-    /// Its name.
+    /// Network name.
     pub name: Name,
-    /// Its settings.
+    /// Settings, with defaults applied.
     pub settings: Settings,
-    /// The parent asked for.
+    /// Requested parent interface.
     pub parent: Parent,
-    /// The VNI asked for, if the driver has one.
+    /// Requested VNI. Overlay networks only.
     pub vni: Option<Vni>,
-    /// Its subnets as given.
+    /// Explicitly specified subnets.
     pub subnets: Vec<Subnet>,
-    /// Whether an IPv6 subnet is to be chosen: one is wanted, none was given, and no router is to say which.
+    /// Whether to allocate a default IPv6 subnet, because IPv6 is enabled without a subnet or `accept_ra`.
     pub default_ipv6: bool,
-    /// Whether an IPv4 subnet is to be chosen, for no subnet was given at all. Never where the network has a parent:
-    /// then its links have no addresses.
+    /// Whether to allocate a default IPv4 subnet, because no subnet was specified.
+    ///
+    /// Always false for macvlan and ipvlan networks that have a parent interface.
     pub default_ipv4: bool,
-    /// What the user should know.
+    /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }
 
 impl Resolved {
-    /// Whether its IPv4 subnet is to be learnt from the LAN's DHCP server.
+    /// Returns whether the IPv4 subnet must be learned from the LAN's DHCP server.
     pub fn learns_ipv4(&self) -> bool {
         self.settings.dhcp && self.subnets.iter().all(Subnet::is_ipv6)
     }
 }
 
 impl NetworkSpec {
-    /// Reads the request. The first thing wrong is the error.
+    /// Parses and validates the definition.
+    ///
+    /// # Errors
+    /// Returns the first invalid value or conflict between options.
     pub fn resolve(&self) -> Result<Resolved, Error> {
         let name = Name::new(NameKind::Network, &self.name)?;
         let kind = if self.driver.is_empty() { DriverKind::Macvlan } else { self.driver.parse()? };
@@ -73,7 +77,7 @@ impl NetworkSpec {
         let get = |key: &str| options.get(key).map(String::as_str);
 
         let parent = Parent::parse(get("parent"), get("vlan"), get("vlan_protocol"), get("link"))?;
-        refuse_loopback(kind, &parent)?;
+        reject_loopback(kind, &parent)?;
         let settings = self.settings(kind, &get, &parent)?;
         let vni = overlay::vni(get("vxlanid_list"), &mut warnings)?;
         let onlink = boolean("onlink", get("onlink"))?;
@@ -83,14 +87,14 @@ impl NetworkSpec {
             check_dhcp(&settings, &parent, &subnets)?;
         }
         let ipv6 = self.ipv6 || subnets.iter().any(Subnet::is_ipv6);
-        if settings.mtu.is_some_and(|mtu| mtu < LEAST_IPV6) && ipv6 {
-            return Err(Error::Options(format!("IPv6 requires an MTU of at least {LEAST_IPV6}")));
+        if settings.mtu.is_some_and(|mtu| mtu < MIN_IPV6_MTU) && ipv6 {
+            return Err(Error::Options(format!("IPv6 requires an MTU of at least {MIN_IPV6_MTU}")));
         }
         if settings.driver.is_overlay() {
             overlay::check(&settings, &parent, vni)?;
             let outside = |s: &Subnet| s.gateway.filter(|gateway| !s.prefix.contains(gateway));
             if let Some(gateway) = subnets.iter().find_map(outside) {
-                // Every host has the gateways on its bridge.
+                // Overlay gateways are assigned to each host's bridge, so they must be inside the subnet.
                 return Err(Error::NoMatchingSubnet { what: "gateway", value: gateway.to_string() });
             }
             if settings.driver.has_stored_peers() {
@@ -109,8 +113,8 @@ impl NetworkSpec {
                     .into(),
             );
         }
-        check_names(&settings, &parent, &subnets)?;
-        // On somebody's LAN no subnet can be chosen for him.
+        check_dns(&settings, &parent, &subnets)?;
+        // A default subnet would not match an existing LAN, so only isolated networks get one.
         let isolated = parent == Parent::None || settings.driver.is_overlay();
         Ok(Resolved {
             default_ipv4: subnets.is_empty() && isolated,
@@ -155,10 +159,10 @@ impl NetworkSpec {
             Some("random") => MacPolicy::Random,
             Some(other) => return Err(value_error("mac", other, "ipv4 or random")),
         };
-        // Where the neighbour tables are programmed nobody listens to announcements.
-        let usual = if driver.has_stored_peers() { 0 } else { Advertise::default().count };
+        // Announcements are unnecessary when neighbor tables are populated from the store.
+        let default_count = if driver.has_stored_peers() { 0 } else { Advertise::default().count };
         let advertise = Advertise {
-            count: number("advertise_addr_nmsgs", get, 0..=3)?.unwrap_or(usual),
+            count: number("advertise_addr_nmsgs", get, 0..=3)?.unwrap_or(default_count),
             interval_ms: number("advertise_addr_ms", get, 100..=2000)?.unwrap_or(Advertise::default().interval_ms),
         };
         Ok(Settings {
@@ -177,7 +181,7 @@ impl NetworkSpec {
     }
 }
 
-/// Refuses what does not go with addresses from a DHCP server.
+/// Rejects settings that are incompatible with DHCP.
 fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
     let ranged = subnets.iter().any(|subnet| !subnet.is_ipv6() && subnet.range.is_some());
     Err(Error::Options(match () {
@@ -200,28 +204,29 @@ fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Resul
     }))
 }
 
-/// Refuses names where endpoints can't reach the name server: on a LAN it has a link beside them, in an overlay it is
-/// at the gateways. Refuses them also where no subnet is given, because then this host does not know their addresses.
-fn check_names(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
-    let refused = |reason: &str| Err(Error::Options(format!("option dns requires {reason}")));
+/// Rejects the `dns` option if endpoints cannot reach the DNS server or their addresses would be unknown.
+///
+/// The server listens on a sibling interface on a LAN, and on the gateway addresses in an overlay.
+fn check_dns(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
+    let reject = |reason: &str| Err(Error::Options(format!("option dns requires {reason}")));
     match settings.driver {
         _ if !settings.names => Ok(()),
         Driver::Macvlan { mode: MacvlanMode::Bridge } | Driver::Ipvlan { flag: IpvlanFlag::Bridge, .. } => {
-            let learnt = settings.dhcp || (subnets.is_empty() && *parent == Parent::None);
-            if learnt || !subnets.is_empty() { Ok(()) } else { refused("a subnet; hint: add --subnet CIDR") }
+            let automatic = settings.dhcp || (subnets.is_empty() && *parent == Parent::None);
+            if automatic || !subnets.is_empty() { Ok(()) } else { reject("a subnet; hint: add --subnet CIDR") }
         }
-        Driver::Macvlan { .. } => refused("macvlan_mode=bridge so that containers can reach the DNS server"),
-        Driver::Ipvlan { .. } => refused("ipvlan_flag=bridge so that containers can reach the DNS server"),
+        Driver::Macvlan { .. } => reject("macvlan_mode=bridge so that containers can reach the DNS server"),
+        Driver::Ipvlan { .. } => reject("ipvlan_flag=bridge so that containers can reach the DNS server"),
         driver if driver.has_stored_peers() => Ok(()),
-        _ => refused("an overlay that discovers its peers through the store; hint: remove the remote or group option"),
+        _ => reject("an overlay that discovers its peers through the store; hint: remove the remote or group option"),
     }
 }
 
 /// The smallest MTU that IPv6 works with (RFC 8200 section 5).
-const LEAST_IPV6: u32 = 1280;
+const MIN_IPV6_MTU: u32 = 1280;
 
-/// The loopback link can carry neither driver; its name is the same in every namespace.
-fn refuse_loopback(kind: DriverKind, parent: &Parent) -> Result<(), Error> {
+/// Rejects a loopback parent. Checking the name is enough because it is `lo` in every namespace.
+fn reject_loopback(kind: DriverKind, parent: &Parent) -> Result<(), Error> {
     let lowest = match parent {
         Parent::None => return Ok(()),
         Parent::Named { name, steps } => steps.first().map_or(name, |s| &s.lower),
@@ -252,7 +257,7 @@ fn number<'a>(
     range: std::ops::RangeInclusive<u32>,
 ) -> Result<Option<u32>, Error> {
     let Some(text) = get(option) else { return Ok(None) };
-    // `parse` alone would take "+7".
+    // Check the digits first because `parse` accepts a leading `+`.
     let digits = text.bytes().all(|b| b.is_ascii_digit());
     let value = text.parse::<u32>().ok().filter(|n| digits && range.contains(n));
     value

@@ -1,4 +1,4 @@
-//! A subnet of a network, with what is reserved in it.
+//! Subnets and their gateways, ranges and reserved addresses.
 
 use crate::{AddressRange, Error, HostId};
 use ipnet::IpNet;
@@ -61,54 +61,57 @@ impl AddressPlan {
     }
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
 impl Subnet {
-    /// How the names of auxiliary addresses begin that are kept from dynamic claims only, as whereabouts' `exclude`
-    /// has it.
+    /// Name prefix for auxiliary addresses that are excluded from dynamic allocation but can be assigned statically.
+    ///
+    /// This matches the `exclude` setting of the Whereabouts IPAM plugin.
     pub const EXCLUDED: &str = "excluded-";
 
-    /// A subnet with nothing reserved in it.
+    /// Creates a subnet with no gateway, range or auxiliary addresses.
     pub fn bare(prefix: IpNet) -> Self {
         Self { prefix, gateway: None, range: None, aux: BTreeMap::new(), plan: AddressPlan::default(), learnt: false }
     }
 
-    /// Gives the subnet a gateway if it has none: its first address that is nobody else's. Subnets of one or two
-    /// addresses are left as they are.
+    /// Sets a missing gateway to the first unreserved host address. Skips subnets with only one or two addresses.
     pub fn take_first_gateway(&mut self) {
         if self.gateway.is_none() && !self.is_tiny() {
-            // The first address of an IPv6 prefix is every router's (RFC 4291 section 2.6.1).
+            // The first address of an IPv6 prefix is the subnet-router anycast address (RFC 4291 section 2.6.1).
             let free = |a: &IpAddr| *a != self.prefix.addr() && !self.aux.values().any(|aux| aux == a);
             self.gateway = self.prefix.hosts().take(1024).find(free);
         }
     }
 
-    /// The address that a router has by custom, the first; none where there are but one or two addresses.
+    /// Returns the first host address, which is conventionally the router's.
+    ///
+    /// Returns `None` if the subnet has only one or two addresses.
     pub fn usual_router(&self) -> Option<IpAddr> {
         self.prefix.hosts().take(2).find(|a| *a != self.prefix.addr() && !self.is_tiny())
     }
 
-    /// Whether it has one or two addresses.
+    /// Returns whether the subnet has at most two addresses.
     fn is_tiny(&self) -> bool {
         self.prefix.prefix_len() >= self.prefix.max_prefix_len() - 1
     }
 
-    /// The prefix under which the claim of an address is kept.
+    /// Returns the prefix under which the claim for `address` is stored.
     pub fn claim_prefix(&self, address: IpAddr) -> IpNet {
         let other = self.plan.claims.iter().find(|c| c.part.contains(&address));
         other.map_or(self.prefix, |c| c.under)
     }
 
-    /// Joins the plan of a subnet that overlaps this one: claims of the addresses that both have are kept under one
-    /// prefix, or two hosts could give an address to both. Of several such subnets each is joined, in any order, for
-    /// they agree already.
+    /// Adopts `other`'s store prefix for claims on addresses that are in both subnets.
+    ///
+    /// With different prefixes, two hosts could allocate the same address. Call this for each existing subnet that
+    /// overlaps. The order does not matter because existing subnets already agree.
     pub fn share_claims(&mut self, other: &Subnet) {
         let whole = [ClaimPrefix { part: other.prefix, under: other.prefix }];
         for ClaimPrefix { part, under } in other.plan.claims.iter().chain(&whole) {
-            // Of two prefixes that overlap, the longer one is what they have in common.
+            // The intersection of two overlapping prefixes is the longer prefix.
             let common = if part.contains(&self.prefix) { self.prefix } else { *part };
             let overlap = self.prefix.contains(&common);
             let known = self.plan.claims.iter().any(|c| c.part.contains(&common));
@@ -121,11 +124,12 @@ impl Subnet {
         }
     }
 
-    /// Whether a router with this address may serve the subnet without being asked to: it lies in the subnet, or its
-    /// address can't be a slip of the pen. IPv6 routers go by their link-local address; a subnet of one or two
-    /// addresses has no room for a router (hosting companies route those); a part of a /24 or /64, the usual sizes of
-    /// a LAN, has the router of the whole.
-    fn fits_gateway(&self, gateway: IpAddr) -> bool {
+    /// Returns whether `gateway` is plausible enough to accept without `onlink`. One of the following must hold:
+    ///
+    /// - The gateway is in the subnet or its enclosing /24 or /64, the typical size of a LAN.
+    /// - The gateway is an IPv6 link-local address.
+    /// - The subnet is too small to contain a router, as is common at hosting providers.
+    fn is_plausible_gateway(&self, gateway: IpAddr) -> bool {
         let (lan, link_local) = match gateway {
             IpAddr::V4(_) => (24, false),
             IpAddr::V6(a) => (64, a.is_unicast_link_local()),
@@ -134,13 +138,13 @@ impl Subnet {
         self.is_ipv6() == gateway.is_ipv6() && (link_local || self.is_tiny() || whole.contains(&gateway))
     }
 
-    /// Whether it is an IPv6 subnet.
+    /// Returns whether this is an IPv6 subnet.
     pub fn is_ipv6(&self) -> bool {
         self.prefix.addr().is_ipv6()
     }
 }
 
-/// Parses a prefix and refuses host bits, as Docker does.
+/// Parses a CIDR prefix. Like Docker, rejects a prefix with host bits set.
 pub(crate) fn parse_prefix(what: &'static str, text: &str) -> Result<IpNet, Error> {
     let given: IpNet = text.parse().map_err(|_| Error::Syntax {
         what,
@@ -151,7 +155,7 @@ pub(crate) fn parse_prefix(what: &'static str, text: &str) -> Result<IpNet, Erro
     if meant == given { Ok(given) } else { Err(Error::HostBits { what, given, meant }) }
 }
 
-/// Parses an address.
+/// Parses an IP address. `what` is the argument name for error messages.
 pub(crate) fn parse_address(what: &'static str, text: &str) -> Result<IpAddr, Error> {
     text.parse().map_err(|_| Error::Syntax {
         what,
@@ -160,9 +164,10 @@ pub(crate) fn parse_address(what: &'static str, text: &str) -> Result<IpAddr, Er
     })
 }
 
-/// Groups Docker's flat lists by subnet: each gateway, range and auxiliary address goes to the subnet
-/// that holds it (docker/cli `consolidateIpam`). A gateway that none holds goes to the first subnet without one that
-/// it may serve; `onlink`: any of its family.
+/// Groups gateways, ranges and auxiliary addresses by containing subnet, like `consolidateIpam` in docker/cli.
+///
+/// A gateway outside all subnets is assigned to the first compatible subnet that has no gateway. With `onlink`, every
+/// subnet of the same address family is compatible.
 pub(crate) fn consolidate(
     subnets: &[String],
     gateways: &[String],
@@ -181,8 +186,8 @@ pub(crate) fn consolidate(
     }
     for text in ranges {
         let range: AddressRange = text.parse()?;
-        let home = found.iter_mut().find(|s| range.is_in(&s.prefix));
-        let subnet = home.ok_or(Error::NoMatchingSubnet { what: "range", value: text.clone() })?;
+        let matching = found.iter_mut().find(|s| range.is_in(&s.prefix));
+        let subnet = matching.ok_or(Error::NoMatchingSubnet { what: "range", value: text.clone() })?;
         set_once("range", &mut subnet.range, range, subnet.prefix)?;
     }
     let mut outside = Vec::new();
@@ -194,10 +199,10 @@ pub(crate) fn consolidate(
         }
     }
     for gateway in outside {
-        let serves = |s: &Subnet| s.is_ipv6() == gateway.is_ipv6() && (onlink || s.fits_gateway(gateway));
+        let serves = |s: &Subnet| s.is_ipv6() == gateway.is_ipv6() && (onlink || s.is_plausible_gateway(gateway));
         let free = found.iter().position(|s| serves(s) && s.gateway.is_none());
-        let home = free.or_else(|| found.iter().position(serves)).and_then(|i| found.get_mut(i));
-        let Some(subnet) = home else {
+        let matching = free.or_else(|| found.iter().position(serves)).and_then(|i| found.get_mut(i));
+        let Some(subnet) = matching else {
             return Err(match found.iter().any(|s| s.is_ipv6() == gateway.is_ipv6()) {
                 true => Error::GatewayOutside { gateway },
                 false => Error::NoMatchingSubnet { what: "gateway", value: gateway.to_string() },
@@ -207,18 +212,18 @@ pub(crate) fn consolidate(
     }
     for (name, text) in aux {
         let address = parse_address("aux-address", text)?;
-        let home = found.iter_mut().find(|s| s.prefix.contains(&address));
-        let subnet = home.ok_or_else(|| Error::NoMatchingSubnet { what: "aux-address", value: text.clone() })?;
+        let matching = found.iter_mut().find(|s| s.prefix.contains(&address));
+        let subnet = matching.ok_or_else(|| Error::NoMatchingSubnet { what: "aux-address", value: text.clone() })?;
         subnet.aux.insert(name.clone(), address);
     }
     Ok(found)
 }
 
-fn set_once<T: ToString>(what: &'static str, place: &mut Option<T>, value: T, subnet: IpNet) -> Result<(), Error> {
-    match place.replace(value) {
+fn set_once<T: ToString>(what: &'static str, slot: &mut Option<T>, value: T, subnet: IpNet) -> Result<(), Error> {
+    match slot.replace(value) {
         None => Ok(()),
         Some(first) => {
-            let second = place.take().map(|v| v.to_string()).unwrap_or_default();
+            let second = slot.take().map(|v| v.to_string()).unwrap_or_default();
             Err(Error::Repeated { what, first: first.to_string(), second, subnet })
         }
     }
@@ -228,31 +233,34 @@ fn set_once<T: ToString>(what: &'static str, place: &mut Option<T>, value: T, su
 mod tests {
     use super::*;
 
-    /// Whatever the order in which subnets come and go, two that have an address keep its claim under one prefix.
+    /// Overlapping subnets use the same claim prefix for an address, regardless of the order of creation and removal.
     #[test]
-    fn subnets_agree_on_where_claims_are_kept() {
+    fn overlapping_subnets_use_same_claim_prefix() {
         let all =
             ["10.0.0.0/24", "10.0.0.0/25", "10.0.0.128/25", "10.0.0.0/26", "10.0.0.0/16", "10.0.0.0/24", "10.0.1.0/24"];
         let addresses: Vec<IpAddr> = (0..8).map(|n| IpAddr::from([10, 0, n / 4, n % 4 * 64 + 5])).collect();
-        // A linear congruential generator (Knuth's constants): the same orders every time.
+        // A linear congruential generator with Knuth's constants keeps the test deterministic.
         let mut random = 1_u64;
         for _ in 0..500 {
-            let mut there: Vec<Subnet> = Vec::new();
+            let mut existing: Vec<Subnet> = Vec::new();
             for _ in 0..12 {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 let choice = (random >> 33) as usize;
-                if choice.is_multiple_of(3) && !there.is_empty() {
-                    there.remove(choice / 3 % there.len());
+                if choice.is_multiple_of(3) && !existing.is_empty() {
+                    existing.remove(choice / 3 % existing.len());
                     continue;
                 }
                 let mut subnet = Subnet::bare(all[choice / 3 % all.len()].parse().unwrap());
-                there.iter().for_each(|other| subnet.share_claims(other));
-                there.push(subnet);
+                existing.iter().for_each(|other| subnet.share_claims(other));
+                existing.push(subnet);
                 for address in &addresses {
-                    let mut under: Vec<IpNet> =
-                        there.iter().filter(|s| s.prefix.contains(address)).map(|s| s.claim_prefix(*address)).collect();
+                    let mut under: Vec<IpNet> = existing
+                        .iter()
+                        .filter(|s| s.prefix.contains(address))
+                        .map(|s| s.claim_prefix(*address))
+                        .collect();
                     under.dedup();
-                    assert!(under.len() <= 1, "{address} {there:?}");
+                    assert!(under.len() <= 1, "{address} {existing:?}");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Points in time, given by the caller: this crate has no clock.
+//! Timestamps. Callers supply the current time because this crate does not read the clock.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,10 +10,10 @@ use std::fmt;
 pub struct Timestamp(pub u64);
 
 impl fmt::Display for Timestamp {
-    /// RFC 3339 in UTC with milliseconds.
+    /// Formats the time as RFC 3339 in UTC, with millisecond precision.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let known = i64::try_from(self.0).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
-        // After the year 9999, which RFC 3339 can't say.
+        // Clamp times after the year 9999, which RFC 3339 cannot represent.
         write!(f, "{:.3}", known.unwrap_or(jiff::Timestamp::MAX))
     }
 }
@@ -23,7 +23,7 @@ mod tests {
     use super::Timestamp;
 
     #[test]
-    fn rfc3339() {
+    fn timestamp_displays_as_rfc3339() {
         assert_eq!(Timestamp(0).to_string(), "1970-01-01T00:00:00.000Z");
         assert_eq!(Timestamp(951_782_400_123).to_string(), "2000-02-29T00:00:00.123Z");
         assert_eq!(Timestamp(1_795_310_625_000).to_string(), "2026-11-22T01:23:45.000Z");

@@ -1,5 +1,4 @@
-//! What the engine shows: the answers of the API, and what every listing prints as JSON. Field names
-//! are stable across versions.
+//! API response types, also used for the CLI's JSON output. Field names are stable across versions.
 
 use crate::{
     DriverKind, EndpointId, EndpointRoute, FindingCode, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
@@ -367,12 +366,12 @@ pub struct NetworkCheck {
     pub findings: Vec<Finding>,
 }
 
-/// What an engine no longer had (`CollectRequest`).
+/// The result of garbage-collecting a container runtime's stale endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collected {
     /// The endpoints that were detached.
     pub gone: Vec<EndpointView>,
-    /// Those that could not be, with the reasons.
+    /// One finding for each endpoint that could not be detached.
     pub failed: Vec<Finding>,
 }
 

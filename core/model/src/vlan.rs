@@ -10,7 +10,7 @@ use std::{fmt, str::FromStr};
 pub struct VlanId(u16);
 
 impl VlanId {
-    /// The id as a number.
+    /// Returns the numeric value.
     pub fn get(self) -> u16 {
         self.0
     }
@@ -35,12 +35,12 @@ impl From<VlanId> for u16 {
 impl FromStr for VlanId {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::VlanId { text: text.to_owned() };
-        // `parse` alone would take "+7".
+        let invalid = || Error::VlanId { text: text.to_owned() };
+        // Check the digits first because `parse` accepts a leading `+`.
         if !text.bytes().all(|b| b.is_ascii_digit()) {
-            return Err(wrong());
+            return Err(invalid());
         }
-        text.parse::<u16>().map_err(|_| wrong())?.try_into().map_err(|_| wrong())
+        text.parse::<u16>().map_err(|_| invalid())?.try_into().map_err(|_| invalid())
     }
 }
 
@@ -63,7 +63,7 @@ pub enum VlanProtocol {
 }
 
 impl VlanProtocol {
-    /// The EtherType on the wire.
+    /// Returns the EtherType (TPID).
     pub fn ethertype(self) -> u16 {
         match self {
             Self::Dot1Q => 0x8100,
@@ -96,10 +96,10 @@ impl fmt::Display for VlanProtocol {
     }
 }
 
-/// One tag of a frame.
+/// A VLAN tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VlanTag {
-    /// The VLAN.
+    /// The VLAN ID.
     pub id: VlanId,
     /// The tag's EtherType.
     pub protocol: VlanProtocol,

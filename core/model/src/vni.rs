@@ -12,20 +12,20 @@ use std::{fmt, str::FromStr};
 pub struct Vni(u32);
 
 impl Vni {
-    /// The first that is given out when none is asked for, as Docker's overlay did.
+    /// The lowest automatically allocated VNI, as in Docker's overlay driver.
     pub const FIRST: Self = Self(256);
 
-    /// One that is hardly another network's, made of this random number.
+    /// Maps a random number to a VNI of at least [`Self::FIRST`].
     pub fn by_chance(random: u32) -> Self {
         Self(Self::FIRST.0 + random % (0x100_0000 - Self::FIRST.0))
     }
 
-    /// The identifier as a number.
+    /// Returns the numeric value.
     pub fn get(self) -> u32 {
         self.0
     }
 
-    /// The next one, if there is one.
+    /// Returns the next VNI, or `None` if this is the maximum.
     pub fn next(self) -> Option<Self> {
         Self::try_from(self.0 + 1).ok()
     }
@@ -50,12 +50,12 @@ impl From<Vni> for u32 {
 impl FromStr for Vni {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::Vni { text: text.to_owned() };
-        // `parse` alone would take "+7".
+        let invalid = || Error::Vni { text: text.to_owned() };
+        // Check the digits first because `parse` accepts a leading `+`.
         if !text.bytes().all(|b| b.is_ascii_digit()) {
-            return Err(wrong());
+            return Err(invalid());
         }
-        text.parse::<u32>().map_err(|_| wrong())?.try_into().map_err(|_| wrong())
+        text.parse::<u32>().map_err(|_| invalid())?.try_into().map_err(|_| invalid())
     }
 }
 

@@ -1,4 +1,4 @@
-//! What holds for every value of the model, and for every request that it takes.
+//! Property tests for parsing, formatting and network validation.
 
 #![allow(clippy::unwrap_used)]
 
@@ -10,13 +10,13 @@ use trunkline_model::{
     Error, LinkName, MacAddr, NetworkSpec, Parent, Resolved, Timestamp, VlanId, VlanProtocol, VlanTag,
 };
 
-/// Link names that the kernel takes, those with a dot and a number among them.
+/// Generates valid interface names, including names with a VLAN suffix.
 fn link_name() -> impl Strategy<Value = LinkName> {
     prop_oneof!["[a-z]{1,6}[0-9]{0,3}", "[a-z]{1,4}[0-9]\\.[0-9]{1,4}", "[!-~]{1,15}"]
         .prop_filter_map("not a link name", |text| text.parse().ok())
 }
 
-/// A name with room for `.ID.ID` behind it, and no dot.
+/// Generates names without dots that are short enough for two VLAN suffixes.
 fn base_name() -> impl Strategy<Value = String> {
     "[a-z]{1,4}[0-9]{0,1}"
 }
@@ -25,7 +25,7 @@ fn vlan_id() -> impl Strategy<Value = VlanId> {
     (1..=4094u16).prop_filter_map("not a VLAN id", |id| id.try_into().ok())
 }
 
-/// Subnets side by side, so that addresses meant for one fall into others and outside all of them.
+/// Generates prefixes from a small range so that they often overlap.
 fn prefix() -> impl Strategy<Value = IpNet> {
     let v4 = (0..4u8, any::<u8>(), 22..=32u8)
         .prop_filter_map("no prefix", |(c, d, length)| IpNet::new(Ipv4Addr::new(10, 0, c, d).into(), length).ok());
@@ -39,7 +39,7 @@ fn address() -> impl Strategy<Value = IpAddr> {
     prefix().prop_map(|net| net.addr())
 }
 
-/// An address of this prefix, near its start.
+/// Returns the address at `offset` in `net`, wrapping around at the end of the prefix.
 fn inside(net: IpNet, offset: u8) -> IpAddr {
     let host = net.max_prefix_len() - net.prefix_len();
     let mask = 1_u128.checked_shl(u32::from(host)).map_or(u128::MAX, |size| size - 1);
@@ -50,13 +50,12 @@ fn inside(net: IpNet, offset: u8) -> IpAddr {
     }
 }
 
-fn texts<T: ToString>(values: &[T]) -> Vec<String> {
+fn strings<T: ToString>(values: &[T]) -> Vec<String> {
     values.iter().map(ToString::to_string).collect()
 }
 
 prop_compose! {
-    /// Requests most of which are right: gateways, ranges and auxiliary addresses lie in the subnets, but
-    /// for a few strays.
+    /// Generates mostly valid network definitions. Some have a gateway that may be outside all subnets.
     fn request()(
         subnets in prop::collection::vec(prefix(), 0..5),
         gateways in prop::collection::vec((any::<u8>(), any::<u8>()), 0..3),
@@ -66,24 +65,25 @@ prop_compose! {
         ipv6 in any::<bool>(),
         routed in any::<bool>(),
     ) -> NetworkSpec {
-        let home = |i: u8| subnets.get(usize::from(i) % subnets.len().max(1)).copied();
-        let mut gateways: Vec<IpAddr> = gateways.iter().filter_map(|(i, low)| Some(inside(home(*i)?, *low))).collect();
+        let subnet_at = |i: u8| subnets.get(usize::from(i) % subnets.len().max(1)).copied();
+        let mut gateways: Vec<IpAddr> =
+            gateways.iter().filter_map(|(i, low)| Some(inside(subnet_at(*i)?, *low))).collect();
         gateways.extend(stray);
         let range = |(i, low, more): &(u8, u8, u8)| {
-            let subnet = home(*i)?;
+            let subnet = subnet_at(*i)?;
             let length = (subnet.prefix_len() + more).min(subnet.max_prefix_len());
             IpNet::new(inside(subnet, *low), length).ok().map(|range| range.trunc())
         };
         let ranges: Vec<IpNet> = ranges.iter().filter_map(range).collect();
-        let aux = aux.iter().filter_map(|(i, low)| Some(inside(home(*i)?, *low))).enumerate();
+        let aux = aux.iter().filter_map(|(i, low)| Some(inside(subnet_at(*i)?, *low))).enumerate();
         let options = if routed { vec![("parent", "eth0"), ("ipvlan_mode", "l3")] } else { vec![("parent",
             "eth0.215")] };
         NetworkSpec {
             name: "n".into(),
             driver: if routed { "ipvlan" } else { "macvlan" }.into(),
-            subnets: texts(&subnets),
-            gateways: texts(&gateways),
-            ip_ranges: texts(&ranges),
+            subnets: strings(&subnets),
+            gateways: strings(&gateways),
+            ip_ranges: strings(&ranges),
             aux_addresses: aux.map(|(i, address)| (format!("a{i}"), address.to_string())).collect(),
             ipv6,
             options: options.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
@@ -98,30 +98,31 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) -> Result<(), TestCaseError> {
         prop_assert!(subnet.gateway.is_none_or(|gateway| subnet.is_ipv6() == gateway.is_ipv6()));
         prop_assert!(subnet.range.is_none_or(|range| range.is_in(&subnet.prefix)));
         prop_assert!(subnet.aux.values().all(|address| subnet.prefix.contains(address)));
-        let met = subnets.iter().filter(|s| s.prefix.contains(&subnet.prefix) || subnet.prefix.contains(&s.prefix));
-        prop_assert_eq!(met.count(), 1);
+        let overlapping =
+            subnets.iter().filter(|s| s.prefix.contains(&subnet.prefix) || subnet.prefix.contains(&s.prefix));
+        prop_assert_eq!(overlapping.count(), 1);
     }
-    // All that was given is there, once, and nothing besides.
-    let sorted = |mut texts: Vec<String>| {
-        texts.sort();
-        texts
+    // The result must contain each input value exactly once, and nothing else.
+    let sorted = |mut strings: Vec<String>| {
+        strings.sort();
+        strings
     };
-    prop_assert_eq!(texts(&subnets.iter().map(|s| s.prefix).collect::<Vec<_>>()), spec.subnets.clone());
-    let gateways = texts(&subnets.iter().filter_map(|s| s.gateway).collect::<Vec<_>>());
+    prop_assert_eq!(strings(&subnets.iter().map(|s| s.prefix).collect::<Vec<_>>()), spec.subnets.clone());
+    let gateways = strings(&subnets.iter().filter_map(|s| s.gateway).collect::<Vec<_>>());
     prop_assert_eq!(sorted(gateways), sorted(spec.gateways.clone()));
-    let ranges = texts(&subnets.iter().filter_map(|s| s.range).collect::<Vec<_>>());
+    let ranges = strings(&subnets.iter().filter_map(|s| s.range).collect::<Vec<_>>());
     prop_assert_eq!(sorted(ranges), sorted(spec.ip_ranges.clone()));
     let aux: BTreeMap<String, String> =
         subnets.iter().flat_map(|s| &s.aux).map(|(name, address)| (name.clone(), address.to_string())).collect();
     prop_assert_eq!(&aux, &spec.aux_addresses);
-    // Each request has a parent.
+    // Every generated request has a parent, so none gets a default IPv4 subnet.
     prop_assert!(!resolved.default_ipv4);
     prop_assert_eq!(resolved.default_ipv6, spec.ipv6 && !subnets.iter().any(|s| s.is_ipv6()));
     Ok(())
 }
 
-/// The reading of what [`Timestamp`] writes; it has no parser of its own.
-fn read_back(text: &str) -> Option<[u64; 7]> {
+/// Splits a formatted [`Timestamp`] into its seven numeric fields.
+fn parse_timestamp(text: &str) -> Option<[u64; 7]> {
     let numbers: Option<Vec<u64>> =
         text.strip_suffix('Z')?.split(['-', 'T', ':', '.']).map(|n| n.parse().ok()).collect();
     numbers?.try_into().ok()
@@ -141,7 +142,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn mac_addresses_read_as_they_are_written(bytes in any::<[u8; 6]>(), dashes in any::<bool>(),
+    fn mac_address_round_trips(bytes in any::<[u8; 6]>(), dashes in any::<bool>(),
         upper in any::<bool>()) {
         let mac = MacAddr(bytes);
         let mut text = mac.to_string();
@@ -157,7 +158,7 @@ proptest! {
     }
 
     #[test]
-    fn vlan_ids_read_as_they_are_written(number in any::<u16>()) {
+    fn vlan_id_round_trips(number in any::<u16>()) {
         match VlanId::try_from(number) {
             Ok(id) => {
                 prop_assert!((1..=4094).contains(&number));
@@ -171,13 +172,13 @@ proptest! {
     }
 
     #[test]
-    fn link_names_read_as_they_are_written(name in link_name()) {
+    fn link_name_round_trips(name in link_name()) {
         prop_assert!((1..=LinkName::MAX).contains(&name.to_string().len()));
         prop_assert_eq!(name.to_string().parse::<LinkName>(), Ok(name));
     }
 
     #[test]
-    fn no_text_makes_a_parser_panic(text in ".{0,20}", other in "[0-9a-f.:/%+-]{0,20}") {
+    fn parsers_never_panic(text in ".{0,20}", other in "[0-9a-f.:/%+-]{0,20}") {
         for text in [text, other] {
             let _ = text.parse::<LinkName>();
             let _ = text.parse::<MacAddr>();
@@ -190,14 +191,14 @@ proptest! {
         }
     }
 
-    /// A dotted name says how to make the link: from the base up, each step on the one before.
+    /// Each VLAN suffix adds a subinterface on top of the previous interface.
     #[test]
-    fn dotted_parents_are_made_from_the_base(base in base_name(), ids in prop::collection::vec(vlan_id(), 1..3),
+    fn dotted_parent_stacks_vlans(base in base_name(), ids in prop::collection::vec(vlan_id(), 1..3),
         service in any::<bool>()) {
         let name = ids.iter().fold(base.clone(), |name, id| format!("{name}.{id}"));
         let protocol = if service { VlanProtocol::Dot1Ad } else { VlanProtocol::Dot1Q };
-        let word = protocol.to_string();
-        match Parent::parse(Some(&name), None, service.then_some(word.as_str()), None) {
+        let protocol_name = protocol.to_string();
+        match Parent::parse(Some(&name), None, service.then_some(protocol_name.as_str()), None) {
             Ok(Parent::Named { name: whole, steps }) => {
                 prop_assert_eq!(whole.as_str(), name);
                 let mut lower = base;
@@ -219,7 +220,7 @@ proptest! {
 
     /// `parent=LOWER vlan=ID` and `parent=LOWER.ID` mean the same link.
     #[test]
-    fn both_spellings_of_a_vlan_parent_agree(base in base_name(), id in vlan_id()) {
+    fn vlan_option_and_dotted_name_are_equivalent(base in base_name(), id in vlan_id()) {
         let described = Parent::parse(Some(&base), Some(&id.to_string()), None, None);
         let named = Parent::parse(Some(&format!("{base}.{id}")), None, None, None);
         match (described, named) {
@@ -232,7 +233,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_taken_lies_in_its_subnet(spec in request()) {
+    fn resolve_assigns_each_address_to_its_subnet(spec in request()) {
         match spec.resolve() {
             Ok(resolved) => check(&spec, &resolved)?,
             Err(error) => {
@@ -249,9 +250,9 @@ proptest! {
         }
     }
 
-    /// Text sorts as time does, up to the year 9999; every field is within its bounds.
+    /// Formatted timestamps are valid dates and sort chronologically, up to the year 9999.
     #[test]
-    fn later_times_sort_later(a in 0..253_402_300_800_000u64, b in 0..253_402_300_800_000u64,
+    fn timestamps_sort_in_order(a in 0..253_402_300_800_000u64, b in 0..253_402_300_800_000u64,
         step in 0..200_000_000u64) {
         for (a, b) in [(a, b), (a, (a + step).min(253_402_300_799_999))] {
             let (x, y) = (Timestamp(a).to_string(), Timestamp(b).to_string());
@@ -259,7 +260,7 @@ proptest! {
             prop_assert_eq!(x.len(), 24);
         }
         let text = Timestamp(a).to_string();
-        let Some([year, month, day, hour, minute, second, millis]) = read_back(&text) else {
+        let Some([year, month, day, hour, minute, second, millis]) = parse_timestamp(&text) else {
             return Err(TestCaseError::fail(text));
         };
         prop_assert!((1970..=9999).contains(&year) && (1..=12).contains(&month));
@@ -271,7 +272,7 @@ proptest! {
     }
 
     #[test]
-    fn no_time_makes_it_panic(time in any::<u64>()) {
+    fn timestamp_display_never_panics(time in any::<u64>()) {
         prop_assert!(Timestamp(time).to_string().ends_with('Z'));
     }
 }

@@ -1,36 +1,36 @@
-//! The domain that all names are in.
+//! Validated DNS domain names.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The longest label, and the longest name as text, in bytes (RFC 1035 section 2.3.4).
-const LABEL: usize = 63;
-const NAME: usize = 253;
+/// Maximum lengths of a label and of a dotted name (RFC 1035 section 2.3.4).
+const MAX_LABEL_BYTES: usize = 63;
+const MAX_NAME_BYTES: usize = 253;
 
-/// A domain's name in lower case, without a dot at its ends.
+/// A lowercase domain name with no leading or trailing dot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Domain(String);
 
 impl Default for Domain {
-    /// `internal`, which is reserved for private use (ICANN, 2024).
+    /// Returns `internal`, the top-level domain that ICANN reserved for private use in 2024.
     fn default() -> Self {
         Self("internal".to_owned())
     }
 }
 
 impl Domain {
-    /// As text.
+    /// Returns the domain as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether a name in lower case is the domain's, or one in it.
+    /// Returns whether the lowercase `name` is this domain or one of its subdomains.
     pub fn contains(&self, name: &str) -> bool {
         self.strip(name).is_some()
     }
 
-    /// What stands before the domain in a name in lower case: nothing for the domain itself; none for names that are
-    /// not in it.
+    /// Strips this domain from the end of the lowercase `name`. Returns an empty string for the domain itself, and
+    /// `None` if `name` is outside the domain.
     pub(crate) fn strip<'a>(&self, name: &'a str) -> Option<&'a str> {
         let before = name.strip_suffix(self.as_str())?;
         if before.is_empty() { Some(before) } else { before.strip_suffix('.') }
@@ -43,8 +43,8 @@ impl FromStr for Domain {
     fn from_str(text: &str) -> Result<Self, String> {
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        let fits = |label: &str| !label.is_empty() && label.len() <= LABEL && label.chars().all(allowed);
-        if name.len() > NAME || !name.split('.').all(fits) {
+        let fits = |label: &str| !label.is_empty() && label.len() <= MAX_LABEL_BYTES && label.chars().all(allowed);
+        if name.len() > MAX_NAME_BYTES || !name.split('.').all(fits) {
             return Err(format!(
                 "{text:?} is not a valid domain name: expected dot-separated labels of letters, digits and '-'"
             ));
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_a_domain() {
+    fn parse_normalizes_valid_domains_and_rejects_invalid_ones() {
         for (text, name) in [("internal", "internal"), ("Lab.Example.", "lab.example"), ("x", "x")] {
             assert_eq!(text.parse::<Domain>().unwrap().as_str(), name);
         }
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_it() {
+    fn strip_matches_whole_labels_only() {
         let domain = Domain::default();
         assert_eq!(domain.strip("web.internal"), Some("web"));
         assert_eq!(domain.strip("internal"), Some(""));

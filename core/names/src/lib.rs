@@ -1,7 +1,7 @@
-//! The names of endpoints as a name service (DNS, RFC 1034 and 1035): a table, and answers to questions.
+//! DNS resolution of endpoint names (RFC 1034 and RFC 1035).
 //!
-//! Pure: a message goes in, with who asks; an answer comes out, or the word that the host's own servers are to be
-//! asked. `front/dns` has the sockets.
+//! This crate performs no I/O. Given a query and its client, [`reply`] either builds a response from the [`Table`] or
+//! directs the caller to forward the query upstream. `front/dns` owns the sockets.
 
 #![forbid(unsafe_code)]
 
@@ -12,4 +12,4 @@ mod table;
 
 pub use domain::Domain;
 pub use message::{Reply, answers, asked_name, failure, reply};
-pub use table::{Asker, Found, Table};
+pub use table::{Asker, Lookup, Table};

@@ -1,180 +1,186 @@
-//! From a question's bytes to an answer's.
+//! Decodes DNS queries and encodes their responses.
 
-use crate::{Asker, Domain, Found, Table};
-use domain::base::iana::{Class, Opcode, OptRcode, Rcode};
-use domain::base::message_builder::{AnswerBuilder, PushError};
-use domain::base::name::ToLabelIter;
-use domain::base::{Message, MessageBuilder, Name, ParsedName, Question, Rtype, StaticCompressor};
-use domain::rdata::{A, Aaaa, Ptr};
+use crate::{Asker, Domain, Lookup, Table};
+use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::{A, AAAA, PTR};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use std::net::IpAddr;
 
-/// How long an answer may be kept, in seconds: an address may soon be another endpoint's.
+/// Record TTL in seconds. It is short because an address can be reassigned to another endpoint.
 const TTL: u32 = 5;
 
-/// The largest datagram without EDNS (RFC 1035 section 2.3.4).
-const PLAIN_SIZE: usize = 512;
+/// Maximum size of a UDP message without EDNS (RFC 1035 section 2.3.4).
+const MAX_UDP_BYTES: u16 = 512;
 
-/// The largest that we send with it: IPv6's least MTU carries it whole (RFC 9715).
-const EDNS_SIZE: u16 = 1232;
+/// Maximum size of a UDP response with EDNS. It fits the minimum IPv6 MTU without fragmentation (RFC 9715).
+const MAX_EDNS_BYTES: u16 = 1232;
 
-/// The version of EDNS that there is (RFC 6891).
+/// Size of an OPT record that has no options.
+const OPT_RECORD_BYTES: u16 = 11;
+
+/// The only EDNS version defined so far (RFC 6891).
 const EDNS_VERSION: u8 = 0;
 
-type Target = StaticCompressor<Vec<u8>>;
-
-/// What to do about a message.
+/// The action that the server should take for an incoming message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Send this.
+    /// Send this encoded response to the client.
     Answer(Vec<u8>),
-    /// Ask the host's own servers: it is about none of our names.
+    /// Forward the query to an upstream server.
     Forward,
-    /// Nothing: it is no question.
+    /// Drop the message without responding.
     Silence,
 }
 
-/// Answers a question. `stream`: it came by TCP, so that the answer may be of any length.
-pub fn reply(table: &Table, domain: &Domain, question: &[u8], asker: Asker<'_>, stream: bool) -> Reply {
-    // An answer to an answer would be one to us, and so on.
-    let Some(message) = Message::from_octets(question).ok().filter(|message| !message.header().qr()) else {
+/// Decides how to respond to `query`. Unless `tcp` is set, the response is limited to the client's UDP payload size.
+pub fn reply(table: &Table, domain: &Domain, query: &[u8], client: Asker<'_>, tcp: bool) -> Reply {
+    // Replying to a response could start an endless exchange with another server.
+    let Some(query) = Incoming::parse(query).filter(|message| !message.is_response()) else {
         return Reply::Silence;
     };
-    if message.header().opcode() != Opcode::QUERY {
-        return Reply::Answer(bare(&message, Rcode::NOTIMP));
+    let send = |response: Option<Vec<u8>>| response.map_or(Reply::Silence, Reply::Answer);
+    if query.header.metadata.op_code != OpCode::Query {
+        return send(query.empty_response(ResponseCode::NotImp).to_vec().ok());
     }
-    let Ok(asked) = message.sole_question() else { return Reply::Answer(bare(&message, Rcode::FORMERR)) };
-    let options = message.opt();
-    if options.as_ref().is_some_and(|options| options.version() > EDNS_VERSION) {
-        return Reply::Answer(whole(&message, OptRcode::BADVERS, stream, |_| Ok(())));
-    }
-    let found = match (asked.qclass(), text(asked.qname())) {
-        (Class::IN | Class::ANY, Some(name)) => table.find(&name, asker, domain),
-        _ => Found::Elsewhere,
+    let Some(question) = &query.question else {
+        return send(query.empty_response(ResponseCode::FormErr).to_vec().ok());
     };
-    match found {
-        Found::Addresses(addresses) => {
-            Reply::Answer(whole(&message, OptRcode::NOERROR, stream, |answer| push_all(answer, &asked, &addresses)))
+    if query.edns.as_ref().is_some_and(|edns| edns.version() > EDNS_VERSION) {
+        return send(query.encode_response(ResponseCode::BADVERS, Vec::new(), tcp));
+    }
+    let lookup = match (question.query_class, lookup_key(&question.name)) {
+        (DNSClass::IN | DNSClass::ANY, Some(name)) => table.find(&name, client, domain),
+        _ => Lookup::NotAuthoritative,
+    };
+    let (code, data) = match lookup {
+        Lookup::Addresses(addresses) => (ResponseCode::NoError, addresses.into_iter().map(address_data).collect()),
+        Lookup::Names(names) => (ResponseCode::NoError, names.iter().filter_map(|name| ptr_data(name)).collect()),
+        Lookup::NxDomain => (ResponseCode::NXDomain, Vec::new()),
+        Lookup::NotAuthoritative if table.allows_forwarding(client) => return Reply::Forward,
+        Lookup::NotAuthoritative => (ResponseCode::Refused, Vec::new()),
+    };
+    send(query.encode_response(code, data, tcp))
+}
+
+/// Builds a SERVFAIL response. Returns `None` unless `query` contains exactly one valid question.
+pub fn failure(query: &[u8]) -> Option<Vec<u8>> {
+    Incoming::parse(query)?.encode_response(ResponseCode::ServFail, Vec::new(), false)
+}
+
+/// Returns whether `response` is a DNS response with the same ID and the same single question as `query`.
+pub fn answers(response: &[u8], query: &[u8]) -> bool {
+    let (Some(response), Some(query)) = (Incoming::parse(response), Incoming::parse(query)) else { return false };
+    response.is_response()
+        && response.header.metadata.id == query.header.metadata.id
+        && response.question.is_some()
+        && response.question == query.question
+}
+
+/// Returns the queried name in lowercase, or `None` if the query is malformed or the name is not printable ASCII.
+pub fn asked_name(query: &[u8]) -> Option<String> {
+    lookup_key(&Incoming::parse(query)?.question?.name)
+}
+
+/// The parts of a received message that the server uses.
+///
+/// Record data is never decoded, so a record that `hickory-proto` would reject does not prevent forwarding.
+struct Incoming {
+    header: Header,
+    /// The question, if the message has exactly one and it is valid.
+    question: Option<Query>,
+    edns: Option<Edns>,
+}
+
+impl Incoming {
+    /// Parses a message. Returns `None` if it is too short to contain a header.
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let mut decoder = BinDecoder::new(bytes);
+        let header = Header::read(&mut decoder).ok()?;
+        let question = Query::read(&mut decoder).ok().filter(|_| header.counts.queries == 1);
+        let edns = question.as_ref().and_then(|_| read_edns(&mut decoder, &header));
+        Some(Self { header, question, edns })
+    }
+
+    fn is_response(&self) -> bool {
+        self.header.metadata.message_type == MessageType::Response
+    }
+
+    /// Builds a response that consists of only a header.
+    fn empty_response(&self, code: ResponseCode) -> Message {
+        let query = &self.header.metadata;
+        let mut response = Message::error_msg(query.id, query.op_code, code);
+        response.metadata.recursion_desired = query.recursion_desired;
+        response
+    }
+
+    /// Encodes a response with the entries of `data` that match the query type. Returns `None` if there is no question.
+    ///
+    /// If the records do not fit, all of them are omitted and the TC bit is set, so that the client retries over TCP.
+    fn encode_response(&self, code: ResponseCode, mut data: Vec<RData>, tcp: bool) -> Option<Vec<u8>> {
+        let question = self.question.as_ref()?;
+        let mut response = self.empty_response(code);
+        response.metadata.authoritative = matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
+        response.metadata.recursion_available = true;
+        response.add_query(question.clone());
+        // A name with no record of the requested type gets an empty answer, not NXDOMAIN (RFC 4074 section 4.2).
+        data.retain(|data| [data.record_type(), RecordType::ANY].contains(&question.query_type));
+        response.add_answers(data.into_iter().map(|data| Record::from_rdata(question.name.clone(), TTL, data)));
+        if self.edns.is_some() {
+            response.edns.insert(Edns::new()).set_max_payload(MAX_EDNS_BYTES);
         }
-        Found::Names(names) => {
-            Reply::Answer(whole(&message, OptRcode::NOERROR, stream, |answer| push_names(answer, &asked, &names)))
-        }
-        Found::Nobody => Reply::Answer(whole(&message, OptRcode::NXDOMAIN, stream, |_| Ok(()))),
-        Found::Elsewhere if table.lets_out(asker) => Reply::Forward,
-        Found::Elsewhere => Reply::Answer(whole(&message, OptRcode::REFUSED, stream, |_| Ok(()))),
+        let limit = match &self.edns {
+            _ if tcp => u16::MAX,
+            Some(edns) => edns.max_payload().clamp(MAX_UDP_BYTES, MAX_EDNS_BYTES),
+            None => MAX_UDP_BYTES - OPT_RECORD_BYTES,
+        };
+        // The encoder drops records on its own at 64 KiB, and sets the TC bit if it does.
+        let fits = |bytes: &Vec<u8>| {
+            bytes.len() <= usize::from(limit) && Header::from_bytes(bytes).is_ok_and(|h| !h.metadata.truncation)
+        };
+        response.to_vec().ok().filter(fits).or_else(|| response.truncate().to_vec().ok())
     }
 }
 
-/// The answer to a question that the host's own servers did not answer (SERVFAIL); none if it was no question.
-pub fn failure(question: &[u8]) -> Option<Vec<u8>> {
-    let message = Message::from_octets(question).ok()?;
-    message.sole_question().ok()?;
-    Some(whole(&message, OptRcode::SERVFAIL, false, |_| Ok(())))
-}
-
-/// Whether a message answers a question, and not another one.
-pub fn answers(answer: &[u8], question: &[u8]) -> bool {
-    let [answer, question] = [answer, question].map(Message::from_octets);
-    let (Ok(answer), Ok(question)) = (answer, question) else { return false };
-    answer.is_answer(&question)
-}
-
-/// The name that a question is about, in lower case, if it is one that a domain can be told by.
-pub fn asked_name(question: &[u8]) -> Option<String> {
-    let message = Message::from_octets(question).ok()?;
-    text(message.sole_question().ok()?.qname())
-}
-
-/// A name in lower case with dots between its labels, as the table has names; none if it can't be one of those: a dot
-/// within a label is none between two.
-fn text(name: &ParsedName<&[u8]>) -> Option<String> {
-    let mut text = String::new();
-    for label in name.iter_labels().filter(|label| !label.is_root()) {
-        if !label.as_slice().iter().all(|byte| byte.is_ascii_graphic() && *byte != b'.') {
-            return None;
-        }
-        if !text.is_empty() {
-            text.push('.');
-        }
-        text.extend(label.as_slice().iter().map(|byte| char::from(byte.to_ascii_lowercase())));
-    }
-    Some(text)
-}
-
-/// A header alone, for who sent what we do not read.
-fn bare(message: &Message<&[u8]>, rcode: Rcode) -> Vec<u8> {
-    let mut builder = MessageBuilder::new_vec();
-    let (header, asked) = (builder.header_mut(), message.header());
-    header.set_id(asked.id());
-    header.set_qr(true);
-    header.set_opcode(asked.opcode());
-    header.set_rd(asked.rd());
-    header.set_rcode(rcode);
-    builder.finish()
-}
-
-/// An answer with its question, what `fill` adds, and EDNS if that was spoken. What is too long for a datagram is left
-/// out, and said to be (TC): the question comes again by TCP.
-fn whole(
-    message: &Message<&[u8]>,
-    rcode: OptRcode,
-    stream: bool,
-    fill: impl FnOnce(&mut AnswerBuilder<Target>) -> Result<(), PushError>,
-) -> Vec<u8> {
-    let options = message.opt();
-    let offered = options.as_ref().map_or(PLAIN_SIZE, |o| usize::from(o.udp_payload_size().clamp(512, EDNS_SIZE)));
-    let limit = if stream { usize::from(u16::MAX) } else { offered };
-    let Ok(mut builder) = MessageBuilder::from_target(StaticCompressor::new(Vec::with_capacity(PLAIN_SIZE)));
-    // An OPT record without options has 11 bytes. The builder refuses what reaches its limit.
-    builder.set_push_limit(limit - 11 + 1);
-    let Ok(mut answer) = builder.start_answer(message, rcode.rcode()) else { return bare(message, Rcode::SERVFAIL) };
-    let header = answer.header_mut();
-    header.set_aa(matches!(rcode, OptRcode::NOERROR | OptRcode::NXDOMAIN));
-    header.set_ra(true);
-    let answer = if fill(&mut answer).is_err() { answer.tc_rewind_into() } else { answer };
-    let mut additional = answer.additional();
-    if options.is_some() {
-        additional.clear_push_limit();
-        // It fits, as room was left for it.
-        let _ = additional.opt(|opt| {
-            opt.set_udp_payload_size(EDNS_SIZE);
-            opt.set_rcode(rcode);
-            Ok(())
-        });
-    }
-    additional.finish().into_target()
-}
-
-/// The addresses of the family that was asked for. None is an answer, too: of a name that is there it must not be said
-/// that it isn't (RFC 4074 section 4.2).
-fn push_all(
-    answer: &mut AnswerBuilder<Target>,
-    asked: &Question<ParsedName<&[u8]>>,
-    addresses: &[IpAddr],
-) -> Result<(), PushError> {
-    let (name, any) = (asked.qname(), asked.qtype() == Rtype::ANY);
-    for address in addresses {
-        match address {
-            IpAddr::V4(address) if any || asked.qtype() == Rtype::A => answer.push((name, TTL, A::new(*address)))?,
-            IpAddr::V6(address) if any || asked.qtype() == Rtype::AAAA => {
-                answer.push((name, TTL, Aaaa::new(*address)))?;
-            }
-            _ => {}
+/// Reads the EDNS version and payload size from the first OPT record in the additional section (RFC 6891 section 6.1).
+/// `decoder` must be positioned after the question.
+fn read_edns(decoder: &mut BinDecoder<'_>, header: &Header) -> Option<Edns> {
+    let first_additional = usize::from(header.counts.answers) + usize::from(header.counts.authorities);
+    for index in 0..first_additional + usize::from(header.counts.additionals) {
+        Name::read(decoder).ok()?;
+        let record_type = RecordType::read(decoder).ok()?;
+        let payload_size = decoder.read_u16().ok()?.unverified();
+        let [_, version, _, _] = decoder.read_u32().ok()?.unverified().to_be_bytes();
+        let length = decoder.read_u16().ok()?.unverified();
+        decoder.read_slice(length.into()).ok()?;
+        if index >= first_additional && record_type == RecordType::OPT {
+            let mut edns = Edns::new();
+            edns.set_version(version).set_max_payload(payload_size);
+            return Some(edns);
         }
     }
-    Ok(())
+    None
 }
 
-fn push_names(
-    answer: &mut AnswerBuilder<Target>,
-    asked: &Question<ParsedName<&[u8]>>,
-    names: &[String],
-) -> Result<(), PushError> {
-    if !matches!(asked.qtype(), Rtype::PTR | Rtype::ANY) {
-        return Ok(());
+/// Converts `name` to the lowercase dotted form that [`Table`] uses.
+///
+/// Returns `None` if a label contains an unprintable byte, or a dot that would be mistaken for a separator.
+fn lookup_key(name: &Name) -> Option<String> {
+    if !name.iter().flatten().all(|byte| byte.is_ascii_graphic() && *byte != b'.') {
+        return None;
     }
-    // A name with a label of more than 63 characters can't be said in a message.
-    for name in names.iter().filter_map(|name| Name::<Vec<u8>>::vec_from_str(name).ok()) {
-        answer.push((asked.qname(), TTL, Ptr::new(name)))?;
+    String::from_utf8(name.iter().collect::<Vec<_>>().join(&b'.').to_ascii_lowercase()).ok()
+}
+
+fn address_data(address: IpAddr) -> RData {
+    match address {
+        IpAddr::V4(address) => RData::A(A(address)),
+        IpAddr::V6(address) => RData::AAAA(AAAA(address)),
     }
-    Ok(())
+}
+
+/// Builds PTR record data. Returns `None` if DNS cannot encode `name`, for example because a label exceeds 63 bytes.
+fn ptr_data(name: &str) -> Option<RData> {
+    // Passing the labels as bytes preserves their case and bypasses IDNA processing.
+    Name::from_labels(name.split('.').map(str::as_bytes)).ok().map(|name| RData::PTR(PTR(name)))
 }

@@ -1,8 +1,8 @@
-//! Names that stand for addresses (RFC 1035 section 3.5, RFC 3596 section 2.5).
+//! Parses reverse DNS names (RFC 1035 section 3.5, RFC 3596 section 2.5).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The address that a name in lower case stands for.
+/// Returns the IP address encoded in a lowercase `in-addr.arpa` or `ip6.arpa` name, or `None` for any other name.
 pub(crate) fn address(name: &str) -> Option<IpAddr> {
     match name.strip_suffix(".in-addr.arpa") {
         Some(digits) => ipv4(digits).map(IpAddr::V4),
@@ -36,14 +36,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_families() {
+    fn address_parses_ipv4_and_ipv6_names() {
         assert_eq!(address("5.1.168.192.in-addr.arpa"), Some([192, 168, 1, 5].into()));
         let name = format!("5.{}1.0.0.0.0.0.d.f.ip6.arpa", "0.".repeat(23));
         assert_eq!(address(&name), Some("fd00:1::5".parse().unwrap()));
     }
 
     #[test]
-    fn what_is_none() {
+    fn address_rejects_malformed_names() {
         for name in [
             "1.168.192.in-addr.arpa",
             "1.1.1.1.1.in-addr.arpa",

@@ -1,4 +1,4 @@
-//! The table of endpoints' names, and what a name means to whoever asks.
+//! The endpoint lookup table and the rules for which names each client can resolve.
 
 use crate::{Domain, reverse};
 use model::names::NamedEndpoint;
@@ -6,51 +6,51 @@ use model::{EndpointId, NamespaceId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// Who asks.
+/// The client that sent a DNS query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asker<'a> {
-    /// The host, or somebody on its LAN: all networks are told, and nothing else is.
+    /// The host or a device on its LAN. It can resolve names on every network, but its queries are never forwarded.
     Outside,
-    /// An endpoint of this network, from this address.
+    /// An endpoint on a Trunkline network.
     Endpoint {
-        /// The network's name.
+        /// Name of the network on which the query arrived.
         network: &'a str,
-        /// Where the question came from.
+        /// Source address of the query.
         address: IpAddr,
-        /// Whether that network has no way out.
+        /// Whether the network is internal (has no egress).
         internal: bool,
     },
 }
 
-/// What a name means.
+/// The result of looking up a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
-    /// There is such a name, with these addresses. None: a part of longer names.
+pub enum Lookup {
+    /// The name exists and has these addresses. The list is empty if the name exists only as a parent of other names.
     Addresses(Vec<IpAddr>),
-    /// It is an address, which has these names.
+    /// A reverse lookup found these names.
     Names(Vec<String>),
-    /// It would be ours, and there is none.
-    Nobody,
-    /// It is none of ours.
-    Elsewhere,
+    /// This server is authoritative for the name, and the name does not exist.
+    NxDomain,
+    /// This server is not authoritative for the name.
+    NotAuthoritative,
 }
 
-/// Every endpoint, by its names and its addresses.
+/// All known endpoints, indexed by name and by address.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
     endpoints: BTreeMap<EndpointId, NamedEndpoint>,
-    /// In lower case, for names of the name service know no other (RFC 4343). Several endpoints may have one: those of
-    /// different networks, those that differ in case alone, and those that share an alias.
+    /// Endpoints by lowercase name, because DNS is case-insensitive (RFC 4343). A name can match several endpoints if
+    /// they are on different networks, differ only in case or share an alias.
     by_name: BTreeMap<String, BTreeSet<EndpointId>>,
     by_address: BTreeMap<IpAddr, BTreeSet<EndpointId>>,
-    /// Those of this host.
+    /// Local endpoints by network namespace.
     by_sandbox: BTreeMap<NamespaceId, BTreeSet<EndpointId>>,
-    /// How many endpoints each network has, by its name in lower case.
+    /// Endpoint counts by lowercase network name.
     networks: BTreeMap<String, usize>,
 }
 
 impl Table {
-    /// Adds an endpoint, or changes it.
+    /// Inserts an endpoint, replacing any entry with the same ID.
     pub fn put(&mut self, endpoint: NamedEndpoint) {
         self.remove(&endpoint.id);
         let id = &endpoint.id;
@@ -67,12 +67,12 @@ impl Table {
         self.endpoints.insert(id.clone(), endpoint);
     }
 
-    /// Forgets an endpoint.
+    /// Removes an endpoint if it is present.
     pub fn remove(&mut self, id: &EndpointId) {
         let Some(endpoint) = self.endpoints.remove(id) else { return };
-        names(&endpoint).for_each(|name| leave(&mut self.by_name, &name, id));
-        endpoint.addresses.iter().for_each(|address| leave(&mut self.by_address, address, id));
-        endpoint.sandbox.iter().for_each(|sandbox| leave(&mut self.by_sandbox, sandbox, id));
+        names(&endpoint).for_each(|name| remove_from_index(&mut self.by_name, &name, id));
+        endpoint.addresses.iter().for_each(|address| remove_from_index(&mut self.by_address, address, id));
+        endpoint.sandbox.iter().for_each(|sandbox| remove_from_index(&mut self.by_sandbox, sandbox, id));
         let network = endpoint.network.to_ascii_lowercase();
         if let Some(count) = self.networks.get_mut(&network) {
             *count -= 1;
@@ -82,45 +82,44 @@ impl Table {
         }
     }
 
-    /// All endpoints.
+    /// Iterates over all endpoints.
     pub fn endpoints(&self) -> impl Iterator<Item = &NamedEndpoint> {
         self.endpoints.values()
     }
 
-    /// What a name, in lower case and without a dot at its end, means to whoever asks.
-    pub fn find(&self, name: &str, asker: Asker<'_>, domain: &Domain) -> Found {
-        let networks = self.networks_of(asker);
-        let is_told =
+    /// Looks up `name` among the endpoints visible to `client`. The name must be lowercase, with no trailing dot.
+    pub fn find(&self, name: &str, client: Asker<'_>, domain: &Domain) -> Lookup {
+        let networks = self.visible_networks(client);
+        let is_visible =
             |endpoint: &&NamedEndpoint| networks.as_ref().is_none_or(|n| n.contains(endpoint.network.as_str()));
         if let Some(address) = reverse::address(name) {
             let ids = self.by_address.get(&address).into_iter().flatten();
-            let with_it = ids.filter_map(|id| self.endpoints.get(id)).filter(is_told);
-            // Engines' containers have an identifier for a name, and are called by their first alias.
+            let owners = ids.filter_map(|id| self.endpoints.get(id)).filter(is_visible);
+            // Prefer the first alias, because container runtimes name their endpoints with opaque IDs.
             let name = |e: &NamedEndpoint| format!("{}.{}.{domain}", e.aliases.first().unwrap_or(&e.name), e.network);
-            let names: Vec<String> = with_it.map(name).collect();
-            return if names.is_empty() { Found::Elsewhere } else { Found::Names(names) };
+            let names: Vec<String> = owners.map(name).collect();
+            return if names.is_empty() { Lookup::NotAuthoritative } else { Lookup::Names(names) };
         }
         let inner = domain.strip(name);
         let short = inner.unwrap_or(name);
         let addresses: BTreeSet<IpAddr> =
-            self.named(short).filter(is_told).flat_map(|e| e.addresses.iter().copied()).collect();
+            self.named(short).filter(is_visible).flat_map(|e| e.addresses.iter().copied()).collect();
         if !addresses.is_empty() {
-            return Found::Addresses(addresses.into_iter().collect());
+            return Lookup::Addresses(addresses.into_iter().collect());
         }
         match inner {
-            None => Found::Elsewhere,
-            // Longer names lie below these: to say that there is no such name would deny those, too (RFC 8020).
-            Some(inner) if inner.is_empty() || self.networks.contains_key(inner) => Found::Addresses(Vec::new()),
-            // Others may use the same domain: clouds have names such as metadata.google.internal.
+            None => Lookup::NotAuthoritative,
+            // These names have subdomains, and NXDOMAIN would imply that the subdomains do not exist either (RFC 8020).
+            Some(inner) if inner.is_empty() || self.networks.contains_key(inner) => Lookup::Addresses(Vec::new()),
+            // Other services may share the domain. For example, Google Cloud uses metadata.google.internal.
             Some(inner) => match inner.split_once('.') {
-                Some(_) if !self.is_below_a_network(inner) => Found::Elsewhere,
-                _ => Found::Nobody,
+                Some(_) if !self.has_network_suffix(inner) => Lookup::NotAuthoritative,
+                _ => Lookup::NxDomain,
             },
         }
     }
 
-    /// The endpoints that a name without the domain means: by its own name, or followed by its network's. Either may
-    /// have dots in it.
+    /// Returns the endpoints that match `name`, which is `ENDPOINT` or `ENDPOINT.NETWORK`. Both parts may contain dots.
     fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a NamedEndpoint> {
         let plain = self.with_name(name);
         let of_network = splits(name).flat_map(|(own, network)| {
@@ -133,53 +132,53 @@ impl Table {
         self.by_name.get(name).into_iter().flatten().filter_map(|id| self.endpoints.get(id))
     }
 
-    fn is_below_a_network(&self, name: &str) -> bool {
+    fn has_network_suffix(&self, name: &str) -> bool {
         splits(name).any(|(_, network)| self.networks.contains_key(network))
     }
 
-    /// The networks whose names an asker may know; none: all.
-    fn networks_of<'a>(&'a self, asker: Asker<'a>) -> Option<BTreeSet<&'a str>> {
-        let Asker::Endpoint { network, address, .. } = asker else { return None };
-        let beside = self.in_sandbox_of(network, address).map(|e| e.network.as_str());
-        Some(beside.chain([network]).collect())
+    /// Returns the networks whose names `client` may resolve, or `None` if it is unrestricted.
+    fn visible_networks<'a>(&'a self, client: Asker<'a>) -> Option<BTreeSet<&'a str>> {
+        let Asker::Endpoint { network, address, .. } = client else { return None };
+        let attached = self.sandbox_endpoints(network, address).map(|e| e.network.as_str());
+        Some(attached.chain([network]).collect())
     }
 
-    /// Whether others may be asked for an asker. A question is a way out, too: who is on internal networks alone could
-    /// tell the world by it whatever he likes.
-    pub(crate) fn lets_out(&self, asker: Asker<'_>) -> bool {
-        match asker {
-            // A server that asks others for anybody would serve attacks on third parties.
+    /// Returns whether queries from `client` may be forwarded upstream. Containers that are only on internal networks
+    /// are denied, because they could exfiltrate data through DNS.
+    pub(crate) fn allows_forwarding(&self, client: Asker<'_>) -> bool {
+        match client {
+            // An open resolver could be abused to attack third parties.
             Asker::Outside => false,
             Asker::Endpoint { network, address, internal } => {
-                !internal || self.in_sandbox_of(network, address).any(|endpoint| !endpoint.internal)
+                !internal || self.sandbox_endpoints(network, address).any(|endpoint| !endpoint.internal)
             }
         }
     }
 
-    /// All endpoints of the sandbox that has this address on a network of this host.
-    fn in_sandbox_of<'a>(
+    /// Returns all endpoints of the local sandbox that has `address` on `network`.
+    fn sandbox_endpoints<'a>(
         &'a self,
         network: &str,
         address: IpAddr,
     ) -> impl Iterator<Item = &'a NamedEndpoint> + use<'a> {
-        let with_it = self.by_address.get(&address).into_iter().flatten().filter_map(|id| self.endpoints.get(id));
-        let sandbox = with_it.filter(|e| e.network == network).find_map(|e| e.sandbox.as_ref());
+        let owners = self.by_address.get(&address).into_iter().flatten().filter_map(|id| self.endpoints.get(id));
+        let sandbox = owners.filter(|e| e.network == network).find_map(|e| e.sandbox.as_ref());
         let ids = sandbox.and_then(|sandbox| self.by_sandbox.get(sandbox)).into_iter().flatten();
         ids.filter_map(|id| self.endpoints.get(id))
     }
 }
 
-/// An endpoint's names in lower case.
+/// Returns the endpoint's name and aliases in lowercase.
 fn names(endpoint: &NamedEndpoint) -> impl Iterator<Item = String> {
     std::iter::once(&endpoint.name).chain(&endpoint.aliases).map(|name| name.to_ascii_lowercase())
 }
 
-/// A name cut in two at each of its dots.
+/// Returns every way to split `name` into two parts at a dot.
 fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
     name.match_indices('.').map(|(at, _)| (&name[..at], &name[at + 1..]))
 }
 
-fn leave<K: Ord + Clone>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {
+fn remove_from_index<K: Ord + Clone>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {
     if let Some(ids) = index.get_mut(key) {
         ids.remove(id);
         if ids.is_empty() {

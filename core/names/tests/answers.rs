@@ -1,15 +1,14 @@
-//! What a resolver gets to its questions.
+//! Tests the responses to encoded DNS queries.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected results")]
 
-use domain::base::iana::{Opcode, OptRcode, Rcode};
-use domain::base::{Message, MessageBuilder, Name, Rtype};
-use domain::rdata::AllRecordData;
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
 use model::names::NamedEndpoint;
 use model::{EndpointId, NamespaceId};
 use proptest::prelude::*;
 use std::net::{IpAddr, Ipv4Addr};
-use trunkline_names::{Asker, Domain, Reply, Table, failure, reply};
+use trunkline_names::{Asker, Domain, Reply, Table, answers, failure, reply};
 
 fn endpoint(number: u8, name: &str, network: &str, addresses: &[&str]) -> NamedEndpoint {
     NamedEndpoint {
@@ -23,7 +22,7 @@ fn endpoint(number: u8, name: &str, network: &str, addresses: &[&str]) -> NamedE
     }
 }
 
-/// `web` and `db` on `lan`, another `web` on `back.end`, where `db` is, too.
+/// Builds a table with networks `lan` and `back.end`. Each has its own `web` container, and `db` is on both.
 fn table() -> Table {
     let sandbox = Some(NamespaceId { device: 4, inode: 7, boot: "b".into() });
     let mut table = Table::default();
@@ -35,22 +34,26 @@ fn table() -> Table {
     table
 }
 
-fn question(name: &str, kind: Rtype, edns: Option<(u8, u16)>) -> Vec<u8> {
-    let mut message = MessageBuilder::new_vec();
-    message.header_mut().set_id(7);
-    message.header_mut().set_rd(true);
-    let mut message = message.question();
-    message.push((Name::<Vec<u8>>::vec_from_str(name).unwrap(), kind)).unwrap();
-    let mut message = message.additional();
-    if let Some((version, size)) = edns {
-        let options = message.opt(|opt| {
-            opt.set_version(version);
-            opt.set_udp_payload_size(size);
-            Ok(())
-        });
-        options.unwrap();
+fn question(name: &str, kind: RecordType, edns: Option<(u8, u16)>) -> Vec<u8> {
+    let mut message = Message::new(7, MessageType::Query, OpCode::Query);
+    message.metadata.recursion_desired = true;
+    message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+    let Some((version, size)) = edns else { return message.to_vec().unwrap() };
+    message.edns.insert(Edns::new()).set_version(version);
+    // Patch the payload size into the encoded OPT record, because `Edns` rounds small values up to 512.
+    let mut bytes = message.to_vec().unwrap();
+    let offset = bytes.len() - 8;
+    bytes[offset..offset + 2].copy_from_slice(&size.to_be_bytes());
+    bytes
+}
+
+fn mnemonic(code: ResponseCode) -> String {
+    // BADVERS shares its numeric value with BADSIG, so the decoder cannot distinguish them.
+    if u16::from(code) == u16::from(ResponseCode::BADVERS) {
+        "BADVERS".into()
+    } else {
+        format!("{code:?}").to_uppercase()
     }
-    message.finish()
 }
 
 const fn on_lan(last: u8) -> Asker<'static> {
@@ -61,20 +64,26 @@ const WEB: Asker<'_> = on_lan(2);
 const DB: Asker<'_> = on_lan(3);
 
 fn records(answer: &[u8]) -> Vec<String> {
-    let message = Message::from_octets(answer).unwrap();
-    let records = message.answer().unwrap().limit_to_in::<AllRecordData<_, _>>();
-    records.map(|record| record.unwrap().data().to_string()).collect()
+    let message = Message::from_vec(answer).unwrap();
+    // `RData`'s `Display` uses `once_cell`, which fails to link unless some crate enables its `std` feature.
+    let format = |data: &RData| match data {
+        RData::A(address) => address.to_string(),
+        RData::AAAA(address) => address.to_string(),
+        RData::PTR(name) => name.to_ascii(),
+        other => panic!("unexpected record type {}", other.record_type()),
+    };
+    message.answers.iter().map(|record| format(&record.data)).collect()
 }
 
-/// The records of an answer, its code, or that others are to be asked.
-fn ask(asker: Asker<'_>, name: &str, kind: Rtype) -> String {
-    match reply(&table(), &Domain::default(), &question(name, kind, None), asker, false) {
+/// Runs a query and returns the answer records, the error code or the `Reply` variant as a string.
+fn resolve(client: Asker<'_>, name: &str, kind: RecordType) -> String {
+    match reply(&table(), &Domain::default(), &question(name, kind, None), client, false) {
         Reply::Answer(answer) => {
-            let header = Message::from_octets(&answer).unwrap().header();
-            assert!(header.qr() && header.rd() && header.id() == 7);
-            match header.rcode() {
-                Rcode::NOERROR => records(&answer).join(" "),
-                other => other.to_string(),
+            let header = Message::from_vec(&answer).unwrap().metadata;
+            assert!(header.message_type == MessageType::Response && header.recursion_desired && header.id == 7);
+            match header.response_code {
+                ResponseCode::NoError => records(&answer).join(" "),
+                other => mnemonic(other),
             }
         }
         other => format!("{other:?}"),
@@ -82,51 +91,52 @@ fn ask(asker: Asker<'_>, name: &str, kind: Rtype) -> String {
 }
 
 #[test]
-fn names_of_ones_own_networks() {
-    for (asker, name, expected) in [
+fn client_resolves_only_names_on_its_networks() {
+    for (client, name, expected) in [
         (WEB, "web", "10.0.0.2"),
         (WEB, "WEB.lan", "10.0.0.2"),
         (WEB, "web.internal", "10.0.0.2"),
         (WEB, "web.lan.internal", "10.0.0.2"),
         (WEB, "db", "10.0.0.3"),
-        // Another network's, of which it is not.
+        // Names on networks that the client has not joined are hidden.
         (WEB, "primary", "Forward"),
         (WEB, "web.back.end", "Forward"),
         (WEB, "web.back.end.internal", "NXDOMAIN"),
-        // Who is on both knows both; an alias is a name like others.
+        // A client on both networks resolves names and aliases from both.
         (DB, "primary", "10.1.0.3"),
         (DB, "web.back.end", "10.1.0.2 10.1.0.3"),
         (DB, "web.lan", "10.0.0.2"),
         (Asker::Outside, "db.back.end.internal", "10.1.0.3"),
         (Asker::Outside, "db.internal", "10.0.0.3 10.1.0.3"),
     ] {
-        assert_eq!(ask(asker, name, Rtype::A), expected, "{name} for {asker:?}");
+        assert_eq!(resolve(client, name, RecordType::A), expected, "{name} for {client:?}");
     }
 }
 
 #[test]
-fn a_name_without_an_address_of_the_family_is_there() {
-    assert_eq!(ask(WEB, "web", Rtype::AAAA), "fd00::2");
-    for (name, kind) in [("db", Rtype::AAAA), ("db", Rtype::MX), ("internal", Rtype::A), ("lan.internal", Rtype::A)] {
-        assert_eq!(ask(WEB, name, kind), "", "{name} {kind}");
+fn existing_name_gets_empty_answer_for_missing_record_type() {
+    assert_eq!(resolve(WEB, "web", RecordType::AAAA), "fd00::2");
+    for (name, kind) in
+        [("db", RecordType::AAAA), ("db", RecordType::MX), ("internal", RecordType::A), ("lan.internal", RecordType::A)]
+    {
+        assert_eq!(resolve(WEB, name, kind), "", "{name} {kind}");
     }
 }
 
 #[test]
-fn what_is_none_of_ours() {
+fn external_names_are_forwarded_only_for_endpoints() {
     for name in ["example.com", "metadata.google.internal", "printer.lan", "nobody", "9.0.0.10.in-addr.arpa"] {
-        assert_eq!(ask(WEB, name, Rtype::A), "Forward", "{name}");
-        // Who is no endpoint has servers of his own.
-        assert_eq!(ask(Asker::Outside, name, Rtype::A), "REFUSED", "{name}");
+        assert_eq!(resolve(WEB, name, RecordType::A), "Forward", "{name}");
+        // Only queries from endpoints are forwarded.
+        assert_eq!(resolve(Asker::Outside, name, RecordType::A), "REFUSED", "{name}");
     }
     for name in ["nobody.internal", "nobody.lan.internal"] {
-        assert_eq!(ask(WEB, name, Rtype::A), "NXDOMAIN", "{name}");
+        assert_eq!(resolve(WEB, name, RecordType::A), "NXDOMAIN", "{name}");
     }
 }
 
-/// By questions for names, too.
 #[test]
-fn nothing_leaves_an_internal_network() {
+fn queries_from_internal_network_are_not_forwarded() {
     let mut table = Table::default();
     let sandbox = |inode| Some(NamespaceId { device: 4, inode, boot: "b".into() });
     let inside = |number: u8, name| NamedEndpoint {
@@ -137,82 +147,83 @@ fn nothing_leaves_an_internal_network() {
     table.put(inside(2, "safe"));
     table.put(inside(3, "proxy"));
     table.put(NamedEndpoint { sandbox: sandbox(3), ..endpoint(4, "proxy", "lan", &["10.0.0.4"]) });
-    let ask = |last, name| {
-        let asker = Asker::Endpoint { network: "vault", address: [10, 2, 0, last].into(), internal: true };
-        reply(&table, &Domain::default(), &question(name, Rtype::A, None), asker, false)
+    let resolve = |last, name| {
+        let client = Asker::Endpoint { network: "vault", address: [10, 2, 0, last].into(), internal: true };
+        reply(&table, &Domain::default(), &question(name, RecordType::A, None), client, false)
     };
-    let Reply::Answer(answer) = ask(2, "secret.example.com") else { panic!("it is passed on") };
-    assert_eq!(Message::from_octets(&answer).unwrap().header().rcode(), Rcode::REFUSED);
-    assert!(matches!(ask(2, "proxy"), Reply::Answer(answer) if records(&answer) == ["10.2.0.3"]));
-    // Who is on another network besides is not held by this one.
-    assert_eq!(ask(3, "example.com"), Reply::Forward);
+    let Reply::Answer(answer) = resolve(2, "secret.example.com") else { panic!("the query was forwarded") };
+    assert_eq!(Message::from_vec(&answer).unwrap().response_code, ResponseCode::Refused);
+    assert!(matches!(resolve(2, "proxy"), Reply::Answer(answer) if records(&answer) == ["10.2.0.3"]));
+    // Forwarding is allowed if the client is also on a non-internal network.
+    assert_eq!(resolve(3, "example.com"), Reply::Forward);
 }
 
 #[test]
-fn names_of_addresses() {
-    assert_eq!(ask(WEB, "2.0.0.10.in-addr.arpa", Rtype::PTR), "web.lan.internal.");
-    assert_eq!(ask(WEB, "2.0.1.10.in-addr.arpa", Rtype::PTR), "Forward");
-    assert_eq!(ask(Asker::Outside, "2.0.1.10.in-addr.arpa", Rtype::PTR), "Web.back.end.internal.");
-    let sixth = format!("2.{}0.0.d.f.ip6.arpa", "0.".repeat(27));
-    assert_eq!(ask(WEB, &sixth, Rtype::PTR), "web.lan.internal.");
+fn reverse_lookup_returns_qualified_name() {
+    assert_eq!(resolve(WEB, "2.0.0.10.in-addr.arpa", RecordType::PTR), "web.lan.internal.");
+    assert_eq!(resolve(WEB, "2.0.1.10.in-addr.arpa", RecordType::PTR), "Forward");
+    assert_eq!(resolve(Asker::Outside, "2.0.1.10.in-addr.arpa", RecordType::PTR), "Web.back.end.internal.");
+    let ipv6_name = format!("2.{}0.0.d.f.ip6.arpa", "0.".repeat(27));
+    assert_eq!(resolve(WEB, &ipv6_name, RecordType::PTR), "web.lan.internal.");
 }
 
 #[test]
-fn who_went_is_forgotten() {
+fn remove_clears_all_indexes() {
     let mut table = table();
     let all: Vec<EndpointId> = table.endpoints().map(|e| e.id.clone()).collect();
     table.put(endpoint(1, "www", "lan", &["10.0.0.9"]));
-    let ask =
-        |table: &Table, name| reply(table, &Domain::default(), &question(name, Rtype::A, None), Asker::Outside, false);
-    let Reply::Answer(answer) = ask(&table, "www.lan.internal") else { panic!("no answer") };
+    let resolve = |table: &Table, name| {
+        reply(table, &Domain::default(), &question(name, RecordType::A, None), Asker::Outside, false)
+    };
+    let Reply::Answer(answer) = resolve(&table, "www.lan.internal") else { panic!("no answer") };
     assert_eq!(records(&answer), ["10.0.0.9"]);
     all.iter().for_each(|id| table.remove(id));
     let nothing = format!("{:?}", Table::default());
-    assert_eq!(format!("{table:?}"), nothing, "an index keeps what is gone");
+    assert_eq!(format!("{table:?}"), nothing, "an index has a stale entry");
 }
 
-/// 100 addresses take 1600 bytes.
+/// The 100 A records in this test need 1,600 bytes, which exceeds every UDP limit.
 #[test]
-fn what_is_too_long_comes_by_tcp() {
+fn large_response_is_truncated_over_udp_but_not_tcp() {
     let mut table = Table::default();
     for number in 0..100 {
         let aliases = vec!["all".into()];
         table.put(NamedEndpoint { aliases, ..endpoint(number, "x", "lan", &[&format!("10.0.0.{number}")]) });
     }
-    for (edns, stream, most, cut) in [
+    for (edns, tcp, max_bytes, truncated) in [
         (None, false, 512, true),
         (Some((0, 4096)), false, 1232, true),
         (Some((0, 0)), false, 512, true),
         (Some((0, 1232)), true, 65535, false),
     ] {
-        let Reply::Answer(answer) = reply(&table, &Domain::default(), &question("all", Rtype::A, edns), WEB, stream)
+        let Reply::Answer(answer) = reply(&table, &Domain::default(), &question("all", RecordType::A, edns), WEB, tcp)
         else {
             panic!("no answer")
         };
-        let message = Message::from_octets(&answer).unwrap();
-        assert_eq!((message.header().tc(), message.opt().is_some()), (cut, edns.is_some()));
-        assert!(answer.len() <= most && records(&answer).len() == if cut { 0 } else { 100 });
+        let message = Message::from_vec(&answer).unwrap();
+        assert_eq!((message.truncation, message.edns.is_some()), (truncated, edns.is_some()));
+        assert!(answer.len() <= max_bytes && records(&answer).len() == if truncated { 0 } else { 100 });
     }
 }
 
 #[test]
-fn messages_that_are_no_plain_questions() {
+fn malformed_and_unsupported_messages_are_rejected() {
     let code = |question: &[u8]| match reply(&table(), &Domain::default(), question, WEB, false) {
-        Reply::Answer(answer) => Message::from_octets(&answer).unwrap().opt_rcode().to_string(),
+        Reply::Answer(answer) => mnemonic(Message::from_vec(&answer).unwrap().response_code),
         other => format!("{other:?}"),
     };
-    let plain = question("web", Rtype::A, None);
-    let changed = |change: &dyn Fn(&mut Message<Vec<u8>>)| {
-        let mut message = Message::from_octets(plain.clone()).unwrap();
+    let plain = question("web", RecordType::A, None);
+    let changed = |change: &dyn Fn(&mut Message)| {
+        let mut message = Message::from_vec(&plain).unwrap();
         change(&mut message);
-        message.into_octets()
+        message.to_vec().unwrap()
     };
-    assert_eq!(code(&changed(&|m| m.header_mut().set_qr(true))), "Silence");
-    assert_eq!(code(&changed(&|m| m.header_mut().set_opcode(Opcode::UPDATE))), "NOTIMP");
+    assert_eq!(code(&changed(&|m| m.metadata.message_type = MessageType::Response)), "Silence");
+    assert_eq!(code(&changed(&|m| m.metadata.op_code = OpCode::Update)), "NOTIMP");
     assert_eq!(code(&plain[..11]), "Silence");
     assert_eq!(code(&plain[..14]), "FORMERR");
-    assert_eq!(code(&question("web", Rtype::A, Some((1, 1232)))), OptRcode::BADVERS.to_string());
-    // Nothing in it makes an answer larger than a datagram: not even a thousand questions.
+    assert_eq!(code(&question("web", RecordType::A, Some((1, 1232)))), "BADVERS");
+    // A query with 1,000 questions must not produce an amplified response.
     let mut many = plain.clone();
     many[4..6].copy_from_slice(&1000u16.to_be_bytes());
     many.extend([0xc0, 12, 0, 1, 0, 1].repeat(999));
@@ -220,13 +231,33 @@ fn messages_that_are_no_plain_questions() {
     assert_eq!(failure(&plain).map(|answer| code(&answer)), Some("Silence".into()));
 }
 
+#[test]
+fn response_preserves_question_case() {
+    let query = question("WeB.lAn", RecordType::A, None);
+    let Reply::Answer(response) = reply(&table(), &Domain::default(), &query, WEB, false) else { panic!("no answer") };
+    assert_eq!(response[12..query.len()], query[12..]);
+}
+
+#[test]
+fn upstream_response_is_matched_by_id_and_question_only() {
+    let query = question("example.com", RecordType::Unknown(65280), None);
+    let mut response = failure(&question("EXAMPLE.com", RecordType::Unknown(65280), None)).unwrap();
+    // Declare an answer record that is missing from the message.
+    response[7] = 1;
+    assert!(answers(&response, &query));
+    assert!(!answers(&query, &query));
+    assert!(!answers(&response, &question("example.com", RecordType::A, None)));
+    response[1] ^= 1;
+    assert!(!answers(&response, &query));
+}
+
 proptest! {
     #[test]
-    fn any_bytes_are_borne(question: Vec<u8>, stream: bool) {
-        for asker in [WEB, Asker::Outside] {
-            if let Reply::Answer(answer) = reply(&table(), &Domain::default(), &question, asker, stream) {
-                prop_assert!(Message::from_octets(&answer).unwrap().header().qr());
-                prop_assert!(answer.len() <= 512 || stream);
+    fn reply_handles_arbitrary_bytes(question: Vec<u8>, tcp: bool) {
+        for client in [WEB, Asker::Outside] {
+            if let Reply::Answer(answer) = reply(&table(), &Domain::default(), &question, client, tcp) {
+                prop_assert!(Message::from_vec(&answer).unwrap().message_type == MessageType::Response);
+                prop_assert!(answer.len() <= 512 || tcp);
             }
         }
         let _ = failure(&question);

@@ -1,4 +1,4 @@
-//! What tells the neighbours that an address has come to a link.
+//! ARP and NDP frames for announcing addresses and probing for conflicts.
 
 use crate::{checksum::icmpv6_checksum, ethertype};
 use model::MacAddr;
@@ -15,8 +15,7 @@ fn ethernet(destination: [u8; 6], source: MacAddr, ethertype: u16) -> Vec<u8> {
     frame
 }
 
-/// An ARP announcement (RFC 5227 section 2.3): a broadcast request in which sender and target
-/// address are both `address`, so that caches with an old entry for it take the new MAC.
+/// Builds an ARP announcement (RFC 5227 section 2.3), which updates stale cache entries for `address` to `mac`.
 pub fn gratuitous_arp(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
     let mut frame = ethernet([0xff; 6], mac, ethertype::ARP);
     // RFC 826: Ethernet, IPv4, address lengths 6 and 4, request.
@@ -28,8 +27,9 @@ pub fn gratuitous_arp(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
     frame
 }
 
-/// An unsolicited neighbour advertisement (RFC 4861 sections 4.4 and 7.2.6) to all nodes: override
-/// set, solicited and router clear, with the target link-layer address.
+/// Builds an unsolicited neighbor advertisement to all nodes (RFC 4861 sections 4.4 and 7.2.6).
+///
+/// Only the Override flag is set, and `mac` is included as the target link-layer address.
 pub fn unsolicited_advertisement(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     let mut message = Vec::with_capacity(32);
     message.extend([136, 0, 0, 0, 0x20, 0, 0, 0]);
@@ -39,11 +39,11 @@ pub fn unsolicited_advertisement(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     let checksum = icmpv6_checksum(address, ALL_NODES, &message);
     message[2..4].copy_from_slice(&checksum.to_be_bytes());
 
-    // RFC 2464 section 7: 33:33 and the last four bytes of the multicast address.
+    // The destination is 33:33 followed by the last four bytes of the group address (RFC 2464 section 7).
     let mut frame = ethernet([0x33, 0x33, 0, 0, 0, 1], mac, ethertype::IPV6);
     frame.extend([0x60, 0, 0, 0]);
     frame.extend((message.len() as u16).to_be_bytes());
-    // Hop limit 255: a receiver drops a neighbour message that may have been routed.
+    // Receivers drop NDP messages unless the hop limit is 255.
     frame.extend([58, 255]);
     frame.extend(address.octets());
     frame.extend(ALL_NODES.octets());
@@ -51,7 +51,7 @@ pub fn unsolicited_advertisement(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     frame
 }
 
-/// An ARP probe (RFC 5227 section 2.1.1): who has `address`? Its sender address is 0.0.0.0, so that nobody notes it.
+/// Builds an ARP probe (RFC 5227 section 2.1.1). The sender address is 0.0.0.0 so that ARP caches are not updated.
 pub fn arp_probe(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
     let mut frame = ethernet([0xff; 6], mac, ethertype::ARP);
     frame.extend([0x00, 0x01, 0x08, 0x00, 6, 4, 0x00, 0x01]);
@@ -61,8 +61,9 @@ pub fn arp_probe(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
     frame
 }
 
-/// A neighbour solicitation as for duplicate address detection (RFC 4862 section 5.4.2): from nobody, to the
-/// solicited-node group of `address` (RFC 4291 section 2.7.1).
+/// Builds a neighbor solicitation for duplicate address detection (RFC 4862 section 5.4.2).
+///
+/// It is sent from `::` to the solicited-node multicast group of `address` (RFC 4291 section 2.7.1).
 pub fn neighbour_probe(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     let [.., x, y, z] = address.octets();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(x), u16::from_be_bytes([y, z]));
@@ -81,7 +82,7 @@ pub fn neighbour_probe(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     frame
 }
 
-/// The question who has an address of either family.
+/// Builds an ARP or NDP probe that checks whether `address` is in use.
 pub fn probe(mac: MacAddr, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp_probe(mac, address),
@@ -89,7 +90,7 @@ pub fn probe(mac: MacAddr, address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The announcement of an address of either family.
+/// Builds a gratuitous ARP or unsolicited neighbor advertisement for `address`.
 pub fn announcement(mac: MacAddr, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => gratuitous_arp(mac, address),
@@ -106,7 +107,7 @@ mod tests {
     const MAC: MacAddr = MacAddr([0x02, 0x42, 192, 168, 1, 20]);
 
     #[test]
-    fn arp_byte_for_byte() {
+    fn gratuitous_arp_matches_expected_bytes() {
         let bytes = gratuitous_arp(MAC, [192, 168, 1, 20].into());
         let expected = [
             0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02, 0x42, 192, 168, 1, 20, 0x08, 0x06, 0, 1, 8, 0, 6, 4, 0, 1, 0x02,
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_come_from_nobody() {
+    fn probes_use_unspecified_source_address() {
         let bytes = super::probe(MAC, [192, 168, 1, 20].into());
         let Payload::Arp(arp) = Frame::parse(&bytes).unwrap().payload else { panic!("no ARP") };
         assert!(arp.request && arp.sender.is_unspecified() && arp.sender_mac == MAC && bytes.len() == 42);
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn advertisement_with_a_right_checksum() {
+    fn advertisement_has_valid_checksum_and_flags() {
         let address = "2001:db8::20".parse().unwrap();
         let bytes = unsolicited_advertisement(MAC, address);
         assert_eq!(bytes.len(), 86);

@@ -1,16 +1,15 @@
-//! Reading big-endian fields out of a slice that may end anywhere.
+//! Bounds-checked reads from byte slices.
 
-/// `N` bytes from `at`, if they are there.
-pub(crate) fn array<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
-    bytes.get(at..at.checked_add(N)?)?.try_into().ok()
+/// Reads `N` bytes at `offset`. Returns `None` if the slice is too short.
+pub(crate) fn array<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
+    bytes.get(offset..offset.checked_add(N)?)?.try_into().ok()
 }
 
-/// A 16-bit field at `at`.
-pub(crate) fn be16(bytes: &[u8], at: usize) -> Option<u16> {
-    array(bytes, at).map(u16::from_be_bytes)
+/// Reads a big-endian `u16` at `offset`.
+pub(crate) fn be16(bytes: &[u8], offset: usize) -> Option<u16> {
+    array(bytes, offset).map(u16::from_be_bytes)
 }
 
-/// A byte at `at`.
-pub(crate) fn byte(bytes: &[u8], at: usize) -> Option<u8> {
-    bytes.get(at).copied()
+pub(crate) fn byte(bytes: &[u8], offset: usize) -> Option<u8> {
+    bytes.get(offset).copied()
 }

@@ -18,19 +18,17 @@ fn fold(mut total: u64) -> u16 {
     !(total as u16)
 }
 
-/// The one's complement of the one's complement sum of all 16-bit words; an odd last byte counts
-/// as the high half. 0 over bytes that hold their own right checksum.
+/// Computes the Internet checksum (RFC 1071). Returns 0 if `bytes` already includes a valid checksum.
 pub fn internet_checksum(bytes: &[u8]) -> u16 {
     fold(sum(bytes))
 }
 
-/// The checksum of an ICMPv6 message between two addresses, with the pseudo-header of RFC 8200
-/// section 8.1. 0 over a message that holds its own right checksum.
+/// Computes an ICMPv6 checksum. Returns 0 if `message` already includes a valid checksum.
 pub fn icmpv6_checksum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 {
     ipv6_checksum(source, destination, ICMPV6, message)
 }
 
-/// The same for a protocol above IPv6.
+/// Computes an upper-layer checksum that includes the IPv6 pseudo-header (RFC 8200 section 8.1).
 pub(crate) fn ipv6_checksum(source: Ipv6Addr, destination: Ipv6Addr, protocol: u8, message: &[u8]) -> u16 {
     let length = message.len() as u64;
     let total = sum(&source.octets())
@@ -47,7 +45,7 @@ mod tests {
     use super::internet_checksum;
 
     #[test]
-    fn example_of_rfc_1071() {
+    fn checksum_matches_rfc_1071_example() {
         let bytes = [0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7];
         assert_eq!(internet_checksum(&bytes), !0xddf2);
         assert_eq!(internet_checksum(&[]), 0xffff);

@@ -1,4 +1,4 @@
-//! One line a frame, in the manner of `tcpdump -e`.
+//! One-line frame summaries in the style of `tcpdump -e`.
 
 use crate::{Arp, Datagram, Frame, FrameTag, Payload, Transport, ethertype};
 use std::fmt;
@@ -42,8 +42,8 @@ impl fmt::Display for Datagram {
         }
         match &self.transport {
             Transport::Echo { reply, id, sequence } => {
-                let word = if *reply { "reply" } else { "request" };
-                write!(f, "{icmp} echo {word}, id {id}, seq {sequence}")
+                let label = if *reply { "reply" } else { "request" };
+                write!(f, "{icmp} echo {label}, id {id}, seq {sequence}")
             }
             Transport::NeighbourSolicitation { target } => {
                 write!(f, "{icmp}, neighbor solicitation, who has {target}")
@@ -51,20 +51,20 @@ impl fmt::Display for Datagram {
             Transport::NeighbourAdvertisement { target, router, solicited, overrides, .. } => {
                 write!(f, "{icmp}, neighbor advertisement, tgt is {target}")?;
                 let flags = [(*router, "router"), (*solicited, "solicited"), (*overrides, "override")];
-                let set: Vec<_> = flags.iter().filter(|(set, _)| *set).map(|(_, word)| *word).collect();
+                let set: Vec<_> = flags.iter().filter(|(set, _)| *set).map(|(_, label)| *label).collect();
                 write!(f, ", flags [{}]", set.join(", "))
             }
             Transport::Icmp { kind, code } => write!(f, "{icmp} type {kind} code {code}"),
             Transport::Fragment { protocol } => write!(f, "fragment of protocol {protocol}"),
             Transport::Other { protocol } => write!(f, "protocol {protocol}"),
-            // Printed above.
+            // UDP and TCP were handled by the early returns above.
             Transport::Udp { .. } | Transport::Tcp { .. } => Ok(()),
         }
     }
 }
 
 impl fmt::Display for Frame {
-    /// Addresses, tags, what it carries, length in bytes.
+    /// Formats the MAC addresses, VLAN tags, payload summary and length in bytes.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} > {}, ", self.source, self.destination)?;
         for tag in &self.tags {

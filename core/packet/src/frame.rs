@@ -1,4 +1,4 @@
-//! An Ethernet frame with its tags and what it carries.
+//! Ethernet, VLAN and ARP parsing.
 
 use crate::{
     bytes::{array, be16, byte},
@@ -8,7 +8,7 @@ use crate::{
 use model::MacAddr;
 use std::net::Ipv4Addr;
 
-/// One VLAN tag as it stands on the wire.
+/// A VLAN tag in a captured frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameTag {
     /// The tag's EtherType (TPID): 0x8100, 0x88a8 or 0x9100.
@@ -22,7 +22,7 @@ pub struct FrameTag {
 }
 
 impl FrameTag {
-    /// A tag out of its EtherType and its tag control information (IEEE 802.1Q clause 9.6).
+    /// Decodes a tag from its EtherType and tag control information (IEEE 802.1Q clause 9.6).
     pub fn new(protocol: u16, control: u16) -> Self {
         Self { protocol, id: control & 0x0fff, priority: (control >> 13) as u8, drop_eligible: control & 0x1000 != 0 }
     }
@@ -31,7 +31,7 @@ impl FrameTag {
 /// An ARP packet for IPv4 over Ethernet (RFC 826).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arp {
-    /// A request (1); otherwise a reply (2).
+    /// `true` for a request, `false` for a reply.
     pub request: bool,
     /// Sender hardware address.
     pub sender_mac: MacAddr,
@@ -43,50 +43,49 @@ pub struct Arp {
     pub target: Ipv4Addr,
 }
 
-/// What a frame carries.
+/// The payload of an Ethernet frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
     /// ARP.
     Arp(Arp),
     /// IPv4 or IPv6.
     Ip(Datagram),
-    /// Anything else, and what is cut off or malformed.
+    /// An unrecognized, truncated or malformed payload.
     Other,
 }
 
-/// A frame that was read.
+/// A parsed Ethernet frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     /// Destination address.
     pub destination: MacAddr,
     /// Source address.
     pub source: MacAddr,
-    /// Its tags, the outermost first.
+    /// VLAN tags, outermost first.
     pub tags: Vec<FrameTag>,
-    /// The EtherType behind the tags; below 0x0600 an 802.3 length.
+    /// The EtherType that follows the VLAN tags. Values below 0x0600 are 802.3 lengths.
     pub ethertype: u16,
-    /// What it carries.
+    /// The parsed payload.
     pub payload: Payload,
-    /// Its length in bytes as captured, without tags put back by [`Frame::with_outer_tag`].
+    /// The captured length in bytes, excluding tags added by [`Frame::with_outer_tag`].
     pub length: usize,
 }
 
 impl Frame {
-    /// Reads a frame from its destination address on. None: too short for an Ethernet header with
-    /// the tags that it announces.
+    /// Parses an Ethernet frame. Returns `None` if the header or a VLAN tag is truncated.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        let mut at = 12;
+        let mut offset = 12;
         let mut tags = Vec::new();
         let ethertype = loop {
-            let kind = be16(bytes, at)?;
-            at += 2;
+            let kind = be16(bytes, offset)?;
+            offset += 2;
             if !matches!(kind, ethertype::VLAN | ethertype::SERVICE_VLAN | ethertype::OLD_SERVICE_VLAN) {
                 break kind;
             }
-            tags.push(FrameTag::new(kind, be16(bytes, at)?));
-            at += 2;
+            tags.push(FrameTag::new(kind, be16(bytes, offset)?));
+            offset += 2;
         };
-        let body = bytes.get(at..).unwrap_or_default();
+        let body = bytes.get(offset..).unwrap_or_default();
         let payload = match ethertype {
             ethertype::ARP => parse_arp(body).map(Payload::Arp),
             ethertype::IPV4 => Datagram::parse_v4(body).map(Payload::Ip),
@@ -103,14 +102,15 @@ impl Frame {
         })
     }
 
-    /// The frame with a tag before the others: Linux takes a frame's outermost tag off before a
-    /// packet socket sees it, and tells it beside the bytes (packet(7), PACKET_AUXDATA).
+    /// Prepends a VLAN tag.
+    ///
+    /// Linux strips the outermost tag from captured frames and reports it in `PACKET_AUXDATA`. See packet(7).
     pub fn with_outer_tag(mut self, tag: FrameTag) -> Self {
         self.tags.insert(0, tag);
         self
     }
 
-    /// The VLAN ids, the outermost first.
+    /// Returns the VLAN IDs, outermost first.
     pub fn vlans(&self) -> Vec<u16> {
         self.tags.iter().map(|tag| tag.id).collect()
     }

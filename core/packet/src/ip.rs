@@ -1,4 +1,4 @@
-//! IPv4 (RFC 791) and IPv6 (RFC 8200) datagrams, as far as a capture's reader wants to know.
+//! Minimal IPv4 (RFC 791) and IPv6 (RFC 8200) parsing for packet captures.
 
 use crate::bytes::{array, be16, byte};
 use model::MacAddr;
@@ -13,30 +13,30 @@ pub struct Datagram {
     pub destination: IpAddr,
     /// TTL or hop limit.
     pub hop_limit: u8,
-    /// What it carries.
+    /// Upper-layer header.
     pub transport: Transport,
 }
 
-/// What a datagram carries.
+/// The upper-layer header of an IP datagram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Transport {
     /// An ICMP or ICMPv6 echo message.
     Echo {
-        /// A reply; otherwise a request.
+        /// `true` for a reply, `false` for a request.
         reply: bool,
         /// The identifier.
         id: u16,
         /// The sequence number.
         sequence: u16,
     },
-    /// A neighbour solicitation (RFC 4861 section 4.3).
+    /// A neighbor solicitation (RFC 4861 section 4.3).
     NeighbourSolicitation {
-        /// Who is looked for.
+        /// The address being resolved.
         target: Ipv6Addr,
     },
-    /// A neighbour advertisement (RFC 4861 section 4.4).
+    /// A neighbor advertisement (RFC 4861 section 4.4).
     NeighbourAdvertisement {
-        /// Who is told about.
+        /// The address being advertised.
         target: Ipv6Addr,
         /// The router flag.
         router: bool,
@@ -44,14 +44,14 @@ pub enum Transport {
         solicited: bool,
         /// The override flag.
         overrides: bool,
-        /// The target link-layer address option, if it comes first.
+        /// The target link-layer address, if it is the first option.
         link_address: Option<MacAddr>,
     },
     /// Any other ICMP or ICMPv6 message.
     Icmp {
-        /// Its type.
+        /// The ICMP type.
         kind: u8,
-        /// Its code.
+        /// The ICMP code.
         code: u8,
     },
     /// UDP.
@@ -68,14 +68,14 @@ pub enum Transport {
         /// Destination port.
         destination: u16,
     },
-    /// A fragment but the first: no header to read.
+    /// A non-initial fragment, which has no upper-layer header.
     Fragment {
-        /// The protocol.
+        /// The IP protocol number.
         protocol: u8,
     },
-    /// Any other protocol, and what is cut off.
+    /// An unrecognized protocol or a truncated header.
     Other {
-        /// The protocol, or the last next header.
+        /// The IPv4 protocol number or the last IPv6 Next Header value.
         protocol: u8,
     },
 }
@@ -86,7 +86,7 @@ const UDP: u8 = 17;
 const ICMPV6: u8 = 58;
 
 impl Datagram {
-    /// Reads an IPv4 datagram. None: no such header.
+    /// Parses an IPv4 datagram. Returns `None` if the header is invalid or truncated.
     pub fn parse_v4(bytes: &[u8]) -> Option<Self> {
         let first = byte(bytes, 0)?;
         let header = usize::from(first & 0x0f) * 4;
@@ -106,7 +106,7 @@ impl Datagram {
         })
     }
 
-    /// Reads an IPv6 datagram, past its extension headers. None: no such header.
+    /// Parses an IPv6 datagram, skipping extension headers. Returns `None` if the fixed header is invalid or truncated.
     pub fn parse_v6(bytes: &[u8]) -> Option<Self> {
         (byte(bytes, 0)? >> 4 == 6 && bytes.len() >= 40).then_some(())?;
         let end = usize::from(be16(bytes, 4)?).saturating_add(40).min(bytes.len());
@@ -115,20 +115,21 @@ impl Datagram {
             source: array::<16>(bytes, 8)?.into(),
             destination: array::<16>(bytes, 24)?.into(),
             hop_limit: byte(bytes, 7)?,
-            transport: Transport::behind_extensions(byte(bytes, 6)?, body),
+            transport: Transport::parse_after_extensions(byte(bytes, 6)?, body),
         })
     }
 }
 
 impl Transport {
-    /// Walks the extension headers (RFC 8200 section 4) to the transport. Each is at least eight
-    /// bytes, so the walk ends.
-    fn behind_extensions(mut next: u8, mut body: &[u8]) -> Self {
+    /// Skips IPv6 extension headers (RFC 8200 section 4) and parses the upper-layer header.
+    ///
+    /// The loop terminates because each header consumes at least eight bytes.
+    fn parse_after_extensions(mut next: u8, mut body: &[u8]) -> Self {
         loop {
             let length = match next {
                 // Hop-by-hop, routing, destination options.
                 0 | 43 | 60 => byte(body, 1).map(|units| (usize::from(units) + 1) * 8),
-                // Authentication header (RFC 4302): counted in words, less two.
+                // The Authentication Header's length field counts 32-bit words, minus two (RFC 4302).
                 51 => byte(body, 1).map(|words| (usize::from(words) + 2) * 4),
                 44 => match be16(body, 2) {
                     Some(field) if field >> 3 != 0 => {

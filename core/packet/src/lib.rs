@@ -1,7 +1,6 @@
-//! The Ethernet frames that Trunkline itself sends, and a reader for those that it captures.
+//! Builds and parses Ethernet frames without performing I/O.
 //!
-//! Pure bytes in, bytes or values out. The reader takes anything off a wire: it never panics, and
-//! what it does not know it says so.
+//! The parser accepts untrusted input and never panics. Unrecognized protocols are returned as `Other` variants.
 
 #![forbid(unsafe_code)]
 
@@ -31,6 +30,6 @@ pub mod ethertype {
     pub const VLAN: u16 = 0x8100;
     /// An 802.1ad service tag.
     pub const SERVICE_VLAN: u16 = 0x88a8;
-    /// The service tag of switches from before 802.1ad.
+    /// The legacy QinQ service tag that predates 802.1ad.
     pub const OLD_SERVICE_VLAN: u16 = 0x9100;
 }

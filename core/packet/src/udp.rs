@@ -1,4 +1,4 @@
-//! UDP datagrams to whoever listens on a LAN, as DHCP's clients send them.
+//! Broadcast and multicast UDP frames, as used by DHCP clients.
 
 use crate::bytes::{be16, byte};
 use crate::checksum::ipv6_checksum;
@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 const UDP: u8 = 17;
 
-/// A UDP datagram (RFC 768) whose checksum is still to be set, and its length.
+/// Builds a UDP datagram (RFC 768) with a zero checksum. Returns the datagram and its length in bytes.
 fn datagram(ports: [u16; 2], payload: &[u8]) -> (Vec<u8>, u16) {
     let length = (payload.len() + 8) as u16;
     let mut udp = Vec::with_capacity(payload.len() + 8);
@@ -19,7 +19,7 @@ fn datagram(ports: [u16; 2], payload: &[u8]) -> (Vec<u8>, u16) {
     (udp, length)
 }
 
-/// An Ethernet frame with a UDP datagram to everybody on the LAN.
+/// Builds an Ethernet frame containing an IPv4 UDP broadcast. `ports` is `[source, destination]`.
 pub fn udp_broadcast(mac: MacAddr, source: Ipv4Addr, ports: [u16; 2], payload: &[u8]) -> Vec<u8> {
     let (mut udp, length) = datagram(ports, payload);
     let mut pseudo = Vec::with_capacity(udp.len() + 12);
@@ -28,7 +28,7 @@ pub fn udp_broadcast(mac: MacAddr, source: Ipv4Addr, ports: [u16; 2], payload: &
     pseudo.extend([0, UDP]);
     pseudo.extend(length.to_be_bytes());
     pseudo.extend(&udp);
-    // 0 says that there is no checksum.
+    // Zero means "no checksum", so a computed zero is sent as 0xffff (RFC 768).
     let checksum = Some(internet_checksum(&pseudo)).filter(|sum| *sum != 0).unwrap_or(0xffff);
     udp[6..8].copy_from_slice(&checksum.to_be_bytes());
 
@@ -47,10 +47,10 @@ pub fn udp_broadcast(mac: MacAddr, source: Ipv4Addr, ports: [u16; 2], payload: &
     frame
 }
 
-/// An Ethernet frame with a UDP datagram by IPv6 to a multicast group, whose MAC address RFC 2464 section 7 has.
+/// Builds an Ethernet frame containing an IPv6 UDP multicast (RFC 2464 section 7). `ports` is `[source, destination]`.
 pub fn udp_multicast(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, ports: [u16; 2], payload: &[u8]) -> Vec<u8> {
     let (mut udp, length) = datagram(ports, payload);
-    // 0 is refused (RFC 8200 section 8.1).
+    // IPv6 forbids a zero UDP checksum, so it is sent as 0xffff (RFC 8200 section 8.1).
     let checksum = Some(ipv6_checksum(source, group, UDP, &udp)).filter(|sum| *sum != 0).unwrap_or(0xffff);
     udp[6..8].copy_from_slice(&checksum.to_be_bytes());
 
@@ -59,7 +59,7 @@ pub fn udp_multicast(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, ports: [u1
     frame.extend([0x33, 0x33, a, b, c, d]);
     frame.extend(mac.0);
     frame.extend(ethertype::IPV6.to_be_bytes());
-    // Version 6; the hop limit is 1: it stays on the LAN.
+    // The IPv6 header has a hop limit of 1 to keep the packet on the LAN.
     frame.extend([0x60, 0, 0, 0]);
     frame.extend(length.to_be_bytes());
     frame.extend([UDP, 1]);
@@ -69,16 +69,17 @@ pub fn udp_multicast(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, ports: [u1
     frame
 }
 
-/// What an untagged frame brings to a UDP port by IP; none: something else. Checksums are not looked at: of what
-/// comes from another container of this host nobody has computed one (CHECKSUM_PARTIAL).
+/// Returns the payload of an untagged, unfragmented UDP frame addressed to `port`, or `None` for any other frame.
+///
+/// Checksums are not verified because frames from local containers may not have one yet (`CHECKSUM_PARTIAL`).
 pub fn udp_payload(frame: &[u8], port: u16) -> Option<&[u8]> {
     let ip = frame.get(14..)?;
-    // Short frames are padded.
+    // Use the IP length field because short frames are padded.
     let udp = match be16(frame, 12)? {
         ethertype::IPV4 => {
             let header = usize::from(byte(ip, 0)? & 0x0f) * 4;
-            let whole = be16(ip, 6)? & 0x3fff == 0;
-            (byte(ip, 0)? >> 4 == 4 && header >= 20 && byte(ip, 9)? == UDP && whole).then_some(())?;
+            let unfragmented = be16(ip, 6)? & 0x3fff == 0;
+            (byte(ip, 0)? >> 4 == 4 && header >= 20 && byte(ip, 9)? == UDP && unfragmented).then_some(())?;
             ip.get(header..usize::from(be16(ip, 2)?))?
         }
         ethertype::IPV6 => {
@@ -97,7 +98,7 @@ mod tests {
     use crate::{Frame, Payload, Transport};
 
     #[test]
-    fn a_datagram_arrives_as_it_was_sent() {
+    fn ipv4_broadcast_round_trips() {
         let frame = udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), Ipv4Addr::UNSPECIFIED, [68, 67], b"odd");
         let Payload::Ip(ip) = Frame::parse(&frame).unwrap().payload else { panic!("no IP") };
         assert_eq!(ip.transport, Transport::Udp { source: 68, destination: 67 });
@@ -109,13 +110,13 @@ mod tests {
         for end in 0..frame.len() {
             assert_eq!(udp_payload(&frame[..end], 67), None, "{end}");
         }
-        // The first fragment of several.
+        // Set the More Fragments flag.
         padded[20] = 0x20;
         assert_eq!(udp_payload(&padded, 67), None);
     }
 
     #[test]
-    fn so_does_one_by_ipv6() {
+    fn ipv6_multicast_round_trips() {
         let (own, group) = ("fe80::1".parse().unwrap(), "ff02::1:2".parse().unwrap());
         let frame = udp_multicast(MacAddr([2, 0, 0, 0, 0, 1]), own, group, [546, 547], b"odd");
         assert_eq!(frame[..6], [0x33, 0x33, 0, 1, 0, 2]);

@@ -1,9 +1,9 @@
-//! Frames as the wire brings them, and bytes as nobody should send them.
+//! Tests for parsing valid and malformed frames.
 
 use proptest::prelude::*;
 use trunkline_packet::{Frame, FrameTag, Payload, Transport, announcement, ethertype};
 
-/// Ethernet, one 802.1ad and one 802.1Q tag, IPv4, an ICMP echo request.
+/// Builds an ICMP echo request with an 802.1ad and an 802.1Q tag.
 fn tagged_echo() -> Vec<u8> {
     let mut bytes = vec![0x02, 0, 0, 0, 0, 2, 0x02, 0, 0, 0, 0, 1];
     bytes.extend([0x88, 0xa8, 0x00, 0x64, 0x81, 0x00, 0x60, 0x0a, 0x08, 0x00]);
@@ -13,7 +13,7 @@ fn tagged_echo() -> Vec<u8> {
 }
 
 #[test]
-fn two_tags_and_an_echo() {
+fn double_tagged_echo_request_is_parsed() {
     let frame = Frame::parse(&tagged_echo()).unwrap();
     assert_eq!(frame.vlans(), [100, 10]);
     assert_eq!(
@@ -24,7 +24,7 @@ fn two_tags_and_an_echo() {
 }
 
 #[test]
-fn a_tag_that_came_beside_the_bytes() {
+fn with_outer_tag_restores_stripped_vlan() {
     let bytes = announcement("02:42:c0:a8:01:14".parse().unwrap(), "192.168.1.20".parse().unwrap());
     let frame = Frame::parse(&bytes).unwrap().with_outer_tag(FrameTag::new(ethertype::VLAN, 215));
     assert_eq!(
@@ -34,8 +34,8 @@ fn a_tag_that_came_beside_the_bytes() {
 }
 
 #[test]
-fn padding_and_extension_headers() {
-    // Hop-by-hop options before an ICMPv6 echo reply, and Ethernet's padding behind it.
+fn parse_skips_padding_and_extension_headers() {
+    // Build an ICMPv6 echo reply with a hop-by-hop header and trailing Ethernet padding.
     let mut bytes = vec![0; 12];
     bytes.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0, 16, 0, 64]);
     bytes.extend([0; 15]);
@@ -52,7 +52,7 @@ fn padding_and_extension_headers() {
 }
 
 #[test]
-fn cut_anywhere_it_is_still_read() {
+fn truncated_frame_parses_if_header_is_complete() {
     let whole = tagged_echo();
     for length in 0..whole.len() {
         let read = Frame::parse(&whole[..length]);
@@ -65,15 +65,15 @@ fn cut_anywhere_it_is_still_read() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn parse_never_panics_on_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         if let Some(frame) = Frame::parse(&bytes) {
             prop_assert!(frame.to_string().lines().count() == 1);
         }
     }
 
-    /// The same behind headers that lead deeper.
+    /// Uses plausible headers so that the random bytes reach the inner parsers.
     #[test]
-    fn no_body_makes_it_panic(
+    fn parse_never_panics_on_random_payload(
         kind in prop::sample::select(vec![0x0800_u16, 0x0806, 0x86dd, 0x8100, 0x88a8]),
         version in prop::sample::select(vec![0x45_u8, 0x4f, 0x60, 0x00]),
         protocol in any::<u8>(),
@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn announcements_read_back(mac in any::<[u8; 6]>(), v4 in any::<u32>(), v6 in any::<u128>()) {
+    fn announcements_round_trip(mac in any::<[u8; 6]>(), v4 in any::<u32>(), v6 in any::<u128>()) {
         let mac = model::MacAddr(mac);
         for address in [std::net::IpAddr::V4(v4.into()), std::net::IpAddr::V6(v6.into())] {
             let frame = Frame::parse(&announcement(mac, address)).unwrap();
@@ -102,7 +102,7 @@ proptest! {
             match frame.payload {
                 Payload::Arp(arp) => prop_assert_eq!(std::net::IpAddr::V4(arp.target), address),
                 Payload::Ip(datagram) => prop_assert_eq!(datagram.source, address),
-                Payload::Other => prop_assert!(false, "not read"),
+                Payload::Other => prop_assert!(false, "the payload was not parsed"),
             }
         }
     }

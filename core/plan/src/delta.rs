@@ -1,41 +1,40 @@
-//! The way from what is there to what must be.
+//! Computes the operations that bring a link from its observed state to its desired state.
 
-use crate::facts::{SeenKind, SeenLink};
 use crate::object::{LinkKind, LinkPlan, Op};
+use crate::observed::{SeenKind, SeenLink};
 use ipnet::IpNet;
 
-/// The changes that make `plan` true, in an order that is safe at every step; none if it is true.
+/// Returns the operations that make a link match `plan`, ordered so that every intermediate state is safe.
 ///
-/// Settings count before a link comes up. Later a sandbox's owner may change them; on links that are ours alone they
-/// are written again.
-pub fn delta(plan: &LinkPlan, seen: Option<&SeenLink>) -> Vec<Op> {
-    match seen {
+/// Sysctls are written before a new link comes up. Later changes to them are reverted only if the plan is exclusive.
+pub fn delta(plan: &LinkPlan, observed: Option<&SeenLink>) -> Vec<Op> {
+    match observed {
         None => create(plan),
-        Some(seen) if !same_kind(&plan.link.kind, &seen.info.kind) => {
+        Some(observed) if !same_kind(&plan.link.kind, &observed.info.kind) => {
             let mut ops = vec![Op::DelLink];
             ops.extend(create(plan));
             ops
         }
-        Some(seen) => amend(plan, seen),
+        Some(observed) => update(plan, observed),
     }
 }
 
-/// Stands as ifalias on a link in a sandbox that is being made anew, until all of it is there.
+/// The temporary alias of a sandbox interface that is being re-created and is not yet fully configured.
 const UNFINISHED: &str = "trunkline: unfinished";
 
-/// What is done about a link in a sandbox that was handed over. One that is gone is made anew; one whose making anew
-/// was cut short is finished. All else is the sandbox's owner's doing, or that of the plugins after ours: a MAC
-/// address, an MTU, a route that a VPN took away. It stays.
-pub fn restore(plan: &LinkPlan, seen: Option<&SeenLink>) -> Vec<Op> {
-    match seen {
+/// Returns the operations that re-create a missing sandbox interface or finish an interrupted re-creation.
+///
+/// Preserves changes made by the container or by chained plugins, such as a new MAC address or a deleted route.
+pub fn restore(plan: &LinkPlan, observed: Option<&SeenLink>) -> Vec<Op> {
+    match observed {
         Some(link) if !is_unfinished(link) => {
-            // An overlay that carries less than before drops what is larger.
-            let pair = matches!(plan.link.kind, LinkKind::Veth(_));
-            let most = plan.link.mtu.filter(|most| pair && link.info.mtu > *most);
-            most.map(Op::SetMtu).into_iter().collect()
+            // Lower the MTU if it exceeds the overlay's, because larger packets would be dropped.
+            let is_veth = matches!(plan.link.kind, LinkKind::Veth(_));
+            let max_mtu = plan.link.mtu.filter(|max_mtu| is_veth && link.info.mtu > *max_mtu);
+            max_mtu.map(Op::SetMtu).into_iter().collect()
         }
         _ => {
-            let mut ops = delta(plan, seen);
+            let mut ops = delta(plan, observed);
             for op in &mut ops {
                 if let Op::SetUp { alias } = op {
                     UNFINISHED.clone_into(alias);
@@ -47,7 +46,7 @@ pub fn restore(plan: &LinkPlan, seen: Option<&SeenLink>) -> Vec<Op> {
     }
 }
 
-/// Before [`Op::SetUp`] a new link is down, and has no alias.
+/// Returns whether the link's setup was interrupted. Until [`Op::SetUp`], a new link is down and has no alias.
 fn is_unfinished(link: &SeenLink) -> bool {
     match link.info.alias.as_deref() {
         None | Some("") => !link.info.up,
@@ -57,7 +56,7 @@ fn is_unfinished(link: &SeenLink) -> bool {
 
 fn create(plan: &LinkPlan) -> Vec<Op> {
     let mut ops = Vec::new();
-    // The end of a veth pair that its peer's making brings about.
+    // A `Veth(None)` link is created together with its peer.
     if plan.link.kind != LinkKind::Veth(None) {
         ops.push(Op::AddLink(plan.link.clone()));
     }
@@ -69,9 +68,10 @@ fn create(plan: &LinkPlan) -> Vec<Op> {
     ops
 }
 
-/// IPv4 addresses before the link comes up, and IPv6 ones after: the kernel makes an address usable in a work queue,
-/// and puts that off by up to a second if the link comes up before its turn and has no ARP, as ipvlan's in l3 have
-/// not (addrconf.c: NETDEV_CHANGE with IFF_NOARP, `addrconf_dad_run`, `addrconf_dad_kick`).
+/// Adds IPv4 addresses before bringing the link up, and IPv6 addresses afterward.
+///
+/// The kernel activates IPv6 addresses from a work queue. If an `IFF_NOARP` link such as ipvlan L3 comes up while that
+/// work is pending, activation is delayed by up to a second (`addrconf_dad_run` and `addrconf_dad_kick` in addrconf.c).
 fn add_addresses_and_up(plan: &LinkPlan, addresses: &[IpNet], up: bool, ops: &mut Vec<Op>) {
     let add = |a: &IpNet| Op::AddAddress { address: *a, dad: plan.dad };
     ops.extend(addresses.iter().filter(|a| a.addr().is_ipv4()).map(add));
@@ -81,41 +81,41 @@ fn add_addresses_and_up(plan: &LinkPlan, addresses: &[IpNet], up: bool, ops: &mu
     ops.extend(addresses.iter().filter(|a| a.addr().is_ipv6()).map(add));
 }
 
-fn amend(plan: &LinkPlan, seen: &SeenLink) -> Vec<Op> {
+fn update(plan: &LinkPlan, observed: &SeenLink) -> Vec<Op> {
     let mut ops = Vec::new();
     if plan.exclusive {
         let extra = |r: &&crate::Route| !plan.routes.contains(r);
-        ops.extend(seen.routes.iter().filter(extra).cloned().map(Op::DelRoute));
+        ops.extend(observed.routes.iter().filter(extra).cloned().map(Op::DelRoute));
         let extra = |a: &&IpNet| !plan.addresses.contains(a);
-        ops.extend(seen.addresses.iter().filter(extra).copied().map(Op::DelAddress));
-        let extra = |n: &&crate::Neighbour| !plan.neighbours.iter().any(|wanted| wanted.address == n.address);
-        ops.extend(seen.neighbours.iter().filter(extra).copied().map(Op::DelNeighbour));
-        let changed = |wanted: &&crate::Sysctl| {
-            let same = |s: &&crate::Sysctl| (s.family, &s.key) == (wanted.family, &wanted.key);
-            seen.sysctls.iter().find(same).is_some_and(|s| s.value != wanted.value)
+        ops.extend(observed.addresses.iter().filter(extra).copied().map(Op::DelAddress));
+        let extra = |n: &&crate::Neighbour| !plan.neighbours.iter().any(|desired| desired.address == n.address);
+        ops.extend(observed.neighbours.iter().filter(extra).copied().map(Op::DelNeighbour));
+        let changed = |desired: &&crate::Sysctl| {
+            let same = |s: &&crate::Sysctl| (s.family, &s.key) == (desired.family, &desired.key);
+            observed.sysctls.iter().find(same).is_some_and(|s| s.value != desired.value)
         };
         ops.extend(plan.sysctls.iter().filter(changed).cloned().map(Op::SetSysctl));
     }
-    if let Some(mtu) = plan.link.mtu.filter(|mtu| *mtu != seen.info.mtu) {
+    if let Some(mtu) = plan.link.mtu.filter(|mtu| *mtu != observed.info.mtu) {
         ops.push(Op::SetMtu(mtu));
     }
-    let is_so = |port: &crate::Port| {
-        seen.master.as_deref() == Some(port.bridge.as_str()) && seen.port.as_ref().is_some_and(|seen| seen.is(port))
+    let port_matches = |port: &crate::Port| {
+        observed.master.as_deref() == Some(port.bridge.as_str())
+            && observed.port.as_ref().is_some_and(|observed| observed.is(port))
     };
-    ops.extend(plan.master.iter().filter(|port| !is_so(port)).cloned().map(Op::SetPort));
-    let missing: Vec<IpNet> = plan.addresses.iter().filter(|a| !seen.addresses.contains(a)).copied().collect();
-    let down = !seen.info.up || seen.info.alias.as_deref() != Some(plan.link.alias.as_str());
+    ops.extend(plan.master.iter().filter(|port| !port_matches(port)).cloned().map(Op::SetPort));
+    let missing: Vec<IpNet> = plan.addresses.iter().filter(|a| !observed.addresses.contains(a)).copied().collect();
+    let down = !observed.info.up || observed.info.alias.as_deref() != Some(plan.link.alias.as_str());
     add_addresses_and_up(plan, &missing, down, &mut ops);
-    ops.extend(plan.neighbours.iter().filter(|n| !seen.neighbours.contains(n)).copied().map(Op::PutNeighbour));
-    // Routes last: the kernel refuses a next hop that no address or route covers yet.
-    ops.extend(plan.routes.iter().filter(|r| !seen.routes.contains(r)).cloned().map(Op::AddRoute));
+    ops.extend(plan.neighbours.iter().filter(|n| !observed.neighbours.contains(n)).copied().map(Op::PutNeighbour));
+    // Add routes last because the kernel rejects a next hop that is not yet reachable.
+    ops.extend(plan.routes.iter().filter(|r| !observed.routes.contains(r)).cloned().map(Op::AddRoute));
     ops
 }
 
-/// Whether a link that carries our mark is what the plan means. Its MAC and name may have been changed
-/// by the sandbox's owner; its kind, mode and tag say what it does.
-fn same_kind(plan: &LinkKind, seen: &SeenKind) -> bool {
-    match (plan, seen) {
+/// Returns whether an existing link has the planned type and type-specific settings.
+fn same_kind(plan: &LinkKind, observed: &SeenKind) -> bool {
+    match (plan, observed) {
         (LinkKind::Macvlan(a), SeenKind::Macvlan(b)) => a == b,
         (LinkKind::Ipvlan(a, f), SeenKind::Ipvlan(b, g)) => a == b && f == g,
         (LinkKind::Vlan(a), SeenKind::Vlan(b)) => a == b,

@@ -1,7 +1,7 @@
-//! What containers may send over the egress bridge, to their host and through it.
+//! Firewall policy for container traffic on the egress bridge.
 //!
-//! The list is short: answers, name service, the ICMP that networks need, and the outside world without the cluster's
-//! own servers. Where the rules are made of it (`nat/ruleset.rs` of the kernel crate), everything else is refused.
+//! The policy allows replies, DNS, essential ICMP and external destinations other than the cluster's own services. The
+//! kernel crate translates it into nftables rules that reject all other traffic.
 
 use ipnet::IpNet;
 use model::PublishedPorts;
@@ -9,25 +9,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-/// Ports of the host that lead to a container.
+/// Host ports that are forwarded to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publication {
-    /// Which they are.
+    /// The port mapping.
     pub ports: PublishedPorts,
     /// The container's addresses on the bridge, at most one of each family.
     pub to: Vec<IpAddr>,
 }
 
-/// What depends on the cluster in the rules of an egress bridge.
+/// The variable inputs to the egress bridge's firewall rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EgressRules {
     /// The bridge's own subnets.
     pub prefixes: Vec<IpNet>,
-    /// TCP and UDP ports that are closed at any address: those of overlays and of the gossip. Whoever reaches them on a
-    /// host can put frames into every overlay (RFC 7348 section 7); a host has more addresses than the one it tells.
+    /// The VXLAN and gossip ports, blocked for TCP and UDP.
+    ///
+    /// Access would let a container inject frames into any overlay (RFC 7348 section 7). The ports are blocked for all
+    /// destinations because a host can have addresses other than the one it advertises.
     pub closed_ports: BTreeSet<u16>,
-    /// The store's servers.
+    /// The store's server addresses, which containers must not reach.
     pub closed_servers: BTreeSet<SocketAddr>,
-    /// What is published. Of two that have a port in common the first counts.
+    /// Published ports. If two mappings overlap, the first takes precedence.
     pub published: Vec<Publication>,
 }

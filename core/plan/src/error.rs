@@ -1,60 +1,60 @@
-//! What the drivers refuse, before anything is touched.
+//! Errors detected during planning, before the kernel is modified.
 
 use model::LinkName;
 
-/// A network that can't be.
+/// The reason that a network cannot be created on this host.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Something in the request itself.
+    /// The network definition is invalid.
     #[error(transparent)]
     Model(#[from] model::Error),
-    /// No parent where one is needed.
+    /// A required parent interface was not specified.
     #[error("no parent interface specified; hint: add -o parent=INTERFACE")]
     NoParent,
-    /// The parent is not there.
+    /// The parent interface does not exist.
     #[error(
         "parent interface {name} was not found on this host; hint: run `trunkline parent ls` to list interfaces; for \
          a VLAN, append its ID, as in eth0.10"
     )]
     ParentMissing {
-        /// Its name.
+        /// The interface name.
         name: LinkName,
     },
-    /// A link has the parent's name, but is something else.
+    /// An interface with the parent's name exists but has a different configuration.
     #[error(
-        "parent interface {name} already exists but is {found} (expected {wanted}); hint: rename the interface, or \
+        "parent interface {name} already exists but is {found} (expected {expected}); hint: rename the interface, or \
          choose a different name with -o parent=NAME -o link=INTERFACE -o vlan=ID"
     )]
     ParentMismatch {
-        /// Its name.
+        /// The interface name.
         name: LinkName,
-        /// What it should be.
-        wanted: String,
-        /// What it is.
+        /// A description of the expected interface.
+        expected: String,
+        /// A description of the existing interface.
         found: String,
     },
-    /// Another network on the parent does not go with this one.
+    /// An incompatible network already uses the parent interface.
     #[error("cannot use {driver} on parent interface {parent}, which is in use by {tenant}: {reason}")]
     ParentTaken {
-        /// The parent.
+        /// The parent interface name.
         parent: LinkName,
-        /// The driver asked for.
+        /// The requested driver.
         driver: String,
-        /// Who has it.
+        /// A description of the existing network.
         tenant: String,
-        /// Why both can't be.
+        /// The reason that the networks conflict.
         reason: &'static str,
     },
-    /// The link can't carry the driver.
-    #[error("cannot use {driver} on parent interface {parent}: {reason}; hint: {remedy}")]
+    /// The parent interface does not support the driver.
+    #[error("cannot use {driver} on parent interface {parent}: {reason}; hint: {hint}")]
     ParentUnfit {
-        /// The parent.
+        /// The parent interface name.
         parent: String,
-        /// The driver asked for.
+        /// The requested driver.
         driver: String,
-        /// Why.
+        /// The reason that the interface is unsuitable.
         reason: String,
-        /// What to do.
-        remedy: &'static str,
+        /// Advice for fixing the problem.
+        hint: &'static str,
     },
 }

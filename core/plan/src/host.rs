@@ -1,11 +1,11 @@
-//! What networks need in the host's namespace: provisioned parents, and the shim of `host_access`.
+//! Link plans for the host namespace: managed parent interfaces and host-access interfaces.
 
 use crate::object::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Route, Sysctl, SysctlFamily};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, MacvlanMode, Network, NetworkId, ProvisionedKind, ProvisionedLink};
 use std::net::IpAddr;
 
-/// A parent that Trunkline provisions.
+/// Plans a parent interface that Trunkline manages.
 pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
     let kind = match &record.kind {
         ProvisionedKind::Vlan { tag, .. } => LinkKind::Vlan(*tag),
@@ -20,7 +20,7 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
         tag: LinkTag(record.group),
         alias: record.alias.clone(),
     };
-    // A parent has no address of its own making; what an administrator puts on it stays.
+    // The plan is not exclusive, so addresses that an administrator adds to the parent are preserved.
     LinkPlan {
         link,
         master: None,
@@ -33,30 +33,32 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
     }
 }
 
-/// The name of a network's shim.
+/// Returns the name of a network's host-access interface.
 pub fn shim_name(network: &Network) -> String {
     format!("tl-{}", network.id.short())
 }
 
-/// The mark of a network's shim.
+/// Returns the tag of a network's host-access interface.
 pub fn shim_tag(network: &NetworkId) -> LinkTag {
     LinkTag::of(&network.as_str()[8..])
 }
 
-/// All marks that links in the host's namespace can have because of a network: its shim's and its provisioned parents'.
-/// They come from its identifier, which whoever made the network chose.
+/// Returns every tag that a network can use in the host namespace, for its host-access and parent interfaces.
+///
+/// Tags are derived from the network ID, so the network's creator controls them.
 pub fn host_marks(network: &NetworkId) -> Vec<LinkTag> {
     (8..network.as_str().len()).step_by(8).map(|start| LinkTag::of(&network.as_str()[start..])).collect()
 }
 
-/// The host's own macvlan on the parent, beside the endpoints: the kernel lets no packet pass between
-/// a lower link and the links above it (drivers/net/macvlan.c), but between those it does. It has an
-/// address of its own, and a host route to each address of `endpoints`; `arp_filter` keeps it from answering for the
-/// host's other addresses to anybody but the endpoints, whose requests alone are routed back by it.
-pub fn shim(network: &Network, own: &[IpAddr], endpoints: &[IpAddr]) -> Option<LinkPlan> {
+/// Plans the host-access interface: a macvlan with a host route to each address in `endpoints`.
+///
+/// The kernel blocks traffic between a parent and its macvlans but allows it between sibling macvlans
+/// (drivers/net/macvlan.c). With `arp_filter`, the interface answers ARP requests only from the endpoints, so it does
+/// not advertise the host's other addresses to the LAN.
+pub fn shim(network: &Network, local: &[IpAddr], endpoints: &[IpAddr]) -> Option<LinkPlan> {
     let name: LinkName = shim_name(network).parse().ok()?;
-    let addresses: Vec<IpNet> = own.iter().map(|a| IpNet::from(*a)).collect();
-    let source = |to: &IpAddr| own.iter().copied().find(|a| a.is_ipv6() == to.is_ipv6());
+    let addresses: Vec<IpNet> = local.iter().map(|a| IpNet::from(*a)).collect();
+    let source = |to: &IpAddr| local.iter().copied().find(|a| a.is_ipv6() == to.is_ipv6());
     let route = |to: &IpAddr| Route { destination: IpNet::from(*to), via: None, source: source(to), metric: None };
     let mut routes: Vec<Route> = endpoints.iter().map(route).collect();
     routes.sort();
@@ -65,11 +67,11 @@ pub fn shim(network: &Network, own: &[IpAddr], endpoints: &[IpAddr]) -> Option<L
             title: LinkTitle::Exact(name),
             kind: LinkKind::Macvlan(MacvlanMode::Bridge),
             lower: network.parent.clone(),
-            // The same when it is made anew: endpoints remember it. Its address is nobody else's on the LAN.
+            // Endpoints cache the MAC address. Deriving it from the IP address keeps it stable and unique on the LAN.
             mac: addresses.first().map(|address| match address.addr() {
-                IpAddr::V4(own) => MacAddr::from_ipv4(own),
-                IpAddr::V6(own) => {
-                    let [.., a, b, c, d] = own.octets();
+                IpAddr::V4(local) => MacAddr::from_ipv4(local),
+                IpAddr::V6(local) => {
+                    let [.., a, b, c, d] = local.octets();
                     MacAddr([0x06, 0x42, a, b, c, d])
                 }
             }),

@@ -1,8 +1,7 @@
-//! The drivers, as pure functions: what a network or an endpoint needs of the kernel, and the
-//! smallest list of changes that gets there from what the kernel shows.
+//! Network drivers as pure functions that compute the desired kernel state and the changes needed to reach it.
 //!
-//! `desired (plan) - observed (facts) = delta (ops)`. The engine applies the ops; `--dry-run`
-//! prints them as `ip` commands. Create, restart, repair and drift all go through here.
+//! [`delta()`] compares a [`LinkPlan`] with the observed state and returns a list of [`Op`]s. The engine applies them,
+//! and `--dry-run` prints them as `ip` commands. Creation, restart, repair and drift detection all use this path.
 
 #![forbid(unsafe_code)]
 
@@ -10,10 +9,10 @@ mod delta;
 pub mod egress;
 mod endpoint;
 mod error;
-mod facts;
 mod host;
 pub mod names;
 mod object;
+mod observed;
 pub mod overlay;
 pub mod parent;
 mod peer;
@@ -25,11 +24,11 @@ mod test_link;
 pub use delta::{delta, restore};
 pub use endpoint::{endpoint, gives_default_route, has_ranked_routes, routes};
 pub use error::Error;
-pub use facts::{Advertised, Hardware, LinkInfo, SeenKind, SeenLink, SeenPort, is_link_local};
 pub use host::{host_marks, provisioned, shim, shim_name, shim_tag};
 pub use object::{
     Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Neighbour, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };
+pub use observed::{Advertised, Hardware, LinkInfo, SeenKind, SeenLink, SeenPort, is_link_local};
 pub use peer::{PeerEntry, PeerKey, PeerOp, peer_delta};
 pub use peer_table::{Peer, PeerTable};
 pub use readdress::readdress;

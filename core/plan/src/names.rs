@@ -1,11 +1,11 @@
-//! Where endpoints reach the name server.
+//! Addresses, routes and interfaces through which endpoints reach the DNS server.
 //!
-//! In an overlay that is at its gateways, which every host has on its bridge. On a LAN it is a link-local address, on a
-//! link of ours in a namespace of its own, which is of the endpoints' kind: the kernel lets no packet pass between the
-//! parent and the links above it (drivers/net/macvlan.c, drivers/net/ipvlan), but between those it does. No address of
-//! the LAN's is needed, and every host has the same. On a network with IPv6 alone it is a unique local one, to which
-//! endpoints have a next hop of their host's own, because the name links of all hosts would answer for the address
-//! itself.
+//! In an overlay, the server listens on the gateway addresses of each host's bridge.
+//!
+//! On a LAN, it has a macvlan or ipvlan interface in a dedicated namespace, because endpoints can reach siblings but
+//! not their parent (drivers/net/macvlan.c, drivers/net/ipvlan). All hosts use the same link-local address, so no LAN
+//! address is consumed. IPv6-only networks use a unique local address instead. Every host would answer neighbor
+//! solicitations for it, so endpoints reach it through a host-specific next hop.
 
 use crate::endpoint::{default_route, ipv6_sysctls, metric};
 use crate::object::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Neighbour, Route, Sysctl, SysctlFamily};
@@ -13,20 +13,21 @@ use crate::overlay::bridge_tag;
 use model::{Driver, Endpoint, HostId, MacAddr, MacvlanMode, Network};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The name server's address on a LAN (RFC 3927).
+/// The DNS server's link-local address on a LAN (RFC 3927).
 const IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 
-/// Its address where a LAN's network has IPv6 alone (RFC 4193). A link-local one would need the link's name with it,
-/// which neither Docker's `--dns` nor every resolver takes.
+/// The DNS server's unique local address (RFC 4193) on an IPv6-only LAN.
+///
+/// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
 const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);
 
-/// The port of the name service (RFC 1035 section 4.2).
+/// The DNS port (RFC 1035 section 4.2).
 pub const PORT: u16 = 53;
 
-/// The name of its link there.
+/// The name of the DNS server's interface in its namespace.
 pub const LINK: &str = "names0";
 
-/// The addresses at which a network's endpoints ask for names; none: it has none of ours.
+/// Returns the DNS server addresses for a network's endpoints. The list is empty if DNS is disabled.
 pub fn servers(network: &Network) -> Vec<IpAddr> {
     match on_lan(network) {
         Some(address) => vec![address],
@@ -35,39 +36,41 @@ pub fn servers(network: &Network) -> Vec<IpAddr> {
     }
 }
 
-/// The name server's address on a LAN, for which it has a link of its own; none: this network needs no such link.
+/// Returns the address of the DNS interface on a LAN, or `None` if DNS is disabled or the network is an overlay.
 pub fn on_lan(network: &Network) -> Option<IpAddr> {
     let ipv4 = network.subnets.iter().any(|subnet| !subnet.is_ipv6());
     let address = if ipv4 { IPV4.into() } else { IPV6.into() };
     Some(address).filter(|_| network.settings.names && !network.settings.driver.is_overlay())
 }
 
-/// By which address the endpoints of a host reach [`IPV6`] on a network. No other name link on the LAN answers for it.
+/// Returns the next hop for reaching [`IPV6`], which is unique to this host and network.
 fn next_hop(network: &Network, host: &HostId) -> Ipv6Addr {
     let [a, b, c, d, ..] = IPV6.segments();
     let [host, network] = [LinkTag::of(host.as_str()), tag(network)].map(|tag| tag.0);
     Ipv6Addr::new(a, b, c, d, (host >> 16) as u16, host as u16, (network >> 16) as u16, network as u16)
 }
 
-/// An endpoint's route to the name server, which else would be looked for behind the gateway. Endpoints without an
-/// address of its family can't reach it.
+/// Returns the route that keeps an endpoint's DNS queries from being sent to the default gateway.
+///
+/// Returns `None` if there is no DNS interface or the endpoint has no address in the server's family.
 pub(crate) fn route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
     let server = on_lan(network)?;
     endpoint.ep_iface.addresses().find(|own| own.addr().is_ipv6() == server.is_ipv6())?;
-    // Routed links ask no neighbour.
+    // Routed links do not use neighbor discovery, so they need no next hop.
     let has_neighbours = server.is_ipv6() && !network.settings.driver.is_routed();
     let via = has_neighbours.then(|| next_hop(network, &endpoint.host).into());
     let route = Route { destination: server.into(), via, source: None, metric: None };
     Some(Route { metric: metric(&route, endpoint), ..route })
 }
 
-/// The mark of the name server's link.
+/// Returns the tag of the DNS interface.
 pub fn tag(network: &Network) -> LinkTag {
     bridge_tag(network)
 }
 
-/// The name server's link on a LAN, for these endpoints of this host. `parent_mac` is its parent's MAC address, which
-/// ipvlan links share.
+/// Plans the DNS interface for the local `endpoints`, or returns `None` if the network does not need one.
+///
+/// `parent_mac` is the parent interface's MAC address, which ipvlan interfaces share.
 pub fn link(
     network: &Network,
     host: &HostId,
@@ -80,11 +83,11 @@ pub fn link(
     let [a, b, c, d] = number.to_be_bytes();
     let (kind, mac) = match network.settings.driver {
         Driver::Ipvlan { mode, flag } => (LinkKind::Ipvlan(mode, flag), None),
-        // The same when it is made anew: endpoints remember it.
+        // Endpoints cache this MAC address, so it must not change when the interface is re-created.
         _ => (LinkKind::Macvlan(MacvlanMode::Bridge), Some(MacAddr([0x02, 0x55, a, b, c, d]))),
     };
-    let kept_in = if network.settings.internal || network.has_own_dummy() { "internal " } else { "" };
-    let bare = LinkPlan {
+    let scope = if network.settings.internal || network.has_own_dummy() { "internal " } else { "" };
+    let base = LinkPlan {
         link: Link {
             title: LinkTitle::Exact(LINK.parse().ok()?),
             kind,
@@ -92,7 +95,7 @@ pub fn link(
             mac,
             mtu: network.settings.mtu,
             tag,
-            alias: format!("trunkline name server of {kept_in}network {}", network.name),
+            alias: format!("trunkline name server of {scope}network {}", network.name),
         },
         master: None,
         neighbours: Vec::new(),
@@ -102,19 +105,20 @@ pub fn link(
         routes: Vec::new(),
         exclusive: true,
     };
-    // Routed links have no neighbours (IFF_NOARP).
+    // Routed links need no neighbor entries (`IFF_NOARP`).
     let shared_mac = parent_mac.filter(|_| mac.is_none() && !network.settings.driver.is_routed());
     Some(match server {
-        IpAddr::V4(_) => by_ipv4(bare, endpoints, shared_mac),
-        IpAddr::V6(_) => by_ipv6(bare, next_hop(network, host)),
+        IpAddr::V4(_) => with_ipv4(base, endpoints, shared_mac),
+        IpAddr::V6(_) => with_ipv6(base, next_hop(network, host)),
     })
 }
 
-/// The link speaks to these endpoints alone: it has a route to each, `arp_filter` keeps it from answering anybody to
-/// whom it has none, and as it knows their MAC addresses it never asks. So the name servers of several hosts on one LAN
-/// do not meet, though all have one address. To a shared MAC address the kernel sends what is for another ipvlan link
-/// there (drivers/net/ipvlan/ipvlan_core.c, `ipvlan_xmit_mode_l2`).
-fn by_ipv4(bare: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr>) -> LinkPlan {
+/// Restricts the DNS interface to local endpoints, so that all hosts on a LAN can use the same IPv4 address.
+///
+/// Host routes and `arp_filter` limit ARP replies to those endpoints, and permanent neighbor entries avoid ARP
+/// requests. With ipvlan, frames sent to `shared_mac` are delivered to sibling interfaces (`ipvlan_xmit_mode_l2` in
+/// drivers/net/ipvlan/ipvlan_core.c).
+fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr>) -> LinkPlan {
     let known = || {
         let all = endpoints.iter().filter_map(|e| Some((e.ep_iface.addr?.addr(), e.ep_iface.mac.or(shared_mac))));
         all.map(|(address, mac)| (IpAddr::from(address), mac))
@@ -128,18 +132,17 @@ fn by_ipv4(bare: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr>)
         neighbours: known().filter_map(|(address, mac)| Some(Neighbour { address, mac: mac? })).collect(),
         sysctls: vec![set(SysctlFamily::Ipv4, "arp_filter", "1"), set(SysctlFamily::Ipv6, "disable_ipv6", "1")],
         routes,
-        ..bare
+        ..base
     }
 }
 
-/// Endpoints are neighbours like any others: an endpoint may ask from an address that it has from the LAN's router, and
-/// that nobody here knows.
-fn by_ipv6(bare: LinkPlan, next_hop: Ipv6Addr) -> LinkPlan {
+/// Configures the DNS interface for IPv6. All destinations are on-link because clients may use unknown SLAAC addresses.
+fn with_ipv6(base: LinkPlan, next_hop: Ipv6Addr) -> LinkPlan {
     let to_all = Route { destination: default_route(true), via: None, source: None, metric: None };
     LinkPlan {
         sysctls: ipv6_sysctls(true, false),
-        addresses: [bare.addresses, vec![IpAddr::from(next_hop).into()]].concat(),
+        addresses: [base.addresses, vec![IpAddr::from(next_hop).into()]].concat(),
         routes: vec![to_all],
-        ..bare
+        ..base
     }
 }

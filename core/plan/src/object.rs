@@ -1,73 +1,76 @@
-//! The kernel objects that Trunkline makes. Everything hangs on a link: a [`LinkPlan`] is one link
-//! with its addresses, routes and settings, in one namespace.
+//! Desired kernel state. A [`LinkPlan`] describes one link with its addresses, routes and sysctls.
 
 use ipnet::IpNet;
 use model::{IpvlanFlag, IpvlanMode, LinkName, MacAddr, MacvlanMode, NamespaceId, VlanTag, Vni};
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::IpAddr, path::PathBuf};
 
-/// The mark of a link that is ours: its IFLA_GROUP. Derived from the identifier of the endpoint or
-/// network that owns the link, so that a link of ours is found again by what NEWLINK itself
-/// carries (it drops an ifalias silently), whatever its name. Never 0, the kernel's default group.
+/// The `IFLA_GROUP` value that identifies a managed link, even after it is renamed.
+///
+/// The tag is derived from the owning endpoint or network ID and is never 0, the default group. The group is used
+/// because `RTM_NEWLINK` sets it at creation, whereas an alias in the same request is silently ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LinkTag(pub u32);
 
 impl LinkTag {
-    /// The tag of the owner with this identifier (hexadecimal digits): its first 31 bits, so that
-    /// `ip link set group` can take the number back, with the lowest bit set.
+    /// Derives a tag from the first 31 bits of a hexadecimal ID, setting the lowest bit to make it nonzero.
+    ///
+    /// Tags are limited to 31 bits so that `ip link set group` accepts them.
     pub fn of(id: &str) -> Self {
         let head = id.get(..8).and_then(|text| u32::from_str_radix(text, 16).ok());
         Self(head.unwrap_or_default() >> 1 | 1)
     }
 }
 
-/// What a new link is to be called.
+/// The name or name pattern for a new link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkTitle {
-    /// This name.
+    /// An exact name.
     Exact(LinkName),
-    /// The prefix and the lowest free number in its namespace: the kernel's own `eth%d`. Kernels
-    /// before about 6.15 look an exact new name up in the *requester's* namespace too and answer
-    /// EEXIST beside a host's own eth0; a pattern is free of that, in one message.
+    /// A prefix to which the kernel appends the lowest free number, as in `eth%d`.
+    ///
+    /// Kernels before about 6.15 also look up an exact name in the caller's namespace, so creating `eth0` in a
+    /// container fails with `EEXIST` if the host has one. A pattern avoids this without a separate rename.
     Numbered(String),
 }
 
-/// A VXLAN device (RFC 7348), as IFLA_INFO_DATA has it. Its UDP socket stands in the namespace that the
-/// request comes from, the host's, wherever the device itself is made (drivers/net/vxlan, `vxlan->net`).
+/// The settings of a VXLAN device (RFC 7348), corresponding to `IFLA_INFO_DATA`.
+///
+/// The UDP socket stays in the caller's namespace (the host's), even if the device is created in another one. See
+/// `vxlan->net` in drivers/net/vxlan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vxlan {
-    /// IFLA_VXLAN_ID.
+    /// The VXLAN network identifier (`IFLA_VXLAN_ID`).
     pub vni: Vni,
-    /// The UDP port, here and at the peers.
+    /// The UDP port used by all hosts.
     pub port: u16,
-    /// The source address of what it sends: this host's vtep. Also fixes the family of its socket.
+    /// This host's VTEP address. It is the outer source address and determines the socket's address family.
     pub local: Option<IpAddr>,
-    /// Where frames to unknown addresses go: another vtep, or a multicast group (then the link's `lower` is the
-    /// device that joins it).
+    /// The VTEP or multicast group that receives frames for unknown destinations. A group is joined on [`Link::lower`].
     pub remote: Option<IpAddr>,
-    /// Whether it learns vteps from what it receives.
+    /// Whether the device learns remote VTEPs from received packets.
     pub learning: bool,
-    /// Whether it answers ARP and neighbour solicitations from its neighbour table, and says nothing abroad.
+    /// Whether the device answers ARP and neighbor solicitations from its neighbor table instead of forwarding them.
     pub proxy: bool,
-    /// Whether it tells of addresses that it does not know (l2miss, l3miss).
+    /// Whether the device sends netlink notifications for lookup misses (`l2miss` and `l3miss`).
     pub misses: bool,
 }
 
-/// The other end of a veth pair, made by the same request.
+/// The peer end of a veth pair, created by the same request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VethPeer {
-    /// The namespace that it is made in; none: the host's.
+    /// The peer's namespace, or `None` for the host namespace.
     pub place: Option<(PathBuf, NamespaceId)>,
-    /// What it is to be called there.
+    /// The peer's name.
     pub title: LinkTitle,
-    /// Our mark on it.
+    /// The tag that identifies the peer.
     pub tag: LinkTag,
 }
 
 impl LinkTitle {
-    /// The name, if it is given in full.
+    /// Returns the exact name, or `None` for a pattern.
     pub fn exact(&self) -> Option<&LinkName> {
         match self {
             Self::Exact(name) => Some(name),
@@ -76,28 +79,28 @@ impl LinkTitle {
     }
 }
 
-/// The kind of a link, with what NEWLINK must say about it.
+/// A link type with its type-specific `RTM_NEWLINK` attributes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkKind {
-    /// A macvlan on its lower link.
+    /// A macvlan interface.
     Macvlan(MacvlanMode),
-    /// An ipvlan on its lower link. The mode is always written: the kernel's own default is l3.
+    /// An ipvlan interface. The mode is always sent because the kernel defaults to L3.
     Ipvlan(IpvlanMode, IpvlanFlag),
-    /// A VLAN sub-interface of its lower link.
+    /// A VLAN subinterface.
     Vlan(VlanTag),
-    /// A dummy; no lower link.
+    /// A dummy interface.
     Dummy,
     /// A bridge without VLANs and without spanning tree.
     Bridge,
     /// A VXLAN device.
     Vxlan(Vxlan),
-    /// One end of a veth pair. A plan for an end that its peer's making brought about has none.
+    /// One end of a veth pair. Contains `None` if the pair is created by the other end's plan.
     Veth(Option<VethPeer>),
 }
 
 impl LinkKind {
-    /// IFLA_INFO_KIND.
+    /// Returns the `IFLA_INFO_KIND` string.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Macvlan(_) => "macvlan",
@@ -111,36 +114,37 @@ impl LinkKind {
     }
 }
 
-/// A link that must exist.
+/// The attributes used to create a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// Its name.
+    /// The name or name pattern.
     pub title: LinkTitle,
-    /// Its kind.
+    /// The link type.
     pub kind: LinkKind,
     /// The lower link's name, always in the host's namespace.
     pub lower: Option<LinkName>,
-    /// Its link-layer address; none: the kernel's choice.
+    /// The MAC address, or `None` to let the kernel choose.
     pub mac: Option<MacAddr>,
-    /// Its MTU in bytes; none: the lower link's.
+    /// The MTU in bytes, or `None` to inherit it from the lower link.
     pub mtu: Option<u32>,
-    /// Our mark on it.
+    /// The tag that identifies the link.
     pub tag: LinkTag,
-    /// The owner in words, written as ifalias, for people.
+    /// A human-readable description of the owner, set as the interface alias.
     pub alias: String,
 }
 
-/// A route of a namespace's main table through the plan's link.
+/// A route through a link, in the main routing table.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Route {
-    /// Where to; `0.0.0.0/0` and `::/0` are the default routes.
+    /// The destination prefix. `0.0.0.0/0` and `::/0` denote default routes.
     pub destination: IpNet,
-    /// The next hop; none: directly on the link.
+    /// The next hop, or `None` for an on-link route.
     pub via: Option<IpAddr>,
     /// The preferred source address.
     pub source: Option<IpAddr>,
-    /// Of several routes to one destination the one with the lowest metric is taken; none: the kernel's own,
-    /// which is 0 for IPv4 and 1024 for IPv6 (net/ipv6/route.c, IP6_RT_PRIO_USER).
+    /// The route metric. Lower values are preferred.
+    ///
+    /// `None` selects the kernel default: 0 for IPv4 and 1024 for IPv6 (`IP6_RT_PRIO_USER` in net/ipv6/route.c).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
 }
@@ -152,11 +156,11 @@ pub struct Sysctl {
     pub family: SysctlFamily,
     /// The last part of the path, e.g. `accept_ra`.
     pub key: String,
-    /// What must stand in it.
+    /// The sysctl value.
     pub value: String,
 }
 
-/// The half of `/proc/sys/net` that a setting belongs to.
+/// The address family directory of a sysctl under `/proc/sys/net`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SysctlFamily {
@@ -175,113 +179,117 @@ impl fmt::Display for SysctlFamily {
     }
 }
 
-/// How a link is a port of a bridge in its own namespace (net/bridge/br_netlink.c, IFLA_BRPORT_*).
+/// Bridge port settings (`IFLA_BRPORT_*` in net/bridge/br_netlink.c).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Port {
-    /// The bridge.
+    /// The bridge, which must be in the same namespace as the port.
     pub bridge: LinkName,
-    /// Whether no frame passes between it and the bridge's other isolated ports. The bridge itself is reached.
+    /// Whether traffic to and from other isolated ports is blocked. The bridge itself remains reachable.
     pub isolated: bool,
-    /// The one MAC address behind it: the bridge has a static entry for it, takes frames from it alone (from kernel
-    /// 5.18 on), and sends none there that are for another. None: any address may be behind it.
+    /// The only MAC address allowed on the port, or `None` to allow any.
+    ///
+    /// Setting it adds a static FDB entry, disables unicast flooding and, since Linux 5.18, locks the port.
     pub station: Option<MacAddr>,
-    /// The station's own addresses: the bridge knows them as permanent neighbours, and in an overlay no other port may
-    /// claim them.
+    /// The IP addresses of `station`, added to the bridge as permanent neighbors.
+    ///
+    /// In an overlay, other ports are prevented from claiming these addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Whether the bridge learns which addresses are behind it. Of no effect beside a station.
+    /// Whether MAC learning is enabled. Ignored if `station` is set.
     pub learning: bool,
 }
 
 impl Port {
-    /// A port as the kernel makes it: whatever is behind it is learnt.
+    /// Creates a port with the kernel's defaults: learning enabled and no restrictions.
     pub fn open(bridge: LinkName) -> Self {
         Self { bridge, isolated: false, station: None, addresses: Vec::new(), learning: true }
     }
 
-    /// What the bridge knows of the station.
+    /// Returns the permanent neighbor entries that the bridge needs for this port.
     pub fn neighbours(&self) -> impl Iterator<Item = Neighbour> {
         self.addresses.iter().filter_map(|address| Some(Neighbour { address: *address, mac: self.station? }))
     }
 
-    /// Whether the bridge is to learn addresses behind it.
+    /// Returns whether MAC learning should be enabled on the port.
     pub fn learns(&self) -> bool {
         self.learning && self.station.is_none()
     }
 }
 
-/// A permanent neighbour of a bridge: ARP and neighbour discovery can't change it. In an overlay it is also what a port
-/// may say there.
+/// A permanent neighbor entry, which ARP and neighbor discovery cannot override.
+///
+/// In an overlay, these entries also define which addresses a port may advertise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Neighbour {
-    /// Its address.
+    /// The IP address.
     pub address: IpAddr,
-    /// Its MAC address.
+    /// The MAC address.
     pub mac: MacAddr,
 }
 
-/// One link of ours and all that belongs on it.
+/// The complete desired state of a managed link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkPlan {
     /// The link.
     pub link: Link,
-    /// The bridge that it is a port of.
+    /// The bridge port settings, if the link is attached to a bridge.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master: Option<Port>,
-    /// Its permanent neighbours; for bridges and the name server's link only.
+    /// Permanent neighbor entries. Used only for bridges and the DNS interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub neighbours: Vec<Neighbour>,
-    /// Written before the link comes up: afterwards a router advertisement may have got in.
+    /// Sysctls, written before the link comes up so that it cannot accept an unwanted router advertisement.
     pub sysctls: Vec<Sysctl>,
-    /// Its addresses, each with the prefix length of its subnet.
+    /// IP addresses with their subnet prefix lengths.
     pub addresses: Vec<IpNet>,
-    /// Whether v6 addresses go through duplicate address detection.
+    /// Whether IPv6 duplicate address detection is enabled.
     pub dad: bool,
-    /// Its routes, besides those the kernel derives from the addresses.
+    /// Routes, excluding the connected routes that the kernel adds automatically.
     pub routes: Vec<Route>,
-    /// Whether addresses and routes not listed here are removed. True for links in the host's
-    /// namespace; a sandbox's owner may add what it likes.
+    /// Whether to remove addresses and routes that are not in the plan. False for links that users may customize.
     pub exclusive: bool,
 }
 
-/// One change of a link's state. All of a list concern one link: the one that the list's `AddLink`
-/// makes, or the one that carries the plan's tag already.
+/// A single change to a link.
+///
+/// All operations in a list apply to one link: either the one created by `AddLink` or the one with the plan's tag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Op {
-    /// Make the link, in place in its namespace, down. Fails if the name is taken.
+    /// Creates the link in its target namespace and leaves it down. Fails if the name is in use.
     AddLink(Link),
-    /// Write a setting.
+    /// Writes a sysctl.
     SetSysctl(Sysctl),
-    /// Change the MTU.
+    /// Sets the MTU, in bytes.
     SetMtu(u32),
-    /// Make it a port of a bridge in its own namespace, with these properties.
+    /// Attaches the link to a bridge and configures the port.
     SetPort(Port),
-    /// Add a permanent neighbour, in the place of whatever is known of its address.
+    /// Adds or replaces a permanent neighbor entry.
     PutNeighbour(Neighbour),
-    /// Remove a neighbour.
+    /// Removes a neighbor entry.
     DelNeighbour(Neighbour),
-    /// Write the ifalias alone: Docker brings the link up when it has moved it.
+    /// Sets the alias without bringing the link up. Docker brings it up after moving it into the container.
     SetAlias(String),
-    /// Write the ifalias and bring the link up.
+    /// Sets the alias and brings the link up.
     SetUp {
-        /// The ifalias.
+        /// The interface alias.
         alias: String,
     },
-    /// Add an address.
+    /// Adds an address.
     AddAddress {
         /// The address with its subnet's prefix length.
         address: IpNet,
-        /// v6: whether the kernel is to look for a duplicate first (RFC 4862 section 5.4); otherwise
-        /// IFA_F_NODAD, for the address plan knows and the address can be used at once.
+        /// Whether to run IPv6 duplicate address detection (RFC 4862 section 5.4).
+        ///
+        /// If false, `IFA_F_NODAD` makes the address usable immediately, relying on IPAM for uniqueness.
         dad: bool,
     },
-    /// Remove an address.
+    /// Removes an address.
     DelAddress(IpNet),
-    /// Add a route.
+    /// Adds a route.
     AddRoute(Route),
-    /// Remove a route.
+    /// Removes a route.
     DelRoute(Route),
-    /// Remove the link and all that hangs on it.
+    /// Deletes the link along with its addresses and routes.
     DelLink,
 }

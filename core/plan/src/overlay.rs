@@ -1,8 +1,10 @@
-//! What an overlay needs: on each host that has an endpoint of it a namespace with br0, vxlan0 and a port for each
-//! endpoint; besides, on each host one bridge for the way out.
+//! Link plans for overlay networks and their egress.
 //!
-//! One segment carries all subnets of a network. br0 has the gateway's address of each on every host, with the same
-//! MAC address, so that an endpoint that moves finds its gateway where it was.
+//! Each host with an endpoint on an overlay has a namespace containing `br0`, `vxlan0` and one bridge port per local
+//! endpoint. All overlays on a host share one egress bridge.
+//!
+//! One L2 segment carries all subnets of a network. `br0` has the same gateway IP and MAC addresses on every host, so
+//! an endpoint's gateway does not change when it moves.
 
 use crate::endpoint::{default_route, ipv6_sysctls, metric};
 use crate::object::{
@@ -13,30 +15,29 @@ use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
-/// What VXLAN puts before a packet, in bytes: the inner Ethernet header (14), its own (8), UDP (8) and IP (RFC 7348
-/// section 5).
+/// Returns the VXLAN overhead in bytes: inner Ethernet (14), VXLAN (8), UDP (8) and outer IP (RFC 7348 section 5).
 pub fn overhead(ipv6_underlay: bool) -> u32 {
     14 + 8 + 8 + if ipv6_underlay { 40 } else { 20 }
 }
 
-/// The file name of an overlay's namespace, below the run directory.
+/// Returns the file name of an overlay's namespace in the run directory.
 pub fn namespace_name(network: &Network) -> &str {
     network.id.short()
 }
 
-/// A place of the overlay's: the path of its namespace, and its identity.
+/// The path and identity of an overlay's network namespace.
 pub type Seat = (PathBuf, NamespaceId);
 
 fn name(text: &str) -> Option<LinkName> {
     text.parse().ok()
 }
 
-/// The mark of an overlay's bridge.
+/// Returns the tag of an overlay's bridge.
 pub fn bridge_tag(network: &Network) -> LinkTag {
     LinkTag::of(network.id.as_str())
 }
 
-/// The mark of an overlay's VXLAN device.
+/// Returns the tag of an overlay's VXLAN device.
 pub fn vxlan_tag(network: &Network) -> LinkTag {
     LinkTag::of(&network.id.as_str()[8..])
 }
@@ -46,9 +47,15 @@ pub const VXLAN: &str = "vxlan0";
 
 const BRIDGE: &str = "br0";
 
-/// The bridge and the VXLAN device of an overlay, in this order. `vtep` is this host's address on the underlay, `mtu`
-/// that of the overlay's links, `here` its endpoints on this host.
-pub fn segment(network: &Network, vtep: Option<IpAddr>, mtu: u32, here: &[&Endpoint]) -> Option<[LinkPlan; 2]> {
+/// Plans an overlay's bridge and VXLAN device, in that order. Returns `None` if `network` is not an overlay.
+///
+/// `vtep` is this host's underlay address, and `mtu` is the overlay MTU in bytes.
+pub fn segment(
+    network: &Network,
+    vtep: Option<IpAddr>,
+    mtu: u32,
+    local_endpoints: &[&Endpoint],
+) -> Option<[LinkPlan; 2]> {
     let Driver::Overlay { peers, port, resolution } = network.settings.driver else { return None };
     let stored = resolution == Resolution::Store;
     let gateways = network.subnets.iter().filter(|_| stored);
@@ -67,7 +74,7 @@ pub fn segment(network: &Network, vtep: Option<IpAddr>, mtu: u32, here: &[&Endpo
     let bridge = LinkPlan {
         link: Link { mac: Some(bridge_mac(network)), ..link(BRIDGE, LinkKind::Bridge, bridge_tag(network))? },
         master: None,
-        neighbours: here.iter().flat_map(|endpoint| neighbours(endpoint)).collect(),
+        neighbours: local_endpoints.iter().flat_map(|endpoint| neighbours(endpoint)).collect(),
         sysctls: bridge_sysctls(network),
         addresses: gateways.collect(),
         dad: false,
@@ -90,10 +97,10 @@ pub fn segment(network: &Network, vtep: Option<IpAddr>, mtu: u32, here: &[&Endpo
     device.lower = network.parent.clone();
     let vxlan = LinkPlan {
         link: device,
-        // What the bridge does not know goes there, and only there: the device knows all remote endpoints.
+        // Store-backed overlays need no learning because unknown unicast frames are flooded only to this port.
         master: Some(Port { learning: !stored, ..Port::open(name(BRIDGE)?) }),
         neighbours: Vec::new(),
-        // It has no address of its own, and IPv6 is off in the namespace but for br0.
+        // The VXLAN device needs no sysctls: it has no addresses, and only br0 has IPv6 enabled.
         sysctls: Vec::new(),
         addresses: Vec::new(),
         dad: false,
@@ -103,9 +110,10 @@ pub fn segment(network: &Network, vtep: Option<IpAddr>, mtu: u32, here: &[&Endpo
     Some([bridge, vxlan])
 }
 
-/// The bridge's MAC address: the gateway's, the same on every host. It always has one of its own: a bridge without
-/// takes its ports' lowest, and whenever that changes the kernel forgets the bridge's neighbours, the permanent ones
-/// too (net/core/neighbour.c, `neigh_changeaddr`).
+/// Returns the bridge's MAC address, which is the same on every host.
+///
+/// Without an explicit address, a bridge uses the lowest address among its ports. Each change would flush all neighbor
+/// entries, including permanent ones (`neigh_changeaddr` in net/core/neighbour.c).
 fn bridge_mac(network: &Network) -> MacAddr {
     let gateway = network.subnets.iter().find_map(|s| match s.gateway? {
         IpAddr::V4(gateway) => Some(MacAddr::from_ipv4(gateway)),
@@ -122,11 +130,11 @@ fn bridge_sysctls(network: &Network) -> Vec<Sysctl> {
     all
 }
 
-/// An endpoint's link: one end of a pair whose other end is made in the overlay's namespace.
-pub fn endpoint(network: &Network, endpoint: &Endpoint, seat: Option<&Seat>, mtu: u32) -> LinkPlan {
+/// Plans the container end of an endpoint's veth pair. The peer is created in the overlay's namespace.
+pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&Seat>, mtu: u32) -> LinkPlan {
     let mut plan = crate::endpoint(network, endpoint);
-    plan.link.kind = LinkKind::Veth(seat.map(|seat| VethPeer {
-        place: Some(seat.clone()),
+    plan.link.kind = LinkKind::Veth(netns.map(|netns| VethPeer {
+        place: Some(netns.clone()),
         title: LinkTitle::Numbered("veth".into()),
         tag: plan.link.tag,
     }));
@@ -134,7 +142,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint, seat: Option<&Seat>, mtu
     plan
 }
 
-/// The other end of an endpoint's link, a port of the overlay's bridge.
+/// Plans the bridge end of an endpoint's veth pair.
 pub fn port(network: &Network, endpoint: &Endpoint, mtu: u32) -> Option<LinkPlan> {
     let tag = LinkTag::of(endpoint.id.as_str());
     let (station, addresses) = (endpoint.ep_iface.mac, neighbours(endpoint).map(|n| n.address).collect());
@@ -143,15 +151,16 @@ pub fn port(network: &Network, endpoint: &Endpoint, mtu: u32) -> Option<LinkPlan
     Some(port_plan(tag, port, Some(mtu), alias))
 }
 
-/// An endpoint's addresses as its overlay's bridge knows them, with the one that every IPv6 link makes for itself
-/// (RFC 4291 section 2.5.1, appendix A).
+/// Returns the overlay bridge's neighbor entries for an endpoint.
+///
+/// For IPv6, this includes the EUI-64 link-local address (RFC 4291 section 2.5.1 and appendix A).
 pub fn neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
     let mac = endpoint.ep_iface.mac;
-    let own = endpoint.ep_iface.addresses().map(|address| address.addr());
+    let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
     let local = mac.filter(|_| endpoint.ep_iface.addrv6.is_some()).map(|MacAddr([a, b, c, d, e, f])| {
         IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
     });
-    own.chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
+    assigned.chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
 }
 
 fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
@@ -175,15 +184,16 @@ fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkP
     }
 }
 
-/// The bridge by which endpoints of overlays leave their host, as docker_gwbridge.
+/// The name of the egress bridge, the equivalent of `docker_gwbridge`.
 pub const GATEWAY_BRIDGE: &str = "trunkline-gw";
 
-/// The mark of the gateway bridge.
+/// The tag of the egress bridge.
 pub const GATEWAY_TAG: LinkTag = LinkTag(0x7472_6775);
 
-/// The gateway bridge in the host's namespace, with its own address in each prefix, and the endpoints that leave by it:
-/// which MAC address has which of their addresses is known, and nobody is asked or believed.
-/// `publishes`: ports lead to them, also those of the host's own loopback addresses.
+/// Plans the egress bridge in the host namespace, with one address in each prefix.
+///
+/// Permanent neighbor entries keep the host from trusting ARP or NDP from containers. Set `publishes` if any ports are
+/// published, so that they are also reachable through the host's loopback addresses.
 pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes: bool) -> Option<LinkPlan> {
     let addresses: Vec<IpNet> = prefixes.iter().filter_map(gateway_address).collect();
     Some(LinkPlan {
@@ -191,7 +201,7 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
             title: LinkTitle::Exact(name(GATEWAY_BRIDGE)?),
             kind: LinkKind::Bridge,
             lower: None,
-            // The same when it is made anew: endpoints remember it.
+            // Endpoints cache this MAC address, so it must not change when the bridge is re-created.
             mac: derived_mac(&addresses),
             mtu: None,
             tag: GATEWAY_TAG,
@@ -207,10 +217,10 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
     })
 }
 
-/// Nothing that comes from an endpoint changes the host's own routes: neither router advertisements nor redirects.
+/// Returns sysctls that stop containers from changing host routes through router advertisements or redirects.
 ///
-/// Without `route_localnet` the kernel sends nothing from 127.0.0.1 over a link, and takes no answer to it
-/// (net/ipv4/route.c, `__mkroute_output`, `ip_route_input_slow`).
+/// Published ports also need `route_localnet`, without which the kernel does not route 127.0.0.1 over the bridge
+/// (`__mkroute_output` and `ip_route_input_slow` in net/ipv4/route.c).
 fn gateway_sysctls(ipv6: bool, publishes: bool) -> Vec<Sysctl> {
     let no_redirects = |family| Sysctl { family, key: "accept_redirects".into(), value: "0".into() };
     let localnet = if publishes { "1" } else { "0" };
@@ -221,7 +231,7 @@ fn gateway_sysctls(ipv6: bool, publishes: bool) -> Vec<Sysctl> {
     all
 }
 
-/// The MAC address that belongs to a link's first IPv4 address.
+/// Derives a MAC address from the first IPv4 address, if there is one.
 fn derived_mac(addresses: &[IpNet]) -> Option<MacAddr> {
     addresses.iter().find_map(|address| match address.addr() {
         IpAddr::V4(address) => Some(MacAddr::from_ipv4(address)),
@@ -229,57 +239,58 @@ fn derived_mac(addresses: &[IpNet]) -> Option<MacAddr> {
     })
 }
 
-/// The IPv6 address on the gateway bridge that goes with an IPv4 address there: it ends in it, as does the MAC address.
-/// By that the host's rules know who may send from it.
-pub fn gateway_ipv6(prefix: &Ipv6Net, beside: Ipv4Addr) -> Ipv6Addr {
-    (prefix.network().to_bits() | u128::from(beside.to_bits())).into()
+/// Derives an endpoint's egress IPv6 address by embedding its egress IPv4 address in `prefix`.
+///
+/// The MAC address ends in the same four bytes, which lets the firewall detect spoofed source addresses.
+pub fn gateway_ipv6(prefix: &Ipv6Net, ipv4: Ipv4Addr) -> Ipv6Addr {
+    (prefix.network().to_bits() | u128::from(ipv4.to_bits())).into()
 }
 
-/// An endpoint's addresses on the gateway bridge as the bridge knows them.
+/// Returns the egress bridge's neighbor entries for an endpoint.
 pub fn gateway_neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
     let mac = derived_mac(&endpoint.way_out);
     endpoint.way_out.iter().filter_map(move |address| Some(Neighbour { address: address.addr(), mac: mac? }))
 }
 
-/// The host's routes to an endpoint's addresses in its overlay, by its second link.
+/// Returns host routes to an endpoint's overlay addresses through its egress interface.
 pub fn gateway_routes(endpoint: &Endpoint) -> impl Iterator<Item = Route> {
     endpoint.ep_iface.addresses().filter_map(|address| {
-        let via = endpoint.way_out.iter().find(|own| own.addr().is_ipv6() == address.addr().is_ipv6())?;
+        let via = endpoint.way_out.iter().find(|assigned| assigned.addr().is_ipv6() == address.addr().is_ipv6())?;
         Some(Route { destination: IpNet::from(address.addr()), via: Some(via.addr()), source: None, metric: None })
     })
 }
 
-/// The gateway bridge's own address in a prefix: the first.
+/// Returns the egress bridge's address in `prefix`, which is the first host address.
 pub fn gateway_address(prefix: &IpNet) -> Option<IpNet> {
     let first = prefix.hosts().find(|a| *a != prefix.addr())?;
     IpNet::new(first, prefix.prefix_len()).ok()
 }
 
-/// Whether endpoints of this network get a second link, by which they leave the host.
+/// Returns whether endpoints of `network` get an egress interface.
 pub fn has_way_out(network: &Network) -> bool {
     let own_gateway = || network.subnets.iter().any(|s| s.gateway.is_some());
     let overlay = network.settings.driver.is_overlay();
     overlay && !network.settings.internal && (network.settings.driver.has_stored_peers() || !own_gateway())
 }
 
-/// The mark of an endpoint's second link.
+/// Returns the tag of an endpoint's egress interface.
 pub fn way_out_tag(endpoint: &Endpoint) -> LinkTag {
     LinkTag::of(&endpoint.id.as_str()[8..])
 }
 
-/// An endpoint's second link, with these addresses on the gateway bridge, and its default routes.
+/// Plans an endpoint's egress interface, with default routes through the egress bridge.
 pub fn way_out(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> LinkPlan {
     let tag = way_out_tag(endpoint);
-    let route = |own: &IpNet| {
+    let route = |assigned: &IpNet| {
         let route = Route {
-            destination: default_route(own.addr().is_ipv6()),
-            via: Some(gateway_address(&own.trunc())?.addr()),
+            destination: default_route(assigned.addr().is_ipv6()),
+            via: Some(gateway_address(&assigned.trunc())?.addr()),
             source: None,
             metric: None,
         };
         Some(Route { metric: metric(&route, endpoint), ..route })
     };
-    // Who names the first link names those of other networks, too, and may make them later.
+    // A caller that chooses interface names may request `eth1` later, so avoid the `eth` prefix in that case.
     let name = if endpoint.ifname.is_some() { "gw" } else { "eth" };
     LinkPlan {
         link: Link {
@@ -301,13 +312,13 @@ pub fn way_out(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> L
     }
 }
 
-/// The other end of an endpoint's second link, a port of the gateway bridge.
+/// Plans the bridge end of an endpoint's egress veth pair.
 pub fn way_out_port(endpoint: &Endpoint) -> Option<LinkPlan> {
     let alias = format!("trunkline way out of endpoint {}", endpoint.id.short());
     let (station, addresses) = (derived_mac(&endpoint.way_out), endpoint.way_out.iter().map(IpNet::addr).collect());
     let port = Port { isolated: true, station, addresses, ..Port::open(name(GATEWAY_BRIDGE)?) };
     let mut plan = port_plan(way_out_tag(endpoint), port, None, alias);
-    // In the host's namespace IPv6 may be on.
+    // Disable IPv6 explicitly because the host namespace may enable it by default.
     plan.sysctls = ipv6_sysctls(false, false);
     Some(plan)
 }

@@ -1,38 +1,39 @@
-//! Parents: finding the one that is asked for, deciding what must be made, and refusing what the
-//! kernel would refuse, or worse, accept.
+//! Resolves parent interfaces, plans missing ones and rejects incompatible configurations.
 
 use crate::error::Error;
-use crate::facts::{Hardware, LinkInfo, SeenKind};
+use crate::observed::{Hardware, LinkInfo, SeenKind};
 use model::{
     Driver, DriverKind, LinkName, MacvlanMode, Network, NetworkId, Parent, ProvisionedKind, ProvisionedLink, VlanStep,
 };
 use std::collections::BTreeMap;
 
-/// What the host shows of a parent and its surroundings.
+/// Read access to the host's interfaces.
 pub trait HostLinks {
-    /// A link of the host by name.
+    /// Returns the interface with the given name, if it exists.
     fn link(&self, name: &LinkName) -> Option<LinkInfo>;
 }
 
-/// The parent of a network to be.
+/// The resolved parent interface for a new network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParentChoice {
-    /// Its name; an overlay needs none.
+    /// The interface name, or `None` for an overlay without a parent.
     pub name: Option<LinkName>,
-    /// The links to provision for it, the lowest first; none if it is there already.
+    /// The interfaces to create, in dependency order. Empty if the parent already exists.
     pub make: Vec<ProvisionedLink>,
 }
 
-/// Finds the parent that `asked` means, for the network `id`. A link that exists is verified and used;
-/// otherwise its making is planned.
+/// Resolves the parent for network `id`, verifying an existing interface or planning a new one.
+///
+/// # Errors
+/// Fails if the underlying interface is missing or an existing interface does not match the request.
 pub fn choose(
-    asked: &Parent,
+    requested: &Parent,
     driver: DriverKind,
     id: &NetworkId,
     host: &dyn HostLinks,
     provisioned: &BTreeMap<LinkName, ProvisionedLink>,
 ) -> Result<ParentChoice, Error> {
-    match asked {
+    match requested {
         Parent::None => {
             let Some(name) = Network::dummy_name(driver, id) else {
                 return Ok(ParentChoice { name: None, make: Vec::new() });
@@ -41,59 +42,60 @@ pub fn choose(
             let make = vec![record(name.clone(), ProvisionedKind::Dummy, id, 0)];
             Ok(ParentChoice { name: Some(name), make })
         }
-        Parent::Named { name, steps } => named(name, &on_real_links(steps, host), id, host, provisioned),
-        Parent::Vlan(step) => steps(&on_real_links(std::slice::from_ref(step), host), true, id, host, provisioned),
+        Parent::Named { name, steps } => choose_by_name(name, &with_primary_names(steps, host), id, host, provisioned),
+        Parent::Vlan(step) => steps(&with_primary_names(std::slice::from_ref(step), host), true, id, host, provisioned),
     }
 }
 
-/// The name that a link goes by. Who asks may have named it by another (`ip link property add … altname`), as udev
-/// gives network cards; networks on one link must be known to be on one.
-fn real_name(link: &LinkInfo, asked: &LinkName) -> LinkName {
-    link.name.parse().unwrap_or_else(|_| asked.clone())
+/// Returns a link's primary name, so that networks that refer to it by different altnames are known to share it.
+fn primary_name(link: &LinkInfo, requested: &LinkName) -> LinkName {
+    link.name.parse().unwrap_or_else(|_| requested.clone())
 }
 
-/// The steps with the links below them by the names that these go by.
-fn on_real_links(wanted: &[VlanStep], host: &dyn HostLinks) -> Vec<VlanStep> {
-    let real = |asked: &LinkName| host.link(asked).map_or_else(|| asked.clone(), |link| real_name(&link, asked));
-    wanted.iter().map(|step| VlanStep { lower: real(&step.lower), ..step.clone() }).collect()
+/// Replaces each step's lower link name with its primary name.
+fn with_primary_names(expected: &[VlanStep], host: &dyn HostLinks) -> Vec<VlanStep> {
+    let real = |requested: &LinkName| {
+        host.link(requested).map_or_else(|| requested.clone(), |link| primary_name(&link, requested))
+    };
+    expected.iter().map(|step| VlanStep { lower: real(&step.lower), ..step.clone() }).collect()
 }
 
-fn named(
+fn choose_by_name(
     name: &LinkName,
-    wanted: &[VlanStep],
+    expected: &[VlanStep],
     id: &NetworkId,
     host: &dyn HostLinks,
     provisioned: &BTreeMap<LinkName, ProvisionedLink>,
 ) -> Result<ParentChoice, Error> {
     if let Some(record) = provisioned.get(name) {
-        // Made by us for another network: shared, also while it is away.
-        if let Some(step) = wanted.last() {
+        // Reuse a parent that was created for another network, even if the interface is currently missing.
+        if let Some(step) = expected.last() {
             verify_record(step, record)?;
         }
         return Ok(ParentChoice { name: Some(name.clone()), make: Vec::new() });
     }
-    if wanted.is_empty() {
+    if expected.is_empty() {
         return match host.link(name) {
-            Some(link) => Ok(ParentChoice { name: Some(real_name(&link, name)), make: Vec::new() }),
+            Some(link) => Ok(ParentChoice { name: Some(primary_name(&link, name)), make: Vec::new() }),
             None => Err(Error::ParentMissing { name: name.clone() }),
         };
     }
-    steps(wanted, false, id, host, provisioned)
+    steps(expected, false, id, host, provisioned)
 }
 
-/// Walks the steps from the top: the first link that exists is the base, the rest is to be made.
-/// `strict`: the options describe the link in full, so it must be just so; a mere name such as
-/// `foo.19` may be anything as long as there is no `foo` that it pretends to lie on.
+/// Plans the missing interfaces of a VLAN stack, walking down from the top until one exists.
+///
+/// With `strict`, an existing interface must match exactly. Otherwise, `foo.19` is verified only if `foo` exists.
 fn steps(
-    wanted: &[VlanStep],
+    expected: &[VlanStep],
     strict: bool,
     id: &NetworkId,
     host: &dyn HostLinks,
     provisioned: &BTreeMap<LinkName, ProvisionedLink>,
 ) -> Result<ParentChoice, Error> {
-    let Some(top) = wanted.last() else { return Err(Error::NoParent) };
+    let Some(top) = expected.last() else { return Err(Error::NoParent) };
     let (mut name, mut make) = (top.name.clone(), Vec::new());
-    for (depth, step) in wanted.iter().enumerate().rev() {
+    for (depth, step) in expected.iter().enumerate().rev() {
         let known = provisioned.get(&step.name);
         if let Some(record) = known {
             verify_record(step, record)?;
@@ -102,7 +104,7 @@ fn steps(
         if let Some(link) = host.link(&step.name) {
             verify(step, &link, strict, host)?;
             if make.is_empty() {
-                name = real_name(&link, &step.name);
+                name = primary_name(&link, &step.name);
             }
             break;
         }
@@ -123,7 +125,7 @@ fn verify(step: &VlanStep, link: &LinkInfo, strict: bool, host: &dyn HostLinks) 
     }
     let mismatch = |found: String| Error::ParentMismatch {
         name: step.name.clone(),
-        wanted: format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower),
+        expected: format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower),
         found,
     };
     let SeenKind::Vlan(tag) = &link.kind else { return Err(mismatch("not a VLAN subinterface".into())) };
@@ -137,36 +139,39 @@ fn verify(step: &VlanStep, link: &LinkInfo, strict: bool, host: &dyn HostLinks) 
 }
 
 fn verify_record(step: &VlanStep, record: &ProvisionedLink) -> Result<(), Error> {
-    let wanted = ProvisionedKind::Vlan { lower: step.lower.clone(), tag: step.tag };
-    if record.kind == wanted {
+    let expected = ProvisionedKind::Vlan { lower: step.lower.clone(), tag: step.tag };
+    if record.kind == expected {
         return Ok(());
     }
     let found = match &record.kind {
         ProvisionedKind::Vlan { lower, tag } => format!("VLAN {} ({}) on {lower}", tag.id, tag.protocol),
         ProvisionedKind::Dummy => "a dummy interface".into(),
     };
-    let wanted = format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower);
-    Err(Error::ParentMismatch { name: step.name.clone(), wanted, found })
+    let expected = format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower);
+    Err(Error::ParentMismatch { name: step.name.clone(), expected, found })
 }
 
 fn record(name: LinkName, kind: ProvisionedKind, id: &NetworkId, depth: usize) -> ProvisionedLink {
-    // 31 bits of the identifier from a place that neither the endpoints' tags nor the shim's use.
+    // Use a part of the ID that the endpoint and host-access tags do not use.
     let start = 16 + 8 * depth;
     let group = crate::LinkTag::of(&id.as_str()[start..]).0;
     let alias = format!("trunkline parent {name}");
     ProvisionedLink { name, kind, group, alias }
 }
 
-/// A network that stands on a parent already.
+/// A network that already uses a parent interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenant {
-    /// Its name.
+    /// The network name.
     pub network: String,
-    /// Its driver.
+    /// The network's driver.
     pub driver: Driver,
 }
 
-/// Whether a network with `driver` may join `tenants` on one parent.
+/// Checks that a network with `driver` can share `parent` with the existing networks.
+///
+/// # Errors
+/// Returns [`Error::ParentTaken`] if the drivers or modes are incompatible.
 pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<(), Error> {
     for tenant in tenants {
         let reason = match (driver, tenant.driver) {
@@ -184,7 +189,7 @@ pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<()
                 "all ipvlan networks on a parent must use the same flag"
             }
             (Driver::Ipvlan { .. }, Driver::Ipvlan { .. }) => continue,
-            // An overlay only sends and receives by it.
+            // An overlay uses the parent only for IP transport, so it never conflicts.
             (Driver::Overlay { .. }, _) | (_, Driver::Overlay { .. }) => continue,
             _ => "macvlan and ipvlan cannot share a parent",
         };
@@ -198,43 +203,45 @@ pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<()
     Ok(())
 }
 
-/// Whether `parent`, as the host shows it, can carry `driver`. `uppers` are the host's other links on it
-/// and `master` is the kind of the link it is a port of, if it is one.
+/// Checks that `parent` supports `driver`, given the links stacked on it (`uppers`) and its bridge or bond (`master`).
+///
+/// # Errors
+/// Returns [`Error::ParentUnfit`] if the interface has the wrong type or a conflicting use.
 pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Option<&LinkInfo>) -> Result<(), Error> {
-    let refuse = |reason, remedy| Err(unfit(&parent.name, driver, reason, remedy));
+    let reject = |reason, hint| Err(unfit(&parent.name, driver, reason, hint));
     if parent.kind == SeenKind::Loopback {
-        return refuse("it is the loopback interface".into(), "use an Ethernet interface, such as eth0");
+        return reject("it is the loopback interface".into(), "use an Ethernet interface, such as eth0");
     }
     if driver.is_overlay() {
         return Ok(());
     }
-    // macvlan, ipvlan, bridge, bond and team all need the one rx_handler of a link (net/core/dev.c).
+    // A link has only one `rx_handler` (net/core/dev.c), and macvlan, ipvlan, bridge, bond and team each need it.
     if let Some(master) = master {
-        return refuse(
+        return reject(
             format!("it is a port of {}", master.name),
             "use that bridge or bond as the parent, or choose a different interface",
         );
     }
     match (driver, &parent.kind) {
         (Driver::Macvlan { .. }, SeenKind::Macvlan(_)) | (Driver::Ipvlan { .. }, SeenKind::Ipvlan(..)) => {
-            return refuse(
+            return reject(
                 format!("it is itself an interface of type {}", driver.kind()),
                 "use its underlying interface as the parent",
             );
         }
         _ => {}
     }
-    let mine = |upper: &&LinkInfo| upper.lower == Some(parent.index) && !upper.lower_elsewhere;
-    for upper in uppers.iter().filter(mine) {
-        let clash = match (driver, &upper.kind) {
+    let on_parent = |upper: &&LinkInfo| upper.lower == Some(parent.index) && !upper.lower_elsewhere;
+    for upper in uppers.iter().filter(on_parent) {
+        let conflicts = match (driver, &upper.kind) {
             (Driver::Macvlan { mode: MacvlanMode::Passthru }, SeenKind::Macvlan(_)) => true,
             (Driver::Macvlan { .. }, SeenKind::Macvlan(mode)) => *mode == MacvlanMode::Passthru,
             (Driver::Macvlan { .. }, SeenKind::Ipvlan(..)) | (Driver::Ipvlan { .. }, SeenKind::Macvlan(_)) => true,
             (Driver::Ipvlan { mode, flag }, SeenKind::Ipvlan(m, f)) => mode != *m || flag != *f,
             _ => false,
         };
-        if clash {
-            return refuse(
+        if conflicts {
+            return reject(
                 format!("it is in use by {}, which has an incompatible driver or mode", upper.name),
                 "remove that interface, or use the same driver and mode",
             );
@@ -243,14 +250,14 @@ pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Opt
     Ok(())
 }
 
-fn unfit(parent: &str, driver: Driver, reason: String, remedy: &'static str) -> Error {
-    Error::ParentUnfit { parent: parent.to_owned(), driver: driver.to_string(), reason, remedy }
+fn unfit(parent: &str, driver: Driver, reason: String, hint: &'static str) -> Error {
+    Error::ParentUnfit { parent: parent.to_owned(), driver: driver.to_string(), reason, hint }
 }
 
-/// What a parent lies on in the end, if it is a VLAN; else itself. `links` are the host's.
+/// Returns the interface at the bottom of a VLAN stack, or `parent` itself if it is not a VLAN.
 pub fn card<'a>(parent: &'a LinkInfo, links: &'a [LinkInfo]) -> &'a LinkInfo {
     let mut card = parent;
-    // As often as there are links: a ring of them would be the kernel's fault.
+    // Bound the loop in case the kernel reports a cycle.
     for _ in links {
         let lower = card.lower.filter(|_| matches!(card.kind, SeenKind::Vlan(_)) && !card.lower_elsewhere);
         match links.iter().find(|link| Some(link.index) == lower) {
@@ -261,13 +268,15 @@ pub fn card<'a>(parent: &'a LinkInfo, links: &'a [LinkInfo]) -> &'a LinkInfo {
     card
 }
 
-/// Whether a link of this kind may have hardware below it that has a say. Of a kind that is not known here, a
-/// `virt_wifi` for one, it may.
+/// Returns whether a link type may have hardware restrictions. This includes unknown types such as `virt_wifi`.
 pub fn may_be_a_card(kind: &SeenKind) -> bool {
     matches!(kind, SeenKind::Physical | SeenKind::Other(_))
 }
 
-/// Whether the network card at the bottom of a parent, be it VLANs above, can carry `driver`.
+/// Checks that the NIC underlying a parent interface supports `driver`.
+///
+/// # Errors
+/// Returns [`Error::ParentUnfit`] for macvlan on Wi-Fi.
 pub fn carry_on_card(card: &str, driver: Driver, hardware: &Hardware) -> Result<(), Error> {
     if hardware.wireless && driver.kind() == DriverKind::Macvlan {
         let reason = "Wi-Fi access points drop frames from additional MAC addresses";
@@ -276,8 +285,9 @@ pub fn carry_on_card(card: &str, driver: Driver, hardware: &Hardware) -> Result<
     Ok(())
 }
 
-/// What is known not to work on a parent, and what to use instead, for `parent ls`.
-/// `tenants` are the networks on it, whose links are in sandboxes; `uppers` are the host's own.
+/// Returns the known limitations of a parent interface, with hints, for `trunkline parent ls`.
+///
+/// `tenants` are the networks that use it, and `uppers` are the links stacked on it in the host namespace.
 pub fn caveats(link: &LinkInfo, tenants: &[Tenant], uppers: &[LinkInfo], hardware: &Hardware) -> Vec<String> {
     let mut found = Vec::new();
     if hardware.wireless {
@@ -298,7 +308,7 @@ pub fn caveats(link: &LinkInfo, tenants: &[Tenant], uppers: &[LinkInfo], hardwar
                 .into(),
         );
     }
-    let excluding = tenants.iter().find_map(|tenant| match tenant.driver {
+    let conflict = tenants.iter().find_map(|tenant| match tenant.driver {
         Driver::Macvlan { mode: MacvlanMode::Passthru } => {
             Some((tenant, "has exclusive use of this interface; hint: use another parent".into()))
         }
@@ -307,17 +317,17 @@ pub fn caveats(link: &LinkInfo, tenants: &[Tenant], uppers: &[LinkInfo], hardwar
         }
         Driver::Macvlan { .. } | Driver::Overlay { .. } => None,
     });
-    if let Some((Tenant { network, driver }, instead)) = excluding {
-        found.push(format!("network {network} ({driver}) {instead}"));
+    if let Some((Tenant { network, driver }, message)) = conflict {
+        found.push(format!("network {network} ({driver}) {message}"));
     }
-    let on_it = |u: &&LinkInfo| u.lower == Some(link.index) && !u.lower_elsewhere;
-    if let Some(upper) = uppers.iter().filter(on_it).find(|u| matches!(u.kind, SeenKind::Ipvlan(..))) {
+    let on_parent = |u: &&LinkInfo| u.lower == Some(link.index) && !u.lower_elsewhere;
+    if let Some(upper) = uppers.iter().filter(on_parent).find(|u| matches!(u.kind, SeenKind::Ipvlan(..))) {
         found.push(format!(
             "ipvlan interface {} uses this parent, so macvlan is unavailable; hint: use ipvlan in the same mode",
             upper.name
         ));
     }
-    if let Some(upper) = uppers.iter().filter(on_it).find(|u| matches!(u.kind, SeenKind::Macvlan(_))) {
+    if let Some(upper) = uppers.iter().filter(on_parent).find(|u| matches!(u.kind, SeenKind::Macvlan(_))) {
         found.push(format!(
             "macvlan interface {} uses this parent, so ipvlan is unavailable; hint: use macvlan",
             upper.name

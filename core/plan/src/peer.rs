@@ -1,4 +1,4 @@
-//! The peers of an overlay: what its VXLAN device must know of endpoints on other hosts.
+//! Neighbor and FDB entries that a VXLAN device needs to reach remote endpoints.
 
 use model::{LinkName, MacAddr};
 use serde::{Deserialize, Serialize};
@@ -9,37 +9,37 @@ use std::net::IpAddr;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(tag = "table", rename_all = "snake_case")]
 pub enum PeerEntry {
-    /// Which MAC address has an address: what the device answers ARP and neighbour solicitations with.
+    /// An IP-to-MAC mapping, which the device uses to answer ARP and neighbor solicitations.
     Neighbour {
         /// The VXLAN device.
         link: LinkName,
         /// The remote endpoint's address.
         address: IpAddr,
-        /// Its MAC address.
+        /// The remote endpoint's MAC address.
         mac: MacAddr,
     },
-    /// Behind which vtep a MAC address is (AF_BRIDGE, NTF_SELF).
+    /// A MAC-to-VTEP mapping (`AF_BRIDGE`, `NTF_SELF`).
     Fdb {
         /// The VXLAN device.
         link: LinkName,
         /// The remote endpoint's MAC address.
         mac: MacAddr,
-        /// Its host's address.
+        /// The underlay address of the endpoint's host.
         vtep: IpAddr,
     },
 }
 
-/// What the kernel keys an entry by.
+/// The key that uniquely identifies a [`PeerEntry`] in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerKey {
-    /// A neighbour.
+    /// The key of a neighbor entry.
     Neighbour {
         /// The VXLAN device.
         link: LinkName,
         /// The remote endpoint's address.
         address: IpAddr,
     },
-    /// An entry of the forwarding table.
+    /// The key of an FDB entry.
     Fdb {
         /// The VXLAN device.
         link: LinkName,
@@ -49,7 +49,7 @@ pub enum PeerKey {
 }
 
 impl PeerEntry {
-    /// Its key, to be looked up by.
+    /// Returns the entry's lookup key.
     pub fn to_key(&self) -> PeerKey {
         match self {
             Self::Neighbour { link, address, .. } => PeerKey::Neighbour { link: link.clone(), address: *address },
@@ -57,14 +57,14 @@ impl PeerEntry {
         }
     }
 
-    /// Its MAC address.
+    /// Returns the entry's MAC address.
     pub fn mac(&self) -> MacAddr {
         match self {
             Self::Neighbour { mac, .. } | Self::Fdb { mac, .. } => *mac,
         }
     }
 
-    /// What the kernel keys the entry by: two entries of one key can't stand side by side.
+    /// Returns a borrowed form of the entry's key. The kernel holds at most one entry per key.
     fn key(&self) -> (&LinkName, Option<IpAddr>, Option<MacAddr>) {
         match self {
             Self::Neighbour { link, address, .. } => (link, Some(*address), None),
@@ -73,23 +73,24 @@ impl PeerEntry {
     }
 }
 
-/// One change of an overlay's tables.
+/// A change to an overlay's neighbor table or FDB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerOp {
-    /// Makes the entry, in the place of one with the same address (or MAC) if there is one.
+    /// Adds the entry, replacing any entry with the same key.
     Put(PeerEntry),
-    /// Removes the entry; one that is not there counts as removed.
+    /// Removes the entry. Succeeds if it does not exist.
     Delete(PeerEntry),
 }
 
-/// The changes from `seen` to `desired`: what is wrong goes first, unless a put replaces it. None if they are
-/// the same.
-pub fn peer_delta(desired: &BTreeSet<PeerEntry>, seen: &BTreeSet<PeerEntry>) -> Vec<PeerOp> {
-    let replaced: BTreeSet<_> = desired.difference(seen).map(PeerEntry::key).collect();
-    let extra = seen.difference(desired).filter(|entry| !replaced.contains(&entry.key()));
-    // A FDB entry before the neighbour: the device answers for an address only when it can deliver, too
-    // (vxlan_core.c, `arp_reduce`); so sorted in reverse.
-    let missing = desired.difference(seen).collect::<Vec<_>>().into_iter().rev();
+/// Returns the operations that turn `observed` into `desired`.
+///
+/// Stale entries are deleted first unless a put replaces them.
+pub fn peer_delta(desired: &BTreeSet<PeerEntry>, observed: &BTreeSet<PeerEntry>) -> Vec<PeerOp> {
+    let replaced: BTreeSet<_> = desired.difference(observed).map(PeerEntry::key).collect();
+    let extra = observed.difference(desired).filter(|entry| !replaced.contains(&entry.key()));
+    // Reverse the order to add FDB entries before neighbor entries, so that the device answers ARP only for addresses
+    // that it can forward to (`arp_reduce` in vxlan_core.c).
+    let missing = desired.difference(observed).collect::<Vec<_>>().into_iter().rev();
     extra.cloned().map(PeerOp::Delete).chain(missing.cloned().map(PeerOp::Put)).collect()
 }
 
@@ -108,20 +109,20 @@ mod tests {
     }
 
     #[test]
-    fn the_same_needs_nothing() {
+    fn delta_is_empty_when_tables_match() {
         let table = BTreeSet::from([neighbour(1, 1), fdb(1, 1)]);
         assert_eq!(peer_delta(&table, &table), []);
     }
 
     #[test]
-    fn a_moved_endpoint_is_replaced_not_removed_first() {
+    fn moved_endpoint_is_replaced_without_delete() {
         let desired = BTreeSet::from([neighbour(1, 1), fdb(1, 2)]);
-        let seen = BTreeSet::from([neighbour(1, 1), fdb(1, 1), neighbour(9, 9)]);
-        assert_eq!(peer_delta(&desired, &seen), [PeerOp::Delete(neighbour(9, 9)), PeerOp::Put(fdb(1, 2))]);
+        let observed = BTreeSet::from([neighbour(1, 1), fdb(1, 1), neighbour(9, 9)]);
+        assert_eq!(peer_delta(&desired, &observed), [PeerOp::Delete(neighbour(9, 9)), PeerOp::Put(fdb(1, 2))]);
     }
 
     #[test]
-    fn forwarding_comes_before_answering() {
+    fn fdb_entry_is_added_before_neighbor_entry() {
         let ops = peer_delta(&BTreeSet::from([neighbour(1, 1), fdb(1, 1)]), &BTreeSet::new());
         assert_eq!(ops, [PeerOp::Put(fdb(1, 1)), PeerOp::Put(neighbour(1, 1))]);
     }

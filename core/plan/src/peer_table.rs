@@ -1,4 +1,4 @@
-//! Which peers an overlay has, and what that means for its tables.
+//! Tracks an overlay's remote endpoints and derives their neighbor and FDB entries.
 
 use crate::peer::{PeerEntry, PeerKey, PeerOp};
 use model::{EndpointId, LinkName, MacAddr};
@@ -8,18 +8,20 @@ use std::net::IpAddr;
 /// An endpoint on another host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its addresses.
+    /// The endpoint's IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its MAC address.
+    /// The endpoint's MAC address.
     pub mac: MacAddr,
-    /// Its host's address on the underlay.
+    /// The underlay address of the endpoint's host.
     pub vtep: IpAddr,
-    /// The store's revision that told of it: of two endpoints with one address the later one has it.
+    /// The store revision of the record. If two endpoints have the same address, the higher revision wins.
     pub revision: u64,
 }
 
-/// The peers of one overlay. While an endpoint moves, two may have one address or MAC for a moment: both are kept,
-/// and when one of them goes, the other's entry is (or stays) in force.
+/// The remote endpoints of one overlay.
+///
+/// While a container moves between hosts, two endpoints can briefly share an IP or MAC address. Both are tracked so
+/// that removing either one leaves the correct kernel entry for the other.
 #[derive(Debug, Clone, Default)]
 pub struct PeerTable {
     peers: BTreeMap<EndpointId, Peer>,
@@ -27,30 +29,30 @@ pub struct PeerTable {
     by_mac: BTreeMap<MacAddr, BTreeSet<(u64, EndpointId)>>,
 }
 
-/// The keys of the kernel's tables that a change touches.
+/// The neighbor and FDB keys affected by a change.
 #[derive(Default)]
-struct Touched {
+struct AffectedKeys {
     addresses: BTreeSet<IpAddr>,
     macs: BTreeSet<MacAddr>,
 }
 
 impl PeerTable {
-    /// How many peers there are.
+    /// Returns the number of peers.
     pub fn len(&self) -> usize {
         self.peers.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the table has no peers.
     pub fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
 
-    /// The peer that has this endpoint's identifier.
+    /// Returns the peer with the given endpoint ID.
     pub fn get(&self, id: &EndpointId) -> Option<&Peer> {
         self.peers.get(id)
     }
 
-    /// Adds a peer or changes one; the changes of the tables on `link`.
+    /// Adds or updates a peer and returns the operations to apply to `link`.
     pub fn put(&mut self, link: &LinkName, id: &EndpointId, peer: Peer) -> Vec<PeerOp> {
         if self.peers.get(id) == Some(&peer) {
             return Vec::new();
@@ -58,18 +60,18 @@ impl PeerTable {
         self.change(link, id, Some(peer))
     }
 
-    /// Removes a peer; the changes of the tables on `link`.
+    /// Removes a peer and returns the operations to apply to `link`.
     pub fn remove(&mut self, link: &LinkName, id: &EndpointId) -> Vec<PeerOp> {
         self.change(link, id, None)
     }
 
     fn change(&mut self, link: &LinkName, id: &EndpointId, to: Option<Peer>) -> Vec<PeerOp> {
-        let mut touched = Touched::default();
+        let mut affected = AffectedKeys::default();
         for peer in self.peers.get(id).into_iter().chain(&to) {
-            touched.addresses.extend(peer.addresses.iter().copied());
-            touched.macs.insert(peer.mac);
+            affected.addresses.extend(peer.addresses.iter().copied());
+            affected.macs.insert(peer.mac);
         }
-        let before = self.in_force(link, &touched);
+        let before = self.effective_entries(link, &affected);
         if let Some(old) = self.peers.remove(id) {
             self.unindex(id, &old);
         }
@@ -80,7 +82,7 @@ impl PeerTable {
             self.by_mac.entry(new.mac).or_default().insert((new.revision, id.clone()));
             self.peers.insert(id.clone(), new);
         }
-        crate::peer_delta(&self.in_force(link, &touched), &before)
+        crate::peer_delta(&self.effective_entries(link, &affected), &before)
     }
 
     fn unindex(&mut self, id: &EndpointId, peer: &Peer) {
@@ -101,7 +103,7 @@ impl PeerTable {
         }
     }
 
-    fn in_force(&self, link: &LinkName, keys: &Touched) -> BTreeSet<PeerEntry> {
+    fn effective_entries(&self, link: &LinkName, keys: &AffectedKeys) -> BTreeSet<PeerEntry> {
         let neighbours = keys.addresses.iter().filter_map(|a| self.neighbour(link, *a));
         neighbours.chain(keys.macs.iter().filter_map(|m| self.fdb(link, *m))).collect()
     }
@@ -110,19 +112,19 @@ impl PeerTable {
         self.peers.get(&holders?.last()?.1)
     }
 
-    /// The neighbour entry of an address, if a peer has it.
+    /// Returns the neighbor entry for `address`, or `None` if no peer uses it.
     pub fn neighbour(&self, link: &LinkName, address: IpAddr) -> Option<PeerEntry> {
         let peer = self.latest(self.by_address.get(&address))?;
         Some(PeerEntry::Neighbour { link: link.clone(), address, mac: peer.mac })
     }
 
-    /// The forwarding entry of a MAC address, if a peer has it.
+    /// Returns the FDB entry for `mac`, or `None` if no peer uses it.
     pub fn fdb(&self, link: &LinkName, mac: MacAddr) -> Option<PeerEntry> {
         let peer = self.latest(self.by_mac.get(&mac))?;
         Some(PeerEntry::Fdb { link: link.clone(), mac, vtep: peer.vtep })
     }
 
-    /// The entry that must be at a key, if a peer has it.
+    /// Returns the desired entry for `key`, or `None` if no peer matches.
     pub fn entry(&self, key: &PeerKey) -> Option<PeerEntry> {
         match key {
             PeerKey::Neighbour { link, address } => self.neighbour(link, *address),
@@ -130,13 +132,13 @@ impl PeerTable {
         }
     }
 
-    /// All entries that must be on `link`.
+    /// Returns all desired neighbor and FDB entries for `link`.
     pub fn entries(&self, link: &LinkName) -> BTreeSet<PeerEntry> {
         let neighbours = self.by_address.keys().filter_map(|a| self.neighbour(link, *a));
         neighbours.chain(self.by_mac.keys().filter_map(|m| self.fdb(link, *m))).collect()
     }
 
-    /// The peers, by endpoint.
+    /// Iterates over the peers in order of endpoint ID.
     pub fn iter(&self) -> impl Iterator<Item = (&EndpointId, &Peer)> {
         self.peers.iter()
     }
@@ -161,20 +163,20 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_comes_and_goes() {
+    fn put_and_remove_are_idempotent() {
         let mut table = PeerTable::default();
         assert_eq!(table.put(&link(), &id(1), peer(2, 1, 5)).len(), 2);
         assert_eq!(table.put(&link(), &id(1), peer(2, 1, 5)), []);
         assert_eq!(table.entries(&link()).len(), 2);
-        let gone = table.remove(&link(), &id(1));
-        assert!(gone.len() == 2 && gone.iter().all(|op| matches!(op, PeerOp::Delete(_))));
+        let ops = table.remove(&link(), &id(1));
+        assert!(ops.len() == 2 && ops.iter().all(|op| matches!(op, PeerOp::Delete(_))));
         assert!(table.is_empty() && table.entries(&link()).is_empty() && table.by_mac.is_empty());
         assert_eq!(table.remove(&link(), &id(1)), []);
     }
 
-    /// The new place of an address may be heard of before the old one's end, and the other way round.
+    /// When an address moves between hosts, updates for the old and new endpoints can arrive in either order.
     #[test]
-    fn a_move_is_settled_by_revision_in_any_order() {
+    fn highest_revision_wins_regardless_of_update_order() {
         let fdb = |table: &PeerTable| table.fdb(&link(), MacAddr::from_ipv4([10, 0, 0, 2].into()));
         let mut table = PeerTable::default();
         table.put(&link(), &id(1), peer(2, 1, 5));
@@ -191,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn the_older_holder_is_in_force_again_when_the_newer_goes() {
+    fn removing_newer_peer_restores_older_entry() {
         let mut table = PeerTable::default();
         table.put(&link(), &id(1), peer(2, 1, 5));
         table.put(&link(), &id(2), peer(2, 9, 6));
-        let back = table.remove(&link(), &id(2));
+        let ops = table.remove(&link(), &id(2));
         assert!(
-            matches!(&back[..], [PeerOp::Put(PeerEntry::Fdb { vtep, .. })] if *vtep == IpAddr::from([192, 168, 0, 1]))
+            matches!(&ops[..], [PeerOp::Put(PeerEntry::Fdb { vtep, .. })] if *vtep == IpAddr::from([192, 168, 0, 1]))
         );
     }
 }

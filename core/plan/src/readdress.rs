@@ -1,46 +1,48 @@
-//! The way of a sandbox's link from its addresses to others, while its container runs.
+//! Changes the IP addresses of an interface while its container is running.
 
-use crate::facts::SeenLink;
 use crate::object::{LinkPlan, Op, Route, Sysctl, SysctlFamily};
+use crate::observed::SeenLink;
 use ipnet::IpNet;
 
-/// The changes after which a link has the addresses and routes of the plan `to` in the place of those of `from`. All
-/// else is the sandbox's owner's: an address or a route that he took away does not come back as another one. `again`:
-/// an earlier try was cut short, and a route that is missing may be its doing.
-pub fn readdress(from: &LinkPlan, to: &LinkPlan, seen: &SeenLink, again: bool) -> Vec<Op> {
+/// Returns the operations that replace the addresses and routes of `from` with those of `to`.
+///
+/// Changes made inside the container are preserved, so a deleted address or route gets no replacement. Set `is_retry`
+/// after an interrupted attempt, which may itself have deleted routes.
+pub fn readdress(from: &LinkPlan, to: &LinkPlan, observed: &SeenLink, is_retry: bool) -> Vec<Op> {
     let mut ops = Vec::new();
-    let leaving = |a: &&IpNet| !to.addresses.contains(a) && seen.addresses.contains(a);
-    let leaving: Vec<IpNet> = from.addresses.iter().filter(leaving).copied().collect();
-    let coming: Vec<IpNet> = to.addresses.iter().filter(|a| !from.addresses.contains(a)).copied().collect();
-    if leaving.is_empty() && !coming.iter().all(|a| seen.addresses.contains(a)) {
+    let removed = |a: &&IpNet| !to.addresses.contains(a) && observed.addresses.contains(a);
+    let removed: Vec<IpNet> = from.addresses.iter().filter(removed).copied().collect();
+    let added: Vec<IpNet> = to.addresses.iter().filter(|a| !from.addresses.contains(a)).copied().collect();
+    if removed.is_empty() && !added.iter().all(|a| observed.addresses.contains(a)) {
         return ops;
     }
-    if !leaving.is_empty() {
-        // Without it the first address of a subnet takes the others along when it goes, and the last one of a link all
-        // its IPv4 routes (net/ipv4/devinet.c, `__inet_del_ifa`; fib_frontend.c, `fib_disable_ip`).
+    if !removed.is_empty() {
+        // Without `promote_secondaries`, deleting the primary address also deletes the others in its subnet. Losing the
+        // last address then flushes all IPv4 routes (`__inet_del_ifa` in net/ipv4/devinet.c, `fib_disable_ip`).
         let key = "promote_secondaries".into();
         ops.push(Op::SetSysctl(Sysctl { family: SysctlFamily::Ipv4, key, value: "1".into() }));
     }
-    let missing = coming.iter().filter(|a| !seen.addresses.contains(a));
+    let missing = added.iter().filter(|a| !observed.addresses.contains(a));
     ops.extend(missing.map(|address| Op::AddAddress { address: *address, dad: to.dad }));
-    let old: Vec<&Route> = from.routes.iter().filter(|r| !to.routes.contains(r) && seen.routes.contains(r)).collect();
-    let wanted = |route: &&Route| {
+    let old: Vec<&Route> =
+        from.routes.iter().filter(|r| !to.routes.contains(r) && observed.routes.contains(r)).collect();
+    let should_add = |route: &&Route| {
         let same = |other: &&Route| other.destination == route.destination;
-        again || old.iter().copied().any(|r| same(&r)) || !from.routes.iter().any(|r| same(&r))
+        is_retry || old.iter().copied().any(|r| same(&r)) || !from.routes.iter().any(|r| same(&r))
     };
-    let new = to.routes.iter().filter(|r| !from.routes.contains(r) && !seen.routes.contains(r)).filter(wanted);
-    // First the old ones: the kernel takes no second route with the same destination and metric.
+    let new = to.routes.iter().filter(|r| !from.routes.contains(r) && !observed.routes.contains(r)).filter(should_add);
+    // Delete old routes first because the kernel rejects a duplicate destination and metric.
     ops.extend(old.iter().copied().cloned().map(Op::DelRoute));
     ops.extend(new.cloned().map(Op::AddRoute));
-    ops.extend(leaving.into_iter().map(Op::DelAddress));
+    ops.extend(removed.into_iter().map(Op::DelAddress));
     ops
 }
 
 #[cfg(test)]
 mod tests {
     use super::readdress;
-    use crate::facts::{Advertised, LinkInfo, SeenKind, SeenLink};
     use crate::object::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Op, Route};
+    use crate::observed::{Advertised, LinkInfo, SeenKind, SeenLink};
     use model::MacvlanMode;
 
     fn plan(address: &str, gateway: &str) -> LinkPlan {
@@ -68,7 +70,7 @@ mod tests {
         Route { destination: to.parse().unwrap(), via: Some(via.parse().unwrap()), source: None, metric: None }
     }
 
-    fn seen(addresses: &[&str], routes: Vec<Route>) -> SeenLink {
+    fn observed(addresses: &[&str], routes: Vec<Route>) -> SeenLink {
         let info = LinkInfo {
             index: 2,
             name: "eth0".into(),
@@ -96,9 +98,9 @@ mod tests {
         }
     }
 
-    /// The changes but the setting that comes first.
-    fn ops(to: &LinkPlan, seen: &SeenLink, again: bool) -> Vec<Op> {
-        let ops = readdress(&plan("10.0.0.9/24", "10.0.0.1"), to, seen, again);
+    /// Returns the readdressing operations, omitting the sysctl write.
+    fn ops(to: &LinkPlan, observed: &SeenLink, is_retry: bool) -> Vec<Op> {
+        let ops = readdress(&plan("10.0.0.9/24", "10.0.0.1"), to, observed, is_retry);
         ops.into_iter().filter(|op| !matches!(op, Op::SetSysctl(_))).collect()
     }
 
@@ -111,31 +113,31 @@ mod tests {
     }
 
     #[test]
-    fn the_old_address_goes_last_and_the_owners_stay() {
-        let (own, default) = (route("10.8.0.0/16", "10.0.0.7"), route("0.0.0.0/0", "10.0.0.1"));
-        let there = seen(&["10.0.0.9/24", "10.0.0.77/24"], vec![default.clone(), own]);
+    fn readdress_deletes_old_address_last_and_keeps_user_additions() {
+        let (custom, default) = (route("10.8.0.0/16", "10.0.0.7"), route("0.0.0.0/0", "10.0.0.1"));
+        let current = observed(&["10.0.0.9/24", "10.0.0.77/24"], vec![default.clone(), custom]);
         let same_gateway = plan("10.0.0.20/24", "10.0.0.1");
-        assert_eq!(ops(&same_gateway, &there, false), [add("10.0.0.20/24"), delete("10.0.0.9/24")]);
+        assert_eq!(ops(&same_gateway, &current, false), [add("10.0.0.20/24"), delete("10.0.0.9/24")]);
         let other = plan("10.0.0.20/24", "10.0.0.2");
         let routes = [Op::DelRoute(default), Op::AddRoute(route("0.0.0.0/0", "10.0.0.2"))];
-        let [gone, new] = routes;
-        assert_eq!(ops(&other, &there, false), [add("10.0.0.20/24"), gone, new, delete("10.0.0.9/24")]);
+        let [deleted, new] = routes;
+        assert_eq!(ops(&other, &current, false), [add("10.0.0.20/24"), deleted, new, delete("10.0.0.9/24")]);
     }
 
     #[test]
-    fn what_the_owner_took_away_does_not_come_back() {
+    fn readdress_preserves_user_deletions() {
         let other = plan("10.0.0.20/24", "10.0.0.2");
-        let by_vpn = seen(&["10.0.0.9/24"], Vec::new());
+        let by_vpn = observed(&["10.0.0.9/24"], Vec::new());
         assert_eq!(ops(&other, &by_vpn, false), [add("10.0.0.20/24"), delete("10.0.0.9/24")]);
-        assert_eq!(ops(&other, &seen(&["10.0.0.77/24"], Vec::new()), true), []);
+        assert_eq!(ops(&other, &observed(&["10.0.0.77/24"], Vec::new()), true), []);
     }
 
     #[test]
-    fn a_try_that_was_cut_short_is_finished() {
+    fn retry_completes_interrupted_readdress() {
         let other = plan("10.0.0.20/24", "10.0.0.2");
         let new = route("0.0.0.0/0", "10.0.0.2");
-        let between = seen(&["10.0.0.9/24", "10.0.0.20/24"], Vec::new());
+        let between = observed(&["10.0.0.9/24", "10.0.0.20/24"], Vec::new());
         assert_eq!(ops(&other, &between, true), [Op::AddRoute(new.clone()), delete("10.0.0.9/24")]);
-        assert_eq!(ops(&other, &seen(&["10.0.0.20/24"], vec![new]), true), []);
+        assert_eq!(ops(&other, &observed(&["10.0.0.20/24"], vec![new]), true), []);
     }
 }

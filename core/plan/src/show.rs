@@ -1,10 +1,9 @@
-//! Plans as commands of iproute2 and sysctl, for `--dry-run`.
+//! Formats link operations as iproute2 and sysctl commands for `--dry-run`.
 
 use crate::object::{Link, LinkKind, LinkTitle, Op, Port, Route, VethPeer, Vxlan};
 use model::LinkName;
 
-/// The commands with the same effect as `ops`. `sandbox`: what to call the namespace, if the link
-/// lives in one.
+/// Returns shell commands equivalent to `ops`. `sandbox` is the namespace name, or `None` for the host namespace.
 pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
     let name = match &link.title {
         LinkTitle::Exact(name) => name.to_string(),
@@ -36,8 +35,10 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
     ops.iter().map(line).collect()
 }
 
-/// What a new link is to be called. In a sandbox the kernel gives the number, as it does for us: an `eth0` is refused
-/// by kernels before about 6.15 where the host has one, too (rtnetlink.c, `__rtnl_newlink`).
+/// Returns the name to pass to `ip link add`.
+///
+/// Sandboxes use a `%d` pattern because kernels before about 6.15 reject `eth0` if the host also has one
+/// (`__rtnl_newlink` in rtnetlink.c).
 fn new_name(title: &LinkTitle, sandbox: Option<&str>) -> String {
     match (title, sandbox) {
         (LinkTitle::Exact(name), _) => name.to_string(),
@@ -48,42 +49,42 @@ fn new_name(title: &LinkTitle, sandbox: Option<&str>) -> String {
 
 fn add_link(link: &Link, name: &str, sandbox: Option<&str>) -> String {
     let mut command = String::from("ip link add");
-    let mut word = |text: &str| {
+    let mut append = |text: &str| {
         command.push(' ');
         command.push_str(text);
     };
-    // A VXLAN device names its underlying device among its own settings.
+    // VXLAN specifies its underlying device with `dev` instead of `link`.
     if let Some(lower) = link.lower.as_ref().filter(|_| !matches!(link.kind, LinkKind::Vxlan(_))) {
-        word(&format!("link {lower}"));
+        append(&format!("link {lower}"));
     }
-    word(&format!("name {name}"));
+    append(&format!("name {name}"));
     if let Some(mac) = link.mac {
-        word(&format!("address {mac}"));
+        append(&format!("address {mac}"));
     }
     if let Some(mtu) = link.mtu {
-        word(&format!("mtu {mtu}"));
+        append(&format!("mtu {mtu}"));
     }
-    word(&format!("group {}", link.tag.0));
+    append(&format!("group {}", link.tag.0));
     if let Some(sandbox) = sandbox {
-        word(&format!("netns {sandbox}"));
+        append(&format!("netns {sandbox}"));
     }
-    word(&format!("type {}", link.kind.word()));
+    append(&format!("type {}", link.kind.word()));
     match &link.kind {
-        LinkKind::Macvlan(mode) => word(&format!("mode {mode}")),
-        LinkKind::Ipvlan(mode, flag) => word(&format!("mode {mode} {flag}")),
-        LinkKind::Vlan(tag) => word(&format!("protocol {} id {}", tag.protocol, tag.id)),
+        LinkKind::Macvlan(mode) => append(&format!("mode {mode}")),
+        LinkKind::Ipvlan(mode, flag) => append(&format!("mode {mode} {flag}")),
+        LinkKind::Vlan(tag) => append(&format!("protocol {} id {}", tag.protocol, tag.id)),
         LinkKind::Dummy | LinkKind::Bridge | LinkKind::Veth(None) => {}
-        LinkKind::Vxlan(vxlan) => word(&vxlan_words(vxlan, link.lower.as_ref())),
-        LinkKind::Veth(Some(peer)) => word(&peer_words(peer)),
+        LinkKind::Vxlan(vxlan) => append(&vxlan_args(vxlan, link.lower.as_ref())),
+        LinkKind::Veth(Some(peer)) => append(&peer_args(peer)),
     }
     command
 }
 
-fn vxlan_words(vxlan: &Vxlan, lower: Option<&LinkName>) -> String {
-    let mut words = format!("id {} dstport {}", vxlan.vni, vxlan.port);
+fn vxlan_args(vxlan: &Vxlan, lower: Option<&LinkName>) -> String {
+    let mut args = format!("id {} dstport {}", vxlan.vni, vxlan.port);
     let mut add = |text: String| {
-        words.push(' ');
-        words.push_str(&text);
+        args.push(' ');
+        args.push_str(&text);
     };
     if let Some(local) = vxlan.local {
         add(format!("local {local}"));
@@ -101,10 +102,10 @@ fn vxlan_words(vxlan: &Vxlan, lower: Option<&LinkName>) -> String {
     if vxlan.misses {
         add("l2miss l3miss".into());
     }
-    words
+    args
 }
 
-fn peer_words(peer: &VethPeer) -> String {
+fn peer_args(peer: &VethPeer) -> String {
     let name = match &peer.title {
         LinkTitle::Exact(name) => name.to_string(),
         LinkTitle::Numbered(prefix) => format!("{prefix}0"),
@@ -115,13 +116,13 @@ fn peer_words(peer: &VethPeer) -> String {
 
 fn set_port(port: &Port, ip: &str, name: &str) -> String {
     let set = format!("{ip} link set {name} master {}", port.bridge);
-    let word = |on| if on { "on" } else { "off" };
+    let on_off = |on| if on { "on" } else { "off" };
     let flags = format!(
         "{ip} link set {name} type bridge_slave isolated {} learning {} flood {} locked {}",
-        word(port.isolated),
-        word(port.learns()),
-        word(port.station.is_none()),
-        word(port.station.is_some())
+        on_off(port.isolated),
+        on_off(port.learns()),
+        on_off(port.station.is_none()),
+        on_off(port.station.is_some())
     );
     let bridge = ip.replacen("ip", "bridge", 1);
     match port.station {

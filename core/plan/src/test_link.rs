@@ -1,4 +1,4 @@
-//! A VXLAN link between two hosts that stands for as long as a test of the network between them.
+//! A temporary VXLAN tunnel for testing connectivity between two hosts.
 
 use crate::overlay::overhead;
 use crate::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Vxlan};
@@ -6,24 +6,24 @@ use ipnet::IpNet;
 use model::{LinkName, Vni};
 use std::net::IpAddr;
 
-/// One end of it.
+/// The configuration of one end of a test tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TestEnd {
-    /// Its VXLAN identifier: both ends have the same one, and no overlay has it.
+    /// The VNI, which must be the same at both ends and unused by any overlay.
     pub vni: Vni,
     /// VXLAN's UDP port.
     pub port: u16,
-    /// This host's vtep.
+    /// This host's VTEP address.
     pub local: IpAddr,
-    /// The other host's.
+    /// The remote host's VTEP address.
     pub remote: IpAddr,
-    /// The largest packet that the way between them carries, in bytes.
+    /// The underlay path MTU between the hosts, in bytes.
     pub path_mtu: u32,
-    /// This end's address on the link.
+    /// The local address inside the tunnel.
     pub address: IpNet,
 }
 
-/// The VXLAN device of one end, alone in a namespace.
+/// Plans the VXLAN device for one end of a test tunnel. The device needs its own namespace.
 pub fn test_link(end: &TestEnd) -> Option<LinkPlan> {
     let vxlan = Vxlan {
         vni: end.vni,

@@ -1,4 +1,4 @@
-//! What the drivers plan, refuse and print.
+//! Tests for link planning, parent validation and dry-run output.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -74,15 +74,15 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
     }
 }
 
-fn shown(network: &Network, endpoint: &Endpoint) -> Vec<String> {
-    let wanted = plan::endpoint(network, endpoint);
-    plan::commands(&plan::delta(&wanted, None), &wanted.link, Some("c1"))
+fn render(network: &Network, endpoint: &Endpoint) -> Vec<String> {
+    let desired = plan::endpoint(network, endpoint);
+    plan::commands(&plan::delta(&desired, None), &desired.link, Some("c1"))
 }
 
 #[test]
-fn a_macvlan_endpoint_as_commands() {
+fn macvlan_endpoint_renders_as_ip_commands() {
     let network = network("macvlan", "eth0.215", &[("192.168.1.0/24", Some("192.168.1.1"))], &[], false);
-    let commands = shown(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
+    let commands = render(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
     assert_eq!(
         commands,
         [
@@ -96,9 +96,9 @@ fn a_macvlan_endpoint_as_commands() {
     );
 }
 
-/// All hosts' name servers have one address. By the next hop an endpoint reaches its own host's.
+/// All DNS servers share one address, so a host-specific next hop selects the local server.
 #[test]
-fn the_way_to_the_name_server_by_ipv6() {
+fn ipv6_dns_route_uses_host_specific_next_hop() {
     let routes = |driver: &str, options: &[(&str, &str)]| {
         let options = [&[("dns", "true")], options].concat();
         let network = network(driver, "eth0", &[("fd01::/64", None)], &options, true);
@@ -112,35 +112,35 @@ fn the_way_to_the_name_server_by_ipv6() {
         assert!(found[0].0.starts_with("fd53:6e61:6d65:0:") && !found[0].1, "{found:?}");
         assert_eq!(found[1..], [server(true)]);
     }
-    // Routed links have no neighbours.
+    // Routed links need no next hop.
     assert_eq!(routes("ipvlan", &[("ipvlan_mode", "l3")]), [server(false)]);
 }
 
 #[test]
-fn l3_routes_by_the_link_and_ignores_gateways() {
+fn l3_mode_uses_on_link_routes_and_ignores_gateways() {
     let subnets = [("10.1.0.0/24", Some("10.1.0.1")), ("10.2.0.0/24", None), ("fd01::/64", None), ("fd02::/64", None)];
     let mode = [("ipvlan_mode", "l3")];
     let open = network("ipvlan", "eth0", &subnets, &mode, false);
-    let wanted = plan::endpoint(&open, &endpoint(&open, Some("10.1.0.5/24"), Some("fd01::5/64")));
-    let routes: Vec<String> = wanted.routes.iter().map(|r| format!("{} {:?}", r.destination, r.via)).collect();
+    let desired = plan::endpoint(&open, &endpoint(&open, Some("10.1.0.5/24"), Some("fd01::5/64")));
+    let routes: Vec<String> = desired.routes.iter().map(|r| format!("{} {:?}", r.destination, r.via)).collect();
     assert_eq!(routes, ["0.0.0.0/0 None", "::/0 None"]);
 
     let internal = network("ipvlan", "eth0", &subnets, &mode, true);
-    let wanted = plan::endpoint(&internal, &endpoint(&internal, Some("10.1.0.5/24"), Some("fd01::5/64")));
-    let routes: Vec<String> = wanted.routes.iter().map(|r| r.destination.to_string()).collect();
+    let desired = plan::endpoint(&internal, &endpoint(&internal, Some("10.1.0.5/24"), Some("fd01::5/64")));
+    let routes: Vec<String> = desired.routes.iter().map(|r| r.destination.to_string()).collect();
     assert_eq!(routes, ["10.2.0.0/24", "fd02::/64"]);
 }
 
-/// The kernel would put the use of an IPv6 address off by up to a second, were it there before its link comes up.
+/// Adding an IPv6 address before the link is up can delay its activation by up to a second.
 #[test]
-fn ipv6_addresses_wait_for_the_link() {
+fn ipv6_addresses_are_added_after_link_is_up() {
     let subnets = [("10.1.0.0/24", None), ("fd01::/64", None)];
     let network = network("ipvlan", "eth0", &subnets, &[("ipvlan_mode", "l3")], false);
-    let wanted = plan::endpoint(&network, &endpoint(&network, Some("10.1.0.5/24"), Some("fd01::5/64")));
+    let desired = plan::endpoint(&network, &endpoint(&network, Some("10.1.0.5/24"), Some("fd01::5/64")));
     let at = |ops: &[Op], what: &dyn Fn(&Op) -> bool| ops.iter().position(what).unwrap();
-    let down = SeenLink { addresses: Vec::new(), routes: Vec::new(), ..seen_as(&wanted, down(&wanted)) };
-    for seen in [None, Some(&down)] {
-        let ops = plan::delta(&wanted, seen);
+    let down = SeenLink { addresses: Vec::new(), routes: Vec::new(), ..observed_with(&desired, down(&desired)) };
+    for observed in [None, Some(&down)] {
+        let ops = plan::delta(&desired, observed);
         let up = at(&ops, &|op| matches!(op, Op::SetUp { .. }));
         let address =
             |v4: bool| at(&ops, &|op| matches!(op, Op::AddAddress { address, .. } if address.addr().is_ipv4() == v4));
@@ -148,40 +148,41 @@ fn ipv6_addresses_wait_for_the_link() {
     }
 }
 
-/// The endpoint's link as it is made, but down.
-fn down(wanted: &plan::LinkPlan) -> LinkInfo {
+/// Returns an ipvlan L3 link with the plan's tag and no alias, so that it still needs `Op::SetUp`.
+fn down(desired: &plan::LinkPlan) -> LinkInfo {
     let kind = SeenKind::Ipvlan(model::IpvlanMode::L3, model::IpvlanFlag::Bridge);
-    LinkInfo { group: wanted.link.tag.0, ..link(2, "eth0", kind, Some(9)) }
+    LinkInfo { group: desired.link.tag.0, ..link(2, "eth0", kind, Some(9)) }
 }
 
 #[test]
-fn a_gateway_outside_the_subnet_is_reached_on_the_link() {
+fn gateway_outside_subnet_gets_on_link_route() {
     let subnets = &[("203.0.113.10/32", Some("192.0.2.1")), ("2001:db8:1::/64", Some("fe80::1"))];
     let network = network("macvlan", "eth0", subnets, &[], false);
     let mut endpoint = endpoint(&network, Some("203.0.113.10/32"), Some("2001:db8:1::9/64"));
-    let shown = |endpoint: &Endpoint| -> Vec<String> {
+    let render = |endpoint: &Endpoint| -> Vec<String> {
         let via = |r: &plan::Route| r.via.map_or_else(|| "link".to_owned(), |via| via.to_string());
         let routes = plan::endpoint(&network, endpoint).routes;
         routes.iter().map(|r| format!("{} {} {:?}", r.destination, via(r), r.metric)).collect()
     };
     let default = ["192.0.2.1/32 link None", "0.0.0.0/0 192.0.2.1 None", "::/0 fe80::1 None"];
-    assert_eq!(shown(&endpoint), default);
+    assert_eq!(render(&endpoint), default);
     endpoint.route_priority = 1;
     let second = ["192.0.2.1/32 link Some(100)", "0.0.0.0/0 192.0.2.1 Some(100)", "::/0 fe80::1 Some(1124)"];
-    assert_eq!(shown(&endpoint), second);
-    // As hosting companies' instructions for CNI have it: the route to the router is named, and comes first.
+    assert_eq!(render(&endpoint), second);
+    // Hosting providers' CNI examples list the route to the gateway explicitly. It must be added first.
     endpoint.route_priority = 0;
-    let asked = |to: &str, via: Option<&str>| model::EndpointRoute {
+    let requested = |to: &str, via: Option<&str>| model::EndpointRoute {
         destination: to.parse().unwrap(),
         gateway: via.map(|via| via.parse().unwrap()),
         metric: None,
     };
-    endpoint.routes = Some(vec![asked("0.0.0.0/0", None), asked("192.0.2.1/32", None), asked("::/0", None)]);
-    assert_eq!(shown(&endpoint), default);
+    endpoint.routes =
+        Some(vec![requested("0.0.0.0/0", None), requested("192.0.2.1/32", None), requested("::/0", None)]);
+    assert_eq!(render(&endpoint), default);
 }
 
 #[test]
-fn links_without_addresses_have_ipv6_for_who_looks_after_them() {
+fn ipv6_stays_enabled_on_links_without_addresses() {
     let sysctls = |addr: Option<&str>, options: &[(&str, &str)]| -> String {
         let subnets: Vec<(&str, Option<&str>)> = addr.map(|_| ("192.168.1.0/24", None)).into_iter().collect();
         let network = network("macvlan", "eth0", &subnets, options, false);
@@ -195,36 +196,36 @@ fn links_without_addresses_have_ipv6_for_who_looks_after_them() {
 }
 
 #[test]
-fn routes_that_were_asked_for_stand_in_place_of_the_networks() {
+fn custom_routes_replace_network_routes() {
     let route = |destination: &str, gateway: Option<&str>, metric| model::EndpointRoute {
         destination: destination.parse().unwrap(),
         gateway: gateway.map(|g| g.parse().unwrap()),
         metric,
     };
-    let asked = vec![
+    let requested = vec![
         route("0.0.0.0/0", None, None),
         route("10.9.0.0/16", Some("10.1.0.9"), Some(7)),
         route("fd09::/64", None, None),
     ];
     let subnets = [("10.1.0.0/24", Some("10.1.0.1")), ("fd01::/64", Some("fd01::1"))];
-    let routes = |driver: &str, options: &[(&str, &str)], priority: u32, asked: &Vec<model::EndpointRoute>| {
+    let routes = |driver: &str, options: &[(&str, &str)], priority: u32, requested: &Vec<model::EndpointRoute>| {
         let network = network(driver, "eth0", &subnets, options, false);
-        let mut wanted = endpoint(&network, Some("10.1.0.5/24"), Some("fd01::5/64"));
-        wanted.routes = Some(asked.clone());
-        wanted.route_priority = priority;
-        let planned = plan::endpoint(&network, &wanted).routes;
-        let word = |r: &plan::Route| format!("{} {:?} {:?}", r.destination, r.via, r.metric);
-        (planned.iter().map(word).collect::<Vec<_>>(), plan::gives_default_route(&network, &wanted))
+        let mut desired = endpoint(&network, Some("10.1.0.5/24"), Some("fd01::5/64"));
+        desired.routes = Some(requested.clone());
+        desired.route_priority = priority;
+        let planned = plan::endpoint(&network, &desired).routes;
+        let describe = |r: &plan::Route| format!("{} {:?} {:?}", r.destination, r.via, r.metric);
+        (planned.iter().map(describe).collect::<Vec<_>>(), plan::gives_default_route(&network, &desired))
     };
-    let (told, default) = routes("macvlan", &[], 0, &asked);
+    let (actual, default) = routes("macvlan", &[], 0, &requested);
     assert_eq!(
-        told,
+        actual,
         ["0.0.0.0/0 Some(10.1.0.1) None", "10.9.0.0/16 Some(10.1.0.9) Some(7)", "fd09::/64 Some(fd01::1) None"]
     );
     assert!(default);
-    // A later link of a sandbox stands behind the first; where nobody answers ARP the link itself is the next hop.
-    let (told, _) = routes("ipvlan", &[("ipvlan_mode", "l3")], 2, &asked);
-    assert_eq!(told, ["0.0.0.0/0 None Some(200)", "10.9.0.0/16 Some(10.1.0.9) Some(7)", "fd09::/64 None None"]);
+    // A later endpoint gets a higher metric, and L3 routes default to on-link.
+    let (actual, _) = routes("ipvlan", &[("ipvlan_mode", "l3")], 2, &requested);
+    assert_eq!(actual, ["0.0.0.0/0 None Some(200)", "10.9.0.0/16 Some(10.1.0.9) Some(7)", "fd09::/64 None None"]);
     assert_eq!(routes("macvlan", &[], 0, &Vec::new()), (Vec::new(), false));
 }
 
@@ -237,7 +238,7 @@ fn internal_networks_and_dummies_have_no_default_route() {
     assert_eq!(plan::endpoint(&own_dummy, &endpoint(&own_dummy, Some("192.168.1.5/24"), None)).routes, []);
 }
 
-fn seen(wanted: &plan::LinkPlan, kind: SeenKind) -> SeenLink {
+fn observed(desired: &plan::LinkPlan, kind: SeenKind) -> SeenLink {
     let info = LinkInfo {
         index: 2,
         name: "eth0".into(),
@@ -245,85 +246,84 @@ fn seen(wanted: &plan::LinkPlan, kind: SeenKind) -> SeenLink {
         lower: Some(3),
         lower_elsewhere: true,
         master: None,
-        mac: wanted.link.mac,
+        mac: desired.link.mac,
         mtu: 1500,
         up: true,
         carrier: true,
-        group: wanted.link.tag.0,
-        alias: Some(wanted.link.alias.clone()),
+        group: desired.link.tag.0,
+        alias: Some(desired.link.alias.clone()),
     };
-    seen_as(wanted, info)
+    observed_with(desired, info)
 }
 
-fn seen_as(wanted: &plan::LinkPlan, info: LinkInfo) -> SeenLink {
+fn observed_with(desired: &plan::LinkPlan, info: LinkInfo) -> SeenLink {
     SeenLink {
         info,
         master: None,
         port: None,
         neighbours: Vec::new(),
         sysctls: Vec::new(),
-        addresses: wanted.addresses.clone(),
-        routes: wanted.routes.clone(),
+        addresses: desired.addresses.clone(),
+        routes: desired.routes.clone(),
         advertised: plan::Advertised::default(),
     }
 }
 
 #[test]
-fn what_is_as_planned_is_left_alone() {
+fn delta_contains_only_necessary_changes() {
     let network = network("macvlan", "eth0", &[("192.168.1.0/24", Some("192.168.1.1"))], &[], false);
-    let wanted = plan::endpoint(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
-    let mut there = seen(&wanted, SeenKind::Macvlan(model::MacvlanMode::Bridge));
-    assert_eq!(plan::delta(&wanted, Some(&there)), []);
-    // A sandbox's owner may add what it likes, and take a new name.
-    there.addresses.push("10.9.9.9/32".parse().unwrap());
-    there.info.name = "lan0".into();
-    assert_eq!(plan::delta(&wanted, Some(&there)), []);
-    // What is missing comes back, alone.
-    there.routes.clear();
-    assert_eq!(plan::delta(&wanted, Some(&there)), [Op::AddRoute(wanted.routes[0].clone())]);
-    // Another mode is another link.
-    there.info.kind = SeenKind::Macvlan(model::MacvlanMode::Private);
-    let ops = plan::delta(&wanted, Some(&there));
+    let desired = plan::endpoint(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
+    let mut current = observed(&desired, SeenKind::Macvlan(model::MacvlanMode::Bridge));
+    assert_eq!(plan::delta(&desired, Some(&current)), []);
+    // Extra addresses and a rename inside the sandbox are left unchanged.
+    current.addresses.push("10.9.9.9/32".parse().unwrap());
+    current.info.name = "lan0".into();
+    assert_eq!(plan::delta(&desired, Some(&current)), []);
+    // Only the missing route is added.
+    current.routes.clear();
+    assert_eq!(plan::delta(&desired, Some(&current)), [Op::AddRoute(desired.routes[0].clone())]);
+    // A mode change requires re-creating the link.
+    current.info.kind = SeenKind::Macvlan(model::MacvlanMode::Private);
+    let ops = plan::delta(&desired, Some(&current));
     assert!(matches!(ops[..2], [Op::DelLink, Op::AddLink(_)]), "{ops:?}");
 }
 
-/// A link in a sandbox is made anew if it is gone. What its owner changed stays.
 #[test]
-fn what_a_sandboxes_owner_changed_stays() {
+fn restore_preserves_changes_made_in_sandbox() {
     let network = network("macvlan", "eth0", &[("192.168.1.0/24", Some("192.168.1.1"))], &[("mtu", "1500")], false);
-    let wanted = plan::endpoint(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
-    let mut there = seen(&wanted, SeenKind::Macvlan(model::MacvlanMode::Private));
-    there.routes.clear();
-    there.addresses.clear();
-    (there.info.mtu, there.info.up, there.info.mac) = (1400, false, None);
-    assert_eq!(plan::restore(&wanted, Some(&there)), []);
-    // One that is being made anew says so until all of it is there, so that it is finished if that was cut short.
-    let ops = plan::restore(&wanted, None);
+    let desired = plan::endpoint(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
+    let mut current = observed(&desired, SeenKind::Macvlan(model::MacvlanMode::Private));
+    current.routes.clear();
+    current.addresses.clear();
+    (current.info.mtu, current.info.up, current.info.mac) = (1400, false, None);
+    assert_eq!(plan::restore(&desired, Some(&current)), []);
+    // A temporary alias marks the link until it is fully configured, so that an interrupted restore can resume.
+    let ops = plan::restore(&desired, None);
     let aliases: Vec<&str> =
         ops.iter().filter_map(|op| if let Op::SetUp { alias } = op { Some(&**alias) } else { None }).collect();
-    assert_eq!(aliases, ["trunkline: unfinished", &wanted.link.alias]);
+    assert_eq!(aliases, ["trunkline: unfinished", &desired.link.alias]);
     assert!(matches!(ops.last(), Some(Op::SetUp { .. })), "{ops:?}");
-    there.info.kind = SeenKind::Macvlan(model::MacvlanMode::Bridge);
+    current.info.kind = SeenKind::Macvlan(model::MacvlanMode::Bridge);
     for (alias, up) in [(None, false), (Some("trunkline: unfinished".to_owned()), true)] {
-        (there.info.alias, there.info.up) = (alias, up);
-        let ops = plan::restore(&wanted, Some(&there));
-        assert!(ops.contains(&Op::AddRoute(wanted.routes[0].clone())), "{ops:?}");
-        assert_eq!(ops.last(), Some(&Op::SetUp { alias: wanted.link.alias.clone() }));
+        (current.info.alias, current.info.up) = (alias, up);
+        let ops = plan::restore(&desired, Some(&current));
+        assert!(ops.contains(&Op::AddRoute(desired.routes[0].clone())), "{ops:?}");
+        assert_eq!(ops.last(), Some(&Op::SetUp { alias: desired.link.alias.clone() }));
     }
 }
 
 #[test]
-fn a_shim_loses_what_it_should_not_have() {
+fn stale_host_access_routes_are_deleted() {
     let network =
         network("macvlan", "eth0", &[("192.168.1.0/24", None)], &[("host_access", "true"), ("parent", "eth0")], false);
     let e = endpoint(&network, Some("192.168.1.20/24"), None);
-    let wanted =
+    let desired =
         plan::shim(&network, &network.shim, &e.ep_iface.addresses().map(|a| a.addr()).collect::<Vec<_>>()).unwrap();
-    assert_eq!(wanted.routes[0].destination.to_string(), "192.168.1.20/32");
-    assert_eq!(wanted.routes[0].source, Some("192.168.1.250".parse().unwrap()));
-    let there = seen(&wanted, SeenKind::Macvlan(model::MacvlanMode::Bridge));
+    assert_eq!(desired.routes[0].destination.to_string(), "192.168.1.20/32");
+    assert_eq!(desired.routes[0].source, Some("192.168.1.250".parse().unwrap()));
+    let current = observed(&desired, SeenKind::Macvlan(model::MacvlanMode::Bridge));
     let without = plan::shim(&network, &network.shim, &[]).unwrap();
-    assert_eq!(plan::delta(&without, Some(&there)), [Op::DelRoute(wanted.routes[0].clone())]);
+    assert_eq!(plan::delta(&without, Some(&current)), [Op::DelRoute(desired.routes[0].clone())]);
 }
 
 struct Links(Vec<LinkInfo>);
@@ -355,14 +355,20 @@ fn vlan(id: u16) -> SeenKind {
     SeenKind::Vlan(model::VlanTag { id: id.try_into().unwrap(), protocol: model::VlanProtocol::Dot1Q })
 }
 
-fn chosen(parent: &str, vlan: Option<&str>, lower: Option<&str>, host: &Links) -> Result<Vec<String>, plan::Error> {
-    let asked = Parent::parse(Some(parent), vlan, None, lower).unwrap();
-    let choice = choose(&asked, model::DriverKind::Macvlan, &NetworkId::from_entropy([3; 32]), host, &BTreeMap::new())?;
+fn links_to_create(
+    parent: &str,
+    vlan: Option<&str>,
+    lower: Option<&str>,
+    host: &Links,
+) -> Result<Vec<String>, plan::Error> {
+    let requested = Parent::parse(Some(parent), vlan, None, lower).unwrap();
+    let choice =
+        choose(&requested, model::DriverKind::Macvlan, &NetworkId::from_entropy([3; 32]), host, &BTreeMap::new())?;
     Ok(choice.make.iter().map(|l| l.name.to_string()).collect())
 }
 
 #[test]
-fn parents_are_found_verified_or_made() {
+fn choose_verifies_existing_parents_and_plans_missing_vlans() {
     let host = Links(vec![
         link(2, "eth0", SeenKind::Physical, None),
         link(3, "eth0.50", vlan(50), Some(2)),
@@ -372,26 +378,32 @@ fn parents_are_found_verified_or_made() {
         link(7, "eth1", SeenKind::Physical, None),
         link(8, "eth1.80", vlan(80), Some(2)),
     ]);
-    assert_eq!(chosen("eth0", None, None, &host).unwrap(), [""; 0]);
-    assert_eq!(chosen("eth0.215", None, None, &host).unwrap(), ["eth0.215"]);
-    assert_eq!(chosen("eth0.50", None, None, &host).unwrap(), [""; 0]);
-    assert_eq!(chosen("foo.19", None, None, &host).unwrap(), [""; 0]);
-    assert_eq!(chosen("eth0.100.10", None, None, &host).unwrap(), ["eth0.100", "eth0.100.10"]);
-    assert_eq!(chosen("eth0.50.10", None, None, &host).unwrap(), ["eth0.50.10"]);
-    assert_eq!(chosen("trunk7", Some("7"), Some("eth0"), &host).unwrap(), ["trunk7"]);
+    assert_eq!(links_to_create("eth0", None, None, &host).unwrap(), [""; 0]);
+    assert_eq!(links_to_create("eth0.215", None, None, &host).unwrap(), ["eth0.215"]);
+    assert_eq!(links_to_create("eth0.50", None, None, &host).unwrap(), [""; 0]);
+    assert_eq!(links_to_create("foo.19", None, None, &host).unwrap(), [""; 0]);
+    assert_eq!(links_to_create("eth0.100.10", None, None, &host).unwrap(), ["eth0.100", "eth0.100.10"]);
+    assert_eq!(links_to_create("eth0.50.10", None, None, &host).unwrap(), ["eth0.50.10"]);
+    assert_eq!(links_to_create("trunk7", Some("7"), Some("eth0"), &host).unwrap(), ["trunk7"]);
     for mismatched in ["eth0.60", "eth0.70", "eth1.80"] {
-        let refused = chosen(mismatched, None, None, &host);
-        assert!(matches!(refused, Err(plan::Error::ParentMismatch { .. })), "{mismatched}: {refused:?}");
+        let result = links_to_create(mismatched, None, None, &host);
+        assert!(matches!(result, Err(plan::Error::ParentMismatch { .. })), "{mismatched}: {result:?}");
     }
-    assert!(matches!(chosen("foo.19", Some("19"), Some("eth1"), &host), Err(plan::Error::ParentMismatch { .. })));
+    assert!(matches!(
+        links_to_create("foo.19", Some("19"), Some("eth1"), &host),
+        Err(plan::Error::ParentMismatch { .. })
+    ));
     for missing in ["nosuch0", "nosuch0.10"] {
-        assert!(matches!(chosen(missing, None, None, &host), Err(plan::Error::ParentMissing { .. })), "{missing}");
+        assert!(
+            matches!(links_to_create(missing, None, None, &host), Err(plan::Error::ParentMissing { .. })),
+            "{missing}"
+        );
     }
 }
 
 #[test]
-fn a_link_goes_by_its_own_name_whichever_is_asked_for() {
-    // `enp0s18` is another name of ens18.
+fn altname_resolves_to_primary_name() {
+    // `enp0s18` is an altname of `ens18`.
     struct Udev;
     impl HostLinks for Udev {
         fn link(&self, name: &LinkName) -> Option<LinkInfo> {
@@ -400,21 +412,21 @@ fn a_link_goes_by_its_own_name_whichever_is_asked_for() {
     }
     let id = NetworkId::from_entropy([3; 32]);
     let choose = |parent, vlan, lower, known: &BTreeMap<_, _>| {
-        let asked = Parent::parse(Some(parent), vlan, None, lower).unwrap();
-        choose(&asked, model::DriverKind::Ipvlan, &id, &Udev, known).unwrap()
+        let requested = Parent::parse(Some(parent), vlan, None, lower).unwrap();
+        choose(&requested, model::DriverKind::Ipvlan, &id, &Udev, known).unwrap()
     };
     let none = BTreeMap::new();
     assert_eq!(choose("enp0s18", None, None, &none).name.unwrap().as_str(), "ens18");
-    let made = choose("enp0s18.50", None, None, &none).make;
-    assert_eq!((made[0].name.as_str(), made[0].lower().unwrap().as_str()), ("enp0s18.50", "ens18"));
+    let created = choose("enp0s18.50", None, None, &none).make;
+    assert_eq!((created[0].name.as_str(), created[0].lower().unwrap().as_str()), ("enp0s18.50", "ens18"));
     assert_eq!(choose("v7", Some("7"), Some("enp0s18"), &none).make[0].lower().unwrap().as_str(), "ens18");
-    // Asked for again, it is the same.
-    let known = made.into_iter().map(|link| (link.name.clone(), link)).collect();
+    // A repeated request reuses the existing VLAN interface.
+    let known = created.into_iter().map(|link| (link.name.clone(), link)).collect();
     assert!(choose("enp0s18.50", None, None, &known).make.is_empty());
 }
 
 #[test]
-fn a_provisioned_parent_is_shared_while_it_is_away() {
+fn provisioned_parent_is_reused_when_interface_is_missing() {
     let record = ProvisionedLink {
         name: "eth0.215".parse().unwrap(),
         kind: ProvisionedKind::Vlan {
@@ -426,15 +438,15 @@ fn a_provisioned_parent_is_shared_while_it_is_away() {
     };
     let known = BTreeMap::from([(record.name.clone(), record)]);
     let id = NetworkId::from_entropy([3; 32]);
-    let asked = Parent::parse(Some("eth0.215"), None, None, None).unwrap();
-    let choice = choose(&asked, model::DriverKind::Macvlan, &id, &Links(vec![]), &known).unwrap();
+    let requested = Parent::parse(Some("eth0.215"), None, None, None).unwrap();
+    let choice = choose(&requested, model::DriverKind::Macvlan, &id, &Links(vec![]), &known).unwrap();
     assert_eq!((choice.name.as_ref().unwrap().as_str(), choice.make.len()), ("eth0.215", 0));
-    let asked = Parent::parse(Some("eth0.215"), Some("7"), None, Some("eth0")).unwrap();
-    assert!(choose(&asked, model::DriverKind::Macvlan, &id, &Links(vec![]), &known).is_err());
+    let requested = Parent::parse(Some("eth0.215"), Some("7"), None, Some("eth0")).unwrap();
+    assert!(choose(&requested, model::DriverKind::Macvlan, &id, &Links(vec![]), &known).is_err());
 }
 
 #[test]
-fn who_may_share_a_parent() {
+fn only_compatible_drivers_can_share_parent() {
     let driver = |kind: &str, options: &[(&str, &str)]| network(kind, "eth0", &[], options, false).settings.driver;
     let macvlan = driver("macvlan", &[]);
     let private = driver("macvlan", &[("macvlan_mode", "private")]);
@@ -456,12 +468,12 @@ fn who_may_share_a_parent() {
         (l3, l2, false),
         (l2_vepa, l2, false),
     ] {
-        assert_eq!(may(new, old), allowed, "{new} beside {old}");
+        assert_eq!(may(new, old), allowed, "{new} with existing {old}");
     }
 }
 
 #[test]
-fn what_a_link_can_carry() {
+fn unsuitable_parent_interfaces_are_rejected() {
     let macvlan = network("macvlan", "eth0", &[], &[], false).settings.driver;
     let ipvlan = network("ipvlan", "eth0", &[], &[], false).settings.driver;
     let eth0 = link(2, "eth0", SeenKind::Physical, None);
@@ -475,7 +487,7 @@ fn what_a_link_can_carry() {
     assert!(may_be_a_card(&SeenKind::Physical) && may_be_a_card(&SeenKind::Other("virt_wifi".into())));
     assert!(!may_be_a_card(&SeenKind::Veth) && !may_be_a_card(&SeenKind::Dummy));
     assert!(carry(&link(1, "lo", SeenKind::Loopback, None), macvlan, &[], None).is_err());
-    let stranger = link(10, "ipvl0", SeenKind::Ipvlan(model::IpvlanMode::L2, model::IpvlanFlag::Bridge), Some(2));
-    assert!(carry(&eth0, macvlan, std::slice::from_ref(&stranger), None).is_err());
-    assert!(carry(&eth0, ipvlan, std::slice::from_ref(&stranger), None).is_ok());
+    let unmanaged = link(10, "ipvl0", SeenKind::Ipvlan(model::IpvlanMode::L2, model::IpvlanFlag::Bridge), Some(2));
+    assert!(carry(&eth0, macvlan, std::slice::from_ref(&unmanaged), None).is_err());
+    assert!(carry(&eth0, ipvlan, std::slice::from_ref(&unmanaged), None).is_ok());
 }

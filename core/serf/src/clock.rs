@@ -1,13 +1,13 @@
-//! Lamport clocks, among members some of whom may lie.
+//! Lamport clocks that recover from forged timestamps.
 //!
-//! One forged message could drive a clock so far that it can never move again, or that nobody else's messages count as
-//! new. So a jump is believed only up to [`FARTHEST`], which no honest cluster comes near; and where two clocks are
-//! further apart than that, there was an attack: the later one goes back to the earlier one at their next exchange.
+//! A single forged timestamp could exhaust a clock or make all legitimate messages appear stale. Jumps larger than
+//! [`MAX_JUMP`], far beyond normal operation, are therefore rejected. If an attacker still drives two clocks further
+//! apart than that, the later clock rewinds to the earlier one at their next push/pull.
 
-/// The farthest that another's clock may be ahead.
-const FARTHEST: u64 = 1 << 32;
+/// Maximum number of ticks by which a received timestamp may lead the local clock.
+const MAX_JUMP: u64 = 1 << 32;
 
-/// A Lamport clock; starts at 1, as Serf's do.
+/// A Lamport clock. Starts at 1, as in Serf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Clock(u64);
 
@@ -20,26 +20,29 @@ impl Clock {
         self.0
     }
 
-    /// Now, and a tick.
+    /// Returns the current time and then increments the clock, wrapping to 1 on overflow.
     pub(crate) fn tick(&mut self) -> u64 {
         let now = self.0;
         self.0 = now.checked_add(1).unwrap_or(1);
         now
     }
 
-    /// Somebody has seen this time: from now on ours is later. False for a time that nobody can have reached.
+    /// Advances the clock past a received timestamp. Returns `false` and ignores the timestamp if it is more than
+    /// [`MAX_JUMP`] ahead.
     pub(crate) fn witness(&mut self, time: u64) -> bool {
-        if time > self.0.saturating_add(FARTHEST) {
+        if time > self.0.saturating_add(MAX_JUMP) {
             return false;
         }
         self.0 = self.0.max(time.saturating_add(1));
         true
     }
 
-    /// What another's clock showed in an exchange: nothing has been sent with that time yet. True if ours went back to
-    /// it: what is remembered of later times is to be forgotten.
-    pub(crate) fn exchange(&mut self, time: u64) -> bool {
-        if self.0 > time.saturating_add(FARTHEST) {
+    /// Merges a peer's clock value (its next unused timestamp) from a push/pull.
+    ///
+    /// Returns `true` if the local clock was rewound, in which case the caller must discard state with later
+    /// timestamps.
+    pub(crate) fn merge(&mut self, time: u64) -> bool {
+        if self.0 > time.saturating_add(MAX_JUMP) {
             self.0 = time.max(1);
             return true;
         }
@@ -49,41 +52,41 @@ impl Clock {
         false
     }
 
-    /// What this clock showed in an earlier life.
+    /// Restores the clock from a snapshot, ignoring values above [`MAX_JUMP`].
     pub(crate) fn restore(&mut self, time: u64) {
-        if time <= FARTHEST {
+        if time <= MAX_JUMP {
             self.0 = self.0.max(time);
         }
     }
 }
 
 #[test]
-fn clocks_advance_with_the_others() {
+fn clock_advances_past_witnessed_times() {
     let mut clock = Clock::new();
     assert!(clock.witness(41));
     assert_eq!(clock.tick(), 42);
     assert!(clock.witness(3));
     assert_eq!(clock.time(), 43);
-    assert!(!clock.exchange(50) && !clock.exchange(2) && !clock.exchange(0));
+    assert!(!clock.merge(50) && !clock.merge(2) && !clock.merge(0));
     assert_eq!(clock.time(), 50);
 }
 
 #[test]
-fn clocks_come_together_after_forged_times() {
-    let (mut driven, mut other) = (Clock::new(), Clock::new());
+fn clocks_converge_after_forged_times() {
+    let (mut attacked, mut other) = (Clock::new(), Clock::new());
     other.witness(99);
     for time in [u64::MAX, u64::MAX - 1, 1 << 62, (1 << 32) + 2] {
-        assert!(!driven.witness(time), "{time}");
+        assert!(!attacked.witness(time), "{time}");
     }
-    // In steps it goes.
+    // An attacker can still advance the clock through many smaller jumps.
     for _ in 0..1000 {
-        assert!(driven.witness(driven.time() + FARTHEST));
+        assert!(attacked.witness(attacked.time() + MAX_JUMP));
     }
-    // Neither does the other follow, nor does the driven one stay there.
-    assert!(!other.witness(driven.time()) && !other.exchange(driven.time()));
-    assert!(driven.exchange(other.time()));
-    assert_eq!((driven.time(), other.time()), (100, 100));
-    // The last time there is is not the end; nor does a snapshot bring it back.
+    // The peer rejects the inflated time, and the attacked clock rewinds at the next push/pull.
+    assert!(!other.witness(attacked.time()) && !other.merge(attacked.time()));
+    assert!(attacked.merge(other.time()));
+    assert_eq!((attacked.time(), other.time()), (100, 100));
+    // The clock wraps on overflow and ignores an inflated time in a snapshot.
     let mut last = Clock(u64::MAX);
     assert_eq!((last.tick(), last.time()), (u64::MAX, 1));
     last.restore(u64::MAX - 7);

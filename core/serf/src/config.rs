@@ -1,100 +1,99 @@
-//! What a member is started with.
+//! Member configuration and protocol timing.
 
 use crate::error::{Error, Result};
 use crate::message::event;
 use crate::secret::Secret;
 use crate::swim::origin;
 use crate::tags::Tags;
-use crate::wire::envelope::LONGEST_LABEL;
+use crate::wire::envelope::MAX_LABEL_BYTES;
 use crate::wire::keyring::Keyring;
-use crate::wire::message::{name_is_valid, reachable};
-use crate::wire::{LONGEST_NAME, envelope::Envelope};
+use crate::wire::message::{is_unicast, name_is_valid};
+use crate::wire::{MAX_NAME_BYTES, envelope::Envelope};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The port of memberlist, TCP and UDP.
+/// Default memberlist port for both TCP and UDP.
 pub const PORT: u16 = 7946;
 
-/// A datagram's size, in bytes, that every path carries (memberlist's UDPBufferSize).
-pub(crate) const DATAGRAM: usize = 1400;
+/// Maximum size of an outgoing datagram in bytes (memberlist's `UDPBufferSize`).
+pub(crate) const MAX_DATAGRAM_BYTES: usize = 1400;
 
-/// What a member is started with.
+/// Configuration of the local member.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The member's name: 1 to 255 bytes, unique in the cluster.
     pub name: String,
-    /// Where others send to.
+    /// Address at which other members reach this one.
     pub advertise: SocketAddr,
-    /// The member's tags; 512 bytes encoded.
+    /// The member's tags, limited to 512 bytes when encoded.
     pub tags: Tags,
-    /// The cluster's label: members with another one are not heard. Empty for none, as in most clusters; at most 255
-    /// bytes.
+    /// Cluster label of at most 255 bytes, usually empty. Messages with a different label are rejected.
     pub label: String,
-    /// Keys, for a cluster that encrypts.
+    /// Gossip encryption keys. `None` disables encryption.
     pub keyring: Option<Keyring>,
-    /// Compress what is sent, where that makes it smaller. What comes in may always be compressed.
+    /// Whether to compress outgoing messages. Compressed incoming messages are always accepted.
     pub compress: bool,
-    /// What the hosts of the cluster share, to know each other. Others may be members, too, as listeners.
+    /// Shared secret that authenticates the cluster's hosts. Members without it can join only as listeners.
     pub secret: Option<Secret>,
-    /// The longest user event that is sent, encoded, in bytes.
+    /// Maximum encoded size of an outgoing user event, in bytes.
     pub user_event_size: usize,
-    /// The longest query that is sent, encoded, in bytes.
+    /// Maximum encoded size of an outgoing query, in bytes.
     pub query_size: usize,
-    /// The longest answer to a query, encoded, in bytes.
+    /// Maximum encoded size of a query response, in bytes.
     pub response_size: usize,
-    /// The most members that are remembered, this one included.
+    /// Maximum size of the node table, including the local member.
     pub max_members: usize,
     /// Intervals and timeouts.
     pub timing: Timing,
 }
 
-/// Intervals, timeouts and their factors. [`Timing::default`] is memberlist's for a LAN, and Serf's.
+/// Protocol intervals, timeouts and multipliers. The defaults follow the LAN profile of memberlist and Serf.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Timing {
-    /// Between two probes.
+    /// Interval between failure detection probes.
     pub probe_interval: Duration,
-    /// Until others are asked to probe, too.
+    /// Time to wait for a direct ack before falling back to indirect pings.
     pub probe_timeout: Duration,
-    /// How many others are asked.
+    /// Number of members that relay an indirect ping.
     pub indirect_checks: usize,
-    /// The least timeout of a suspicion, in probe intervals (times log₁₀ of the members).
+    /// Minimum suspicion timeout in probe intervals, scaled by log₁₀ of the cluster size (`SuspicionMult`).
     pub suspicion_factor: u32,
-    /// The longest timeout, in least timeouts.
+    /// Maximum suspicion timeout as a multiple of the minimum (`SuspicionMaxTimeoutMult`).
     pub suspicion_max_factor: u32,
-    /// One more than the worst score of this member's own health.
+    /// Exclusive upper bound of the local health score (`AwarenessMaxMultiplier`).
     pub awareness_limit: u32,
-    /// Between two rounds of gossip.
+    /// Interval between gossip rounds.
     pub gossip_interval: Duration,
-    /// To how many members each round goes.
+    /// Number of recipients per gossip round.
     pub gossip_nodes: usize,
-    /// How long the dead still hear gossip, and stay in memory: they may be alive, and refute.
+    /// How long dead nodes stay in the node table and receive gossip, so that they can refute a false failure.
     pub gossip_to_dead: Duration,
-    /// Between two rounds that new events and queries start out of turn; zero to have them wait for the next round as
-    /// Serf does.
+    /// Minimum interval between eager rounds, which send new events and queries ahead of the regular gossip round. Zero
+    /// disables eager rounds, matching Serf.
     pub event_gap: Duration,
-    /// To how many members an event or query of our own goes in such a round; others' go to `gossip_nodes`.
+    /// Number of recipients in an eager round for a local event or query. Rebroadcasts use `gossip_nodes`.
     pub event_nodes: usize,
-    /// How often each broadcast is sent (times log₁₀ of the members).
+    /// Transmissions per broadcast, scaled by log₁₀ of the cluster size (`RetransmitMult`).
     pub retransmit_factor: u32,
-    /// Between two exchanges of everything with some member (longer beyond 32 members).
+    /// Interval between full state syncs with a random member. Scaled up in clusters of more than 32 members.
     pub push_pull_interval: Duration,
-    /// The longest that a stream may take.
+    /// Timeout for a complete TCP exchange.
     pub stream_timeout: Duration,
-    /// Between two attempts to reach a failed member.
+    /// Interval between attempts to reconnect to a failed member.
     pub reconnect_interval: Duration,
-    /// How long a failed member is tried and remembered.
+    /// How long to retry a failed member before reaping it.
     pub reconnect_timeout: Duration,
-    /// How long a member that left is remembered.
+    /// How long to retain a member that left before reaping it.
     pub tombstone_timeout: Duration,
-    /// Between two looks for members to be forgotten.
+    /// Interval between scans for expired members.
     pub reap_interval: Duration,
-    /// How long the intents of unknown members are remembered.
+    /// How long to buffer join and leave intents for unknown members.
     pub intent_timeout: Duration,
-    /// How long a broadcast that is waited for may take.
+    /// Maximum time to wait for a leave broadcast to finish transmitting.
     pub broadcast_timeout: Duration,
-    /// How long a member that left still answers.
+    /// How long a leaving member continues to respond while its leave propagates.
     pub leave_propagate: Duration,
-    /// How long a name belongs to the address of its dead member.
+    /// How long a member must be dead before a different address can reuse its name.
     pub reclaim_timeout: Duration,
 }
 
@@ -132,7 +131,7 @@ impl Default for Timing {
 }
 
 impl Config {
-    /// A member of this name at this address, with a LAN's timing and without tags, label or encryption.
+    /// Creates a configuration with LAN timing and no tags, label or encryption.
     pub fn new(name: impl Into<String>, advertise: SocketAddr) -> Self {
         Self {
             name: name.into(),
@@ -150,28 +149,28 @@ impl Config {
         }
     }
 
-    /// Errors: what makes it unfit.
+    /// Validates the name, address, label and tags, and returns the wire encoding settings.
     pub(crate) fn check(&self) -> Result<Envelope> {
         if !name_is_valid(&self.name) {
-            return Err(Error::Name { name: self.name.clone(), limit: LONGEST_NAME });
+            return Err(Error::Name { name: self.name.clone(), limit: MAX_NAME_BYTES });
         }
-        if !reachable(self.advertise.ip()) || self.advertise.port() == 0 {
+        if !is_unicast(self.advertise.ip()) || self.advertise.port() == 0 {
             return Err(Error::Advertise { address: self.advertise });
         }
-        if self.label.len() > LONGEST_LABEL {
-            return Err(Error::TooLong { what: "label", limit: LONGEST_LABEL });
+        if self.label.len() > MAX_LABEL_BYTES {
+            return Err(Error::TooLong { what: "label", limit: MAX_LABEL_BYTES });
         }
         self.metadata()?;
         Ok(Envelope { label: self.label.clone(), keyring: self.keyring.clone(), compress: self.compress })
     }
 
-    /// The member's metadata.
+    /// Encodes the tags as node metadata, signing them if a secret is configured.
     pub(crate) fn metadata(&self) -> Result<Vec<u8>> {
         origin::metadata(self.secret.as_ref(), &self.name, self.advertise, &self.tags)
     }
 
-    /// The longest broadcast that fits into a datagram.
-    pub(crate) fn broadcast_limit(&self, asked: usize, envelope: &Envelope) -> usize {
-        asked.min(event::LONGEST).min(DATAGRAM - envelope.overhead() - 8)
+    /// Caps a configured message size, in bytes, so that the broadcast fits in one datagram.
+    pub(crate) fn broadcast_limit(&self, configured: usize, envelope: &Envelope) -> usize {
+        configured.min(event::MAX_EVENT_BYTES).min(MAX_DATAGRAM_BYTES - envelope.overhead() - 8)
     }
 }

@@ -1,4 +1,4 @@
-//! Two members of one name.
+//! Handling of two members that claim the same name.
 
 use crate::error::{Result, malformed};
 use crate::event::Event;
@@ -12,20 +12,24 @@ use crate::wire::message::write_ip;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Between two times that this is told.
-const TOLD: Duration = Duration::from_secs(60);
+/// Minimum interval between [`Event::NameTaken`] events.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Serf {
-    /// Serf has the others vote, and the loser stops. Here it is only told: a vote can be forged, and a host that
-    /// stops for that would be silenced for good.
-    pub(crate) fn name_taken(&mut self, now: Duration, address: SocketAddr) {
-        if self.stage == Stage::Member && self.name_taken_told.is_none_or(|told| now.saturating_sub(told) >= TOLD) {
-            self.name_taken_told = Some(now);
+    /// Emits a rate-limited event when another member claims the local name.
+    ///
+    /// Serf holds a vote and shuts down the loser. This implementation only reports the conflict, because forged votes
+    /// would let an attacker shut down any host.
+    pub(crate) fn report_name_conflict(&mut self, now: Duration, address: SocketAddr) {
+        if self.stage == Stage::Member
+            && self.last_conflict_report.is_none_or(|reported| now.saturating_sub(reported) >= REPORT_INTERVAL)
+        {
+            self.last_conflict_report = Some(now);
             self.events.push_back(Event::NameTaken { address });
         }
     }
 
-    pub(crate) fn answer_conflict(&mut self, now: Duration, query: &Query) -> Result<()> {
+    pub(crate) fn handle_conflict_query(&mut self, now: Duration, query: &Query) -> Result<()> {
         let Ok(name) = std::str::from_utf8(&query.payload) else { return malformed("conflict query") };
         if *name == *self.swim.name {
             return Ok(());
@@ -38,11 +42,11 @@ impl Serf {
             Some(record) => {
                 writer.map(11).str("Addr");
                 write_ip(&mut writer, record.address.ip());
-                let [least, most, current, serf_least, serf_most, serf_current] = record.versions;
-                writer.str("DelegateCur").uint(serf_current.into()).str("DelegateMax").uint(serf_most.into());
-                writer.str("DelegateMin").uint(serf_least.into()).str("Name").str(name);
+                let [min, max, current, serf_min, serf_max, serf_current] = record.versions;
+                writer.str("DelegateCur").uint(serf_current.into()).str("DelegateMax").uint(serf_max.into());
+                writer.str("DelegateMin").uint(serf_min.into()).str("Name").str(name);
                 writer.str("Port").uint(record.address.port().into()).str("ProtocolCur").uint(current.into());
-                writer.str("ProtocolMax").uint(most.into()).str("ProtocolMin").uint(least.into());
+                writer.str("ProtocolMax").uint(max.into()).str("ProtocolMin").uint(min.into());
                 // Serf's MemberStatus: none, alive, leaving, left, failed.
                 writer.str("Status").uint(record.status as u64 + 1).str("Tags");
                 let tags = decode_tags(&record.meta);

@@ -1,107 +1,111 @@
-//! What can be wrong with a request, and with bytes that came in.
+//! Errors for invalid API calls and invalid network input.
 
 use thiserror::Error;
 
-/// Why something was refused. Nothing has changed when one of these is returned.
+/// A rejected API call or message. The operation that returns an error has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Bytes off the network, or a snapshot, that are not what they should be.
+    /// A message or snapshot could not be decoded.
     #[error("malformed {what}")]
     Malformed {
-        /// The part that is wrong.
+        /// Description of the malformed element.
         what: &'static str,
     },
-    /// A part that is longer than is accepted.
+    /// A message or field exceeds its size limit.
     #[error("{what} exceeds the limit of {limit} bytes")]
     TooLong {
-        /// The part.
+        /// Description of the oversized element.
         what: &'static str,
-        /// The most, in bytes.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// A datagram or stream for another cluster.
+    /// A datagram or stream carries a different cluster label.
     #[error("received label {found:?}, expected {expected:?}; hint: configure the same label on both hosts")]
     Label {
-        /// What it said.
+        /// Label in the received message.
         found: String,
-        /// Ours.
+        /// Locally configured label.
         expected: String,
     },
-    /// No key of ours opens it.
+    /// No installed key can decrypt the message.
     #[error("no installed key can decrypt the message; hint: configure the same gossip key on both hosts")]
     Undecryptable,
-    /// One side encrypts, and the other does not.
+    /// Encryption is enabled on only one side of the connection.
     #[error(
         "encryption is {}; hint: configure a gossip key on both hosts or on neither",
-        if *.theirs { "enabled on the peer but not on this host" } else { "enabled on this host but not on the peer" }
+        if *.peer_encrypts {
+            "enabled on the peer but not on this host"
+        } else {
+            "enabled on this host but not on the peer"
+        }
     )]
     Encryption {
-        /// Whether it is they who encrypt.
-        theirs: bool,
+        /// `true` if the peer has encryption enabled, `false` if the local member does.
+        peer_encrypts: bool,
     },
-    /// A checksum that does not match.
+    /// A datagram failed its CRC-32 check.
     #[error("checksum mismatch")]
     Checksum,
-    /// A name that is no member's name.
+    /// A member name is empty, too long or contains control characters.
     #[error("invalid member name {name:?}: must be 1 to {limit} bytes with no control characters")]
     Name {
-        /// What was given.
+        /// The rejected name.
         name: String,
-        /// The most, in bytes.
+        /// Maximum name length in bytes.
         limit: usize,
     },
-    /// An address that nobody can send to.
+    /// The advertise address is not a unicast address with a nonzero port.
     #[error("cannot advertise {address}: the address must be reachable from other hosts")]
     Advertise {
-        /// What was given.
+        /// The rejected address.
         address: std::net::SocketAddr,
     },
-    /// A key of a length that AES does not have.
+    /// An encryption key is not a valid AES key size.
     #[error("encryption key must be 16, 24 or 32 bytes, not {length}")]
     KeyLength {
-        /// Of what was given.
+        /// Length of the rejected key in bytes.
         length: usize,
     },
-    /// The key is not on the ring.
+    /// The key is not installed in the keyring.
     #[error("requested key is not in the keyring")]
     UnknownKey,
-    /// The key in use cannot be removed.
+    /// The primary key cannot be removed.
     #[error("removing the primary key is not allowed; hint: make another key the primary key first")]
     PrimaryKey,
-    /// There is no keyring.
+    /// A key operation was requested while encryption is disabled.
     #[error("cannot modify the keyring because encryption is not enabled")]
     NoKeyring,
-    /// Nobody of that name is known.
+    /// No member has the requested name.
     #[error("member {name:?} not found")]
     UnknownMember {
-        /// The name.
+        /// The requested member name.
         name: String,
     },
-    /// The query's time is over.
+    /// The query's response deadline has passed.
     #[error("query {name:?} expired before the response was sent")]
-    QueryOver {
+    QueryExpired {
         /// The query's name.
         name: String,
     },
-    /// Too much at once.
+    /// The limit on streams, queries or keys has been reached.
     #[error("too many {what} (the limit is {limit})")]
     TooMany {
-        /// Of what.
+        /// Name of the limited resource, in the plural.
         what: &'static str,
-        /// The most.
+        /// Maximum allowed count.
         limit: usize,
     },
     /// This member has left, or is leaving.
     #[error("this member has left the cluster")]
     Left,
-    /// A host of another cluster, by its tags.
+    /// The peer's `cluster` tag identifies a different cluster.
     #[error("the peer belongs to a different cluster")]
     OtherCluster,
-    /// The other side of a stream said so.
+    /// The peer replied to a TCP request with an error.
     #[error("the peer rejected the request: {reason:?}")]
-    Refused {
-        /// Its words.
+    Rejected {
+        /// Error message from the peer.
         reason: String,
     },
 }

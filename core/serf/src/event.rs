@@ -1,87 +1,87 @@
-//! What a member tells its user.
+//! Events delivered to the application.
 
 use crate::member::Member;
 use crate::query::{Query, QueryId};
 use std::net::SocketAddr;
 
-/// What happened to a member.
+/// The type of a membership event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Change {
-    /// It joined, or came back.
+    /// The member joined or rejoined.
     Join,
-    /// It left, or was made to.
+    /// The member left gracefully or was forced to leave.
     Leave,
-    /// It does not answer any more.
+    /// The failure detector declared the member dead.
     Failed,
-    /// Its tags are others.
+    /// The member's tags or address changed.
     Update,
-    /// It is forgotten.
+    /// The member was removed from the member list.
     Reap,
 }
 
-/// A user event.
+/// An application-defined event that is broadcast to all members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserEvent {
-    /// Its Lamport time.
+    /// Lamport time of the event.
     pub time: u64,
-    /// Its name.
+    /// Application-defined event name.
     pub name: String,
-    /// Its payload.
+    /// Opaque application data.
     pub payload: Vec<u8>,
-    /// Whether of several of this name that come together only the last matters.
+    /// Whether receivers may drop all but the latest event in a burst with the same name.
     pub coalesce: bool,
 }
 
-/// What a member tells its user.
+/// An event returned by [`crate::Serf::poll_event`].
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Event {
-    /// Something happened to a member; this one included.
+    /// The state of a member, possibly the local one, changed.
     Member {
-        /// What.
+        /// Type of the change.
         change: Change,
-        /// The member, as it is now.
+        /// State of the member after the change.
         member: Member,
     },
-    /// A user event; our own included.
+    /// A user event from any member, including the local one.
     User(UserEvent),
-    /// A query that is for this member; our own included.
+    /// A query whose filters match this member. Includes locally issued queries.
     Query(Query),
-    /// An answer to a query of ours.
+    /// A member responded to a locally issued query.
     Response {
-        /// The query.
+        /// ID of the original query.
         query: QueryId,
-        /// Who answers.
+        /// Name of the responding member.
         from: String,
-        /// The answer.
+        /// Response payload.
         payload: Vec<u8>,
     },
-    /// A query of ours arrived there.
+    /// A member acknowledged receipt of a locally issued query.
     Ack {
-        /// The query.
+        /// ID of the acknowledged query.
         query: QueryId,
-        /// Where.
+        /// Name of the acknowledging member.
         from: String,
     },
-    /// A query's time is over.
+    /// A locally issued query ended and accepts no more responses.
     QueryFinished {
-        /// The query.
+        /// ID of the finished query.
         query: QueryId,
     },
-    /// An attempt to join came to its end.
+    /// A join attempt succeeded or failed.
     Joined {
-        /// Who was asked.
+        /// Address of the contacted peer.
         address: SocketAddr,
-        /// Why it failed.
+        /// Outcome of the attempt, with an error message on failure.
         result: Result<(), String>,
     },
-    /// Another member claims our name; told once a minute at most.
+    /// Another member claims the local name. Emitted at most once per minute.
     NameTaken {
-        /// Where that one is.
+        /// Address of the conflicting member.
         address: SocketAddr,
     },
-    /// We have left: nobody expects answers from us any more.
+    /// The local member finished leaving and can be shut down.
     Left,
-    /// The keyring was changed by a query: [`crate::Serf::keyring`] should be kept.
+    /// A key query modified the keyring. The caller should persist [`crate::Serf::keyring`].
     KeysChanged,
 }

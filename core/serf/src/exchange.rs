@@ -1,4 +1,4 @@
-//! Streams: exchanges of everything, pings that datagrams do not carry.
+//! TCP stream handling: push/pull state sync and fallback pings.
 
 use crate::error::{Error, Result, malformed};
 use crate::event::Event;
@@ -11,61 +11,62 @@ use crate::serf::{Serf, Timer};
 use crate::wire::framer::{Framer, user_message};
 use crate::wire::kind;
 use crate::wire::message::{Ping, decode_error, decode_sequence, encode_ack, encode_error};
-use crate::wire::push_pull::{PushPull, Remote, State};
+use crate::wire::push_pull::{PushPull, RemoteNode, State};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Incoming streams at once.
-const MOST_INCOMING: usize = 64;
+/// Maximum number of concurrent incoming streams.
+const MAX_INCOMING: usize = 64;
 
-/// Streams of ours at once.
-const MOST_OUTGOING: usize = 128;
+/// Maximum number of concurrent outgoing streams.
+const MAX_OUTGOING: usize = 128;
 
-/// What all streams together may hold, in bytes.
-const BUDGET: usize = 16 << 20;
+/// Maximum bytes buffered across all streams.
+const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
-/// A stream, as this member and its caller call it.
+/// Identifies a TCP connection in calls between [`Serf`] and its I/O driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(u64);
 
-/// Something to do with a stream (a TCP connection).
+/// A TCP operation that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamAction {
-    /// Connect; then [`Serf::handle_stream_connected`], or [`Serf::handle_stream_closed`].
+    /// Open a connection, then call [`Serf::handle_stream_connected`] on success or [`Serf::handle_stream_closed`] on
+    /// failure.
     Connect {
-        /// The new stream.
+        /// ID assigned to the new stream.
         id: StreamId,
-        /// Where to.
+        /// Address to connect to.
         to: SocketAddr,
     },
-    /// Send these bytes; nothing else follows on this stream.
+    /// Write a message. Each stream carries at most one outgoing message.
     Send {
-        /// The stream.
+        /// Stream to write to.
         id: StreamId,
-        /// What to send.
+        /// Encoded message.
         bytes: Vec<u8>,
     },
-    /// Close, once what was to be sent is sent. The stream is unknown here from now on.
+    /// Flush pending data and close the connection. The stream ID is no longer valid.
     Close {
-        /// The stream.
+        /// Stream to close.
         id: StreamId,
     },
 }
 
-/// What a stream is for.
+/// The reason a stream was opened.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Purpose {
-    /// The other side decides.
+    /// Opened by a peer, whose message determines the operation.
     Incoming,
-    /// The regular exchange.
+    /// Periodic push/pull.
     Sync,
-    /// To become a member; with the events of before, or without.
+    /// Push/pull to join a cluster. `ignore_old` suppresses user events that predate the join.
     Join { ignore_old: bool },
-    /// A failed member is tried.
+    /// Push/pull to reconnect to a failed member.
     Reconnect,
-    /// A member of an earlier life is tried.
+    /// Push/pull with a member listed in the snapshot, after a restart.
     Rejoin,
-    /// A probe.
+    /// TCP fallback for an unacknowledged UDP ping.
     Ping { sequence: u32, message: Vec<u8> },
 }
 
@@ -77,10 +78,11 @@ pub(crate) struct Stream {
 }
 
 impl Serf {
-    /// Joins the cluster of these members: each is asked for everything it knows, and told. [`Event::Joined`] tells of
-    /// each how it went. With `ignore_old`, events of before the join are not delivered.
+    /// Joins a cluster by starting a push/pull with each address. Each attempt emits an [`Event::Joined`]. If
+    /// `ignore_old` is set, user events that predate the join are not delivered.
     ///
-    /// Errors: [`Error::Left`].
+    /// # Errors
+    /// Returns [`Error::Left`] if this member is leaving or has left.
     pub fn join(&mut self, now: Duration, addresses: &[SocketAddr], ignore_old: bool) -> Result<()> {
         self.check_stage()?;
         for address in addresses {
@@ -89,7 +91,7 @@ impl Serf {
         Ok(())
     }
 
-    /// Starts an exchange.
+    /// Opens a stream for a full state sync with the member at `to`.
     pub(crate) fn push_pull(&mut self, now: Duration, to: SocketAddr, purpose: Purpose) {
         self.open_stream(now, to, purpose, now + self.config.timing.stream_timeout);
     }
@@ -99,8 +101,8 @@ impl Serf {
         self.next_stream += 1;
         let outgoing = self.streams.values().filter(|stream| stream.purpose != Purpose::Incoming).count();
         self.streams.insert(id, Stream { purpose, peer: to, framer: Framer::new() });
-        if outgoing >= MOST_OUTGOING {
-            return self.end_stream(now, id, Err(Error::TooMany { what: "streams", limit: MOST_OUTGOING }.to_string()));
+        if outgoing >= MAX_OUTGOING {
+            return self.end_stream(now, id, Err(Error::TooMany { what: "streams", limit: MAX_OUTGOING }.to_string()));
         }
         self.timers.set(deadline, Timer::Stream(id));
         self.actions.push_back(StreamAction::Connect { id, to });
@@ -111,10 +113,11 @@ impl Serf {
         self.open_stream(now, to, Purpose::Ping { sequence, message }, deadline);
     }
 
-    /// Somebody connected to us. None when there are too many: close it.
+    /// Registers an incoming connection. Returns `None` if the stream limit is reached or this member has left, in
+    /// which case the caller must close the connection.
     pub fn handle_stream_accepted(&mut self, now: Duration, from: SocketAddr) -> Option<StreamId> {
         let incoming = self.streams.values().filter(|stream| stream.purpose == Purpose::Incoming).count();
-        if incoming >= MOST_INCOMING || self.stage == Stage::Left {
+        if incoming >= MAX_INCOMING || self.stage == Stage::Left {
             return None;
         }
         let id = StreamId(self.next_stream);
@@ -124,7 +127,7 @@ impl Serf {
         Some(id)
     }
 
-    /// A connection that was asked for stands.
+    /// Reports that a [`StreamAction::Connect`] succeeded, which queues the stream's request.
     pub fn handle_stream_connected(&mut self, now: Duration, id: StreamId) {
         let Some(stream) = self.streams.get(&id) else { return };
         let message = match &stream.purpose {
@@ -136,7 +139,7 @@ impl Serf {
             }
         };
         self.send_stream(id, message);
-        self.settle(now);
+        self.process_pending(now);
     }
 
     fn send_stream(&mut self, id: StreamId, message: Vec<u8>) {
@@ -145,17 +148,17 @@ impl Serf {
         self.actions.push_back(StreamAction::Send { id, bytes });
     }
 
-    /// Bytes came by a stream.
+    /// Processes bytes received on a stream.
     pub fn handle_stream_data(&mut self, now: Duration, id: StreamId, bytes: &[u8]) {
-        let held: usize = self.streams.values().map(|stream| stream.framer.held()).sum();
+        let buffered: usize = self.streams.values().map(|stream| stream.framer.buffered()).sum();
         let Some(stream) = self.streams.get_mut(&id) else { return };
         self.swim.stats.stream_bytes_in += bytes.len() as u64;
-        let fed = if held + bytes.len() > BUDGET {
-            Err(Error::TooLong { what: "total buffered stream data", limit: BUDGET })
+        let fed = if buffered + bytes.len() > MAX_BUFFERED_BYTES {
+            Err(Error::TooLong { what: "total buffered stream data", limit: MAX_BUFFERED_BYTES })
         } else {
             stream.framer.feed(&self.swim.envelope, bytes)
         };
-        match fed.and_then(|message| message.map(|message| self.stream_message(now, id, &message)).transpose()) {
+        match fed.and_then(|message| message.map(|message| self.handle_stream_message(now, id, &message)).transpose()) {
             Ok(None) => {}
             Ok(Some(())) => self.end_stream(now, id, Ok(())),
             Err(error) => {
@@ -166,17 +169,17 @@ impl Serf {
                 self.end_stream(now, id, Err(error.to_string()));
             }
         }
-        self.settle(now);
+        self.process_pending(now);
     }
 
-    /// A stream ended, or could not be connected; `reason` says why if that was not its regular end.
+    /// Reports that a stream closed or failed to connect. `reason` is the I/O error, or `None` for a clean EOF.
     pub fn handle_stream_closed(&mut self, now: Duration, id: StreamId, reason: Option<&str>) {
         if let Some(stream) = self.streams.get(&id) {
             let reason = reason.unwrap_or("the peer closed the connection without responding").to_owned();
-            // An incoming one that only looked is no failure.
-            let quiet = stream.purpose == Purpose::Incoming && stream.framer.held() == 0;
-            self.end_stream(now, id, if quiet { Ok(()) } else { Err(reason) });
-            self.settle(now);
+            // An incoming connection that closes without sending data does not count as a failure.
+            let unused = stream.purpose == Purpose::Incoming && stream.framer.buffered() == 0;
+            self.end_stream(now, id, if unused { Ok(()) } else { Err(reason) });
+            self.process_pending(now);
         }
     }
 
@@ -207,7 +210,7 @@ impl Serf {
         }
     }
 
-    /// Tries the next member of an earlier life.
+    /// Attempts to rejoin through the next member listed in the snapshot.
     pub(crate) fn rejoin_next(&mut self, now: Duration) {
         if self.stage == Stage::Member
             && let Some(address) = self.rejoin.pop_front()
@@ -216,12 +219,12 @@ impl Serf {
         }
     }
 
-    /// All that one side said.
-    fn stream_message(&mut self, now: Duration, id: StreamId, message: &[u8]) -> Result<()> {
+    /// Handles a complete, decrypted message received on a stream.
+    fn handle_stream_message(&mut self, now: Duration, id: StreamId, message: &[u8]) -> Result<()> {
         let Some((&kind, body)) = message.split_first() else { return malformed("stream: empty") };
         let Some(stream) = self.streams.get(&id) else { return Ok(()) };
         match (kind, &stream.purpose) {
-            (kind::ERR, _) => Err(Error::Refused { reason: decode_error(body)? }),
+            (kind::ERR, _) => Err(Error::Rejected { reason: decode_error(body)? }),
             (kind::PING, Purpose::Incoming) => {
                 let ping = Ping::decode(body)?;
                 if ping.node.is_empty() || *ping.node == *self.swim.name {
@@ -233,7 +236,7 @@ impl Serf {
             (kind::ACK, Purpose::Ping { sequence, .. }) => {
                 let sequence = *sequence;
                 if decode_sequence(body)? == sequence {
-                    self.swim.acknowledged(sequence);
+                    self.swim.handle_ack(sequence);
                 }
                 Ok(())
             }
@@ -243,8 +246,8 @@ impl Serf {
                 let state = UserState::decode(remote.user_state)?;
                 self.check_cluster(&remote, stream.peer)?;
                 let join = remote.join;
-                let ours = self.local_state(join);
-                self.send_stream(id, ours);
+                let local = self.local_state(join);
+                self.send_stream(id, local);
                 self.merge(now, &remote, &state, None, false);
                 Ok(())
             }
@@ -267,7 +270,7 @@ impl Serf {
         }
     }
 
-    /// All that we know, as a push/pull message.
+    /// Encodes the full local state as a push/pull message.
     fn local_state(&self, join: bool) -> Vec<u8> {
         let left = self.members.iter().filter(|(_, record)| record.status == Status::Left);
         let state = UserState {
@@ -276,17 +279,17 @@ impl Serf {
             left: left.map(|(name, _)| &**name).collect(),
             event_time: self.event_clock.time(),
             events: self
-                .ring
+                .event_buffer
                 .iter()
                 .map(|(time, events)| EventsAt {
                     time,
-                    events: events.iter().map(|past| (&*past.name, &*past.payload)).collect(),
+                    events: events.iter().map(|event| (&*event.name, &*event.payload)).collect(),
                 })
                 .collect(),
             query_time: self.query_clock.time(),
         };
         let user_state = state.encode();
-        let nodes = self.swim.table.iter().map(|node| Remote {
+        let nodes = self.swim.table.iter().map(|node| RemoteNode {
             name: &node.name,
             address: node.address.ip(),
             port: node.address.port(),
@@ -303,16 +306,16 @@ impl Serf {
         now: Duration,
         remote: &PushPull<'_>,
         state: &UserState<'_>,
-        asked: Option<SocketAddr>,
+        dialed: Option<SocketAddr>,
         ignore_old: bool,
     ) {
         self.swim.stats.exchanges += 1;
-        self.swim.merge(now, &remote.nodes, asked);
-        self.take_notices(now);
-        self.exchange_clocks(state);
+        self.swim.merge(now, &remote.nodes, dialed);
+        self.process_notifications(now);
+        self.merge_clocks(state);
         self.merge_intents(now, state);
         if ignore_old {
-            self.ring.not_before(state.event_time.min(self.event_clock.time()));
+            self.event_buffer.raise_min_time(state.event_time.min(self.event_clock.time()));
         }
         for at in &state.events {
             for (name, payload) in &at.events {
@@ -323,21 +326,22 @@ impl Serf {
         }
     }
 
-    fn exchange_clocks(&mut self, state: &UserState<'_>) {
-        if self.clock.exchange(state.time) {
+    fn merge_clocks(&mut self, state: &UserState<'_>) {
+        if self.clock.merge(state.time) {
             let now = self.clock.time();
             self.members.values_mut().for_each(|record| record.status_time = record.status_time.min(now));
             self.intents.values_mut().for_each(|intent| intent.time = intent.time.min(now));
         }
-        if self.event_clock.exchange(state.event_time) {
-            self.ring.go_back();
+        if self.event_clock.merge(state.event_time) {
+            self.event_buffer.reset();
         }
-        if self.query_clock.exchange(state.query_time) {
-            self.heard.go_back();
+        if self.query_clock.merge(state.query_time) {
+            self.query_buffer.reset();
         }
     }
 
-    /// Who left, first: the time of a leave is not told, only that it was after the join's.
+    /// Replays the peer's intents, leaves first. Push/pull omits the time of a leave, so it is taken to be one tick
+    /// after the member's status time.
     fn merge_intents(&mut self, now: Duration, state: &UserState<'_>) {
         let left: std::collections::BTreeSet<&str> = state.left.iter().copied().collect();
         let valid = |name: &str| crate::wire::message::name_is_valid(name);
@@ -351,7 +355,7 @@ impl Serf {
         }
     }
 
-    /// The regular exchange with some member, in large clusters more seldom.
+    /// Starts the periodic push/pull with a random alive member and schedules the next one.
     pub(crate) fn push_pull_tick(&mut self, now: Duration) {
         self.timers.set(now + self.push_pull_interval(), Timer::PushPull);
         let picked = self.swim.pick(1, |node| node.state == State::Alive);
@@ -362,7 +366,8 @@ impl Serf {
         }
     }
 
-    /// Twice as long for each doubling beyond 32 members, about (memberlist's pushPullScale).
+    /// Returns the push/pull interval, which grows by one base interval each time the cluster doubles beyond 32 members
+    /// (memberlist's `pushPullScale`).
     fn push_pull_interval(&self) -> Duration {
         let factor = match self.swim.size() {
             0..=32 => 1,

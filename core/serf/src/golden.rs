@@ -1,4 +1,4 @@
-//! What Docker's daemons and a `serf agent` sent to each other, read, and written again.
+//! Wire compatibility tests against traffic captured from Docker daemons and a `serf agent`.
 
 use crate::message::event::UserEventMessage;
 use crate::message::intent::Intent;
@@ -10,7 +10,7 @@ use crate::tags::decode_tags;
 use crate::wire::envelope::Envelope;
 use crate::wire::framer::Framer;
 use crate::wire::kind;
-use crate::wire::message::{Accusation, Alive, IndirectPing, Ping, decode_sequence, encode_nack};
+use crate::wire::message::{Alive, IndirectPing, Ping, SuspectOrDead, decode_sequence, encode_nack};
 use crate::wire::push_pull::{PushPull, State};
 use crate::wire::{compound, lzw};
 use std::collections::BTreeMap;
@@ -28,28 +28,28 @@ const GOSSIP: &str = include_str!("../tests/golden/gossip.txt");
 const LATE_JOIN: &str = include_str!("../tests/golden/latejoin.txt");
 const L3MISS: &str = include_str!("../tests/golden/l3miss.txt");
 
-/// Reads a message; what we would write for it, where that is the same to the byte.
-fn again(message: &[u8]) -> Option<Vec<u8>> {
+/// Decodes and re-encodes a message. Returns `None` for message types that do not round-trip byte for byte.
+fn reencode(message: &[u8]) -> Option<Vec<u8>> {
     let body = &message[1..];
     match message[0] {
-        // Old peers name no source, and Serf's acks bring a coordinate.
+        // These do not round-trip: older peers omit the ping source, and Serf's acks carry a network coordinate.
         kind::PING => drop(Ping::decode(body).unwrap()),
         kind::INDIRECT_PING => drop(IndirectPing::decode(body).unwrap()),
         kind::ACK => drop(decode_sequence(body).unwrap()),
         kind::NACK => return Some(encode_nack(decode_sequence(body).unwrap())),
-        kind::SUSPECT | kind::DEAD => return Some(Accusation::decode(body).unwrap().encode(message[0])),
+        kind::SUSPECT | kind::DEAD => return Some(SuspectOrDead::decode(body).unwrap().encode(message[0])),
         kind::ALIVE => {
             let alive = Alive::decode(body).unwrap();
             assert!(alive.versions.is_some() && alive.port == 7946);
             return Some(alive.encode());
         }
-        kind::USER => return Some([&[kind::USER], &user(body)[..]].concat()),
+        kind::USER => return Some([&[kind::USER], &reencode_serf_message(body)[..]].concat()),
         other => panic!("message type {other}"),
     }
     None
 }
 
-fn user(message: &[u8]) -> Vec<u8> {
+fn reencode_serf_message(message: &[u8]) -> Vec<u8> {
     let body = &message[1..];
     match message[0] {
         inner::LEAVE | inner::JOIN => Intent::decode(message[0] == inner::LEAVE, body).unwrap().encode(),
@@ -61,12 +61,12 @@ fn user(message: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Every message of a recording; how many of each type.
+/// Calls `each` for every UDP message in a capture and returns the message count by type.
 fn messages(text: &str, each: &mut dyn FnMut(&[u8])) -> BTreeMap<u8, usize> {
     let mut count = BTreeMap::new();
     for datagram in lines(text, "udp") {
         let message = PLAIN.open_datagram(&datagram).unwrap();
-        compound::each(&message, &mut |message| {
+        compound::for_each(&message, &mut |message| {
             *count.entry(message[0]).or_default() += 1;
             each(message);
         })
@@ -76,11 +76,11 @@ fn messages(text: &str, each: &mut dyn FnMut(&[u8])) -> BTreeMap<u8, usize> {
 }
 
 #[test]
-fn datagrams_are_written_as_they_were_read() {
+fn captured_datagrams_reencode_identically() {
     let mut total = BTreeMap::new();
     for text in [GOSSIP, LATE_JOIN, L3MISS] {
         let count = messages(text, &mut |message| {
-            if let Some(written) = again(message) {
+            if let Some(written) = reencode(message) {
                 assert_eq!(
                     written,
                     message,
@@ -98,8 +98,8 @@ fn datagrams_are_written_as_they_were_read() {
 }
 
 #[test]
-fn docker_s_events_and_queries() {
-    let (mut events, mut queries, mut answers) = (Vec::new(), Vec::new(), Vec::new());
+fn captured_docker_events_and_queries_decode() {
+    let (mut events, mut queries, mut responses) = (Vec::new(), Vec::new(), Vec::new());
     for text in [GOSSIP, L3MISS] {
         messages(text, &mut |message| match message {
             [kind::USER, inner::USER_EVENT, body @ ..] => {
@@ -116,9 +116,9 @@ fn docker_s_events_and_queries() {
                 ));
             }
             [kind::USER, inner::QUERY_RESPONSE, body @ ..] => {
-                let answer = Response::decode(body).unwrap();
-                if !answer.ack {
-                    answers.push(String::from_utf8(answer.payload.to_vec()).unwrap());
+                let response = Response::decode(body).unwrap();
+                if !response.ack {
+                    responses.push(String::from_utf8(response.payload.to_vec()).unwrap());
                 }
             }
             _ => {}
@@ -129,22 +129,22 @@ fn docker_s_events_and_queries() {
     assert_eq!(payload, "join 192.168.0.100 255.255.255.0 02:42:c0:a8:00:64");
     assert!(events.iter().any(|(_, payload)| payload.starts_with("leave ")));
     let (name, payload, timeout) = queries.first().unwrap();
-    // Sixteen gossip intervals: Serf's default. Docker itself waits for one second.
+    // Serf's default timeout is 16 gossip intervals, although Docker only waits one second.
     assert_eq!((name.as_str(), timeout.as_millis()), ("peerlookup", 3200));
     assert_eq!(payload.split(' ').count(), 2, "{payload}");
-    // MAC, mask, vtep.
-    assert!(answers.iter().any(|answer| answer.contains(" 255.255.255.0 192.168.56.")), "{answers:?}");
+    // A response contains the MAC address, netmask and VTEP address.
+    assert!(responses.iter().any(|response| response.contains(" 255.255.255.0 192.168.56.")), "{responses:?}");
 }
 
 #[test]
-fn exchanges() {
+fn captured_push_pulls_round_trip() {
     let mut names = std::collections::BTreeSet::new();
     for text in [GOSSIP, LATE_JOIN] {
         for stream in lines(text, "tcp") {
             let (mut framer, mut message) = (Framer::new(), None);
-            for piece in stream.chunks(7) {
+            for chunk in stream.chunks(7) {
                 assert!(message.is_none());
-                message = framer.feed(&PLAIN, piece).unwrap();
+                message = framer.feed(&PLAIN, chunk).unwrap();
             }
             let message = message.unwrap();
             if message[0] != kind::PUSH_PULL {
@@ -162,7 +162,7 @@ fn exchanges() {
                 assert!(tags.len() < 8);
                 names.insert(node.name.to_owned());
             }
-            // Go's compressor and ours understand each other.
+            // The captured message also round-trips through the local LZW encoder.
             assert_eq!(lzw::decompress(&lzw::compress(&message).unwrap()[1..], 1 << 20), Ok(message.clone()));
         }
     }

@@ -1,4 +1,4 @@
-//! Rotation of keys over the cluster, by queries.
+//! Cluster-wide key rotation through Serf's internal queries.
 
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -7,23 +7,25 @@ use crate::query::{Query, QueryId, QueryOptions};
 use crate::serf::Serf;
 use std::time::Duration;
 
-/// A change of every member's keyring.
+/// A keyring operation to apply on every member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyChange<'a> {
-    /// Add a key, to open with.
+    /// Install a key for decryption.
     Install(&'a [u8]),
-    /// Seal with this key.
+    /// Make an installed key the primary (encryption) key.
     Use(&'a [u8]),
-    /// Forget a key.
+    /// Remove a key other than the primary key.
     Remove(&'a [u8]),
-    /// Change nothing; tell the keys.
+    /// List the installed keys.
     List,
 }
 
 impl Serf {
-    /// Asks every member for a change of its keyring; each answers with a [`KeyResponse`].
+    /// Broadcasts a keyring operation. Each member replies with a [`KeyResponse`].
     ///
-    /// Errors: [`Error::KeyLength`], [`Error::NoKeyring`], and those of [`Serf::query`].
+    /// # Errors
+    /// Returns [`Error::KeyLength`] for an invalid key, [`Error::NoKeyring`] if encryption is disabled, or any error
+    /// from [`Serf::query`].
     pub fn change_keys(&mut self, now: Duration, change: KeyChange<'_>) -> Result<QueryId> {
         if self.swim.envelope.keyring.is_none() {
             return Err(Error::NoKeyring);
@@ -40,14 +42,14 @@ impl Serf {
         self.query(now, name, &encode_request(key), &QueryOptions::default())
     }
 
-    pub(crate) fn answer_key_query(&mut self, now: Duration, name: &str, query: &Query) -> Result<()> {
+    pub(crate) fn handle_key_query(&mut self, now: Duration, name: &str, query: &Query) -> Result<()> {
         let mut response = match self.change_keyring(name, query) {
             Ok(response) => KeyResponse { result: true, ..response },
             Err(error) => KeyResponse { message: error.to_string(), ..KeyResponse::default() },
         };
-        // As many keys as an answer holds.
+        // Truncate the key list until it fits the response size limit.
         let all = response.keys.len();
-        while !self.answer_fits(query, &response.encode()) && response.keys.pop().is_some() {
+        while !self.response_fits(query, &response.encode()) && response.keys.pop().is_some() {
             response.message =
                 format!("truncated key list response, showing first {} of {all} keys", response.keys.len());
         }

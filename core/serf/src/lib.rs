@@ -1,13 +1,13 @@
-//! Gossip as HashiCorp's memberlist and Serf speak it, compatible on the wire with both (and with Docker's overlay,
-//! which carried them).
+//! A wire-compatible implementation of HashiCorp's memberlist and Serf gossip protocols, as used by Docker's
+//! original overlay driver.
 //!
-//! A member is a value that does nothing by itself: datagrams, bytes of streams and the time go in; datagrams, things
-//! to do with streams and events come out. Sockets, threads and the clock are the caller's, so a simulator can play a
+//! [`Serf`] is a sans-I/O state machine. It consumes datagrams, stream data and the current time, and produces
+//! datagrams, stream actions and events. The caller owns the sockets, threads and clock, so tests can simulate a
 //! thousand members in virtual time.
 //!
-//! What comes off the network may be anything: it never panics, and everything that it makes this member remember is
-//! bounded. Hosts that share a [`Secret`] know each other among members that anybody can invent: forged messages
-//! disturb them for no longer than they are sent (`tests/attacks.rs`).
+//! Network input is untrusted: it cannot cause a panic or unbounded memory use. Members that authenticate with the
+//! shared [`Secret`] are called *hosts*, and all other members are *listeners*. Hosts recover from forged messages
+//! once the attack stops (see `tests/attacks.rs`).
 //!
 //! ```
 //! use serf::{Config, Event, Seeded, Serf};
@@ -34,6 +34,7 @@ mod config;
 mod conflict;
 mod error;
 mod event;
+mod event_buffer;
 mod exchange;
 #[cfg(test)]
 mod golden;
@@ -46,7 +47,6 @@ mod msgpack;
 mod names;
 mod query;
 mod random;
-mod ring;
 #[cfg(test)]
 mod roundtrip;
 mod secret;
@@ -74,5 +74,5 @@ pub use serf::Serf;
 pub use snapshot::Snapshot;
 pub use stats::Stats;
 pub use swim::Transmit;
-pub use tags::{LONGEST_TAGS, Tags, decode_tags, encode_tags};
+pub use tags::{MAX_TAG_BYTES, Tags, decode_tags, encode_tags};
 pub use wire::keyring::Keyring;

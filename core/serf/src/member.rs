@@ -1,4 +1,4 @@
-//! Members as Serf sees them.
+//! Serf-level member state.
 
 use crate::tags::{Tags, decode_tags};
 use crate::wire::message::Versions;
@@ -7,16 +7,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How it is with a member.
+/// Membership status of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Status {
-    /// It answers, or is given the benefit of the doubt.
+    /// The member is responsive, or suspected but not yet declared dead.
     Alive,
-    /// It said that it is about to leave.
+    /// The member announced its intent to leave.
     Leaving,
-    /// It left.
+    /// The member left the cluster.
     Left,
-    /// It does not answer any more.
+    /// The failure detector declared the member dead.
     Failed,
 }
 
@@ -34,35 +34,35 @@ impl fmt::Display for Status {
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// Member name, unique in the cluster.
     pub name: String,
-    /// Where it is sent to.
+    /// Advertised gossip address.
     pub address: SocketAddr,
-    /// Its tags.
+    /// Key-value metadata published by the member.
     pub tags: Tags,
-    /// How it is with it.
+    /// Current membership status.
     pub status: Status,
 }
 
-/// What is kept of one.
+/// Internal state of a member (Serf's `memberState`).
 #[derive(Debug, Clone)]
-pub(crate) struct Record {
+pub(crate) struct MemberState {
     pub(crate) address: SocketAddr,
     pub(crate) meta: Arc<[u8]>,
     pub(crate) versions: Versions,
-    /// It has proved to be a host of our cluster.
+    /// Whether the member's metadata is signed with the cluster secret.
     pub(crate) is_host: bool,
     pub(crate) status: Status,
-    /// The Lamport time of its last intent.
+    /// Lamport time of the member's latest join or leave intent.
     pub(crate) status_time: u64,
-    /// When it failed or left.
+    /// Time at which the member failed or left.
     pub(crate) gone_at: Duration,
-    /// To be forgotten once it has left.
+    /// Whether to remove the member as soon as it has left, without a tombstone.
     pub(crate) prune: bool,
 }
 
-impl Record {
-    pub(crate) fn view(&self, name: &str) -> Member {
+impl MemberState {
+    pub(crate) fn to_member(&self, name: &str) -> Member {
         Member { name: name.to_owned(), address: self.address, tags: decode_tags(&self.meta), status: self.status }
     }
 }

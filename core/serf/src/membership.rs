@@ -1,44 +1,46 @@
-//! Members: what memberlist sees, and what intents say of why.
+//! Serf's member list. Combines memberlist notifications with intents to distinguish leaves from failures.
 
 use crate::error::{Error, Result};
 use crate::event::{Change, Event};
 use crate::leave::Stage;
-use crate::member::{Record, Status};
+use crate::member::{MemberState, Status};
 use crate::message::intent::Intent;
 use crate::serf::{Serf, Timer};
-use crate::swim::origin::MOST_GONE_LISTENERS;
-use crate::swim::{Notice, Topic};
+use crate::swim::origin::MAX_DEAD_LISTENERS;
+use crate::swim::{Notification, Topic};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Intents of members that are not known yet, at most.
-const MOST_INTENTS: usize = 4096;
+/// Maximum number of buffered intents for unknown members.
+const MAX_INTENTS: usize = 4096;
 
-/// The newest intent of a member that is not known yet.
+/// The latest intent received for a member that is not yet in the member list.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct KnownIntent {
+pub(crate) struct BufferedIntent {
     pub(crate) leave: bool,
     pub(crate) time: u64,
     pub(crate) at: Duration,
 }
 
 impl Serf {
-    pub(crate) fn take_notices(&mut self, now: Duration) {
-        while let Some(notice) = self.swim.notices.pop_front() {
-            match notice {
-                Notice::Joined(name) => self.member_joined(&name),
-                Notice::Gone(name) => self.member_gone(now, &name),
-                Notice::Updated(name) => self.member_updated(&name),
-                Notice::Excluded(name) => self.member_excluded(&name),
-                Notice::NameTaken(address) => self.name_taken(now, address),
-                Notice::TcpPing { sequence, to, name, deadline } => self.tcp_ping(now, sequence, to, &name, deadline),
+    pub(crate) fn process_notifications(&mut self, now: Duration) {
+        while let Some(notification) = self.swim.notifications.pop_front() {
+            match notification {
+                Notification::Joined(name) => self.member_joined(&name),
+                Notification::Gone(name) => self.member_gone(now, &name),
+                Notification::Updated(name) => self.member_updated(&name),
+                Notification::Excluded(name) => self.member_excluded(&name),
+                Notification::NameTaken(address) => self.report_name_conflict(now, address),
+                Notification::TcpPing { sequence, to, name, deadline } => {
+                    self.tcp_ping(now, sequence, to, &name, deadline)
+                }
             }
         }
     }
 
-    pub(crate) fn tell(&mut self, change: Change, name: &str) {
+    pub(crate) fn emit_member_event(&mut self, change: Change, name: &str) {
         if let Some(record) = self.members.get(name) {
-            let member = record.view(name);
+            let member = record.to_member(name);
             self.revision += 1;
             self.events.push_back(Event::Member { change, member });
         }
@@ -53,10 +55,10 @@ impl Serf {
                 (record.status, record.is_host) = (Status::Alive, is_host);
             }
             None => {
-                self.make_room();
+                self.evict_if_full();
                 let intent = self.intents.get(name);
                 let leaving = intent.is_some_and(|intent| intent.leave);
-                let record = Record {
+                let record = MemberState {
                     address,
                     meta,
                     versions,
@@ -69,18 +71,19 @@ impl Serf {
                 self.members.insert(name.clone(), record);
             }
         }
-        self.tell(Change::Join, name);
+        self.emit_member_event(Change::Join, name);
     }
 
-    /// memberlist bounds who is alive; of those who are gone, the one gone longest makes way.
-    fn make_room(&mut self) {
-        let is_gone = |record: &Record| matches!(record.status, Status::Left | Status::Failed);
-        let listeners = || self.members.values().filter(|record| !record.is_host && is_gone(record)).count();
-        let is_crowded = self.config.secret.is_some() && listeners() >= MOST_GONE_LISTENERS;
-        if !is_crowded && self.members.len() < 2 * self.config.max_members {
+    /// Evicts the member that failed or left earliest if the list is full. The SWIM layer limits live members.
+    fn evict_if_full(&mut self) {
+        let is_dead_or_left = |record: &MemberState| matches!(record.status, Status::Left | Status::Failed);
+        let listeners = || self.members.values().filter(|record| !record.is_host && is_dead_or_left(record)).count();
+        let at_listener_limit = self.config.secret.is_some() && listeners() >= MAX_DEAD_LISTENERS;
+        if !at_listener_limit && self.members.len() < 2 * self.config.max_members {
             return;
         }
-        let gone = self.members.iter().filter(|(_, record)| is_gone(record) && !(is_crowded && record.is_host));
+        let gone =
+            self.members.iter().filter(|(_, record)| is_dead_or_left(record) && !(at_listener_limit && record.is_host));
         if let Some(name) = gone.min_by_key(|(_, record)| record.gone_at).map(|(name, _)| name.clone()) {
             self.erase(&name);
         }
@@ -95,14 +98,14 @@ impl Serf {
         };
         record.status = if change == Change::Leave { Status::Left } else { Status::Failed };
         record.gone_at = now;
-        self.tell(change, name);
+        self.emit_member_event(change, name);
     }
 
-    /// It is not in the way of one of its name that is ours.
+    /// Removes a member of another cluster without a tombstone, so that its name is free for reuse.
     fn member_excluded(&mut self, name: &str) {
         if let Some(record) = self.members.get_mut(name) {
             record.status = Status::Left;
-            self.tell(Change::Leave, name);
+            self.emit_member_event(Change::Leave, name);
             self.members.remove(name);
         }
     }
@@ -112,7 +115,7 @@ impl Serf {
         let Some(record) = self.members.get_mut(name) else { return };
         (record.address, record.meta, record.versions) = (node.address, node.meta.clone(), node.versions);
         record.is_host = node.is_host;
-        self.tell(Change::Update, name);
+        self.emit_member_event(Change::Update, name);
     }
 
     pub(crate) fn handle_intent_message(
@@ -123,45 +126,45 @@ impl Serf {
         body: &[u8],
     ) -> Result<()> {
         if self.handle_intent(now, &Intent::decode(leave, body)?) {
-            self.swim.broadcast(Topic::Intent, Self::wrapped(message));
+            self.swim.broadcast(Topic::Intent, Self::wrap_user_message(message));
         }
         Ok(())
     }
 
-    /// Takes up an intent; whether it was news.
+    /// Applies a join or leave intent. Returns `true` if it should be rebroadcast.
     pub(crate) fn handle_intent(&mut self, now: Duration, intent: &Intent<'_>) -> bool {
         if !self.clock.witness(intent.time) {
             return false;
         }
         match self.members.get(intent.node) {
-            None => self.remember_intent(now, intent),
-            // Old: irrelevant.
+            None => self.buffer_intent(now, intent),
+            // Ignore stale intents.
             Some(record) if intent.time <= record.status_time => false,
             Some(_) if intent.leave => self.leave_intent(now, intent),
             Some(_) => self.join_intent(intent),
         }
     }
 
-    fn remember_intent(&mut self, now: Duration, intent: &Intent<'_>) -> bool {
-        let known = KnownIntent { leave: intent.leave, time: intent.time, at: now };
+    fn buffer_intent(&mut self, now: Duration, intent: &Intent<'_>) -> bool {
+        let known = BufferedIntent { leave: intent.leave, time: intent.time, at: now };
         if let Some(older) = self.intents.get_mut(intent.node) {
-            let news = older.time < intent.time;
-            if news {
+            let is_new = older.time < intent.time;
+            if is_new {
                 *older = known;
             }
-            return news;
+            return is_new;
         }
-        let room = self.intents.len() < MOST_INTENTS;
-        if room {
+        let has_capacity = self.intents.len() < MAX_INTENTS;
+        if has_capacity {
             self.intents.insert(intent.node.into(), known);
         }
-        room
+        has_capacity
     }
 
     fn join_intent(&mut self, intent: &Intent<'_>) -> bool {
         let Some(record) = self.members.get_mut(intent.node) else { return false };
         record.status_time = intent.time;
-        // The leave must have been of an older time.
+        // This join is newer than the leave intent, so it cancels the leave.
         if record.status == Status::Leaving {
             record.status = Status::Alive;
         }
@@ -170,16 +173,16 @@ impl Serf {
     }
 
     fn leave_intent(&mut self, now: Duration, intent: &Intent<'_>) -> bool {
-        let ours = *intent.node == *self.swim.name;
+        let is_local = *intent.node == *self.swim.name;
         let Some((name, _)) = self.members.get_key_value(intent.node) else { return false };
         let name = name.clone();
         let Some(record) = self.members.get_mut(&name) else { return false };
-        if ours && self.stage == Stage::Member {
-            // From an earlier life, or somebody wants to be rid of us.
+        if is_local && self.stage == Stage::Member {
+            // Refute a leave intent about the local member. It predates a restart or comes from a force-leave.
             self.broadcast_join(now);
             return false;
         }
-        // Whatever the status: or a second leave would be passed on for ever (hashicorp/consul#8179).
+        // Update the time for every status, or a repeated leave is rebroadcast forever (hashicorp/consul#8179).
         record.status_time = intent.time;
         record.prune |= intent.prune;
         match record.status {
@@ -188,7 +191,7 @@ impl Serf {
             }
             Status::Failed => {
                 record.status = Status::Left;
-                self.tell(Change::Leave, &name);
+                self.emit_member_event(Change::Leave, &name);
             }
             Status::Leaving | Status::Left => {}
         }
@@ -198,7 +201,7 @@ impl Serf {
         true
     }
 
-    /// Forgets a member that was made to leave; one that is just leaving gets the time to.
+    /// Removes a member after a force-leave. If it is still leaving, waits for the leave to propagate first.
     fn prune(&mut self, now: Duration, name: &Arc<str>) {
         let Some(record) = self.members.get(name) else { return };
         if record.status == Status::Leaving {
@@ -210,31 +213,33 @@ impl Serf {
     }
 
     pub(crate) fn prune_due(&mut self, name: &str) {
-        // One that still answers has not left, whoever said so.
-        let answers = self.swim.table.get(name).is_some_and(|node| !node.is_gone());
-        if !answers && self.members.get(name).is_some_and(|record| record.prune && record.status != Status::Alive) {
+        // Do not prune a member that the failure detector still considers alive.
+        let is_responsive = self.swim.table.get(name).is_some_and(|node| !node.is_dead_or_left());
+        if !is_responsive && self.members.get(name).is_some_and(|record| record.prune && record.status != Status::Alive)
+        {
             self.erase(name);
         }
     }
 
     pub(crate) fn erase(&mut self, name: &str) {
-        self.tell(Change::Reap, name);
+        self.emit_member_event(Change::Reap, name);
         self.members.remove(name);
     }
 
-    /// Says to all that we are here, later than any leave.
+    /// Broadcasts a join intent for the local member, superseding any earlier leave intent.
     pub(crate) fn broadcast_join(&mut self, now: Duration) {
         let time = self.clock.time();
         let name = self.swim.name.clone();
         let intent = Intent { leave: false, time, node: &name, prune: false };
         self.handle_intent(now, &intent);
-        self.swim.broadcast(Topic::Intent, Self::wrapped(&intent.encode()));
+        self.swim.broadcast(Topic::Intent, Self::wrap_user_message(&intent.encode()));
     }
 
-    /// Declares a failed member left, so that nobody tries to reach it any more; with `prune` it is forgotten at once.
-    /// One that is alive objects, and stays.
+    /// Marks a failed member as left, which stops reconnection attempts. `prune` also removes it from the member list.
+    /// A live member refutes the leave and stays in the cluster.
     ///
-    /// Errors: [`Error::UnknownMember`], [`Error::Left`].
+    /// # Errors
+    /// Returns [`Error::UnknownMember`] if `name` is unknown, or [`Error::Left`] if this member is leaving or has left.
     pub fn force_leave(&mut self, now: Duration, name: &str, prune: bool) -> Result<()> {
         self.check_stage()?;
         if !self.members.contains_key(name) {
@@ -242,33 +247,34 @@ impl Serf {
         }
         let intent = Intent { leave: true, time: self.clock.tick(), node: name, prune };
         self.handle_intent(now, &intent);
-        self.swim.broadcast(Topic::Intent, Self::wrapped(&intent.encode()));
-        self.settle(now);
+        self.swim.broadcast(Topic::Intent, Self::wrap_user_message(&intent.encode()));
+        self.process_pending(now);
         Ok(())
     }
 
-    /// Forgets members whose time is over, and old intents.
+    /// Removes expired members and buffered intents.
     pub(crate) fn reap_tick(&mut self, now: Duration) {
         let timing = &self.config.timing;
         self.timers.set(now + timing.reap_interval, Timer::Reap);
-        let over = |record: &Record| match record.status {
+        let is_expired = |record: &MemberState| match record.status {
             Status::Failed => now.saturating_sub(record.gone_at) > timing.reconnect_timeout,
             Status::Left => now.saturating_sub(record.gone_at) > timing.tombstone_timeout,
             Status::Alive | Status::Leaving => false,
         };
-        let me = &self.swim.name;
-        let old: Vec<_> = self
+        let local_name = &self.swim.name;
+        let expired: Vec<_> = self
             .members
             .iter()
-            .filter(|(name, record)| *name != me && over(record))
+            .filter(|(name, record)| *name != local_name && is_expired(record))
             .map(|(name, _)| name.clone())
             .collect();
         let intent_timeout = timing.intent_timeout;
         self.intents.retain(|_, intent| now.saturating_sub(intent.at) <= intent_timeout);
-        old.iter().for_each(|name| self.erase(name));
+        expired.iter().for_each(|name| self.erase(name));
     }
 
-    /// Tries a failed member: each about once an interval, by some member of the cluster.
+    /// Attempts to reconnect to a random failed member. The attempt is probabilistic, so that each failed member is
+    /// contacted about once per interval across the cluster.
     pub(crate) fn reconnect_tick(&mut self, now: Duration) {
         self.timers.set(now + self.config.timing.reconnect_interval, Timer::Reconnect);
         let failed: Vec<_> = self

@@ -1,15 +1,16 @@
-//! MessagePack as go-msgpack writes it: the specification from before strings and bytes were told apart.
+//! MessagePack codec compatible with go-msgpack, which uses the pre-2013 format with one type for strings and bytes.
 //!
-//! Structures are maps with Go's field names. The reader borrows, takes newer encodings too, and never recurses.
+//! Structs are encoded as maps keyed by Go field name. The reader is zero-copy and non-recursive, and also accepts the
+//! newer string and binary types.
 
 use crate::error::{Error, Result, malformed};
 
-/// Appends values.
+/// Appends MessagePack values to a buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
 
 impl Writer {
-    /// Behind a message's type byte.
+    /// Creates a writer that starts with the given message type byte.
     pub(crate) fn message(kind: u8) -> Self {
         Self(vec![kind])
     }
@@ -42,7 +43,7 @@ impl Writer {
         self
     }
 
-    /// In the smallest form.
+    /// Writes an unsigned integer in its shortest encoding.
     pub(crate) fn uint(&mut self, value: u64) -> &mut Self {
         let bytes = value.to_be_bytes();
         match value {
@@ -64,8 +65,8 @@ impl Writer {
         self
     }
 
-    fn length(&mut self, n: usize, short: u8, most: usize, two: u8, four: u8) -> &mut Self {
-        if n <= most {
+    fn length(&mut self, n: usize, short: u8, max: usize, two: u8, four: u8) -> &mut Self {
+        if n <= max {
             self.0.push(short | n as u8);
         } else if let Ok(n) = u16::try_from(n) {
             self.0.push(two);
@@ -78,7 +79,7 @@ impl Writer {
     }
 }
 
-/// What a marker announces.
+/// A decoded value header: the type, plus the length or scalar value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Head {
     Nil,
@@ -86,14 +87,14 @@ enum Head {
     Uint(u64),
     Int(i64),
     Float,
-    /// Bytes that follow.
+    /// A string or binary value with this length in bytes.
     Raw(usize),
     Array(usize),
     Map(usize),
 }
 
-/// Reads the marker at the start of `bytes` with its length or number: (what, bytes used). None where more bytes are
-/// needed.
+/// Decodes the header at the start of `bytes` and returns it with its encoded size. Returns `None` if the input is
+/// incomplete.
 fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>> {
     let Some((&marker, rest)) = bytes.split_first() else { return Ok(None) };
     let width = match marker {
@@ -105,7 +106,7 @@ fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>> {
     };
     let Some(number) = rest.get(..width) else { return Ok(None) };
     let number = number.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
-    // The sign of the narrower integers.
+    // Sign-extend integers narrower than 64 bits.
     let signed = match width {
         1 => i64::from(number as u8 as i8),
         2 => i64::from(number as u16 as i16),
@@ -133,17 +134,17 @@ fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>> {
     Ok(Some((what, 1 + width)))
 }
 
-/// Finds the end of values whose bytes may not be complete yet, without looking at any byte twice.
+/// Incrementally scans partial input for the end of a sequence of values, without rescanning complete values.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Skip {
-    /// Up to where all is known.
+    /// Offset of the first byte that has not been consumed.
     pub(crate) at: usize,
-    /// Values that must still come.
+    /// Number of values left to skip, including nested values.
     pub(crate) pending: u64,
 }
 
 impl Skip {
-    /// Goes on as far as the bytes reach; whether all values are there.
+    /// Skips as many values as `bytes` contains. Returns `true` once no values are pending.
     pub(crate) fn advance(&mut self, bytes: &[u8]) -> Result<bool> {
         while self.pending > 0 {
             let Some((what, used)) = head(bytes.get(self.at..).unwrap_or_default())? else { return Ok(false) };
@@ -164,7 +165,7 @@ impl Skip {
     }
 }
 
-/// Reads values from complete bytes.
+/// Decodes MessagePack values from a complete buffer.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
@@ -184,7 +185,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Strings and bytes; nil is empty.
+    /// Reads a string or binary value. Treats nil as empty.
     pub(crate) fn raw(&mut self) -> Result<&'a [u8]> {
         match self.next()? {
             Head::Nil => Ok(&[]),
@@ -241,7 +242,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Takes a nil, if one is next.
+    /// Consumes the next value if it is nil, and returns whether it was.
     pub(crate) fn nil(&mut self) -> bool {
         let nil = self.0.first() == Some(&0xc0);
         if nil {
@@ -250,7 +251,8 @@ impl<'a> Reader<'a> {
         nil
     }
 
-    /// How many items follow; nil is none. Never more than there are bytes, so it may size a buffer.
+    /// Reads an array length, treating nil as 0. The length never exceeds the remaining input, so it is safe to use for
+    /// preallocation.
     pub(crate) fn array(&mut self) -> Result<usize> {
         match self.next()? {
             Head::Nil => Ok(0),
@@ -259,7 +261,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// How many entries follow; nil is none.
+    /// Reads a map's entry count, treating nil as 0.
     pub(crate) fn map(&mut self) -> Result<usize> {
         match self.next()? {
             Head::Nil => Ok(0),
@@ -268,7 +270,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A structure: calls `field` with every key, to read its value. Fields it does not know it must [`Self::skip`].
+    /// Reads a struct by calling `field` for each key. The callback must read the value or [`Self::skip`] it.
     pub(crate) fn fields(&mut self, mut field: impl FnMut(&'a [u8], &mut Self) -> Result<()>) -> Result<()> {
         for _ in 0..self.map()? {
             let key = self.raw()?;
@@ -278,8 +280,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The error for a part that is longer than what is accepted.
-pub(crate) fn within<'a>(bytes: &'a [u8], what: &'static str, limit: usize) -> Result<&'a [u8]> {
+/// Returns `bytes` unchanged, or [`Error::TooLong`] if it is longer than `limit`.
+pub(crate) fn check_len<'a>(bytes: &'a [u8], what: &'static str, limit: usize) -> Result<&'a [u8]> {
     if bytes.len() > limit { Err(Error::TooLong { what, limit }) } else { Ok(bytes) }
 }
 
@@ -295,9 +297,9 @@ mod tests {
     }
 
     #[test]
-    fn the_old_specification() {
+    fn codec_writes_legacy_format_and_reads_both() {
         assert_eq!(written(|w| w.raw(&[7; 31]))[0], 0xa0 | 31);
-        // No 8-bit length: that came with the specification's revision of 2013.
+        // The writer avoids the `str 8` type, which was only added to the specification in 2013.
         assert_eq!(written(|w| w.raw(&[7; 32]))[..3], [0xda, 0, 32]);
         assert_eq!(written(|w| w.raw(&[7; 65536]))[..5], [0xdb, 0, 1, 0, 0]);
         assert_eq!(Reader(&[0xd9, 1, b'a']).raw(), Ok(&b"a"[..]));
@@ -308,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_nesting_is_flat_work() {
+    fn skip_handles_deep_nesting_without_recursion() {
         let deep = vec![0x91; 1 << 20];
         assert!(Reader(&deep).skip().is_err());
         let mut whole = deep.clone();
@@ -318,7 +320,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_come_back(value: u64, small in 0u64..70000) {
+        fn integers_round_trip(value: u64, small in 0u64..70000) {
             for value in [value, small] {
                 let bytes = written(|w| w.uint(value));
                 prop_assert_eq!(Reader(&bytes).u64(), Ok(value));
@@ -329,20 +331,20 @@ mod tests {
         }
 
         #[test]
-        fn raw_comes_back(value: Vec<u8>) {
+        fn raw_bytes_round_trip(value: Vec<u8>) {
             let bytes = written(|w| w.raw(&value));
             prop_assert_eq!(Reader(&bytes).raw(), Ok(&value[..]));
         }
 
         #[test]
-        fn anything_is_read_without_panic(bytes: Vec<u8>) {
+        fn reader_never_panics_on_arbitrary_input(bytes: Vec<u8>) {
             let _ = Reader(&bytes).skip();
             let _ = Reader(&bytes).fields(|_, value| value.skip());
         }
 
-        /// However the bytes are cut, the end is the same.
+        /// Splitting the input at any offset does not change the result.
         #[test]
-        fn skipping_in_pieces(bytes: Vec<u8>, cut in 0usize..64) {
+        fn skip_resumes_after_partial_input(bytes: Vec<u8>, cut in 0usize..64) {
             let whole = Skip { at: 0, pending: 3 }.advance(&bytes);
             let mut pieces = Skip { at: 0, pending: 3 };
             if let Ok(early) = pieces.advance(&bytes[..cut.min(bytes.len())]) {

@@ -1,22 +1,21 @@
-//! Maps by member name, for look-ups by the million.
+//! Hash maps keyed by member name.
 
 use crate::random::Random;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, DefaultHasher, Hasher};
 use std::sync::Arc;
 
-/// A hasher whose secret comes from the caller's entropy: nobody outside can choose names that collide, and the same
-/// seed is the same run.
+/// A hasher seeded from the caller's [`Random`]. It resists hash flooding while keeping simulations deterministic.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Keyed(u64);
+pub(crate) struct SeededState(u64);
 
-impl Keyed {
+impl SeededState {
     pub(crate) fn new(random: &mut dyn Random) -> Self {
         Self(random.bits())
     }
 }
 
-impl BuildHasher for Keyed {
+impl BuildHasher for SeededState {
     type Hasher = DefaultHasher;
 
     fn build_hasher(&self) -> DefaultHasher {
@@ -26,5 +25,5 @@ impl BuildHasher for Keyed {
     }
 }
 
-/// A map by name.
-pub(crate) type Names<V> = HashMap<Arc<str>, V, Keyed>;
+/// A hash map keyed by member name.
+pub(crate) type NameMap<V> = HashMap<Arc<str>, V, SeededState>;

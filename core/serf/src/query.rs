@@ -1,4 +1,4 @@
-//! Queries: questions to some or all members, with answers within a time.
+//! Serf queries: broadcast requests that collect responses until a deadline.
 
 use crate::error::{Error, Result, malformed};
 use crate::event::Event;
@@ -12,109 +12,112 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Queries of ours that run at once.
-const MOST_QUERIES: usize = 1024;
+/// Maximum number of concurrent locally issued queries.
+const MAX_QUERIES: usize = 1024;
 
-/// Answers to one query that are passed on, and acknowledgements.
-const MOST_ANSWERS: usize = 4096;
+/// Maximum number of responses delivered per query. The same limit applies separately to acks.
+const MAX_RESPONSES: usize = 4096;
 
-/// Query identifiers that are remembered for one Lamport time.
-const MOST_AT_ONE_TIME: usize = 1024;
+/// Maximum number of query IDs recorded per Lamport time.
+const MAX_IDS_PER_TIME: usize = 1024;
 
-/// Serf's QueryTimeoutMult: the default timeout, in gossip intervals (times log₁₀ of the members).
+/// Default query timeout in gossip intervals, scaled by log₁₀ of the cluster size (Serf's `QueryTimeoutMult`).
 const TIMEOUT_FACTOR: u32 = 16;
 
-/// The longest that a query may run.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Upper bound on the timeout of both local and received queries.
+const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The queries that Serf itself answers begin so.
-const INTERNAL: &str = "_serf_";
+/// Name prefix of queries that are handled internally and not delivered to the application.
+const INTERNAL_PREFIX: &str = "_serf_";
 
-/// A query of ours.
+/// Identifies a locally issued query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct QueryId(pub(crate) u64);
 
-/// How a query is asked.
+/// Options for [`Serf::query`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueryOptions {
-    /// Whom it is for: all of these must hold. Empty for everyone.
+    /// Filters that a member must all match. An empty list selects every member.
     pub filters: Vec<Filter>,
-    /// Whether members are to say that it arrived.
+    /// Whether members should acknowledge receipt of the query.
     pub acks: bool,
-    /// Through how many other members answers come, besides directly.
+    /// Number of members that relay a redundant copy of each response.
     pub relay_factor: u8,
-    /// How long answers are taken; None for what suits the cluster's size (3.2 s up to nine members).
+    /// How long to accept responses. `None` scales with the cluster size (3.2 s for up to nine members).
     pub timeout: Option<Duration>,
 }
 
-/// A query that came; the handle to answer it with ([`Serf::respond`]).
+/// A received query. Pass it to [`Serf::respond`] to reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    /// Its Lamport time.
+    /// Lamport time of the query.
     pub time: u64,
-    /// Its name.
+    /// Application-defined query name.
     pub name: String,
-    /// Its payload.
+    /// Opaque application data.
     pub payload: Vec<u8>,
-    /// The name of the member that asks; empty if it does not say.
+    /// Name of the originating member, or empty if the message omits it.
     pub source: String,
-    /// Until when answers are taken.
+    /// Deadline for sending a response.
     pub deadline: Duration,
     id: u32,
     address: SocketAddr,
     relay_factor: u8,
 }
 
-/// What we asked, and who has answered.
+/// Tracks the acks and responses received for a locally issued query.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct PendingQuery {
     id: u32,
     acks: BTreeSet<String>,
-    /// By name and checksum: whoever answers first in another's name does not keep that one's answer away.
+    /// Sender name and payload checksum of each response. Including the checksum prevents a forged response from
+    /// suppressing the real one as a duplicate.
     responses: BTreeSet<(String, u32)>,
 }
 
-/// Queries that came lately, so that none is answered twice.
+/// Recently received query IDs, used for deduplication.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct QueryBuffer {
     times: BTreeMap<u64, BTreeSet<u32>>,
-    least: u64,
+    min_time: u64,
 }
 
-impl Heard {
+impl QueryBuffer {
     pub(crate) fn new() -> Self {
-        Self { times: BTreeMap::new(), least: 0 }
+        Self { times: BTreeMap::new(), min_time: 0 }
     }
 
-    pub(crate) fn not_before(&mut self, time: u64) {
-        self.least = self.least.max(time);
-        self.times = self.times.split_off(&self.least);
+    pub(crate) fn raise_min_time(&mut self, time: u64) {
+        self.min_time = self.min_time.max(time);
+        self.times = self.times.split_off(&self.min_time);
     }
 
-    /// The clock went back: what is later than it shows never was.
-    pub(crate) fn go_back(&mut self) {
+    /// Clears the buffer after the Lamport clock was rewound.
+    pub(crate) fn reset(&mut self) {
         *self = Self::new();
     }
 
-    fn take(&mut self, clock: u64, time: u64, id: u32) -> bool {
-        if clock.saturating_sub(crate::ring::TIMES) > self.least {
-            self.not_before(clock.saturating_sub(crate::ring::TIMES));
+    fn insert(&mut self, clock: u64, time: u64, id: u32) -> bool {
+        if clock.saturating_sub(crate::event_buffer::TIME_WINDOW) > self.min_time {
+            self.raise_min_time(clock.saturating_sub(crate::event_buffer::TIME_WINDOW));
         }
         let ids = self.times.entry(time).or_default();
-        time >= self.least && ids.len() < MOST_AT_ONE_TIME && ids.insert(id)
+        time >= self.min_time && ids.len() < MAX_IDS_PER_TIME && ids.insert(id)
     }
 }
 
 impl Serf {
-    /// Asks; answers come as events until [`Event::QueryFinished`].
+    /// Broadcasts a query. Responses are delivered as events until [`Event::QueryFinished`].
     ///
-    /// Errors: [`Error::TooLong`], [`Error::TooMany`], [`Error::Left`].
+    /// # Errors
+    /// Returns [`Error::TooLong`] if the query exceeds the size limit, [`Error::TooMany`] if too many queries are
+    /// pending, or [`Error::Left`] if this member is leaving or has left.
     pub fn query(&mut self, now: Duration, name: &str, payload: &[u8], options: &QueryOptions) -> Result<QueryId> {
         self.check_stage()?;
-        if self.asked.len() >= MOST_QUERIES {
-            return Err(Error::TooMany { what: "queries", limit: MOST_QUERIES });
+        if self.pending_queries.len() >= MAX_QUERIES {
+            return Err(Error::TooMany { what: "queries", limit: MAX_QUERIES });
         }
-        let timeout = options.timeout.unwrap_or_else(|| self.default_timeout()).min(LONGEST_TIMEOUT);
+        let timeout = options.timeout.unwrap_or_else(|| self.default_timeout()).min(MAX_TIMEOUT);
         let filters: Vec<Vec<u8>> = options.filters.iter().map(Filter::encode).collect();
         let source_node = self.swim.name.clone();
         let message = QueryMessage {
@@ -135,11 +138,12 @@ impl Serf {
             return Err(Error::TooLong { what: "encoded query", limit });
         }
         let time = self.query_clock.tick();
-        self.asked.insert(time, Asked { id: message.id, acks: BTreeSet::new(), responses: BTreeSet::new() });
+        self.pending_queries
+            .insert(time, PendingQuery { id: message.id, acks: BTreeSet::new(), responses: BTreeSet::new() });
         self.timers.set(now + timeout, Timer::QueryEnd(time));
         self.handle_query(now, &message)?;
-        self.swim.broadcast_own(Topic::Query, Self::wrapped(&bytes));
-        self.settle(now);
+        self.swim.broadcast_local(Topic::Query, Self::wrap_user_message(&bytes));
+        self.process_pending(now);
         Ok(QueryId(time))
     }
 
@@ -148,13 +152,13 @@ impl Serf {
         self.config.timing.gossip_interval * TIMEOUT_FACTOR * scale.max(1)
     }
 
-    /// Takes no more answers to a query; it ends without [`Event::QueryFinished`].
+    /// Stops accepting responses to a query without emitting [`Event::QueryFinished`].
     pub fn cancel_query(&mut self, query: QueryId) {
-        self.asked.remove(&query.0);
+        self.pending_queries.remove(&query.0);
     }
 
     pub(crate) fn query_end(&mut self, time: u64) {
-        if self.asked.remove(&time).is_some() {
+        if self.pending_queries.remove(&time).is_some() {
             self.events.push_back(Event::QueryFinished { query: QueryId(time) });
         }
     }
@@ -165,20 +169,20 @@ impl Serf {
             return malformed("Lamport time");
         }
         if self.handle_query(now, &query)? && query.flags & NO_BROADCAST == 0 {
-            self.swim.broadcast(Topic::Query, Self::wrapped(message));
+            self.swim.broadcast(Topic::Query, Self::wrap_user_message(message));
         }
         Ok(())
     }
 
-    /// Delivers or answers a query, unless that was done before; whether it was news.
+    /// Processes a query unless it is a duplicate. Returns `true` if the query is new.
     fn handle_query(&mut self, now: Duration, message: &QueryMessage<'_>) -> Result<bool> {
-        if !self.heard.take(self.query_clock.time(), message.time, message.id) {
+        if !self.query_buffer.insert(self.query_clock.time(), message.time, message.id) {
             return Ok(false);
         }
         for filter in &message.filters {
-            // A filter that cannot be read lets nothing through; others may read it.
-            let admits = Filter::decode(filter).and_then(|filter| filter.admits(&self.swim.name, &self.config.tags));
-            if admits != Ok(true) {
+            // Treat an invalid filter as a mismatch, but rebroadcast the query because other members may support it.
+            let matches = Filter::decode(filter).and_then(|filter| filter.matches(&self.swim.name, &self.config.tags));
+            if matches != Ok(true) {
                 return Ok(true);
             }
         }
@@ -187,16 +191,16 @@ impl Serf {
             name: message.name.to_owned(),
             payload: message.payload.to_vec(),
             source: message.source_node.to_owned(),
-            deadline: now + message.timeout.min(LONGEST_TIMEOUT),
+            deadline: now + message.timeout.min(MAX_TIMEOUT),
             id: message.id,
             address: message.source,
             relay_factor: message.relay_factor,
         };
         if message.flags & ACK != 0 {
-            self.answer(&query, true, &[])?;
+            self.send_response(&query, true, &[])?;
         }
         self.swim.stats.queries += 1;
-        match query.name.strip_prefix(INTERNAL) {
+        match query.name.strip_prefix(INTERNAL_PREFIX) {
             Some(internal) => self.internal_query(now, internal, &query),
             None => self.events.push_back(Event::Query(query)),
         }
@@ -204,35 +208,36 @@ impl Serf {
     }
 
     fn internal_query(&mut self, now: Duration, name: &str, query: &Query) {
-        // Errors have nobody to be told: the asker waits in vain, as when we were not there.
+        // There is no caller to report an error to. The originator times out instead.
         let _ = match name {
-            // The acknowledgement is all that is asked for.
+            // A ping query needs only the ack, which has already been sent.
             "ping" => Ok(()),
-            "conflict" => self.answer_conflict(now, query),
-            "install-key" | "use-key" | "remove-key" | "list-keys" => self.answer_key_query(now, name, query),
+            "conflict" => self.handle_conflict_query(now, query),
+            "install-key" | "use-key" | "remove-key" | "list-keys" => self.handle_key_query(now, name, query),
             _ => Ok(()),
         };
     }
 
-    /// Answers a query; once.
+    /// Sends a response to a query. Call this at most once per query.
     ///
-    /// Errors: [`Error::QueryOver`], [`Error::TooLong`].
+    /// # Errors
+    /// Returns [`Error::QueryExpired`] after the deadline, or [`Error::TooLong`] if the response is too large.
     pub fn respond(&mut self, now: Duration, query: &Query, payload: &[u8]) -> Result<()> {
         if now > query.deadline {
-            return Err(Error::QueryOver { name: query.name.clone() });
+            return Err(Error::QueryExpired { name: query.name.clone() });
         }
-        self.answer(query, false, payload)?;
-        self.settle(now);
+        self.send_response(query, false, payload)?;
+        self.process_pending(now);
         Ok(())
     }
 
-    /// Whether an answer of this payload is within what Serf allows.
-    pub(crate) fn answer_fits(&self, query: &Query, payload: &[u8]) -> bool {
+    /// Returns whether a response with this payload is within the size limit.
+    pub(crate) fn response_fits(&self, query: &Query, payload: &[u8]) -> bool {
         let response = Response { time: query.time, id: query.id, from: &self.swim.name, ack: false, payload }.encode();
         response.len() <= self.config.broadcast_limit(self.config.response_size, &self.swim.envelope)
     }
 
-    fn answer(&mut self, query: &Query, ack: bool, payload: &[u8]) -> Result<()> {
+    fn send_response(&mut self, query: &Query, ack: bool, payload: &[u8]) -> Result<()> {
         let from = self.swim.name.clone();
         let response = Response { time: query.time, id: query.id, from: &from, ack, payload };
         let bytes = response.encode();
@@ -244,24 +249,28 @@ impl Serf {
             self.handle_response(&response);
             return Ok(());
         }
-        self.swim.send(query.address, Self::wrapped(&bytes), false);
+        self.swim.send(query.address, Self::wrap_user_message(&bytes), false);
         self.relay(query, &bytes);
         Ok(())
     }
 
-    /// Sends an answer by some others, too, where there are enough.
+    /// Relays copies of a response through `relay_factor` random members, if the cluster is large enough.
     fn relay(&mut self, query: &Query, response: &[u8]) {
         let factor = usize::from(query.relay_factor);
         if factor == 0 || self.members.len() <= factor {
             return;
         }
-        let message = Self::wrapped(&Relay { to: query.address, name: &query.source, message: response }.encode());
-        let me = self.swim.name.clone();
+        let message =
+            Self::wrap_user_message(&Relay { to: query.address, name: &query.source, message: response }.encode());
+        let local_name = self.swim.name.clone();
         let mut others: Vec<SocketAddr> = self
             .members
             .iter()
             .filter(|(name, record)| {
-                record.status == Status::Alive && record.versions[4] >= 5 && **name != me && ***name != *query.source
+                record.status == Status::Alive
+                    && record.versions[4] >= 5
+                    && **name != local_name
+                    && ***name != *query.source
             })
             .map(|(_, record)| record.address)
             .collect();
@@ -273,7 +282,7 @@ impl Serf {
 
     pub(crate) fn handle_relay_message(&mut self, body: &[u8]) -> Result<()> {
         let relay = Relay::decode(body)?;
-        self.swim.send(relay.to, Self::wrapped(relay.message), false);
+        self.swim.send(relay.to, Self::wrap_user_message(relay.message), false);
         Ok(())
     }
 
@@ -283,17 +292,20 @@ impl Serf {
     }
 
     fn handle_response(&mut self, response: &Response<'_>) {
-        let Some(asked) = self.asked.get_mut(&response.time).filter(|asked| asked.id == response.id) else { return };
+        let Some(pending) = self.pending_queries.get_mut(&response.time).filter(|pending| pending.id == response.id)
+        else {
+            return;
+        };
         let query = QueryId(response.time);
         let from = response.from.to_owned();
-        let is_news = match response.ack {
-            true => asked.acks.len() < MOST_ANSWERS && asked.acks.insert(from.clone()),
+        let is_new = match response.ack {
+            true => pending.acks.len() < MAX_RESPONSES && pending.acks.insert(from.clone()),
             false => {
-                let answer = (from.clone(), crc32fast::hash(response.payload));
-                asked.responses.len() < MOST_ANSWERS && asked.responses.insert(answer)
+                let key = (from.clone(), crc32fast::hash(response.payload));
+                pending.responses.len() < MAX_RESPONSES && pending.responses.insert(key)
             }
         };
-        if !is_news {
+        if !is_new {
             return;
         }
         self.events.push_back(if response.ack {

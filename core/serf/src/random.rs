@@ -1,25 +1,25 @@
-//! Entropy comes from the caller.
+//! Caller-supplied randomness.
 
 /// A source of random numbers.
 ///
-/// With encryption it must be one fit for nonces (the kernel's, or a stream cipher seeded by it); a
-/// simulation gives [`Seeded`].
+/// The source must be cryptographically secure when encryption is enabled, because it generates nonces. Simulations use
+/// [`Seeded`].
 pub trait Random: Send {
-    /// Sixty-four random bits.
+    /// Returns 64 random bits.
     fn bits(&mut self) -> u64;
 
-    /// A number below `n`; zero where `n` is.
+    /// Returns a random number in `0..n`, or 0 if `n` is 0.
     fn below(&mut self, n: usize) -> usize {
         ((u128::from(self.bits()) * n as u128) >> 64) as usize
     }
 }
 
-/// A generator that repeats itself for the same seed (SplitMix64): for tests and simulations, not for keys or nonces.
+/// A deterministic SplitMix64 generator for tests and simulations. Not suitable for keys or nonces.
 #[derive(Debug, Clone)]
 pub struct Seeded(u64);
 
 impl Seeded {
-    /// Starts from a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }

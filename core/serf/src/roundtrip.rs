@@ -1,4 +1,4 @@
-//! Every message comes back as it was, and nothing that is read can do harm.
+//! Property tests: every message round-trips, and decoders never panic.
 
 use crate::message::event::UserEventMessage;
 use crate::message::filter::Filter;
@@ -10,9 +10,10 @@ use crate::wire::compound;
 use crate::wire::envelope::Envelope;
 use crate::wire::framer::{Framer, user_message};
 use crate::wire::message::{
-    Accusation, Alive, IndirectPing, Ping, Source, decode_error, decode_sequence, encode_ack, encode_error, encode_nack,
+    Alive, IndirectPing, Ping, Source, SuspectOrDead, decode_error, decode_sequence, encode_ack, encode_error,
+    encode_nack,
 };
-use crate::wire::push_pull::{PushPull, Remote, State};
+use crate::wire::push_pull::{PushPull, RemoteNode, State};
 use crate::wire::{keyring::Keyring, kind};
 use crate::{Seeded, Snapshot};
 use proptest::collection::vec;
@@ -54,32 +55,52 @@ fn envelope() -> impl Strategy<Value = Envelope> {
 
 proptest! {
     #[test]
-    fn pings(sequence: u32, node in name(), from in proptest::option::of((address(), name())), target in ip(),
-        port: u16, nack: bool) {
+    fn probe_messages_round_trip(
+        sequence: u32,
+        node in name(),
+        from in proptest::option::of((address(), name())),
+        target in ip(),
+        port: u16,
+        nack: bool,
+    ) {
         let source = from.as_ref().map(|(address, name)| Source { address: *address, name });
         let ping = Ping { sequence, node: &node, source };
         let encoded = ping.encode();
         prop_assert_eq!(Ping::decode(&encoded[1..]), Ok(ping.clone()));
-        let ask = IndirectPing { sequence, target, port, node: &node, nack, source };
-        let encoded = ask.encode();
-        prop_assert_eq!(IndirectPing::decode(&encoded[1..]), Ok(ask.clone()));
+        let request = IndirectPing { sequence, target, port, node: &node, nack, source };
+        let encoded = request.encode();
+        prop_assert_eq!(IndirectPing::decode(&encoded[1..]), Ok(request.clone()));
         prop_assert_eq!(decode_sequence(&encode_ack(sequence)[1..]), Ok(sequence));
         prop_assert_eq!(decode_sequence(&encode_nack(sequence)[1..]), Ok(sequence));
     }
 
     #[test]
-    fn rumours(incarnation: u32, node in name(), from in name(), address in ip(), port: u16, meta in bytes(),
-        versions: Option<[u8; 6]>) {
-        let accusation = Accusation { incarnation, node: &node, from: &from };
-        let encoded = accusation.encode(kind::DEAD);
-        prop_assert_eq!(Accusation::decode(&encoded[1..]), Ok(accusation.clone()));
+    fn alive_and_dead_messages_round_trip(
+        incarnation: u32,
+        node in name(),
+        from in name(),
+        address in ip(),
+        port: u16,
+        meta in bytes(),
+        versions: Option<[u8; 6]>,
+    ) {
+        let message = SuspectOrDead { incarnation, node: &node, from: &from };
+        let encoded = message.encode(kind::DEAD);
+        prop_assert_eq!(SuspectOrDead::decode(&encoded[1..]), Ok(message.clone()));
         let alive = Alive { incarnation, node: &node, address, port, meta: &meta, versions };
         let encoded = alive.encode();
         prop_assert_eq!(Alive::decode(&encoded[1..]), Ok(alive.clone()));
     }
 
     #[test]
-    fn intents_and_events(leave: bool, time: u64, node in name(), prune: bool, payload in bytes(), coalesce: bool) {
+    fn intents_and_events_round_trip(
+        leave: bool,
+        time: u64,
+        node in name(),
+        prune: bool,
+        payload in bytes(),
+        coalesce: bool,
+    ) {
         let intent = Intent { leave, time, node: &node, prune: prune && leave };
         let encoded = intent.encode();
         prop_assert_eq!(Intent::decode(leave, &encoded[1..]), Ok(intent));
@@ -91,8 +112,18 @@ proptest! {
     }
 
     #[test]
-    fn queries(time: u64, id: u32, source in address(), node in name(), filters in vec(bytes(), 0..5), flags in 0u32..4,
-               relay_factor: u8, timeout in 0..i64::MAX, payload in bytes(), ack: bool) {
+    fn query_messages_round_trip(
+        time: u64,
+        id: u32,
+        source in address(),
+        node in name(),
+        filters in vec(bytes(), 0..5),
+        flags in 0u32..4,
+        relay_factor: u8,
+        timeout in 0..i64::MAX,
+        payload in bytes(),
+        ack: bool,
+    ) {
         let filters: Vec<&[u8]> = filters.iter().map(Vec::as_slice).collect();
         let timeout = Duration::from_nanos(timeout as u64);
         let query = QueryMessage { time, id, source, source_node: &node, filters, flags, relay_factor, timeout,
@@ -110,11 +141,16 @@ proptest! {
     }
 
     #[test]
-    fn exchanges(join: bool, nodes in vec((name(), ip(), any::<u16>(), bytes(), any::<u32>(), state(),
+    fn push_pull_round_trips(
+        join: bool,
+        nodes in vec((name(), ip(), any::<u16>(), bytes(), any::<u32>(), state(),
         any::<Option<[u8; 6]>>()), 0..8),
-                 times: [u64; 3], events in vec((any::<u64>(), vec((name(), bytes()), 0..3)), 0..4),
-                     envelope in envelope(), cut in 1usize..97) {
-        let nodes: Vec<Remote> = nodes.iter().map(|(name, address, port, meta, incarnation, state, versions)| Remote {
+        times: [u64; 3],
+        events in vec((any::<u64>(), vec((name(), bytes()), 0..3)), 0..4),
+        envelope in envelope(),
+        chunk_size in 1usize..97,
+    ) {
+        let nodes: Vec<_> = nodes.iter().map(|(name, address, port, meta, incarnation, state, versions)| RemoteNode {
             name, address: *address, port: *port, meta, incarnation: *incarnation, state: *state, versions: *versions,
         }).collect();
         let state = UserState {
@@ -133,28 +169,33 @@ proptest! {
         let exchange = PushPull { join, nodes, user_state: &user_state };
         let message = exchange.encode();
         prop_assert_eq!(PushPull::decode(&message[1..]), Ok(exchange.clone()));
-        // Over a stream, however it is wrapped and cut; with what follows left alone.
+        // The message survives stream framing with any envelope and chunk size.
         let sealed = envelope.seal_stream(&mut Seeded::new(1), message.clone());
         let (mut framer, mut got) = (Framer::new(), None);
-        for piece in sealed.chunks(cut) {
+        for chunk in sealed.chunks(chunk_size) {
             prop_assert!(got.is_none());
-            got = framer.feed(&envelope, piece).unwrap();
+            got = framer.feed(&envelope, chunk).unwrap();
         }
         prop_assert_eq!(got, Some(message));
     }
 
     #[test]
-    fn datagrams(messages in vec(vec(any::<u8>(), 1..200), 1..9), envelope in envelope(), checksum: bool,
-        flip: prop::sample::Index) {
-        // Any type but those that hold others.
+    fn datagrams_round_trip(
+        messages in vec(vec(any::<u8>(), 1..200), 1..9),
+        envelope in envelope(),
+        checksum: bool,
+        flip: prop::sample::Index,
+    ) {
+        // Restrict the type byte to exclude container types such as compound and compressed messages.
         let messages: Vec<Vec<u8>> = messages.into_iter().map(|mut message| { message[0] %= 6; message }).collect();
         let sealed = envelope.seal_datagram(&mut Seeded::new(1), compound::join(&messages), checksum);
         let mut got = Vec::new();
-        compound::each(&envelope.open_datagram(&sealed).unwrap(), &mut |message| got.push(message.to_vec())).unwrap();
+        let opened = envelope.open_datagram(&sealed).unwrap();
+        compound::for_each(&opened, &mut |message| got.push(message.to_vec())).unwrap();
         prop_assert_eq!(got, messages);
         if envelope.keyring.is_some() {
-            // Every bit is authenticated but the version's, after the label (memberlist, security.go: the data beside
-            // the text is the label alone). With that one changed, what ends like padding is taken for it.
+            // The encryption version byte after the label is the only unauthenticated byte (memberlist's
+            // `security.go`). Flipping it goes undetected if the plaintext happens to end in valid padding.
             let (mut changed, at) = (sealed.clone(), flip.index(sealed.len()));
             let version = if envelope.label.is_empty() { 0 } else { 2 + envelope.label.len() };
             changed[at] ^= 1;
@@ -163,19 +204,19 @@ proptest! {
     }
 
     #[test]
-    fn filters(names in vec(name(), 0..4), expression: String) {
+    fn filters_round_trip(names in vec(name(), 0..4), expression: String) {
         for filter in [Filter::Nodes(names.clone()), Filter::Tag { name: names.concat(),
             expression: expression.clone() }] {
             prop_assert_eq!(Filter::decode(&filter.encode()), Ok(filter.clone()));
-            let _ = filter.admits("a", &crate::Tags::new());
+            let _ = filter.matches("a", &crate::Tags::new());
         }
     }
 
     #[test]
-    fn anything_is_read_without_harm(input in vec(any::<u8>(), 0..600)) {
+    fn decoders_never_panic_on_arbitrary_input(input in vec(any::<u8>(), 0..600)) {
         let _ = Ping::decode(&input);
         let _ = IndirectPing::decode(&input);
-        let _ = Accusation::decode(&input);
+        let _ = SuspectOrDead::decode(&input);
         let _ = Alive::decode(&input);
         let _ = PushPull::decode(&input);
         let _ = UserState::decode(&[&[2], &input[..]].concat());
@@ -185,6 +226,6 @@ proptest! {
         let _ = Filter::decode(&input);
         let _ = Snapshot::decode(&input);
         let _ = user_message(&input);
-        let _ = compound::each(&input, &mut |_| ());
+        let _ = compound::for_each(&input, &mut |_| ());
     }
 }

@@ -1,17 +1,17 @@
-//! The member itself: its state, and what goes in and out.
+//! The [`Serf`] state machine and its input and output methods.
 
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::event_buffer::EventBuffer;
 use crate::exchange::{Stream, StreamAction, StreamId};
-use crate::member::{Member, Record, Status};
-use crate::membership::KnownIntent;
+use crate::member::{Member, MemberState, Status};
+use crate::membership::BufferedIntent;
 use crate::message::kind;
-use crate::names::{Keyed, Names};
-use crate::query::{Asked, Heard};
+use crate::names::{NameMap, SeededState};
+use crate::query::{PendingQuery, QueryBuffer};
 use crate::random::Random;
-use crate::ring::Ring;
 use crate::secret::Secret;
 use crate::snapshot::Snapshot;
 use crate::stats::Stats;
@@ -31,70 +31,69 @@ pub(crate) enum Timer {
     PushPull,
     Reap,
     Reconnect,
-    /// The next step of leaving.
+    /// Advances the graceful leave.
     Leave,
-    /// This query of ours is over.
+    /// Expires the local query with this Lamport time.
     QueryEnd(u64),
-    /// This stream has taken too long.
+    /// Times out a stream.
     Stream(StreamId),
-    /// This member was to be forgotten when it left.
+    /// Prunes the named member after its leave has propagated.
     Prune(Arc<str>),
 }
 
-/// A member of a Serf cluster.
+/// The local member of a Serf cluster, as a sans-I/O state machine.
 ///
-/// It does nothing by itself. The caller brings datagrams ([`Self::handle_datagram`]), bytes of streams
-/// ([`Self::handle_stream_data`] and its kin) and the time ([`Self::handle_timeout`], not before
-/// [`Self::poll_timeout`]), and after each of these, and each request, takes what comes out until there is no more:
-/// [`Self::poll_transmit`], [`Self::poll_stream`], [`Self::poll_event`]. `now` is the time since any fixed moment, and
-/// never goes back.
+/// Feed it input with [`Self::handle_datagram`] and the `handle_stream_*` methods, and call [`Self::handle_timeout`] at
+/// the time returned by [`Self::poll_timeout`]. After each mutating call, drain [`Self::poll_transmit`],
+/// [`Self::poll_stream`] and [`Self::poll_event`]. The `now` arguments are monotonic times since an arbitrary epoch.
 pub struct Serf {
     pub(crate) config: Config,
     pub(crate) swim: Swim,
     pub(crate) stage: Stage,
-    pub(crate) members: Names<Record>,
-    pub(crate) intents: Names<KnownIntent>,
+    pub(crate) members: NameMap<MemberState>,
+    pub(crate) intents: NameMap<BufferedIntent>,
     pub(crate) clock: Clock,
     pub(crate) event_clock: Clock,
     pub(crate) query_clock: Clock,
-    pub(crate) ring: Ring,
-    pub(crate) heard: Heard,
-    pub(crate) asked: BTreeMap<u64, Asked>,
+    pub(crate) event_buffer: EventBuffer,
+    pub(crate) query_buffer: QueryBuffer,
+    pub(crate) pending_queries: BTreeMap<u64, PendingQuery>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,
     pub(crate) next_stream: u64,
     pub(crate) actions: VecDeque<StreamAction>,
-    /// Members of an earlier life, to be tried one after the other.
+    /// Addresses from the snapshot that remain to be tried for rejoining.
     pub(crate) rejoin: VecDeque<SocketAddr>,
     pub(crate) events: VecDeque<Event>,
     pub(crate) timers: Timers<Timer>,
     pub(crate) revision: u64,
-    /// When it was last told that another has our name.
-    pub(crate) name_taken_told: Option<Duration>,
+    /// Time of the last [`Event::NameTaken`], for rate limiting.
+    pub(crate) last_conflict_report: Option<Duration>,
 }
 
 impl Serf {
-    /// Starts a member; it knows nobody until it joins, or is joined, or finds a member of its snapshot.
+    /// Creates a member. If `snapshot` is given, starts rejoining the members listed in it.
     ///
-    /// `random` must be fit for nonces when there is a keyring.
+    /// `random` must be cryptographically secure if a keyring is configured.
     ///
-    /// Errors: [`Error::Name`], [`Error::Advertise`], [`Error::TooLong`].
+    /// # Errors
+    /// Returns [`Error::Name`], [`Error::Advertise`] or [`Error::TooLong`] if the configuration is invalid.
     pub fn new(now: Duration, config: Config, random: Box<dyn Random>, snapshot: Option<&Snapshot>) -> Result<Self> {
         let envelope = config.check()?;
         let meta = config.metadata()?;
         let incarnation = snapshot.map_or(0, |snapshot| snapshot.incarnation);
         let mut swim = Swim::new(now, &config, envelope, meta, incarnation, random);
-        let keyed = Keyed::new(&mut *swim.random);
+        let hasher = SeededState::new(&mut *swim.random);
         let mut serf = Self {
             swim,
             stage: Stage::Member,
-            members: Names::with_hasher(keyed),
-            intents: Names::with_hasher(keyed),
+            members: NameMap::with_hasher(hasher),
+            intents: NameMap::with_hasher(hasher),
             clock: Clock::new(),
             event_clock: Clock::new(),
             query_clock: Clock::new(),
-            ring: Ring::new(),
-            heard: Heard::new(),
-            asked: BTreeMap::new(),
+            event_buffer: EventBuffer::new(),
+            query_buffer: QueryBuffer::new(),
+            pending_queries: BTreeMap::new(),
             streams: BTreeMap::new(),
             next_stream: 0,
             actions: VecDeque::new(),
@@ -102,7 +101,7 @@ impl Serf {
             events: VecDeque::new(),
             timers: Timers::new(),
             revision: 0,
-            name_taken_told: None,
+            last_conflict_report: None,
             config,
         };
         let timing = &serf.config.timing;
@@ -110,14 +109,14 @@ impl Serf {
         serf.timers.set(now + jitter + timing.push_pull_interval, Timer::PushPull);
         serf.timers.set(now + timing.reap_interval, Timer::Reap);
         serf.timers.set(now + timing.reconnect_interval, Timer::Reconnect);
-        serf.settle(now);
+        serf.process_pending(now);
         if let Some(snapshot) = snapshot {
             serf.restore(now, snapshot);
         }
         Ok(serf)
     }
 
-    /// A datagram came. What cannot be understood is counted, and forgotten.
+    /// Processes a received datagram. Invalid messages are dropped and counted in [`Stats::refused`].
     pub fn handle_datagram(&mut self, now: Duration, from: SocketAddr, datagram: &[u8]) {
         self.swim.stats.datagrams_in += 1;
         self.swim.stats.bytes_in += datagram.len() as u64;
@@ -127,26 +126,26 @@ impl Serf {
         if self.try_datagram(now, from, datagram).is_err() {
             self.swim.stats.refused += 1;
         }
-        self.settle(now);
+        self.process_pending(now);
     }
 
     fn try_datagram(&mut self, now: Duration, from: SocketAddr, datagram: &[u8]) -> Result<()> {
         let message = self.swim.envelope.open_datagram(datagram)?;
         let mut refused = 0;
-        let result = compound::each(&message, &mut |message| {
+        let result = compound::for_each(&message, &mut |message| {
             let done = match message.split_first() {
                 Some((&outer::USER, message)) => self.handle_user_message(now, message),
                 _ => self.swim.handle_message(now, from, message),
             };
             refused += u64::from(done.is_err());
-            // Joins and leaves in their order among Serf's own messages.
-            self.take_notices(now);
+            // Apply membership changes after each message to preserve their order relative to Serf messages.
+            self.process_notifications(now);
         });
         self.swim.stats.refused += refused;
         result
     }
 
-    /// One of Serf's messages, from a datagram or a stream.
+    /// Dispatches a Serf message received over UDP or TCP.
     pub(crate) fn handle_user_message(&mut self, now: Duration, message: &[u8]) -> Result<()> {
         let Some((&kind, body)) = message.split_first() else { return crate::error::malformed("user message") };
         match kind {
@@ -159,13 +158,13 @@ impl Serf {
         }
     }
 
-    /// The time has come that [`Self::poll_timeout`] told.
+    /// Runs all timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Duration) {
         if self.stage == Stage::Left {
             return;
         }
         self.swim.handle_timeout(now);
-        self.take_notices(now);
+        self.process_notifications(now);
         while let Some(timer) = self.timers.due(now) {
             match timer {
                 Timer::PushPull => self.push_pull_tick(now),
@@ -177,10 +176,10 @@ impl Serf {
                 Timer::Prune(name) => self.prune_due(&name),
             }
         }
-        self.settle(now);
+        self.process_pending(now);
     }
 
-    /// When [`Self::handle_timeout`] is to be called next; None when nothing will ever happen by itself.
+    /// Returns the time at which to call [`Self::handle_timeout`], or `None` if this member has left.
     pub fn poll_timeout(&self) -> Option<Duration> {
         if self.stage == Stage::Left {
             return None;
@@ -188,72 +187,76 @@ impl Serf {
         [self.swim.poll_timeout(), self.timers.next()].into_iter().flatten().min()
     }
 
-    /// A datagram to be sent.
+    /// Returns the next datagram to send.
     pub fn poll_transmit(&mut self) -> Option<Transmit> {
         self.swim.poll_transmit()
     }
 
-    /// Something to do with a stream.
+    /// Returns the next TCP operation to perform.
     pub fn poll_stream(&mut self) -> Option<StreamAction> {
         self.actions.pop_front()
     }
 
-    /// News.
+    /// Returns the next event for the application.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// After every change: what memberlist says is taken up, and rounds of gossip are set.
-    pub(crate) fn settle(&mut self, now: Duration) {
-        self.take_notices(now);
+    /// Applies pending memberlist notifications and schedules gossip. Must run after every state change.
+    pub(crate) fn process_pending(&mut self, now: Duration) {
+        self.process_notifications(now);
         if self.stage != Stage::Left {
-            self.swim.arm(now);
+            self.swim.schedule_gossip(now);
         }
     }
 
-    /// This member's name.
+    /// Returns the local member's name.
     pub fn name(&self) -> &str {
         &self.config.name
     }
 
-    /// Where this member is sent to.
+    /// Returns the address advertised to other members.
     pub fn advertise(&self) -> SocketAddr {
         self.config.advertise
     }
 
-    /// Every member that is known, this one included, by name.
+    /// Returns all known members, including the local one, sorted by name.
     pub fn members(&self) -> Vec<Member> {
-        let mut members: Vec<_> = self.members.iter().map(|(name, record)| record.view(name)).collect();
+        let mut members: Vec<_> = self.members.iter().map(|(name, record)| record.to_member(name)).collect();
         members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         members
     }
 
-    /// A member by its name.
+    /// Returns the named member, or `None` if it is unknown.
     pub fn member(&self, name: &str) -> Option<Member> {
-        self.members.get(name).map(|record| record.view(name))
+        self.members.get(name).map(|record| record.to_member(name))
     }
 
-    /// How many members have this status.
+    /// Returns the number of members with the given status.
     pub fn count(&self, status: Status) -> usize {
         self.members.values().filter(|record| record.status == status).count()
     }
 
-    /// Gives this member other tags, and tells all.
+    /// Replaces the local member's tags and broadcasts the update.
     ///
-    /// Errors: [`Error::TooLong`], [`Error::Left`].
+    /// # Errors
+    /// Returns [`Error::TooLong`] if the tags exceed the size limit, or [`Error::Left`] if this member is leaving or
+    /// has left.
     pub fn set_tags(&mut self, now: Duration, tags: Tags) -> Result<()> {
         self.check_stage()?;
         let old = std::mem::replace(&mut self.config.tags, tags);
         let meta = self.config.metadata().inspect_err(|_| self.config.tags = old)?;
         self.swim.announce(now, meta);
-        self.settle(now);
+        self.process_pending(now);
         Ok(())
     }
 
-    /// Takes another secret: from now on those are hosts of the cluster who have it, too. Members who say to be hosts,
-    /// and are not by this secret, are members no more; they may join again.
+    /// Replaces the cluster secret and re-authenticates all members. Members signed with a different secret are
+    /// removed, but can rejoin once they have the new one.
     ///
-    /// Errors: [`Error::TooLong`], [`Error::Left`].
+    /// # Errors
+    /// Returns [`Error::TooLong`] if the signed tags exceed the size limit, or [`Error::Left`] if this member is
+    /// leaving or has left.
     pub fn set_secret(&mut self, now: Duration, secret: Option<Secret>) -> Result<()> {
         self.check_stage()?;
         if self.config.secret == secret {
@@ -263,21 +266,21 @@ impl Serf {
         let meta = self.config.metadata().inspect_err(|_| self.config.secret = old)?;
         self.swim.set_secret(now, self.config.secret.clone());
         self.swim.announce(now, meta);
-        self.settle(now);
+        self.process_pending(now);
         Ok(())
     }
 
-    /// Whether a member has proved to be a host of this cluster; without a secret, nobody has.
+    /// Returns whether the named member is authenticated by the cluster secret. Always `false` without a secret.
     pub fn is_host(&self, name: &str) -> bool {
         self.swim.table.get(name).is_some_and(|node| node.is_host)
     }
 
-    /// The keys in use, as changed by queries since the start.
+    /// Returns the current keyring, including changes from key queries, or `None` if encryption is disabled.
     pub fn keyring(&self) -> Option<&Keyring> {
         self.swim.envelope.keyring.as_ref()
     }
 
-    /// Counters and gauges.
+    /// Returns the current protocol counters and gauges.
     pub fn stats(&self) -> Stats {
         Stats {
             health: self.swim.health(),
@@ -293,8 +296,8 @@ impl Serf {
         if self.stage == Stage::Member { Ok(()) } else { Err(Error::Left) }
     }
 
-    /// A Serf message in a memberlist user message.
-    pub(crate) fn wrapped(message: &[u8]) -> Vec<u8> {
+    /// Wraps a Serf message in a memberlist user message.
+    pub(crate) fn wrap_user_message(message: &[u8]) -> Vec<u8> {
         [&[wire::kind::USER], message].concat()
     }
 }

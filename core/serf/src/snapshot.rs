@@ -1,4 +1,4 @@
-//! What outlives a restart: whom we knew, and how late it was.
+//! Snapshots, which preserve known members and Lamport clocks across restarts.
 
 use crate::error::{Result, malformed};
 use crate::member::Status;
@@ -8,29 +8,31 @@ use crate::wire::message::{ip, write_ip};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The format's version.
+/// Version of the snapshot format.
 const VERSION: u64 = 1;
 
-/// Members that it names at most: any of them leads to the others.
-const MOST_MEMBERS: usize = 1024;
+/// Maximum number of members in a snapshot. One reachable member is enough to rejoin.
+const MAX_MEMBERS: usize = 1024;
 
-/// Members and clocks of a member's earlier life.
+/// The member addresses and clocks needed to rejoin after a restart.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The cluster's identifier; empty without a secret.
+    /// Cluster ID, or empty if no secret is configured.
     pub(crate) cluster: String,
     pub(crate) incarnation: u32,
     pub(crate) time: u64,
     pub(crate) event_time: u64,
     pub(crate) query_time: u64,
-    /// Members that were alive, or failed.
+    /// Names and addresses of the alive and failed members.
     pub(crate) members: Vec<(String, SocketAddr)>,
 }
 
 impl Snapshot {
-    /// Reads one.
+    /// Decodes a snapshot.
     ///
-    /// Errors: [`crate::Error::Malformed`]; the member can do without.
+    /// # Errors
+    /// Returns [`crate::Error::Malformed`] for corrupt data or an unknown version. It is safe to start without a
+    /// snapshot in that case.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         let (mut snapshot, mut version) = (Self::default(), 0);
         Reader(bytes).fields(|key, value| {
@@ -44,7 +46,7 @@ impl Snapshot {
                 b"Members" => {
                     for at in 0..value.array()? {
                         let member = member(value)?;
-                        if at < MOST_MEMBERS {
+                        if at < MAX_MEMBERS {
                             snapshot.members.push(member);
                         }
                     }
@@ -56,7 +58,7 @@ impl Snapshot {
         if version == VERSION { Ok(snapshot) } else { malformed("snapshot: unknown version") }
     }
 
-    /// Its bytes.
+    /// Encodes the snapshot as MessagePack.
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::default();
         writer
@@ -77,7 +79,7 @@ impl Snapshot {
         writer.0
     }
 
-    /// The members that it names, with their addresses.
+    /// Returns the name and address of each saved member.
     pub fn members(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
         self.members.iter().map(|(name, address)| (name.as_str(), *address))
     }
@@ -98,8 +100,8 @@ fn member(value: &mut Reader<'_>) -> Result<(String, SocketAddr)> {
 }
 
 impl Serf {
-    /// What should be kept for the next start. After a leave it names nobody: who left on purpose does not come back
-    /// by itself.
+    /// Returns the state to persist for the next start. After a leave the member list is empty, which prevents an
+    /// automatic rejoin.
     pub fn snapshot(&self) -> Snapshot {
         let members = match self.stage {
             crate::leave::Stage::Member => {
@@ -107,9 +109,9 @@ impl Serf {
                     **name != self.swim.name && matches!(record.status, Status::Alive | Status::Failed)
                 });
                 let mut known: Vec<_> = known.collect();
-                // Those first that are most likely to be there.
+                // List authenticated and alive members first, because they are the most likely to be reachable.
                 known.sort_by_key(|(name, record)| (!self.is_host(name), record.status, (*name).clone()));
-                known.truncate(MOST_MEMBERS);
+                known.truncate(MAX_MEMBERS);
                 known.into_iter().map(|(name, record)| (name.to_string(), record.address)).collect()
             }
             _ => Vec::new(),
@@ -124,7 +126,7 @@ impl Serf {
         }
     }
 
-    /// Changes whenever [`Self::snapshot`] would say something new.
+    /// Returns a value that changes when the snapshot needs to be saved again.
     pub fn snapshot_revision(&self) -> (u64, u64, u32) {
         (self.revision, self.query_clock.time().max(self.clock.time()), self.swim.incarnation())
     }
@@ -133,7 +135,7 @@ impl Serf {
         self.config.secret.as_ref().map(crate::Secret::cluster).unwrap_or_default()
     }
 
-    /// Goes on from an earlier life, if that was in the same cluster.
+    /// Restores the clocks and starts rejoining. Ignores a snapshot from a different cluster.
     pub(crate) fn restore(&mut self, now: Duration, snapshot: &Snapshot) {
         if snapshot.cluster != self.cluster() {
             return;
@@ -141,9 +143,9 @@ impl Serf {
         self.clock.restore(snapshot.time);
         self.event_clock.restore(snapshot.event_time);
         self.query_clock.restore(snapshot.query_time);
-        // What was before we have seen.
-        self.ring.not_before(snapshot.event_time.min(self.event_clock.time()));
-        self.heard.not_before(snapshot.query_time.min(self.query_clock.time()));
+        // Do not redeliver events and queries from before the restart.
+        self.event_buffer.raise_min_time(snapshot.event_time.min(self.event_clock.time()));
+        self.query_buffer.raise_min_time(snapshot.query_time.min(self.query_clock.time()));
         self.rejoin = snapshot
             .members
             .iter()
@@ -161,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comes_back(cluster: String, incarnation: u32, time: u64, event_time: u64, query_time: u64,
+        fn snapshot_round_trips(cluster: String, incarnation: u32, time: u64, event_time: u64, query_time: u64,
             names: Vec<String>, v4: [u8; 4], v6: [u8; 16], port: u16) {
             let v6 = std::net::IpAddr::from(v6).to_canonical();
             let members = names
@@ -174,7 +176,7 @@ mod tests {
         }
 
         #[test]
-        fn anything(bytes: Vec<u8>) {
+        fn decode_never_panics_on_arbitrary_input(bytes: Vec<u8>) {
             let _ = Snapshot::decode(&bytes);
         }
     }

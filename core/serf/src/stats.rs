@@ -1,44 +1,44 @@
-//! Counters, for metrics.
+//! Protocol metrics.
 
-/// What has happened since the start.
+/// Protocol counters since startup, and current gauges.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Datagrams that came in.
+    /// UDP datagrams received.
     pub datagrams_in: u64,
-    /// Their bytes.
+    /// Bytes received over UDP.
     pub bytes_in: u64,
-    /// Datagrams to be sent.
+    /// UDP datagrams queued for sending.
     pub datagrams_out: u64,
-    /// Their bytes.
+    /// Bytes queued for sending over UDP.
     pub bytes_out: u64,
-    /// Bytes that came by streams.
+    /// Bytes received over TCP.
     pub stream_bytes_in: u64,
-    /// Bytes sent by streams.
+    /// Bytes queued for sending over TCP.
     pub stream_bytes_out: u64,
-    /// Exchanges of everything that succeeded.
+    /// Successful push/pull exchanges.
     pub exchanges: u64,
-    /// Streams that failed.
+    /// TCP streams that ended with an error.
     pub stream_failures: u64,
-    /// Datagrams and messages that could not be understood, decrypted, or taken in.
+    /// Datagrams and messages rejected as malformed, undecryptable, unauthenticated or over a limit.
     pub refused: u64,
-    /// Members that came to be suspected here.
+    /// Number of times a member was marked as suspect.
     pub suspicions: u64,
-    /// Times that this member had to say that it lives.
+    /// Number of times the local member refuted a message about itself.
     pub refutations: u64,
-    /// Claims to a name that belongs to another address.
+    /// Alive messages that claimed a name already in use at another address.
     pub conflicts: u64,
     /// User events delivered.
     pub events: u64,
     /// Queries delivered.
     pub queries: u64,
-    /// This member's health: 0 is healthy, 7 the worst.
+    /// Lifeguard local health score, from 0 (healthy) to 7 by default.
     pub health: u32,
-    /// Broadcasts that wait.
+    /// Broadcasts currently queued.
     pub queued: usize,
-    /// Members alive, this one included.
+    /// Number of alive members, including the local one.
     pub alive: usize,
-    /// Members failed.
+    /// Number of failed members.
     pub failed: usize,
-    /// Members that left.
+    /// Number of members that have left and are not yet reaped.
     pub left: usize,
 }

@@ -1,21 +1,22 @@
-//! A member's tags, as they stand in its metadata.
+//! Encoding of member tags in memberlist node metadata.
 
 use crate::error::{Error, Result};
 use crate::msgpack::{Reader, Writer};
 use std::collections::BTreeMap;
 
-/// Tags by name.
+/// Key-value metadata published by a member.
 pub type Tags = BTreeMap<String, String>;
 
-/// The longest metadata, in bytes (memberlist's MetaMaxSize).
-pub const LONGEST_TAGS: usize = 512;
+/// Maximum size of encoded tags in bytes (memberlist's `MetaMaxSize`).
+pub const MAX_TAG_BYTES: usize = 512;
 
-/// Says that a map follows; without it, all of the metadata is the tag `role` (Serf before 0.4).
+/// Prefix byte of an encoded tag map. Metadata without it is the value of the `role` tag (Serf before 0.4).
 const MAGIC: u8 = 0xff;
 
-/// Tags as metadata.
+/// Encodes tags as node metadata.
 ///
-/// Errors: [`Error::TooLong`].
+/// # Errors
+/// Returns [`Error::TooLong`] if the result exceeds [`MAX_TAG_BYTES`].
 pub fn encode_tags(tags: &Tags) -> Result<Vec<u8>> {
     let mut writer = Writer::message(MAGIC);
     writer.map(tags.len());
@@ -23,12 +24,13 @@ pub fn encode_tags(tags: &Tags) -> Result<Vec<u8>> {
         writer.str(name).str(value);
     }
     match writer.0 {
-        meta if meta.len() > LONGEST_TAGS => Err(Error::TooLong { what: "encoded tag set", limit: LONGEST_TAGS }),
+        meta if meta.len() > MAX_TAG_BYTES => Err(Error::TooLong { what: "encoded tag set", limit: MAX_TAG_BYTES }),
         meta => Ok(meta),
     }
 }
 
-/// Tags from metadata. What cannot be read is no tag: another program may put there what it likes.
+/// Decodes tags from node metadata. A malformed map yields no tags, because other memberlist applications can store
+/// arbitrary metadata.
 pub fn decode_tags(meta: &[u8]) -> Tags {
     match meta.split_first() {
         None => Tags::new(),
@@ -53,7 +55,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn forms() {
+    fn codec_handles_legacy_malformed_and_oversized_tags() {
         assert_eq!(decode_tags(b"web"), Tags::from([("role".into(), "web".into())]));
         assert_eq!(decode_tags(b""), Tags::new());
         assert_eq!(decode_tags(b"\xff\xff\xff"), Tags::new());
@@ -63,14 +65,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn come_back(tags in proptest::collection::btree_map(".{0,20}", ".{0,20}", 0..6)) {
+        fn tags_round_trip(tags in proptest::collection::btree_map(".{0,20}", ".{0,20}", 0..6)) {
             if let Ok(meta) = encode_tags(&tags) {
                 prop_assert_eq!(decode_tags(&meta), tags);
             }
         }
 
         #[test]
-        fn anything(meta: Vec<u8>) {
+        fn decode_never_panics_on_arbitrary_input(meta: Vec<u8>) {
             decode_tags(&meta);
         }
     }

@@ -1,4 +1,4 @@
-//! What is to be done when.
+//! A deadline-ordered timer queue.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -7,13 +7,13 @@ use std::time::Duration;
 #[derive(Debug)]
 struct Entry<T> {
     at: Duration,
-    number: u64,
-    what: T,
+    sequence: u64,
+    timer: T,
 }
 
 impl<T> PartialEq for Entry<T> {
     fn eq(&self, other: &Self) -> bool {
-        (self.at, self.number) == (other.at, other.number)
+        (self.at, self.sequence) == (other.at, other.sequence)
     }
 }
 
@@ -27,36 +27,36 @@ impl<T> PartialOrd for Entry<T> {
 
 impl<T> Ord for Entry<T> {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
+        (self.at, self.sequence).cmp(&(other.at, other.sequence))
     }
 }
 
-/// Timers in order; of the same moment, the one set first. One that is no longer wanted is recognised when it is due.
+/// Timers ordered by deadline, then by insertion. Timers cannot be canceled, so handlers must ignore stale ones.
 #[derive(Debug)]
 pub(crate) struct Timers<T> {
     heap: BinaryHeap<Reverse<Entry<T>>>,
-    number: u64,
+    sequence: u64,
 }
 
 impl<T> Timers<T> {
     pub(crate) fn new() -> Self {
-        Self { heap: BinaryHeap::new(), number: 0 }
+        Self { heap: BinaryHeap::new(), sequence: 0 }
     }
 
-    pub(crate) fn set(&mut self, at: Duration, what: T) {
-        self.number += 1;
-        self.heap.push(Reverse(Entry { at, number: self.number, what }));
+    pub(crate) fn set(&mut self, at: Duration, timer: T) {
+        self.sequence += 1;
+        self.heap.push(Reverse(Entry { at, sequence: self.sequence, timer }));
     }
 
     pub(crate) fn next(&self) -> Option<Duration> {
         self.heap.peek().map(|entry| entry.0.at)
     }
 
-    /// One that is due.
+    /// Removes and returns the earliest expired timer, if any.
     pub(crate) fn due(&mut self, now: Duration) -> Option<T> {
         if self.next()? > now {
             return None;
         }
-        self.heap.pop().map(|entry| entry.0.what)
+        self.heap.pop().map(|entry| entry.0.timer)
     }
 }

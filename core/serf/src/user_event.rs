@@ -1,4 +1,4 @@
-//! User events.
+//! Sending and receiving user events.
 
 use crate::error::{Error, Result, malformed};
 use crate::event::{Event, UserEvent};
@@ -8,10 +8,12 @@ use crate::swim::Topic;
 use std::time::Duration;
 
 impl Serf {
-    /// Tells every member, this one included. With `coalesce`, receivers may drop all but the last of several of this
-    /// name that come together. Gives its Lamport time.
+    /// Broadcasts an event to all members, including the local one, and returns its Lamport time. If `coalesce` is set,
+    /// receivers may drop all but the latest event in a burst with the same name.
     ///
-    /// Errors: [`Error::TooLong`], [`Error::Left`].
+    /// # Errors
+    /// Returns [`Error::TooLong`] if the event exceeds the size limit, or [`Error::Left`] if this member is leaving or
+    /// has left.
     pub fn user_event(&mut self, now: Duration, name: &str, payload: &[u8], coalesce: bool) -> Result<u64> {
         self.check_stage()?;
         let message = UserEventMessage { time: self.event_clock.time(), name, payload, coalesce };
@@ -22,8 +24,8 @@ impl Serf {
         }
         self.event_clock.tick();
         self.handle_user_event(&message);
-        self.swim.broadcast_own(Topic::Event, Self::wrapped(&bytes));
-        self.settle(now);
+        self.swim.broadcast_local(Topic::Event, Self::wrap_user_message(&bytes));
+        self.process_pending(now);
         Ok(message.time)
     }
 
@@ -33,15 +35,15 @@ impl Serf {
             return malformed("Lamport time");
         }
         if self.handle_user_event(&event) {
-            self.swim.broadcast(Topic::Event, Self::wrapped(message));
+            self.swim.broadcast(Topic::Event, Self::wrap_user_message(message));
         }
         Ok(())
     }
 
-    /// Delivers an event, unless that was done before; whether it was news.
+    /// Delivers an event unless it is a duplicate or too old. Returns whether it was delivered.
     pub(crate) fn handle_user_event(&mut self, event: &UserEventMessage<'_>) -> bool {
-        let news = self.ring.take(self.event_clock.time(), event.time, event.name, event.payload);
-        if news {
+        let is_new = self.event_buffer.insert(self.event_clock.time(), event.time, event.name, event.payload);
+        if is_new {
             self.swim.stats.events += 1;
             self.revision += 1;
             self.events.push_back(Event::User(UserEvent {
@@ -51,6 +53,6 @@ impl Serf {
                 coalesce: event.coalesce,
             }));
         }
-        news
+        is_new
     }
 }

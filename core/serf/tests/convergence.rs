@@ -1,51 +1,50 @@
-//! Clusters of three to a thousand come to know the truth.
+//! Verifies that simulated clusters of 3 to 1,000 members converge.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected results")]
 
 mod simulator;
 
-use simulator::{FAIR, FOUL, Simulation, ms, s, seeds};
+use simulator::{LOSSY, RELIABLE, Simulation, ms, s, seeds};
 
 #[test]
-fn three() {
+fn cluster_of_3_converges_on_lossy_network() {
     for seed in seeds(30) {
-        Simulation::cluster(seed, FOUL, 3, |_| ());
+        Simulation::cluster(seed, LOSSY, 3, |_| ());
     }
 }
 
 #[test]
-fn thirty() {
+fn cluster_of_30_converges_on_lossy_network() {
     for seed in seeds(8) {
-        Simulation::cluster(seed, FOUL, 30, |_| ());
+        Simulation::cluster(seed, LOSSY, 30, |_| ());
     }
 }
 
 #[test]
-fn three_hundred() {
-    let mut simulation = Simulation::cluster(1, FOUL, 300, |_| ());
-    // An event reaches all within a second, most of that for the lost datagrams.
-    simulation.with(7, |serf, now| serf.user_event(now, "news", b"x", true)).unwrap();
-    let took = simulation.until("all have heard", s(5), |it| it.heard_once(&["news".to_owned()]));
-    assert!(took <= s(2), "{took:?}");
-    assert_eq!(simulation.false_deaths(), 0);
+fn cluster_of_300_delivers_event_on_lossy_network() {
+    let mut simulation = Simulation::cluster(1, LOSSY, 300, |_| ());
+    // An event normally reaches every member within a second, mostly spent retransmitting lost datagrams.
+    simulation.with(7, |serf, now| serf.user_event(now, "ping", b"x", true)).unwrap();
+    let elapsed = simulation.until("all hosts receive the events", s(5), |it| it.delivered_once(&["ping".to_owned()]));
+    assert!(elapsed <= s(2), "{elapsed:?}");
+    assert_eq!(simulation.false_failures(), 0);
 }
 
 #[test]
-fn a_thousand() {
-    // With three quarters of the retransmissions: it is the millions of messages that take the time.
-    let mut simulation = Simulation::cluster(1, FAIR, 1000, |config| config.timing.retransmit_factor = 3);
-    simulation.with(7, |serf, now| serf.user_event(now, "news", b"x", true)).unwrap();
-    let took = simulation.until("all have heard", s(5), |it| it.heard_once(&["news".to_owned()]));
-    assert!(took <= ms(500), "{took:?}");
+fn cluster_of_1000_delivers_event_and_detects_crash() {
+    // Reduce retransmissions by 25%, because message volume dominates the test's run time.
+    let mut simulation = Simulation::cluster(1, RELIABLE, 1000, |config| config.timing.retransmit_factor = 3);
+    simulation.with(7, |serf, now| serf.user_event(now, "ping", b"x", true)).unwrap();
+    let elapsed = simulation.until("all hosts receive the events", s(5), |it| it.delivered_once(&["ping".to_owned()]));
+    assert!(elapsed <= ms(500), "{elapsed:?}");
     simulation.crash(3);
-    simulation.until("all know of the crash", s(120), Simulation::agrees);
-    assert_eq!(simulation.false_deaths(), 0);
+    simulation.until("all hosts detect the crash", s(120), Simulation::converged);
+    assert_eq!(simulation.false_failures(), 0);
 }
 
-/// Encrypted, labelled, compressed: the same.
 #[test]
-fn wrapped() {
-    Simulation::cluster(1, FOUL, 12, |config| {
+fn cluster_converges_with_encryption_label_and_compression() {
+    Simulation::cluster(1, LOSSY, 12, |config| {
         config.keyring = Some(serf::Keyring::new(&[7; 32]).unwrap());
         config.label = "blue".into();
         config.compress = true;

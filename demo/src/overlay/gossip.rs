@@ -1,7 +1,7 @@
-//! The gossip, as a `serf agent` on a host of its own hears it.
+//! Shows gossip events as a stock `serf agent` on a separate host receives them.
 
-use super::super::player::{Player, say};
-use super::stage::Hosts;
+use super::super::player::{Player, print_line};
+use super::fixture::Hosts;
 use lab::{Error, Host};
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -11,7 +11,7 @@ use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-/// The document's event handler.
+/// A Serf event handler that prints each event and its payload.
 const HANDLER: &str = "#!/bin/sh
 echo \"New event: ${SERF_EVENT} ${SERF_USER_EVENT}\"
 while read line; do
@@ -19,17 +19,17 @@ while read line; do
 done
 ";
 
-/// How long an event may take to be heard; the agent itself merges events of a second.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The time limit for an event to arrive. The agent itself coalesces events for one second.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Agent {
     child: Child,
     lines: Receiver<String>,
-    heard: Vec<String>,
+    received: Vec<String>,
 }
 
 impl Agent {
-    /// Starts it, with its event handler in this directory.
+    /// Writes the event handler to `directory` and starts the agent.
     fn start(host: &Host, directory: &Path) -> Result<Self, Error> {
         let io = |op: &str| {
             let op = op.to_owned();
@@ -38,7 +38,7 @@ impl Agent {
         let handler = directory.join("handler.sh");
         fs::write(&handler, HANDLER).map_err(io("write the event handler"))?;
         fs::set_permissions(&handler, fs::Permissions::from_mode(0o755)).map_err(io("write the event handler"))?;
-        say(format_args!(
+        print_line(format_args!(
             "{}$ serf agent -bind 192.168.56.20 -join 192.168.56.11 -node demo -log-level=debug \
              -event-handler=./handler.sh &",
             host.name()
@@ -70,15 +70,18 @@ impl Agent {
                 }
             }
         });
-        Ok(Self { child, lines, heard: Vec::new() })
+        Ok(Self { child, lines, received: Vec::new() })
     }
 
-    /// Waits until a line with all of `words` has been printed since the last wait; prints what belongs to it.
-    fn hears(&mut self, words: &[&str]) -> bool {
-        let until = Instant::now() + PATIENCE;
+    /// Waits for a new log line that contains all `patterns`, printing events as they arrive. Returns `false` on
+    /// timeout.
+    fn wait_for(&mut self, patterns: &[&str]) -> bool {
+        let until = Instant::now() + EVENT_TIMEOUT;
         loop {
-            if let Some(at) = self.heard.iter().position(|line| words.iter().all(|word| line.contains(word))) {
-                self.heard.drain(..=at);
+            if let Some(at) =
+                self.received.iter().position(|line| patterns.iter().all(|pattern| line.contains(pattern)))
+            {
+                self.received.drain(..=at);
                 return true;
             }
             match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
@@ -88,9 +91,9 @@ impl Agent {
                         || line.contains("join 1")
                         || line.contains("leave 1")
                     {
-                        say(format_args!("  [serf] {line}"));
+                        print_line(format_args!("  [serf] {line}"));
                     }
-                    self.heard.push(line);
+                    self.received.push(line);
                 }
                 Err(_) => return false,
             }
@@ -100,7 +103,7 @@ impl Agent {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The agent may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -110,32 +113,32 @@ pub(super) fn join_and_leave(player: &mut Player<'_>, hosts: &Hosts) -> Result<(
     player.section("Watch gossip events with a Serf agent");
     let directory = player.run_dir()?;
     let mut agent = Agent::start(&hosts.demo, &directory)?;
-    let joined = agent.hears(&["New event: member-join"]);
+    let joined = agent.wait_for(&["New event: member-join"]);
     player.expect("the agent sees members join", joined);
     let members = player.run_on(&hosts.demo, "serf members")?;
     let both = ["docker0", "docker1", "demo"].iter().all(|name| members.stdout.contains(name));
     player.expect("both hosts are listed as alive", both && members.stdout.matches("alive").count() == 3);
-    player.on("docker1").identifier(
+    player.on("docker1").expect_id(
         "trunkline run -d --name temp --ip 192.168.0.10 --net demonet sleep 3600",
         "a container starts on docker1",
     )?;
     let net = player.run("trunkline network inspect -f '{{.id}}' demonet")?.stdout.trim().to_owned();
-    let heard = agent.hears(&["New event: user", "jl 192.168.56.12", &net])
-        && agent.hears(&["join 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
-    player.expect("the agent receives a join event in Docker's format", heard);
+    let received = agent.wait_for(&["New event: user", "jl 192.168.56.12", &net])
+        && agent.wait_for(&["join 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
+    player.expect("the agent receives a join event in Docker's format", received);
     let query = player.run_on(&hosts.demo, &format!("serf query peerlookup '{net} 192.168.0.10'"))?;
     player.expect(
         "a peer lookup returns the container's MAC address, netmask and VTEP",
         query.stdout.contains("02:42:c0:a8:00:0a 255.255.255.0 192.168.56.12"),
     );
-    player.prints("trunkline rm -f temp", "the container is removed", &[])?;
-    let heard = agent.hears(&["New event: user", "jl 192.168.56.12", &net])
-        && agent.hears(&["leave 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
-    player.expect("the agent receives a leave event", heard);
+    player.expect_output("trunkline rm -f temp", "the container is removed", &[])?;
+    let received = agent.wait_for(&["New event: user", "jl 192.168.56.12", &net])
+        && agent.wait_for(&["leave 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
+    player.expect("the agent receives a leave event", received);
     let gone = player.on("docker0").run("trunkline peers demonet")?;
     player.expect("docker0 removes the peer entries", gone.success() && !gone.stdout.contains("192.168.0.10 "));
-    player.prints("trunkline rm -f C1", "C1 is removed", &[])?;
-    let heard = agent.hears(&["leave 192.168.0.200 255.255.255.0 02:42:c0:a8:00:c8"]);
-    player.expect("the agent receives a leave event for C1", heard);
+    player.expect_output("trunkline rm -f C1", "C1 is removed", &[])?;
+    let received = agent.wait_for(&["leave 192.168.0.200 255.255.255.0 02:42:c0:a8:00:c8"]);
+    player.expect("the agent receives a leave event for C1", received);
     Ok(())
 }

@@ -1,20 +1,19 @@
-//! The transcript of the deep dive into overlay networks, played for real: etcd for a store, two hosts, and a
-//! `serf agent` that listens.
+//! The overlay demo: two hosts that share an etcd store, observed by a `serf agent`.
 
-mod content;
+mod connectivity;
+mod dhcp_dns;
+mod fixture;
 mod gossip;
-mod machines;
-mod plain;
-mod reach;
-mod stage;
+mod standalone;
+mod store;
 mod tables;
 
 use super::player::Player;
+use fixture::Fixture;
 use lab::Error;
-use stage::Stage;
 use std::time::Instant;
 
-/// What it needs besides the machine's kernel: programs, and the Debian packages that bring them.
+/// The binaries that the overlay demo requires, and their Debian packages.
 const PROGRAMS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("bridge", "iproute2"),
@@ -31,31 +30,31 @@ const PROGRAMS: &[(&str, &str)] = &[
 
 pub(super) fn overlay() -> Result<u8, Error> {
     lab::become_root_in_user_namespace()?;
-    if let Some(line) = super::needs::programs_missing(PROGRAMS) {
-        crate::complain(&line);
+    if let Some(line) = super::prerequisites::programs_missing(PROGRAMS) {
+        crate::print_error(&line);
         return Ok(1);
     }
     let started = Instant::now();
-    let hosts = stage::Hosts::build()?;
-    let mut stage = Stage::begin(&hosts)?;
-    let mut player = Player::new(std::mem::take(&mut stage.daemons));
-    if let Err(error) = play(&mut player, &hosts, &stage) {
-        player.broke_off(&error);
+    let hosts = fixture::Hosts::build()?;
+    let mut fixture = Fixture::start(&hosts)?;
+    let mut player = Player::new(std::mem::take(&mut fixture.daemons));
+    if let Err(error) = play(&mut player, &hosts, &fixture) {
+        player.record_abort(&error);
     }
     Ok(player.summary(started.elapsed()))
 }
 
-fn play(player: &mut Player<'_>, hosts: &stage::Hosts, stage: &Stage<'_>) -> Result<(), Error> {
-    stage::show(player)?;
-    reach::network_and_containers(player)?;
-    reach::on_the_wire(player, hosts)?;
-    tables::arp_stays_here(player, hosts)?;
-    tables::what_the_namespace_knows(player)?;
-    content::of_the_store(player, hosts, stage)?;
+fn play(player: &mut Player<'_>, hosts: &fixture::Hosts, fixture: &Fixture<'_>) -> Result<(), Error> {
+    fixture::show(player)?;
+    connectivity::network_and_containers(player)?;
+    connectivity::on_the_wire(player, hosts)?;
+    tables::arp_proxy(player, hosts)?;
+    tables::neighbor_and_fdb(player)?;
+    store::show_records(player, hosts, fixture)?;
     gossip::join_and_leave(player, hosts)?;
-    tables::the_way_out(player)?;
-    tables::nothing_left(player, hosts)?;
-    machines::addresses_and_names(player, hosts)?;
-    plain::point_to_point(player, hosts)?;
-    plain::multicast(player, hosts)
+    tables::egress(player)?;
+    tables::cleanup(player, hosts)?;
+    dhcp_dns::across_hosts(player, hosts)?;
+    standalone::point_to_point(player, hosts)?;
+    standalone::multicast(player, hosts)
 }

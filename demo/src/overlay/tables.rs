@@ -1,19 +1,19 @@
-//! Who answers ARP, and what the overlay's namespace knows.
+//! Demonstrates the overlay's ARP proxy, neighbor and forwarding tables, egress and cleanup.
 
 use super::super::player::Player;
-use super::reach::Tcpdump;
-use super::stage::Hosts;
+use super::connectivity::Tcpdump;
+use super::fixture::Hosts;
 use lab::Error;
 
-/// The overlay's namespace on the current host.
+/// Returns the path of the overlay namespace on the selected host.
 fn namespace(player: &mut Player<'_>) -> Result<String, Error> {
     let output = player.run("overns=$(trunkline network inspect -f '{{.netns}}' demonet); echo $overns")?;
     Ok(output.stdout.trim().to_owned())
 }
 
-pub(super) fn arp_stays_here(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
+pub(super) fn arp_proxy(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
     player.section("ARP requests are answered locally");
-    player.on("docker1").prints(
+    player.on("docker1").expect_output(
         "trunkline run -d --net demonet --name fresh sleep 3600",
         "a container starts on docker1",
         &[],
@@ -23,85 +23,91 @@ pub(super) fn arp_stays_here(player: &mut Player<'_>, hosts: &Hosts) -> Result<(
     let (there, here) = (namespace(player.on("docker0"))?, namespace(player.on("docker1"))?);
     let far = Tcpdump::start(&hosts.docker0, Some(&there), "-pni any arp")?;
     let near = Tcpdump::start(&hosts.docker1, Some(&here), "-peni any arp")?;
-    player.on("docker1").pings("trunkline exec fresh ping -c 1 192.168.0.100", "C0 is reachable")?;
+    player.on("docker1").expect_ping("trunkline exec fresh ping -c 1 192.168.0.100", "C0 is reachable")?;
     let (far, near) = (far.lines(), near.lines());
-    far.iter().for_each(|line| player.seen("docker0's overlay", line));
-    near.iter().for_each(|line| player.seen("docker1's overlay", line));
-    let asked = near.iter().any(|line| line.contains("Request who-has 192.168.0.100"));
+    far.iter().for_each(|line| player.observe("docker0's overlay", line));
+    near.iter().for_each(|line| player.observe("docker1's overlay", line));
+    let requested = near.iter().any(|line| line.contains("Request who-has 192.168.0.100"));
     let answered =
         near.iter().any(|line| line.contains("In") && line.contains("192.168.0.100 is-at 02:42:c0:a8:00:64"));
-    player.expect("vxlan0 on docker1 answers the ARP request", asked && answered);
+    player.expect("vxlan0 on docker1 answers the ARP request", requested && answered);
     let crossed = far.iter().any(|line| line.contains("who-has 192.168.0.100 tell"));
     player.expect("the request never reaches docker0", !crossed);
-    player.prints("trunkline rm -f fresh", "the container is removed", &[]).map(drop)
+    player.expect_output("trunkline rm -f fresh", "the container is removed", &[]).map(drop)
 }
 
-pub(super) fn what_the_namespace_knows(player: &mut Player<'_>) -> Result<(), Error> {
+pub(super) fn neighbor_and_fdb(player: &mut Player<'_>) -> Result<(), Error> {
     player.section("Neighbor and forwarding tables");
     let overlay = namespace(player.on("docker1"))?;
     let inside = |command: &str| format!("nsenter --net={overlay} {command}");
-    player.prints(
+    player.expect_output(
         &inside("ip neigh show dev vxlan0"),
         "C0 has a permanent neighbor entry",
         &["192.168.0.100 lladdr 02:42:c0:a8:00:64 PERMANENT"],
     )?;
     player
         .on("docker0")
-        .identifier("trunkline run -d --ip 192.168.0.200 --net demonet --name C1 sleep 3600", "C1 starts on docker0")?;
-    player.on("docker1").hears(
+        .expect_id("trunkline run -d --ip 192.168.0.200 --net demonet --name C1 sleep 3600", "C1 starts on docker0")?;
+    player.on("docker1").expect_eventually(
         &inside("ip neigh show dev vxlan0"),
         "C1 has a neighbor entry before any traffic is sent",
         &["192.168.0.200 lladdr 02:42:c0:a8:00:c8 PERMANENT", "192.168.0.100"],
     )?;
-    player.prints(
+    player.expect_output(
         &inside("ip -d link show vxlan0"),
         "vxlan0 is attached to br0 and acts as an ARP proxy",
         &["vxlan id 256", "local 192.168.56.12", "dstport 4789", "nolearning", "proxy", "master br0", "mtu 1450"],
     )?;
-    player.prints(
+    player.expect_output(
         &inside("bridge fdb show dev vxlan0"),
         "both MAC addresses map to the VTEP of docker0",
         &["02:42:c0:a8:00:64 dst 192.168.56.11", "02:42:c0:a8:00:c8 dst 192.168.56.11", "self permanent"],
     )?;
-    player.prints("trunkline peers demonet", "both containers are listed as peers", &["C0", "C1", "192.168.56.11"])?;
+    player.expect_output(
+        "trunkline peers demonet",
+        "both containers are listed as peers",
+        &["C0", "C1", "192.168.56.11"],
+    )?;
     player.note("Trunkline restores entries that are deleted manually");
-    player.prints(&inside("bridge fdb del 02:42:c0:a8:00:c8 dev vxlan0"), "the entry is deleted", &[])?;
-    player.prints(
+    player.expect_output(&inside("bridge fdb del 02:42:c0:a8:00:c8 dev vxlan0"), "the entry is deleted", &[])?;
+    player.expect_output(
         &format!("sleep 1; {}", inside("bridge fdb show dev vxlan0")),
         "the entry is restored",
         &["02:42:c0:a8:00:c8 dst 192.168.56.11"],
     )?;
-    player.pings("trunkline exec D0 ping -A -c 2 192.168.0.200", "C1 is reachable").map(drop)
+    player.expect_ping("trunkline exec D0 ping -A -c 2 192.168.0.200", "C1 is reachable").map(drop)
 }
 
-pub(super) fn the_way_out(player: &mut Player<'_>) -> Result<(), Error> {
+pub(super) fn egress(player: &mut Player<'_>) -> Result<(), Error> {
     player.section("Egress from an overlay network");
-    player.on("docker0").identifier(
+    player.on("docker0").expect_id(
         "trunkline network create -d overlay --subnet 192.168.77.0/24 egress",
         "the network is created without --internal",
     )?;
-    player.prints(
+    player.expect_output(
         "trunkline run --rm --net egress ip route",
         "the default route uses a second interface",
         &["default via", "dev eth1", "192.168.77.0/24 dev eth0"],
     )?;
-    player
-        .pings("trunkline run --rm --net egress ping -A -c 2 192.168.56.5", "the etcd host is reachable through NAT")?;
-    player.prints("trunkline network rm egress", "the network is removed", &[]).map(drop)
+    player.expect_ping(
+        "trunkline run --rm --net egress ping -A -c 2 192.168.56.5",
+        "the etcd host is reachable through NAT",
+    )?;
+    player.expect_output("trunkline network rm egress", "the network is removed", &[]).map(drop)
 }
 
-pub(super) fn nothing_left(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
+pub(super) fn cleanup(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
     player.section("Remove the last container and its overlay namespace");
     let overlay = namespace(player.on("docker1"))?;
-    player.prints("trunkline rm -f D0", "the last container on docker1 is removed", &[])?;
+    player.expect_output("trunkline rm -f D0", "the last container on docker1 is removed", &[])?;
     let gone = player.run(&format!("ls {overlay}"))?;
     player.expect("the overlay namespace on docker1 is removed", !gone.success());
-    player.on("docker0").prints("trunkline rm -f C0", "C0 is removed", &[])?;
-    player.prints("trunkline network rm demonet", "the network is removed", &[])?;
+    player.on("docker0").expect_output("trunkline rm -f C0", "C0 is removed", &[])?;
+    player.expect_output("trunkline network rm demonet", "the network is removed", &[])?;
     for host in ["docker0", "docker1"] {
         let left = player.on(host).run("trunkline network ls -q; trunkline ps -qa; trunkline endpoint ls -q")?;
         player.expect("the list is empty", left.success() && left.stdout.trim().is_empty());
-        player.prints("trunkline check", "the kernel state matches the store", &[])?;
+        player.expect_output("trunkline check", "the kernel state matches the store", &[])?;
     }
     for host in [&hosts.docker0, &hosts.docker1] {
         let mut links = host.links()?;

@@ -1,8 +1,8 @@
-//! Overlays on hosts that share a store: what stands on each of them, before any traffic, and what is left afterwards.
+//! Tests network setup, repair and teardown on hosts that share a store.
 
 use crate::assert_error;
-use crate::rig::cluster::Cluster;
-use crate::rig::spec;
+use crate::fixture::cluster::Cluster;
+use crate::fixture::spec;
 use kernel::{Kernel, Place};
 use lab::until;
 use model::request::EndpointSpec;
@@ -12,26 +12,26 @@ use trunkline_engine::{EngineEndpoint, EngineNetwork};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
-fn seen(host: &crate::rig::cluster::Member, network: &str) -> Vec<plan::SeenLink> {
-    host.kernel.observe(&Place::Overlay(host.seat(network).unwrap()), None).unwrap()
+fn overlay_links(host: &crate::fixture::cluster::TestHost, network: &str) -> Vec<plan::SeenLink> {
+    host.kernel.observe(&Place::Overlay(host.overlay_netns(network).unwrap()), None).unwrap()
 }
 
 #[test]
-fn an_overlay_is_known_everywhere_and_its_peers_stand_before_any_traffic() {
+fn overlay_peers_are_programmed_before_any_traffic() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("demonet", NET, &[]);
     assert_eq!(b.engine().network("demonet").unwrap().vni.map(|v| v.to_string()).as_deref(), Some("256"));
-    assert!((a.namespaces(), b.namespaces()) == (0, 0), "nothing before the first endpoint");
+    assert!((a.namespaces(), b.namespaces()) == (0, 0), "no namespace should exist before the first attach");
     let c0 = a.attach("demonet", "c0").unwrap();
-    until("b has heard of c0", || b.engine().endpoints().len() == 1);
+    until("host b observes c0", || b.engine().endpoints().len() == 1);
     assert!(b.peers("demonet").is_none(), "a host without an endpoint has no namespace");
     let d0 = b.attach("demonet", "d0").unwrap();
-    assert!(b.has_peer("demonet", &c0), "at once, for it was known before");
+    assert!(b.has_peer("demonet", &c0), "attach should program existing peers");
     until("a has d0's entries", || a.has_peer("demonet", &d0));
     cluster.converge("demonet");
     for host in [a, b] {
-        let links = seen(host, "demonet");
+        let links = overlay_links(host, "demonet");
         let names: Vec<_> = links.iter().map(|l| l.info.name.as_str()).collect();
         assert_eq!(names, ["lo", "br0", "vxlan0", "veth0"], "{}", host.name);
         let SeenKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
@@ -44,46 +44,46 @@ fn an_overlay_is_known_everywhere_and_its_peers_stand_before_any_traffic() {
         assert_eq!(host.findings(), [""; 0]);
         let before = host.kernel.counts();
         host.engine().gc(false).unwrap();
-        assert_eq!(host.kernel.counts().ops, before.ops, "applied twice changes nothing");
+        assert_eq!(host.kernel.counts().ops, before.ops, "reconciliation should be idempotent");
     }
     b.detach("demonet", "d0").unwrap();
-    assert_eq!(b.namespaces(), 0, "gone with the last local endpoint");
+    assert_eq!(b.namespaces(), 0, "the last detach should delete the namespace");
     until("a's tables are empty", || a.peers("demonet").unwrap().is_empty());
     let error = b.engine().remove_network("demonet").unwrap_err();
     assert_error(&error, ErrorCode::NetworkInUse, &[]);
     a.detach("demonet", "c0").unwrap();
-    until("b has heard", || b.engine().endpoints().is_empty());
+    until("host b observes the change", || b.engine().endpoints().is_empty());
     b.engine().remove_network("demonet").unwrap();
-    until("a has heard", || !a.knows("demonet"));
-    cluster.assert_bare();
+    until("host a observes the change", || !a.has_network("demonet"));
+    cluster.assert_no_leaks();
 }
 
 #[test]
-fn subnets_ipv6_and_options_are_the_same_on_every_host() {
+fn overlay_subnets_and_options_apply_on_every_host() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let options = [("com.docker.network.driver.overlay.vxlanid_list", "4242"), ("mtu", "1400"), ("vxlan_port", "8472")];
     cluster.overlay("six", &["10.9.0.0/24", "10.10.0.0/24", "fd00:9::/64"], &options);
     let c0 = a.attach("six", "c0").unwrap();
-    until("b has heard", || b.engine().endpoints().len() == 1);
+    until("host b observes the change", || b.engine().endpoints().len() == 1);
     let second = EndpointSpec { ip: Some("10.10.0.77".into()), ..EndpointSpec::default() };
     let d0 = b.attach_as("six", "d0", second).unwrap();
     assert_eq!((c0.addresses.len(), d0.addresses.len()), (2, 2));
     assert_eq!(d0.addresses[0].to_string(), "10.10.0.77/24");
     cluster.converge("six");
     for host in [a, b] {
-        let links = seen(host, "six");
+        let links = overlay_links(host, "six");
         let SeenKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!((vxlan.vni.to_string().as_str(), vxlan.port), ("4242", 8472));
         assert!(links[1..].iter().all(|l| l.info.mtu == 1400));
-        assert_eq!(links[1].addresses.len(), 3, "each subnet's gateway");
+        assert_eq!(links[1].addresses.len(), 3, "the bridge should have one gateway per subnet");
         assert_eq!(host.peers("six").unwrap().len(), 3);
         assert_eq!(host.findings(), [""; 0]);
     }
 }
 
 #[test]
-fn the_way_out_is_there_unless_internal_and_goes_with_the_last() {
+fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     let cluster = Cluster::new(1);
     let a = &cluster.hosts[0];
     cluster.overlay("open", NET, &[]);
@@ -98,26 +98,29 @@ fn the_way_out_is_there_unless_internal_and_goes_with_the_last() {
     assert_eq!(a.host_links(), ["eth0", "lo", "tl-gw0", "tl-gw1", "trunkline-gw"]);
     let masquerades = a.kernel.masquerades();
     assert_eq!(masquerades.len(), 1);
-    // Not only the port that the host itself uses.
+    // All well-known store ports are blocked, not only the one that this host uses.
     let closed = &masquerades.values().next().unwrap().closed_servers;
     assert!([2379, 2380, 8500].iter().all(|port| closed.contains(&([172, 31, 5, 5], *port).into())), "{closed:?}");
     assert_eq!(a.findings(), [""; 0]);
-    // Taken away by hand it comes back, with its ports.
+    // A manually deleted egress bridge is re-created with its ports.
     a.kernel.remove_host_link("trunkline-gw");
-    until("the way out is mended", || {
+    until("egress is repaired", || {
         a.host_links() == ["eth0", "lo", "tl-gw0", "tl-gw1", "trunkline-gw"] && a.findings().is_empty()
     });
-    // And so does what somebody takes away from its links.
+    // Manual changes to the egress links are reverted too.
     a.kernel.flush_host_addresses("trunkline-gw");
     until("the bridge has its addresses again", || a.findings().is_empty());
     a.kernel.change_host_link("tl-gw0", |link| link.master = None);
-    until("the port is back", || a.findings().is_empty());
+    until("the bridge port is reattached", || a.findings().is_empty());
     a.kernel.change_host_link("trunkline-gw", |link| link.up = false);
     until("the bridge is up again", || a.findings().is_empty());
     let rules = a.kernel.masquerades().into_values().next().unwrap();
-    let needed: std::net::IpAddr = [172, 31, 5, 5].into();
-    assert!(!rules.prefixes.iter().any(|prefix| prefix.contains(&needed)), "the store is reached as before");
-    assert!(rules.closed_ports.contains(&4789) && rules.closed_servers.iter().any(|server| server.ip() == needed));
+    let store_ip: std::net::IpAddr = [172, 31, 5, 5].into();
+    assert!(
+        !rules.prefixes.iter().any(|prefix| prefix.contains(&store_ip)),
+        "egress must not shadow the store address"
+    );
+    assert!(rules.closed_ports.contains(&4789) && rules.closed_servers.iter().any(|server| server.ip() == store_ip));
     a.detach("open", "c0").unwrap();
     assert_eq!(a.kernel.masquerades().len(), 1);
     a.detach("open", "c2").unwrap();
@@ -125,36 +128,36 @@ fn the_way_out_is_there_unless_internal_and_goes_with_the_last() {
     for name in ["open", "closed"] {
         a.engine().remove_network(name).unwrap();
     }
-    cluster.assert_bare();
+    cluster.assert_no_leaks();
 }
 
 #[test]
-fn rules_that_others_flush_come_back_and_what_cannot_is_told() {
+fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
     let cluster = Cluster::new(1);
     let a = &cluster.hosts[0];
     cluster.overlay("open", NET, &[]);
     a.attach("open", "c0").unwrap();
     for _ in 0..10 {
         a.kernel.flush_rules();
-        until("the rules are back", || a.kernel.masquerades().len() == 1);
+        until("the rules are restored", || a.kernel.masquerades().len() == 1);
     }
-    let told = || a.engine().status().degraded.iter().map(|f| f.code).collect::<Vec<_>>();
-    assert_eq!((a.findings(), told()), (vec![], vec![]));
-    a.kernel.refuse_forwarding(&["somebody's chain drops it"]);
-    until("it is told", || told() == [FindingCode::EgressBlocked]);
-    assert_eq!(a.findings(), ["egress trunkline-gw: somebody's chain drops it [egress_blocked]"]);
+    let degraded = || a.engine().status().degraded.iter().map(|f| f.code).collect::<Vec<_>>();
+    assert_eq!((a.findings(), degraded()), (vec![], vec![]));
+    a.kernel.refuse_forwarding(&["dropped by a foreign chain"]);
+    until("status reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);
+    assert_eq!(a.findings(), ["egress trunkline-gw: dropped by a foreign chain [egress_blocked]"]);
     a.kernel.refuse_forwarding(&[]);
-    until("it is told no more", || told().is_empty());
+    until("status is no longer degraded", || degraded().is_empty());
     a.detach("open", "c0").unwrap();
-    a.kernel.refuse_forwarding(&["somebody's chain drops it"]);
-    assert_eq!((a.findings(), told()), (vec![], vec![]));
+    a.kernel.refuse_forwarding(&["dropped by a foreign chain"]);
+    assert_eq!((a.findings(), degraded()), (vec![], vec![]));
     a.kernel.refuse_forwarding(&[]);
     a.engine().remove_network("open").unwrap();
-    cluster.assert_bare();
+    cluster.assert_no_leaks();
 }
 
 #[test]
-fn point_to_point_and_multicast_need_no_peers() {
+fn point_to_point_and_multicast_overlays_need_no_peers() {
     let cluster = Cluster::new(1);
     let a = &cluster.hosts[0];
     let vni = "com.docker.network.driver.overlay.vxlanid_list";
@@ -164,7 +167,7 @@ fn point_to_point_and_multicast_need_no_peers() {
     a.engine().create_network(&spec("overlay", "mc", &["10.10.0.0/24"], &options)).unwrap();
     for (name, sandbox, remote) in [("p2p", "c0", "192.168.56.99"), ("mc", "c1", "239.1.1.1")] {
         a.attach(name, sandbox).unwrap();
-        let links = seen(a, name);
+        let links = overlay_links(a, name);
         let SeenKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!(vxlan.remote, Some(remote.parse().unwrap()));
         assert!(vxlan.learning && !vxlan.proxy && links[1].addresses.is_empty());
@@ -174,73 +177,74 @@ fn point_to_point_and_multicast_need_no_peers() {
     a.detach("mc", "c1").unwrap();
     a.engine().remove_network("p2p").unwrap();
     a.engine().remove_network("mc").unwrap();
-    cluster.assert_bare();
+    cluster.assert_no_leaks();
 }
 
 #[test]
-fn what_is_taken_away_by_hand_comes_back() {
-    let (cluster, d0) = Cluster::with_n();
+fn overlay_is_repaired_after_manual_changes() {
+    let (cluster, d0) = Cluster::with_two_endpoints();
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
-    let seat = a.seat("n").unwrap();
-    a.kernel.remove_peer_entry(&seat.id, &crate::rig::cluster::neighbour_key(&d0));
+    let overlay_netns = a.overlay_netns("n").unwrap();
+    a.kernel.remove_peer_entry(&overlay_netns.id, &crate::fixture::cluster::neighbor_key(&d0));
     cluster.converge("n");
-    let mut other = crate::rig::cluster::entries(&d0)[1].clone();
+    let mut other = crate::fixture::cluster::entries(&d0)[1].clone();
     if let plan::PeerEntry::Fdb { vtep, .. } = &mut other {
         *vtep = [1, 2, 3, 4].into();
     }
-    a.kernel.put_peer_entry(&seat.id, other);
+    a.kernel.put_peer_entry(&overlay_netns.id, other);
     cluster.converge("n");
     let stray = plan::PeerEntry::Neighbour {
         link: "vxlan0".parse().unwrap(),
         address: [10, 9, 0, 200].into(),
         mac: d0.mac.unwrap(),
     };
-    a.kernel.put_peer_entry(&seat.id, stray);
+    a.kernel.put_peer_entry(&overlay_netns.id, stray);
     cluster.converge("n");
     for link in ["vxlan0", "br0", "veth0"] {
-        a.kernel.remove_link(&seat.id, link);
-        until("the link is back", || a.findings().is_empty());
+        a.kernel.remove_link(&overlay_netns.id, link);
+        until("the link is re-created", || a.findings().is_empty());
         cluster.converge("n");
     }
-    // The whole namespace.
-    a.kernel.end_namespace(&seat.id);
-    until("the namespace is back", || a.namespaces() == 1 && a.findings().is_empty());
+    // Deleting the entire overlay namespace also triggers a repair.
+    a.kernel.end_namespace(&overlay_netns.id);
+    until("the namespace is re-created", || a.namespaces() == 1 && a.findings().is_empty());
     cluster.converge("n");
     assert_eq!(a.links_in("c0").len(), 2);
 }
 
 #[test]
-fn macvlan_has_one_address_plan_and_its_parent_on_each_host() {
+fn macvlan_shares_address_space_and_creates_parent_on_each_host() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     a.engine().create_network(&spec("macvlan", "lan", &["192.168.9.0/24"], &[("parent", "eth0.30")])).unwrap();
     cluster.await_network("lan");
     assert_eq!(b.host_links(), ["eth0", "lo"]);
     let c0 = a.attach("lan", "c0").unwrap();
-    until("b has heard", || b.engine().endpoints().len() == 1);
+    until("host b observes the change", || b.engine().endpoints().len() == 1);
     let d0 = b.attach("lan", "d0").unwrap();
     assert_ne!(c0.addresses, d0.addresses);
     assert_eq!(b.host_links(), ["eth0", "eth0.30", "lo"]);
     assert_eq!((a.findings(), b.findings()), (vec![], vec![]));
     a.detach("lan", "c0").unwrap();
     b.detach("lan", "d0").unwrap();
-    until("a has heard", || a.engine().endpoints().is_empty());
+    until("host a observes the change", || a.engine().endpoints().is_empty());
     a.engine().remove_network("lan").unwrap();
     until("b's parent is gone", || b.host_links() == ["eth0", "lo"]);
-    cluster.assert_bare();
+    cluster.assert_no_leaks();
 }
 
-/// An engine's stopped containers are in no record: other hosts are told of its networks.
+/// Stopped containers have no endpoint records, so other hosts rely on the runtime's network binding to know that the
+/// network is in use.
 #[test]
-fn a_network_that_another_hosts_engine_has_is_not_pruned() {
+fn prune_keeps_network_bound_by_remote_runtime() {
     let cluster = Cluster::new(2);
     cluster.overlay("n", &["10.9.0.0/24"], &[]);
     cluster.await_network("n");
     let (a, b) = (cluster.hosts[0].engine(), cluster.hosts[1].engine());
     let id = "d".repeat(64);
     let network = spec("overlay", "", &["10.9.0.0/24"], &[]);
-    let asked = EngineNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
-    b.bind_network(EngineKind::Docker, &asked).unwrap();
+    let binding = EngineNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
+    b.bind_network(EngineKind::Docker, &binding).unwrap();
     let pruned = a.prune_networks().unwrap();
     assert!(pruned.removed.is_empty() && pruned.kept[0].contains("docker network on host host"), "{pruned:?}");
     assert_error(&a.remove_network("n").unwrap_err(), ErrorCode::NetworkInUse, &["--force"]);
@@ -248,21 +252,21 @@ fn a_network_that_another_hosts_engine_has_is_not_pruned() {
     assert_eq!(a.prune_networks().unwrap().removed, ["n"]);
 }
 
-/// Docker gives an endpoint its addresses first, and asks for its link later: the parent may have gone meanwhile.
+/// Docker creates an endpoint and requests its link in separate calls. The parent can disappear between them.
 #[test]
-fn a_parent_that_went_before_an_engine_joins_is_made_again() {
+fn join_recreates_deleted_parent() {
     let cluster = Cluster::new(2);
     let (a, b) = (cluster.hosts[0].engine(), &cluster.hosts[1]);
     a.create_network(&spec("macvlan", "n", &["10.9.0.0/24"], &[("parent", "eth0.20")])).unwrap();
     cluster.await_network("n");
-    // On this host somebody had made the VLAN by hand.
+    // On host b, the VLAN interface was created manually.
     let tag = VlanTag { id: 20.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
     b.kernel.add_host_link("eth0.20", SeenKind::Vlan(tag));
-    let asked = EngineNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
+    let binding = EngineNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
     let engine = b.engine();
-    engine.bind_network(EngineKind::Docker, &asked).unwrap();
+    engine.bind_network(EngineKind::Docker, &binding).unwrap();
     let endpoint = "e".repeat(64);
-    engine.create_endpoint(EngineKind::Docker, &asked.id, &endpoint, &EngineEndpoint::default()).unwrap();
+    engine.create_endpoint(EngineKind::Docker, &binding.id, &endpoint, &EngineEndpoint::default()).unwrap();
     b.kernel.remove_host_link("eth0.20");
     engine.join_endpoint(EngineKind::Docker, &endpoint, "/run/netns/absent".as_ref()).unwrap();
     assert!(b.host_links().iter().any(|link| link == "eth0.20"));

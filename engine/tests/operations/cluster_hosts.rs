@@ -1,7 +1,7 @@
-//! Hosts that go silent, die, come back, and are removed.
+//! Tests host failure detection, recovery, removal and gossip.
 
 use crate::assert_error;
-use crate::rig::cluster::{Cluster, Condition, Member, TTL};
+use crate::fixture::cluster::{Cluster, Condition, TTL, TestHost};
 use lab::until;
 use model::request::EndpointSpec;
 use model::view::HostState;
@@ -13,101 +13,101 @@ use trunkline_engine::{Gossip, Kind};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
-/// Whether a host's lease is gone, for however long.
-fn is_missing(at: &Member, of: &Member) -> bool {
-    matches!(status(at, of), Some(HostState::Unknown | HostState::Failed))
+/// Returns whether host `observer` considers the lease of host `target` expired.
+fn is_missing(observer: &TestHost, target: &TestHost) -> bool {
+    matches!(status(observer, target), Some(HostState::Unknown | HostState::Failed))
 }
 
-fn status(at: &Member, of: &Member) -> Option<HostState> {
-    at.engine().hosts().into_iter().find(|h| h.name == of.name).map(|h| h.status)
+fn status(observer: &TestHost, target: &TestHost) -> Option<HostState> {
+    observer.engine().hosts().into_iter().find(|h| h.name == target.name).map(|h| h.status)
 }
 
-/// The gossip as a test wants it.
+/// A fake gossip layer that records events and queries, and returns configured responses.
 #[derive(Debug, Default, Clone)]
-struct Rumours {
+struct FakeGossip {
     alive: Arc<Mutex<BTreeSet<String>>>,
-    said: Arc<Mutex<Vec<String>>>,
-    answer: Arc<Mutex<Option<String>>>,
-    asked: Arc<Mutex<Vec<String>>>,
-    takes: Duration,
+    sent: Arc<Mutex<Vec<String>>>,
+    response: Arc<Mutex<Option<String>>>,
+    queries: Arc<Mutex<Vec<String>>>,
+    latency: Duration,
 }
 
-impl Gossip for Rumours {
+impl Gossip for FakeGossip {
     fn user_event(&self, name: &str, payload: &[u8]) {
-        self.said.lock().unwrap().push(format!("{name}|{}", String::from_utf8_lossy(payload)));
+        self.sent.lock().unwrap().push(format!("{name}|{}", String::from_utf8_lossy(payload)));
     }
     fn is_alive(&self, host: &str) -> bool {
         self.alive.lock().unwrap().contains(host)
     }
     fn query(&self, name: &str, payload: &[u8], _: Duration) -> Option<Vec<u8>> {
-        self.asked.lock().unwrap().push(format!("{name} {}", String::from_utf8_lossy(payload)));
-        std::thread::sleep(self.takes);
-        self.answer.lock().unwrap().clone().map(String::into_bytes)
+        self.queries.lock().unwrap().push(format!("{name} {}", String::from_utf8_lossy(payload)));
+        std::thread::sleep(self.latency);
+        self.response.lock().unwrap().clone().map(String::into_bytes)
     }
 }
 
 #[test]
-fn a_silent_host_is_unknown_and_withdrawn_only_when_nothing_speaks_for_it() {
-    let (cluster, d0) = Cluster::with_n();
+fn host_fails_only_when_lease_gossip_and_probe_all_fail() {
+    let (cluster, d0) = Cluster::with_two_endpoints();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    let gossip = Rumours::default();
+    let gossip = FakeGossip::default();
     gossip.alive.lock().unwrap().insert(b.name.clone());
     a.engine().attach_gossip(Box::new(gossip.clone()));
     a.kernel.set_answering(b.vtep, true);
     b.stop();
     until("b is unknown", || status(a, b) == Some(HostState::Unknown));
     std::thread::sleep(TTL * 3);
-    assert!(status(a, b) == Some(HostState::Unknown) && a.has_peer("n", &d0), "gossip and probe speak for it");
+    assert!(status(a, b) == Some(HostState::Unknown) && a.has_peer("n", &d0), "b still gossips and responds to probes");
     gossip.alive.lock().unwrap().clear();
     std::thread::sleep(TTL * 2);
-    assert!(status(a, b) == Some(HostState::Unknown) && a.has_peer("n", &d0), "its vtep answers");
+    assert!(status(a, b) == Some(HostState::Unknown) && a.has_peer("n", &d0), "b still responds to probes");
     a.kernel.set_answering(b.vtep, false);
     until("b is failed", || status(a, b) == Some(HostState::Failed));
     assert!(!a.has_peer("n", &d0) && a.peers("n").unwrap().is_empty());
-    // It was cut off for a moment: its containers run.
+    // The VTEP responds again, as it would after a brief partition with the containers still running.
     a.kernel.set_answering(b.vtep, true);
     let error = a.engine().remove_host(&b.name).unwrap_err();
     assert_error(&error, ErrorCode::HostActive, &["host rm --force"]);
-    until("its endpoints are back", || a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
+    until("the peer entries of b are restored", || a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
     a.kernel.set_answering(b.vtep, false);
     until("b is failed again", || status(a, b) == Some(HostState::Failed));
     let found = a.engine().check().unwrap();
     assert!(found.iter().any(|found| found.code == FindingCode::HostUnreachable && found.name == b.name), "{found:?}");
     let error = a.engine().remove_network("n").unwrap_err();
     assert_error(&error, ErrorCode::NetworkInUse, &[&format!("`trunkline host rm {}`", b.name), d0.name.as_str()]);
-    // Its address stays claimed.
-    let wish = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
-    assert_eq!(a.attach_as("n", "c1", wish).unwrap_err().kind(), Kind::Conflict);
+    // The address of the failed host's endpoint stays claimed.
+    let requested = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
+    assert_eq!(a.attach_as("n", "c1", requested).unwrap_err().kind(), Kind::Conflict);
     cluster.assert_claims();
     b.start();
-    until("b is back", || status(a, b) == Some(HostState::Alive) && a.has_peer("n", &d0));
+    until("b is alive again", || status(a, b) == Some(HostState::Alive) && a.has_peer("n", &d0));
     cluster.converge("n");
 }
 
 #[test]
-fn a_store_that_was_away_gives_hosts_the_time_to_register_again() {
-    let (cluster, d0) = Cluster::with_n();
+fn hosts_get_time_to_reregister_after_outage() {
+    let (cluster, d0) = Cluster::with_two_endpoints();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    // Both lose the store for longer than the leases live; nobody is declared dead for that.
-    a.cut();
-    b.cut();
-    // Whoever looks at once is the first to learn of it.
+    // An outage that outlasts the lease TTL on both hosts must not mark either of them as failed.
+    a.disconnect_store();
+    b.disconnect_store();
+    // `check` reports the outage immediately.
     assert!(a.engine().check().unwrap().iter().any(|found| found.code == FindingCode::StoreUnreachable));
     std::thread::sleep(TTL * 3);
     assert!(a.has_peer("n", &d0));
-    a.heal();
+    a.reconnect_store();
     std::thread::sleep(TTL / 2);
-    assert!(a.has_peer("n", &d0), "the store has not answered for a lease's time yet");
-    b.heal();
+    assert!(a.has_peer("n", &d0), "peers must be kept for one lease TTL after reconnecting");
+    b.reconnect_store();
     std::thread::sleep(TTL * 3);
     assert!(a.has_peer("n", &d0));
     let failed = a.engine().events_since(model::Timestamp(0)).into_iter().filter(|e| e.action == "failed").count();
     assert_eq!(failed, 0);
-    until("both live", || status(a, b) == Some(HostState::Alive) && status(b, a) == Some(HostState::Alive));
+    until("both hosts are alive", || status(a, b) == Some(HostState::Alive) && status(b, a) == Some(HostState::Alive));
 }
 
 #[test]
-fn a_removed_host_gives_everything_back_and_detaches_when_it_returns() {
+fn removed_host_loses_claims_and_detaches_on_return() {
     let cluster = Cluster::new(3);
     let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
@@ -115,50 +115,52 @@ fn a_removed_host_gives_everything_back_and_detaches_when_it_returns() {
     let d0 = b.attach("n", "d0").unwrap();
     let error = a.engine().remove_host(&b.name).unwrap_err();
     assert_error(&error, ErrorCode::HostActive, &["alive"]);
-    // Only its daemon ends: the container runs.
+    // Stop only the daemon on b. Its container keeps running.
     a.kernel.set_answering(b.vtep, true);
     b.stop();
     until("b is unknown", || status(a, b) == Some(HostState::Unknown));
     let error = a.engine().remove_host(&b.name).unwrap_err();
     assert_error(&error, ErrorCode::HostActive, &["host rm --force"]);
     a.engine().force_remove_host(&b.name).unwrap();
-    until("its endpoint is gone everywhere", || {
+    until("all hosts remove b and its endpoint", || {
         cluster.records().len() == 1
             && [a, c].iter().all(|h| h.engine().endpoints().len() == 1 && status(h, b).is_none())
     });
     cluster.assert_claims();
-    let wish = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
-    let e0 = c.attach_as("n", "e0", wish).unwrap();
-    assert_eq!(b.links_in("d0").len(), 2, "nobody has told it yet");
+    let requested = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
+    let e0 = c.attach_as("n", "e0", requested).unwrap();
+    assert_eq!(b.links_in("d0").len(), 2, "a stopped host should keep its links");
     b.start();
-    until("it has let go", || b.links_in("d0").is_empty() && b.own().is_empty() && b.namespaces() == 0);
+    until("host b releases its endpoints", || {
+        b.links_in("d0").is_empty() && b.local_endpoints().is_empty() && b.namespaces() == 0
+    });
     cluster.converge("n");
     assert!(a.has_peer("n", &e0));
     cluster.assert_claims();
-    until("in order", || cluster.hosts.iter().all(|h| h.findings().is_empty()));
-    // The same while it could not reach the store.
+    until("check reports no findings", || cluster.hosts.iter().all(|h| h.findings().is_empty()));
+    // Remove b again, this time while it is disconnected from the store.
     b.attach("n", "d1").unwrap();
-    b.cut();
-    // Known even if it has not had the time to register.
+    b.disconnect_store();
+    // Host b is listed even if it had no time to register its lease.
     until("b is missing", || is_missing(a, b));
     a.engine().force_remove_host(&b.name).unwrap();
-    b.heal();
-    until("it has let go", || b.links_in("d1").is_empty() && b.own().is_empty());
-    until("it is a host again", || status(a, b) == Some(HostState::Alive));
+    b.reconnect_store();
+    until("host b releases its endpoints", || b.links_in("d1").is_empty() && b.local_endpoints().is_empty());
+    until("b is alive again", || status(a, b) == Some(HostState::Alive));
     cluster.converge("n");
     cluster.assert_claims();
-    let told = || cluster.server.keys().iter().any(|k| k.starts_with("removed-host/"));
-    until("the word of its removal is gone", || !told());
-    // What it attaches now stays, over a restart and an older copy of the store, too.
+    let has_removal_record = || cluster.server.keys().iter().any(|k| k.starts_with("removed-host/"));
+    until("the removal record is deleted", || !has_removal_record());
+    // An endpoint attached after the removal survives a restart.
     b.attach("n", "d2").unwrap();
     cluster.converge("n");
     b.restart();
-    assert_eq!((b.own().len(), b.links_in("d2").len()), (1, 2));
+    assert_eq!((b.local_endpoints().len(), b.links_in("d2").len()), (1, 2));
     cluster.converge("n");
 }
 
 #[test]
-fn an_older_copy_with_word_of_a_removal_cuts_nothing() {
+fn stale_removal_record_from_backup_is_ignored() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
@@ -169,22 +171,22 @@ fn an_older_copy_with_word_of_a_removal_cuts_nothing() {
     let copy = cluster.server.snapshot();
     assert!(copy.iter().any(|e| e.key.starts_with("removed-host/")));
     b.start();
-    until("it has let go", || b.own().is_empty());
+    until("host b releases its endpoints", || b.local_endpoints().is_empty());
     b.attach("n", "d1").unwrap();
     cluster.converge("n");
     let deleted = b.kernel.counts().links_deleted;
     cluster.server.restore(&copy);
-    until("d1 is on record again", || cluster.records().len() == 1);
-    let told = || cluster.server.keys().iter().any(|k| k.starts_with("removed-host/"));
-    until("the word of the removal is gone", || !told());
+    until("the record of d1 is restored", || cluster.records().len() == 1);
+    let has_removal_record = || cluster.server.keys().iter().any(|k| k.starts_with("removed-host/"));
+    until("the removal record is deleted", || !has_removal_record());
     cluster.converge("n");
     cluster.assert_claims();
     assert_eq!((b.links_in("d1").len(), b.kernel.counts().links_deleted), (2, deleted));
 }
 
-/// A daemon that had no time to register has endpoints all the same.
+/// An attach right after startup can precede lease registration, but the host record must already exist.
 #[test]
-fn a_host_is_on_record_before_its_first_endpoint() {
+fn host_is_recorded_before_its_first_endpoint() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
@@ -196,198 +198,201 @@ fn a_host_is_on_record_before_its_first_endpoint() {
         assert!(cluster.server.keys().contains(&format!("known-host/{id}/")));
         b.detach("n", "d0").unwrap();
     }
-    until("all know all", || cluster.hosts.iter().all(|h| status(h, a) == status(h, b)));
+    until("all hosts report the same status for a and b", || {
+        cluster.hosts.iter().all(|h| status(h, a) == status(h, b))
+    });
 }
 
 #[test]
-fn a_lazy_overlay_has_what_was_asked_for() {
+fn lazy_overlay_programs_peers_on_demand() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[("peers", "lazy")]);
     a.attach("n", "c0").unwrap();
     let d0 = b.attach("n", "d0").unwrap();
     let d1 = b.attach("n", "d1").unwrap();
-    until("a has heard", || a.engine().endpoints().len() == 3);
-    let seat = a.seat("n").unwrap();
+    until("host a observes the change", || a.engine().endpoints().len() == 3);
+    let overlay_netns = a.overlay_netns("n").unwrap();
     assert!(a.peers("n").unwrap().is_empty());
     let link = "vxlan0".parse().unwrap();
-    let miss = |address: &str| a.kernel.miss(&seat.id, &link, kernel::MissTarget::Address(address.parse().unwrap()));
+    let miss =
+        |address: &str| a.kernel.miss(&overlay_netns.id, &link, kernel::MissTarget::Address(address.parse().unwrap()));
     miss(&d0.addresses[0].addr().to_string());
     until("d0 is resolved", || a.has_peer("n", &d0));
-    assert_eq!(a.peers("n").unwrap().len(), 2, "and no more");
-    a.kernel.miss(&seat.id, &link, kernel::MissTarget::Mac(d1.mac.unwrap()));
+    assert_eq!(a.peers("n").unwrap().len(), 2, "only d0 should be programmed");
+    a.kernel.miss(&overlay_netns.id, &link, kernel::MissTarget::Mac(d1.mac.unwrap()));
     until("d1's MAC is resolved", || a.peers("n").unwrap().len() == 3);
     assert_eq!(a.findings(), [""; 0]);
     b.detach("n", "d0").unwrap();
-    until("gone with the endpoint", || a.peers("n").unwrap().len() == 1);
-    // The store away: the gossip is asked, once, and beside the watcher.
-    let takes = Duration::from_millis(300);
-    let gossip = Rumours { takes, ..Rumours::default() };
+    until("the entries of d0 are removed", || a.peers("n").unwrap().len() == 1);
+    // During a store outage, a miss triggers a single gossip query, off the watcher thread.
+    let latency = Duration::from_millis(300);
+    let gossip = FakeGossip { latency, ..FakeGossip::default() };
     a.engine().attach_gossip(Box::new(gossip.clone()));
     miss("10.9.0.99");
     std::thread::sleep(Duration::from_millis(50));
-    assert!(gossip.asked.lock().unwrap().is_empty(), "the store knows, and knows nothing");
+    assert!(gossip.queries.lock().unwrap().is_empty(), "gossip must not be queried while the store is reachable");
     std::thread::sleep(Duration::from_secs(1));
-    a.cut();
-    *gossip.answer.lock().unwrap() = Some("02:42:0a:09:00:63 255.255.255.0 192.168.56.12".into());
+    a.disconnect_store();
+    *gossip.response.lock().unwrap() = Some("02:42:0a:09:00:63 255.255.255.0 192.168.56.12".into());
     for _ in 0..20 {
         miss("10.9.0.99");
         std::thread::sleep(Duration::from_millis(10));
     }
-    // Meanwhile the watcher works.
-    a.kernel.miss(&seat.id, &link, kernel::MissTarget::Address(d1.addresses[0].addr()));
+    // The watcher keeps resolving other misses while the query is pending.
+    a.kernel.miss(&overlay_netns.id, &link, kernel::MissTarget::Address(d1.addresses[0].addr()));
     let mut waited = 0;
     while !a.has_peer("n", &d1) {
         std::thread::sleep(Duration::from_millis(5));
         waited += 1;
         assert!(waited < 2000);
     }
-    until("the answer is programmed", || a.peers("n").unwrap().len() == 4);
-    assert_eq!(gossip.asked.lock().unwrap().len(), 1, "{:?}", gossip.asked.lock().unwrap());
-    *gossip.answer.lock().unwrap() = None;
+    until("the gossip response is programmed", || a.peers("n").unwrap().len() == 4);
+    assert_eq!(gossip.queries.lock().unwrap().len(), 1, "{:?}", gossip.queries.lock().unwrap());
+    *gossip.response.lock().unwrap() = None;
     for _ in 0..60 {
         miss("10.9.0.98");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let asked = gossip.asked.lock().unwrap().iter().filter(|a| a.ends_with("10.9.0.98")).count();
-    assert_eq!(asked, 1, "a negative answer is remembered");
-    a.heal();
-    until("what the store does not know is forgotten", || a.peers("n").unwrap().len() == 2);
+    let queries = gossip.queries.lock().unwrap().iter().filter(|a| a.ends_with("10.9.0.98")).count();
+    assert_eq!(queries, 1, "a negative response should be cached");
+    a.reconnect_store();
+    until("gossip-only peers are pruned", || a.peers("n").unwrap().len() == 2);
     assert!(a.has_peer("n", &d1));
 }
 
 #[test]
-fn hints_count_while_the_store_is_away_and_no_longer() {
+fn gossip_events_apply_only_during_outage() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
-    let gossip = Rumours::default();
+    let gossip = FakeGossip::default();
     a.engine().attach_gossip(Box::new(gossip.clone()));
     let c0 = a.attach("n", "c0").unwrap();
     let d0 = b.attach("n", "d0").unwrap();
     cluster.converge("n");
     let (address, mac) = (c0.addresses[0].addr(), c0.mac.unwrap());
     let name = format!("jl {} {} {}", a.vtep, c0.network_id, c0.id);
-    let said = |word: &str| {
-        let said = gossip.said.lock().unwrap().last().unwrap().clone();
-        let (event, freshness) = said.split_once('\n').unwrap();
-        assert_eq!(event, format!("{name}|{word} {address} 255.255.255.0 {mac}"));
+    let sent = |action: &str| {
+        let sent = gossip.sent.lock().unwrap().last().unwrap().clone();
+        let (event, freshness) = sent.split_once('\n').unwrap();
+        assert_eq!(event, format!("{name}|{action} {address} 255.255.255.0 {mac}"));
         freshness.to_owned()
     };
-    let first = said("join");
-    let asked = format!("{} {}", d0.network_id, d0.addresses[0].addr());
-    let answer = a.engine().answer_peer_lookup(asked.as_bytes()).unwrap();
-    assert_eq!(String::from_utf8(answer).unwrap(), format!("{} 255.255.255.0 {}", d0.mac.unwrap(), b.vtep));
+    let first = sent("join");
+    let query = format!("{} {}", d0.network_id, d0.addresses[0].addr());
+    let response = a.engine().answer_peer_lookup(query.as_bytes()).unwrap();
+    assert_eq!(String::from_utf8(response).unwrap(), format!("{} 255.255.255.0 {}", d0.mac.unwrap(), b.vtep));
     assert_eq!(a.engine().answer_peer_lookup(format!("{} 10.9.0.250", d0.network_id).as_bytes()), None);
     let new = "f".repeat(64);
     let join = format!("jl {} {} {new}", b.vtep, c0.network_id);
-    let say = |payload: &str| a.engine().heard_event(&join, payload.as_bytes());
-    say("join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7");
-    assert_eq!(a.peers("n").unwrap().len(), 2, "the store answers: hints are not needed");
-    a.cut();
-    say("join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7");
+    let deliver = |payload: &str| a.engine().heard_event(&join, payload.as_bytes());
+    deliver("join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7");
+    assert_eq!(a.peers("n").unwrap().len(), 2, "gossip must be ignored while the store is reachable");
+    a.disconnect_store();
+    deliver("join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7");
     assert_eq!(a.peers("n").unwrap().len(), 4);
     let left = format!("jl {} {} {}", b.vtep, d0.network_id, d0.id);
     let gone = format!("leave {} 255.255.255.0 {}\n1000 8", d0.addresses[0].addr(), d0.mac.unwrap());
     a.engine().heard_event(&left, gone.as_bytes());
     assert!(!a.has_peer("n", &d0));
-    a.heal();
+    a.reconnect_store();
     cluster.converge("n");
     a.detach("n", "c0").unwrap();
-    let numbers = [first, said("leave")].map(|text| text.split_once(' ').unwrap().1.parse::<u64>().unwrap());
+    let numbers = [first, sent("leave")].map(|text| text.split_once(' ').unwrap().1.parse::<u64>().unwrap());
     assert!(numbers[0] < numbers[1]);
-    b.line.set(Condition::Fine);
+    b.connection.set(Condition::Healthy);
 }
 
-/// Signed events that somebody recorded and sends again while the store is away, and such as name a wrong host.
+/// During a store outage, replayed gossip events and events that name the wrong host must be ignored.
 #[test]
-fn old_and_foreign_hints_change_nothing() {
+fn replayed_and_spoofed_gossip_events_are_ignored() {
     let cluster = Cluster::new(3);
     let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
-    let gossip = Rumours::default();
+    let gossip = FakeGossip::default();
     b.engine().attach_gossip(Box::new(gossip.clone()));
     a.attach("n", "here").unwrap();
-    let wish = || EndpointSpec { ip: Some("10.9.0.9".into()), ..EndpointSpec::default() };
+    let requested = || EndpointSpec { ip: Some("10.9.0.9".into()), ..EndpointSpec::default() };
     // An address moves from b to c.
-    b.attach_as("n", "moved", wish()).unwrap();
+    b.attach_as("n", "moved", requested()).unwrap();
     cluster.converge("n");
     b.detach("n", "moved").unwrap();
-    until("the address is free", || c.attach_as("n", "moved", wish()).is_ok());
+    until("the address is free", || c.attach_as("n", "moved", requested()).is_ok());
     let d0 = b.attach("n", "d0").unwrap();
     cluster.converge("n");
-    let recorded = gossip.said.lock().unwrap().clone();
+    let recorded = gossip.sent.lock().unwrap().clone();
     assert_eq!(recorded.len(), 3);
     let before = a.peers("n").unwrap();
-    a.cut();
-    let hear = |event: &str| {
+    a.disconnect_store();
+    let deliver = |event: &str| {
         let (name, payload) = event.split_once('|').unwrap();
         a.engine().heard_event(name, payload.as_bytes());
     };
     for event in recorded.iter().chain(recorded.iter().rev()) {
-        hear(event);
+        deliver(event);
         assert_eq!(a.peers("n").unwrap(), before, "{event}");
     }
     let (address, mac) = (d0.addresses[0].addr(), d0.mac.unwrap());
     for vtep in ["192.0.2.66".to_owned(), c.vtep.to_string()] {
         let name = format!("jl {vtep} {} {}", d0.network_id, d0.id);
-        hear(&format!("{name}|join {address} 255.255.255.0 {mac}\n1000 {}", u64::MAX));
-        hear(&format!("{name}|leave {address} 255.255.255.0 {mac}\n1000 {}", u64::MAX));
-        assert_eq!(a.peers("n").unwrap(), before, "{vtep} is not its host's");
+        deliver(&format!("{name}|join {address} 255.255.255.0 {mac}\n1000 {}", u64::MAX));
+        deliver(&format!("{name}|leave {address} 255.255.255.0 {mac}\n1000 {}", u64::MAX));
+        assert_eq!(a.peers("n").unwrap(), before, "events from the wrong VTEP {vtep} must be ignored");
     }
-    // Its leave came first: the join before it is over.
+    // A join that arrives after a newer leave is ignored.
     let new = format!("jl {} {} {}", b.vtep, d0.network_id, "f".repeat(64));
-    hear(&format!("{new}|leave 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 8"));
-    hear(&format!("{new}|join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7"));
+    deliver(&format!("{new}|leave 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 8"));
+    deliver(&format!("{new}|join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7"));
     assert_eq!(a.peers("n").unwrap(), before);
-    hear(&format!("{new}|join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 9"));
+    deliver(&format!("{new}|join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 9"));
     assert_eq!(a.peers("n").unwrap().len(), before.len() + 2);
-    a.heal();
-    until("the store knows better", || a.peers("n").unwrap() == before);
+    a.reconnect_store();
+    until("gossip-only peers are pruned", || a.peers("n").unwrap() == before);
 }
 
-/// The first host makes the key; all have the same, also after a start without the store, and a lost one is replaced.
+/// All hosts use the key that the first host generates, even after an offline restart. A deleted key is regenerated.
 #[test]
-fn hosts_of_a_store_share_a_gossip_key() {
+fn hosts_share_one_gossip_key() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let same = || a.engine().gossip_key().is_some() && a.engine().gossip_key() == b.engine().gossip_key();
-    until("both have one", same);
+    until("both hosts have the same key", same);
     let key = a.engine().gossip_key();
-    b.cut();
+    b.disconnect_store();
     b.restart();
-    assert_eq!(b.engine().gossip_key(), key, "from the last view");
-    b.heal();
-    cluster.server.now().commit(store::Txn::new().delete("gossip-key/")).unwrap();
-    until("there is another one", || same() && a.engine().gossip_key() != key);
+    assert_eq!(b.engine().gossip_key(), key, "the key should load from the cached snapshot");
+    b.reconnect_store();
+    cluster.server.store().commit(store::Txn::new().delete("gossip-key/")).unwrap();
+    until("both hosts have a new key", || same() && a.engine().gossip_key() != key);
 }
 
 #[test]
-fn a_moved_address_is_settled_by_revision() {
+fn moved_address_converges_to_latest_revision() {
     let cluster = Cluster::new(3);
     let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
     a.attach("n", "c0").unwrap();
-    let wish = || EndpointSpec {
+    let requested = || EndpointSpec {
         ip: Some("10.9.0.9".into()),
         mac_address: Some("02:42:00:00:00:09".into()),
         ..EndpointSpec::default()
     };
-    b.attach_as("n", "m", wish()).unwrap();
+    b.attach_as("n", "m", requested()).unwrap();
     for round in 0..20 {
         let (from, to) = if round % 2 == 0 { (b, c) } else { (c, b) };
         from.detach("n", "m").unwrap();
-        until("the address is free", || to.attach_as("n", "m", wish()).is_ok());
+        until("the address is free", || to.attach_as("n", "m", requested()).is_ok());
     }
     cluster.converge("n");
     a.engine().gc(false).unwrap();
     assert_eq!(a.findings(), [""; 0]);
 }
 
-/// After a DHCP renewal, or in another network: its containers are reached where it is now.
+/// A host's VTEP address can change, for example after a DHCP renewal. Its containers must remain reachable.
 #[test]
-fn a_host_that_has_another_address_is_found_there() {
-    let (mut cluster, d0) = Cluster::with_n();
+fn peers_are_updated_when_vtep_address_changes() {
+    let (mut cluster, d0) = Cluster::with_two_endpoints();
     let before = cluster.hosts[1].kernel.counts().links_deleted;
     cluster.hosts[1].stop();
     let vtep: std::net::IpAddr = [192, 168, 56, 77].into();
@@ -396,18 +401,18 @@ fn a_host_that_has_another_address_is_found_there() {
     cluster.hosts[1].start();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let moved = model::view::EndpointView { locator: Some(vtep), ..d0.clone() };
-    until("packets go to the new address", || a.has_peer("n", &moved));
+    until("the peer entries use the new VTEP", || a.has_peer("n", &moved));
     assert!(!a.has_peer("n", &d0));
     assert!(a.engine().endpoints().iter().any(|e| e.id == d0.id && e.locator == Some(vtep)));
-    until("the endpoint's record names it", || {
+    until("the endpoint record has the new VTEP", || {
         cluster.records().iter().any(|r| r.id == d0.id && r.locator == Some(vtep))
     });
     cluster.converge("n");
     cluster.assert_claims();
-    // Also for a daemon that starts while the store is away.
-    a.line.set(crate::rig::cluster::Condition::Cut);
+    // The new VTEP address is still used after a restart during a store outage.
+    a.connection.set(crate::fixture::cluster::Condition::Disconnected);
     a.restart();
     assert!(a.has_peer("n", &moved));
-    assert_eq!((b.own().len(), b.links_in("d0").len()), (1, 2));
-    assert!(b.kernel.counts().links_deleted <= before + 1, "at most the VXLAN device is made anew");
+    assert_eq!((b.local_endpoints().len(), b.links_in("d0").len()), (1, 2));
+    assert!(b.kernel.counts().links_deleted <= before + 1, "only the VXLAN device may be re-created");
 }

@@ -1,14 +1,14 @@
-//! Random operations on three hosts while the store comes and goes: at the end every host's tables are what the store
-//! says, and no address has two owners.
+//! Runs random operations on three hosts with intermittent store outages. Afterward, every host's peer tables must
+//! match the store, and no address may have two owners.
 
-use crate::rig::cluster::{Cluster, Condition, Member};
+use crate::fixture::cluster::{Cluster, Condition, TestHost};
 use lab::until;
 use model::EndpointId;
 use model::request::EndpointSpec;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// SplitMix64: a sequence that a seed names.
+/// A seeded SplitMix64 pseudorandom number generator.
 struct Random(u64);
 
 impl Random {
@@ -20,18 +20,18 @@ impl Random {
     }
 }
 
-/// The endpoints that were acknowledged and that nobody has taken away since, by network and sandbox.
+/// The endpoints that should still be attached, keyed by network and sandbox.
 type Running = BTreeMap<(&'static str, String), EndpointId>;
 
-/// One random step on a host; what it answers is its own affair, what it leaves is looked at afterwards.
-fn step(host: &Member, random: &mut Random, running: &mut Running) {
+/// Performs one random action on `host`. Errors are ignored, because only the final state is checked.
+fn step(host: &TestHost, random: &mut Random, running: &mut Running) {
     let sandbox = format!("s{}", random.below(6));
     let network = ["n", "m"][random.below(2) as usize];
     match random.below(20) {
         choice @ 0..=8 => {
             let subnet = if network == "n" { 9 } else { 10 };
             let ip = (choice == 8).then(|| format!("10.{subnet}.0.{}", 2 + random.below(8)));
-            // Containers that are made anew have the names of others.
+            // Draw from a small set of names so that re-created containers reuse them.
             let name = if choice < 5 { format!("{}-e{}", host.name, random.below(5)) } else { String::new() };
             if let Ok(endpoint) =
                 host.attach_as(network, &sandbox, EndpointSpec { ip, name, ..EndpointSpec::default() })
@@ -43,20 +43,20 @@ fn step(host: &Member, random: &mut Random, running: &mut Running) {
             let _ = host.detach(network, &sandbox);
             running.remove(&(network, sandbox));
         }
-        15 => host.line.set(Condition::Cut),
-        16 => host.line.lose_next(random.below(2) == 0),
-        17 => host.line.set(Condition::Slow(Duration::from_millis(3))),
-        18 => host.line.set(Condition::Fine),
+        15 => host.connection.set(Condition::Disconnected),
+        16 => host.connection.lose_next_response(random.below(2) == 0),
+        17 => host.connection.set(Condition::Slow(Duration::from_millis(3))),
+        18 => host.connection.set(Condition::Healthy),
         _ => {
             let id = host.kernel_namespace(&sandbox);
             id.iter().for_each(|id| host.kernel.end_namespace(id));
-            running.retain(|(_, in_it), _| *in_it != sandbox);
+            running.retain(|(_, name), _| *name != sandbox);
         }
     }
 }
 
 fn run(seed: u64) {
-    // Told with the test's output, if it fails.
+    // The test harness shows this output on failure.
     println!("seed {seed}");
     let cluster = Cluster::new(3);
     cluster.overlay("n", &["10.9.0.0/28"], &[]);
@@ -64,16 +64,16 @@ fn run(seed: u64) {
     let running: Vec<Running> = std::thread::scope(|scope| {
         let one = |(n, host): (usize, _)| {
             scope.spawn(move || {
-                let (host, mut running): (&Member, _) = (host, Running::new());
+                let (host, mut running): (&TestHost, _) = (host, Running::new());
                 let mut random = Random(seed * 31 + n as u64);
-                for turn in 0..60 {
+                for round in 0..60 {
                     step(host, &mut random, &mut running);
-                    if turn % 20 == 19 {
+                    if round % 20 == 19 {
                         host.restart();
                     }
                 }
-                host.line.forget_loss();
-                host.line.set(Condition::Fine);
+                host.connection.cancel_response_loss();
+                host.connection.set(Condition::Healthy);
                 running
             })
         };
@@ -81,8 +81,8 @@ fn run(seed: u64) {
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
     for host in &cluster.hosts {
-        until(&format!("seed {seed}: {} reaches the store", host.name), || host.reaches());
-        until(&format!("seed {seed}: {} has settled everything", host.name), || {
+        until(&format!("seed {seed}: {} reaches the store", host.name), || host.store_reachable());
+        until(&format!("seed {seed}: {} has no pending work", host.name), || {
             host.intents() == 0 && host.local.list("outbox/").unwrap().0.is_empty()
         });
     }
@@ -93,12 +93,12 @@ fn run(seed: u64) {
         cluster.converge(network);
     }
     cluster.assert_claims();
-    // Whatever came of the store: what runs has its network.
+    // Every acknowledged endpoint must still be attached, regardless of store faults.
     for (host, running) in cluster.hosts.iter().zip(running) {
-        let own = host.own();
+        let local = host.local_endpoints();
         for ((network, sandbox), id) in running {
-            let there = own.iter().any(|e| e.id == id) && !host.links_in(&sandbox).is_empty();
-            assert!(there, "seed {seed}: {} has lost {sandbox} on {network}", host.name);
+            let is_attached = local.iter().any(|e| e.id == id) && !host.links_in(&sandbox).is_empty();
+            assert!(is_attached, "seed {seed}: {} has lost {sandbox} on {network}", host.name);
         }
     }
     for host in &cluster.hosts {
@@ -110,22 +110,22 @@ fn run(seed: u64) {
         }
         assert_eq!(host.findings(), [""; 0], "seed {seed}: {}", host.name);
     }
-    // Everything can be taken down again.
+    // A full teardown must leak nothing.
     for host in &cluster.hosts {
-        for endpoint in host.own() {
+        for endpoint in host.local_endpoints() {
             host.engine().disconnect(&endpoint.network, &model::request::Target::Path(endpoint.path)).unwrap();
         }
     }
-    until("all have heard", || cluster.hosts.iter().all(|h| h.engine().endpoints().is_empty()));
+    until("all hosts observe the removal", || cluster.hosts.iter().all(|h| h.engine().endpoints().is_empty()));
     cluster.hosts[0].engine().prune_networks().unwrap();
-    until("all have heard", || cluster.hosts.iter().all(|h| h.engine().networks().is_empty()));
-    cluster.assert_bare();
+    until("all hosts observe the removal", || cluster.hosts.iter().all(|h| h.engine().networks().is_empty()));
+    cluster.assert_no_leaks();
 }
 
 #[test]
-fn whatever_happens_the_hosts_agree_afterwards() {
-    // More of them after a change of what happens while the store is away: TRUNKLINE_SEEDS=300, or 301-600 beside it.
-    let wanted = std::env::var("TRUNKLINE_SEEDS").unwrap_or_else(|_| "8".into());
-    let (first, last) = wanted.split_once('-').unwrap_or(("1", &wanted));
+fn hosts_converge_after_random_operations_and_outages() {
+    // Run more seeds after changing outage handling: set TRUNKLINE_SEEDS to a count (300) or a range (301-600).
+    let seeds = std::env::var("TRUNKLINE_SEEDS").unwrap_or_else(|_| "8".into());
+    let (first, last) = seeds.split_once('-').unwrap_or(("1", &seeds));
     (first.parse().unwrap()..=last.parse().unwrap()).for_each(run);
 }

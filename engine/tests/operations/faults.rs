@@ -1,34 +1,38 @@
-//! A fault at every kernel and store step of every operation, on the fake kernel.
+//! Injects faults at every kernel and store step of every operation, using the fake kernel.
 
-use crate::rig::Rig;
-use crate::rig::faults::{World, everywhere};
+use crate::fixture::TestEngine;
+use crate::fixture::faults::{Scenario, inject_all_faults};
 
-fn world(rig: Rig, driver: &'static str) -> World<kernel::fake::FakeKernel> {
-    let sandboxes = ["c1", "c2"].map(|name| rig.sandbox(name));
-    World { rig, sandboxes, parent: "eth0.100.10", driver, dhcp: false, keep: Box::new(()) }
+fn scenario(fixture: TestEngine, driver: &'static str) -> Scenario<kernel::fake::FakeKernel> {
+    let sandboxes = ["c1", "c2"].map(|name| fixture.sandbox(name));
+    Scenario { fixture, sandboxes, parent: "eth0.100.10", driver, dhcp: false, guards: Box::new(()) }
 }
 
 #[test]
-fn nothing_is_lost_and_nothing_is_left() {
-    everywhere(|| world(Rig::new(), "macvlan"));
+fn macvlan_recovers_from_faults_with_local_store() {
+    inject_all_faults(|| scenario(TestEngine::new(), "macvlan"));
 }
 
 #[test]
-fn overlays_on_a_store_of_the_hosts_own() {
-    everywhere(|| world(Rig::new(), "overlay"));
+fn overlay_recovers_from_faults_with_local_store() {
+    inject_all_faults(|| scenario(TestEngine::new(), "overlay"));
 }
 
 #[test]
-fn overlays_on_a_shared_store() {
-    everywhere(|| world(Rig::shared(), "overlay"));
+fn overlay_recovers_from_faults_with_shared_store() {
+    inject_all_faults(|| scenario(TestEngine::shared(), "overlay"));
 }
 
 #[test]
-fn macvlan_on_a_shared_store() {
-    everywhere(|| world(Rig::shared(), "macvlan"));
+fn macvlan_recovers_from_faults_with_shared_store() {
+    inject_all_faults(|| scenario(TestEngine::shared(), "macvlan"));
 }
 
 #[test]
-fn addresses_from_a_dhcp_server() {
-    everywhere(|| World { parent: "eth0", dhcp: true, ..world(crate::dhcp::on_a_lan().0, "macvlan") });
+fn dhcp_network_recovers_from_faults() {
+    inject_all_faults(|| Scenario {
+        parent: "eth0",
+        dhcp: true,
+        ..scenario(crate::dhcp::with_dhcp_server().0, "macvlan")
+    });
 }

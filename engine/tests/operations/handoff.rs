@@ -1,9 +1,11 @@
-//! A container engine that asks for pool, network, address and endpoint, and takes the link over: every question with
-//! every kernel and store step failing, and the process dying before and after each. The engine asks again, as Docker
-//! does, and gets there; afterwards nothing is left.
+//! Tests the Docker-style request sequence, in which a runtime requests a pool, network, address and endpoint, and then
+//! takes over the link.
+//!
+//! Failures and crashes are injected at every step of every request. A retry must succeed, and teardown must leak
+//! nothing.
 
-use crate::rig::faults::{Fault, Part, arm, count, disarm};
-use crate::rig::{Rig, spec};
+use crate::fixture::faults::{Component, Fault, arm, count, disarm};
+use crate::fixture::{TestEngine, spec};
 use kernel::Kernel;
 use lab::until;
 use model::EngineKind::Docker;
@@ -14,29 +16,29 @@ use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, PoolId, PoolRequest
 
 const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
 const ENDPOINT: &str = "e1d0000000000000000000000000000000000000000000000000000000000001";
-const QUESTIONS: usize = 12;
+const REQUEST_COUNT: usize = 12;
 
 fn pool() -> PoolId {
     "10.1.0.0/24,10.1.0.128/25".parse().unwrap()
 }
 
-fn ask(rig: &Rig, driver: &str, question: usize) -> Result<(), Error> {
-    let engine = &rig.engine;
+fn send_request(fixture: &TestEngine, driver: &str, request_index: usize) -> Result<(), Error> {
+    let engine = &fixture.engine;
     let (gateway, address) = ("10.1.0.1".parse().unwrap(), "10.1.0.140".parse().unwrap());
-    let wish = EngineEndpoint { addr: "10.1.0.140/24".parse().ok(), ..EngineEndpoint::default() };
+    let requested = EngineEndpoint { addr: "10.1.0.140/24".parse().ok(), ..EngineEndpoint::default() };
     let (subnet, range) = (Some("10.1.0.0/24".into()), Some("10.1.0.128/25".into()));
     let options: &[(&str, &str)] =
         if driver == "macvlan" { &[("parent", "eth0.7"), ("host_access", "true")] } else { &[] };
     let mut network = spec(driver, "", &["10.1.0.0/24"], options);
     network.gateways = vec!["10.1.0.1".into()];
-    match question {
+    match request_index {
         0 => engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).map(drop),
         1 => engine.request_address(Docker, &pool(), Some(gateway), true).map(drop),
         2 => {
             engine.bind_network(Docker, &EngineNetwork { id: NETWORK.into(), existing: None, spec: network }).map(drop)
         }
         3 => engine.request_address(Docker, &pool(), Some(address), false).map(drop),
-        4 => engine.create_endpoint(Docker, NETWORK, ENDPOINT, &wish).map(drop),
+        4 => engine.create_endpoint(Docker, NETWORK, ENDPOINT, &requested).map(drop),
         5 => engine.join_endpoint(Docker, ENDPOINT, Path::new("/run/netns/absent")).map(drop),
         6 => engine.leave_endpoint(Docker, ENDPOINT),
         7 => engine.delete_endpoint(Docker, ENDPOINT),
@@ -47,176 +49,189 @@ fn ask(rig: &Rig, driver: &str, question: usize) -> Result<(), Error> {
     }
 }
 
-fn strike(mut rig: Rig, driver: &str, question: usize, part: Part, fault: Fault, step: usize) {
-    let case = format!("{driver} question {question}, {part:?} step {step}: {fault:?}");
-    (0..question).for_each(|earlier| ask(&rig, driver, earlier).unwrap());
-    arm(&rig, part, fault, step);
-    let answer = ask(&rig, driver, question);
-    // The engine's own threads take steps, too: when they were counted there may have been more.
-    disarm(&rig);
+fn inject_fault(
+    mut fixture: TestEngine,
+    driver: &str,
+    request_index: usize,
+    part: Component,
+    fault: Fault,
+    step: usize,
+) {
+    let case = format!("{driver} request {request_index}, {part:?} step {step}: {fault:?}");
+    (0..request_index).for_each(|earlier| send_request(&fixture, driver, earlier).unwrap());
+    arm(&fixture, part, fault, step);
+    let result = send_request(&fixture, driver, request_index);
+    // Step counts vary with background activity, so the fault may not have triggered.
+    disarm(&fixture);
     if fault == Fault::Fail {
-        until("the store is back", || rig.reaches());
-        until("what is left is settled", || rig.engine.gc(false).is_ok());
+        until("the store is reachable", || fixture.store_reachable());
+        until("gc succeeds", || fixture.engine.gc(false).is_ok());
     } else {
-        rig.reopen();
+        fixture.reopen();
     }
-    // Docker asks again, for half a minute.
-    if answer.is_err() || fault != Fault::Fail {
-        ask(&rig, driver, question).unwrap_or_else(|error| panic!("{case}: asked again: {error}; first {answer:?}"));
+    // Retry the request, as Docker does for 30 seconds.
+    if result.is_err() || fault != Fault::Fail {
+        send_request(&fixture, driver, request_index)
+            .unwrap_or_else(|error| panic!("{case}: retry failed: {error}; first {result:?}"));
     }
-    for later in question + 1..QUESTIONS {
-        ask(&rig, driver, later).unwrap_or_else(|error| panic!("{case}: then {later}: {error}"));
+    for later in request_index + 1..REQUEST_COUNT {
+        send_request(&fixture, driver, later).unwrap_or_else(|error| panic!("{case}: then {later}: {error}"));
     }
-    until("nothing is to be found", || rig.engine.gc(false).is_ok() && rig.findings().is_empty());
-    until(&format!("{case}: nothing is left"), || rig.keys().is_empty());
-    assert_eq!((rig.host_links(), rig.intents()), (vec!["eth0".into(), "eth1".into(), "lo".into()], 0), "{case}");
+    until("check reports no findings", || fixture.engine.gc(false).is_ok() && fixture.findings().is_empty());
+    until(&format!("{case}: all records are removed"), || fixture.keys().is_empty());
+    assert_eq!(
+        (fixture.host_links(), fixture.intents()),
+        (vec!["eth0".into(), "eth1".into(), "lo".into()], 0),
+        "{case}"
+    );
 }
 
-fn everywhere(rig: impl Fn() -> Rig, driver: &str) {
-    let mut struck = 0;
-    for question in 0..QUESTIONS {
-        let world = rig();
-        (0..question).for_each(|earlier| ask(&world, driver, earlier).unwrap());
-        let before = Part::ALL.map(|part| count(&world, part));
-        ask(&world, driver, question).unwrap();
-        let taken = Part::ALL.map(|part| count(&world, part));
-        // The same again changes nothing.
-        ask(&world, driver, question).unwrap();
-        drop(world);
-        for (at, part) in Part::ALL.into_iter().enumerate() {
+fn inject_all_faults(fixture: impl Fn() -> TestEngine, driver: &str) {
+    let mut injected = 0;
+    for request_index in 0..REQUEST_COUNT {
+        let baseline = fixture();
+        (0..request_index).for_each(|earlier| send_request(&baseline, driver, earlier).unwrap());
+        let before = Component::ALL.map(|part| count(&baseline, part));
+        send_request(&baseline, driver, request_index).unwrap();
+        let taken = Component::ALL.map(|part| count(&baseline, part));
+        // Repeating a request must succeed.
+        send_request(&baseline, driver, request_index).unwrap();
+        drop(baseline);
+        for (at, part) in Component::ALL.into_iter().enumerate() {
             for fault in Fault::ALL {
                 let steps = taken[at] - before[at];
-                (1..=steps).for_each(|step| strike(rig(), driver, question, part, fault, step));
-                struck += steps;
+                (1..=steps).for_each(|step| inject_fault(fixture(), driver, request_index, part, fault, step));
+                injected += steps;
             }
         }
     }
-    assert!(struck > 0, "{driver}: no question takes a step");
+    assert!(injected > 0, "{driver}: no faults were injected");
 }
 
 #[test]
-fn macvlan_on_a_store_of_the_hosts_own() {
-    everywhere(Rig::new, "macvlan");
+fn macvlan_requests_are_retryable_with_local_store() {
+    inject_all_faults(TestEngine::new, "macvlan");
 }
 
 #[test]
-fn overlays_on_a_store_of_the_hosts_own() {
-    everywhere(Rig::new, "overlay");
+fn overlay_requests_are_retryable_with_local_store() {
+    inject_all_faults(TestEngine::new, "overlay");
 }
 
 #[test]
-fn overlays_on_a_shared_store() {
-    everywhere(Rig::shared, "overlay");
+fn overlay_requests_are_retryable_with_shared_store() {
+    inject_all_faults(TestEngine::shared, "overlay");
 }
 
-/// An engine that is killed at any point, and never comes back, leaves what is swept after the grace.
+/// If a runtime dies partway through the sequence, `gc` removes its reservations after the grace period.
 #[test]
-fn what_nobody_comes_back_for() {
+fn gc_removes_abandoned_reservations_after_grace_period() {
     for shared in [false, true] {
-        for asked in 1..=7 {
-            let mut rig = if shared { Rig::shared() } else { Rig::new() };
-            (0..asked).for_each(|question| ask(&rig, "overlay", question).unwrap());
-            if asked > 3 {
-                rig.engine.request_address(Docker, &pool(), None, false).unwrap();
+        for sent in 1..=7 {
+            let mut fixture = if shared { TestEngine::shared() } else { TestEngine::new() };
+            (0..sent).for_each(|request_index| send_request(&fixture, "overlay", request_index).unwrap());
+            if sent > 3 {
+                fixture.engine.request_address(Docker, &pool(), None, false).unwrap();
             }
-            assert_eq!(rig.engine.gc(false).unwrap(), [], "{asked}: not yet");
-            assert_eq!(rig.findings(), [""; 0], "{asked}");
-            rig.reopen_without_grace();
-            until("the store is there", || rig.reaches());
-            until("the grace is over", || {
-                rig.engine.gc(false).unwrap();
-                let left = rig.keys();
+            assert_eq!(fixture.engine.gc(false).unwrap(), [], "{sent}: collected during the grace period");
+            assert_eq!(fixture.findings(), [""; 0], "{sent}");
+            fixture.reopen_without_grace();
+            until("the store is reachable", || fixture.store_reachable());
+            until("gc removes the reservations", || {
+                fixture.engine.gc(false).unwrap();
+                let left = fixture.keys();
                 left.iter().all(|key| {
                     ["network", "network-name", "vni", "former"].iter().any(|k| key.starts_with(&format!("{k}/")))
                 })
             });
-            // The network is the engine's to remove, or the operator's.
-            let networks: Vec<_> = rig.engine.networks().into_iter().map(|n| n.name).collect();
-            assert_eq!(networks.len(), usize::from(asked > 2));
-            networks.iter().for_each(|name| drop(rig.engine.force_remove_network(name).unwrap()));
-            assert!(rig.keys().is_empty() && rig.findings().is_empty(), "{:?}", rig.keys());
+            // Only the runtime or an operator may remove the network itself.
+            let networks: Vec<_> = fixture.engine.networks().into_iter().map(|n| n.name).collect();
+            assert_eq!(networks.len(), usize::from(sent > 2));
+            networks.iter().for_each(|name| drop(fixture.engine.force_remove_network(name).unwrap()));
+            assert!(fixture.keys().is_empty() && fixture.findings().is_empty(), "{:?}", fixture.keys());
         }
     }
 }
 
-/// A link in the host's namespace is found by its record, and goes with its endpoint.
+/// A link that awaits handoff in the host namespace survives a restart and is deleted with its endpoint.
 #[test]
-fn a_link_that_waits() {
-    let mut rig = Rig::new();
-    (0..6).for_each(|question| ask(&rig, "macvlan", question).unwrap());
-    let waiting = |rig: &Rig| rig.host_links().into_iter().find(|l| l.len() == 14 && l.starts_with("tl")).unwrap();
-    let link = waiting(&rig);
-    let there = rig.kernel().host_link(&link.parse().unwrap()).unwrap().unwrap();
-    assert!(!there.up && there.mac.is_some_and(|m| m.to_string() == "02:42:0a:01:00:8c"), "{there:?}");
-    rig.reopen();
-    assert_eq!(waiting(&rig), link);
-    let over = rig.engine.join_endpoint(Docker, ENDPOINT, Path::new("/run/netns/other")).unwrap();
-    assert_eq!((over.link, over.routes.len(), over.lets_out), (link, 1, false));
-    (7..QUESTIONS).for_each(|question| ask(&rig, "macvlan", question).unwrap());
-    assert!(rig.keys().is_empty());
+fn pending_link_survives_restart() {
+    let mut fixture = TestEngine::new();
+    (0..6).for_each(|request_index| send_request(&fixture, "macvlan", request_index).unwrap());
+    let waiting =
+        |fixture: &TestEngine| fixture.host_links().into_iter().find(|l| l.len() == 14 && l.starts_with("tl")).unwrap();
+    let link = waiting(&fixture);
+    let info = fixture.kernel().host_link(&link.parse().unwrap()).unwrap().unwrap();
+    assert!(!info.up && info.mac.is_some_and(|m| m.to_string() == "02:42:0a:01:00:8c"), "{info:?}");
+    fixture.reopen();
+    assert_eq!(waiting(&fixture), link);
+    let handoff = fixture.engine.join_endpoint(Docker, ENDPOINT, Path::new("/run/netns/other")).unwrap();
+    assert_eq!((handoff.link, handoff.routes.len(), handoff.lets_out), (link, 1, false));
+    (7..REQUEST_COUNT).for_each(|request_index| send_request(&fixture, "macvlan", request_index).unwrap());
+    assert!(fixture.keys().is_empty());
 }
 
-/// Before Docker creates a network it reserves the gateway's address and the auxiliary ones, which machines of the LAN
-/// have.
+/// Before creating a network, Docker reserves the gateway and auxiliary addresses. This must succeed even though
+/// external devices use them.
 #[test]
-fn a_pool_gives_out_what_machines_of_the_lan_have() {
-    let mut rig = Rig::new();
+fn pool_reserves_gateway_and_auxiliary_addresses_in_use_on_lan() {
+    let mut fixture = TestEngine::new();
     let via = |to: &str, via: &str| Route {
         destination: to.parse().unwrap(),
         via: via.parse().ok(),
         source: None,
         metric: None,
     };
-    rig.kernel().add_host_route("eth0", via("10.9.0.0/16", "192.168.1.7"));
-    rig.kernel().add_host_route("eth0", via("0.0.0.0/0", "192.168.1.254"));
-    rig.reopen();
+    fixture.kernel().add_host_route("eth0", via("10.9.0.0/16", "192.168.1.7"));
+    fixture.kernel().add_host_route("eth0", via("0.0.0.0/0", "192.168.1.254"));
+    fixture.reopen();
     let (eth0, mac) = ("eth0".parse().unwrap(), "02:00:00:00:00:20".parse().unwrap());
-    rig.kernel().add_neighbour(&eth0, "192.168.1.20".parse().unwrap(), mac);
-    rig.create(&spec("macvlan", "lan", &["192.168.1.0/24"], &[("parent", "eth0")])).unwrap();
-    rig.sandbox("c");
+    fixture.kernel().add_neighbour(&eth0, "192.168.1.20".parse().unwrap(), mac);
+    fixture.create(&spec("macvlan", "lan", &["192.168.1.0/24"], &[("parent", "eth0")])).unwrap();
+    fixture.sandbox("c");
     let taken = EndpointSpec { ip: Some("192.168.1.20".into()), ..EndpointSpec::default() };
-    rig.connect("lan", "c", taken).unwrap_err();
+    fixture.connect("lan", "c", taken).unwrap_err();
 
     let (subnet, range) = (Some("192.168.1.0/24".into()), Some("192.168.1.240/29".into()));
-    let pool = rig.engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
-    let ask = |address: Option<&str>, gateway| {
+    let pool = fixture.engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
+    let send_request = |address: Option<&str>, gateway| {
         let address = address.map(|text| text.parse().unwrap());
-        rig.engine.request_address(Docker, &pool, address, gateway).map(|found| found.to_string())
+        fixture.engine.request_address(Docker, &pool, address, gateway).map(|found| found.to_string())
     };
     for _ in 0..2 {
-        assert_eq!(ask(None, true).unwrap(), "192.168.1.254/24", "the host's own router");
-        assert_eq!(ask(Some("192.168.1.20"), false).unwrap(), "192.168.1.20/24", "an auxiliary address");
+        assert_eq!(send_request(None, true).unwrap(), "192.168.1.254/24", "expected the host's default gateway");
+        assert_eq!(send_request(Some("192.168.1.20"), false).unwrap(), "192.168.1.20/24", "an auxiliary address");
     }
 }
 
-/// Networks of one LAN share the claims of its addresses. After a restart only the engine knows for which of them it
-/// had asked for one.
+/// Networks on one LAN share address claims. After a restart, only the runtime knows which network it reserved an
+/// address for.
 #[test]
-fn an_address_comes_back_to_whichever_network_of_its_lan() {
-    let mut rig = Rig::shared();
+fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
+    let mut fixture = TestEngine::shared();
     let pools = ["10.1.0.0/24", "10.1.0.0/24,10.1.0.128/25"].map(|pool| pool.parse::<PoolId>().unwrap());
     let networks = ["1", "2"].map(|digit| digit.repeat(64));
     for (pool, id) in pools.iter().zip(&networks) {
         let mut network = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
         network.ip_ranges = pool.range.iter().map(ToString::to_string).collect();
-        rig.engine.bind_network(Docker, &EngineNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
+        fixture.engine.bind_network(Docker, &EngineNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
     }
     let addresses = ["10.1.0.22", "10.1.0.140"];
     for (pool, address) in pools.iter().zip(addresses) {
-        rig.engine.request_address(Docker, pool, address.parse().ok(), false).unwrap();
+        fixture.engine.request_address(Docker, pool, address.parse().ok(), false).unwrap();
     }
-    rig.reopen();
-    until("the store is there", || rig.reaches());
-    // A container that is stopped and started.
+    fixture.reopen();
+    until("the store is reachable", || fixture.store_reachable());
+    // Each round simulates starting and stopping a container.
     for round in 0..2 {
         for ((pool, network), address) in pools.iter().zip(&networks).zip(addresses) {
-            let wish = EngineEndpoint { addr: format!("{address}/24").parse().ok(), ..EngineEndpoint::default() };
-            let again = rig.engine.request_address(Docker, pool, address.parse().ok(), false);
+            let requested = EngineEndpoint { addr: format!("{address}/24").parse().ok(), ..EngineEndpoint::default() };
+            let again = fixture.engine.request_address(Docker, pool, address.parse().ok(), false);
             again.unwrap_or_else(|error| panic!("round {round}: {error}"));
-            rig.engine.create_endpoint(Docker, network, ENDPOINT, &wish).unwrap();
-            rig.engine.delete_endpoint(Docker, ENDPOINT).unwrap();
-            rig.engine.release_address(pool, address.parse().unwrap()).unwrap();
+            fixture.engine.create_endpoint(Docker, network, ENDPOINT, &requested).unwrap();
+            fixture.engine.delete_endpoint(Docker, ENDPOINT).unwrap();
+            fixture.engine.release_address(pool, address.parse().unwrap()).unwrap();
         }
     }
-    assert_eq!(rig.findings(), [""; 0]);
+    assert_eq!(fixture.findings(), [""; 0]);
 }

@@ -1,27 +1,27 @@
-//! Whoever can write to the shared store can deny networks. He can't reach beyond them: no host makes, changes or
-//! removes a link, an address or a route in its own namespace, or in a container's, because of what he writes.
+//! Tests the limits on an attacker with write access to the shared store. They can disrupt networks, but forged records
+//! must not change links, addresses or routes in a host or container namespace.
 
 use crate::assert_error;
-use crate::rig::cluster::{Cluster, Member};
-use crate::rig::{path, spec};
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::{path, spec};
 use kernel::{Kernel, Place};
 use lab::until;
 use model::ErrorCode;
 use serde_json::{Value, json};
 use store::Txn;
 
-/// What a host has in its own namespace: each link with its group, parent and addresses.
-fn host_picture(host: &Member) -> Vec<String> {
-    let seen = host.kernel.observe(&Place::Host, None).unwrap();
+/// Describes every link in the host namespace, including its addresses and routes.
+fn host_snapshot(host: &TestHost) -> Vec<String> {
+    let observed = host.kernel.observe(&Place::Host, None).unwrap();
     let mut links: Vec<String> =
-        seen.iter().map(|l| format!("{:?} {:?} {:?}", l.info, l.addresses, l.routes)).collect();
+        observed.iter().map(|l| format!("{:?} {:?} {:?}", l.info, l.addresses, l.routes)).collect();
     links.sort();
     links
 }
 
-/// The record of the only network of this name, and its key.
+/// Returns the store key and record of the network called `name`.
 fn network(cluster: &Cluster, name: &str) -> (String, Value) {
-    let entries = cluster.server.now().list("network/").unwrap().0;
+    let entries = cluster.server.store().list("network/").unwrap().0;
     let read = |e: store::Entry| (e.key, serde_json::from_slice::<Value>(&e.value).unwrap());
     entries.into_iter().map(read).find(|(_, record)| record["name"] == name).unwrap()
 }
@@ -29,20 +29,20 @@ fn network(cluster: &Cluster, name: &str) -> (String, Value) {
 fn write(cluster: &Cluster, records: &[(String, Value)]) {
     let value = |value: &Value| serde_json::to_vec(value).unwrap();
     let txn = records.iter().fold(Txn::new(), |txn, (key, record)| txn.put(key.clone(), value(record)));
-    cluster.server.now().commit(txn).unwrap();
-    cluster.await_followers();
+    cluster.server.store().commit(txn).unwrap();
+    cluster.await_sync();
 }
 
 fn delete(cluster: &Cluster, keys: &[&String]) {
     let txn = keys.iter().fold(Txn::new(), |txn, key| txn.delete(key.as_str()));
-    cluster.server.now().commit(txn).unwrap();
-    cluster.await_followers();
+    cluster.server.store().commit(txn).unwrap();
+    cluster.await_sync();
 }
 
-/// An overlay `n` with an endpoint on each of two hosts, and `lan` with host access and a provisioned parent on the
-/// first.
+/// Creates two hosts with one endpoint each on the overlay `n`. The first also has an endpoint on `lan`, a macvlan
+/// network with host access and a managed VLAN parent.
 fn victims() -> Cluster {
-    let (cluster, _) = Cluster::with_n();
+    let (cluster, _) = Cluster::with_two_endpoints();
     let options = [("parent", "eth0.5"), ("host_access", "true")];
     cluster.hosts[0].engine().create_network(&spec("macvlan", "lan", &["192.168.5.0/24"], &options)).unwrap();
     cluster.await_network("lan");
@@ -51,29 +51,29 @@ fn victims() -> Cluster {
 }
 
 #[test]
-fn an_endpoint_that_is_said_to_be_a_hosts_own_is_not_made() {
+fn forged_local_endpoint_is_not_created() {
     let cluster = victims();
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
     let bystander = a.sandbox("bystander");
-    let own = a.own().into_iter().find(|e| e.network == "n").unwrap();
+    let local = a.local_endpoints().into_iter().find(|e| e.network == "n").unwrap();
     let (key, record) = cluster
         .server
-        .now()
+        .store()
         .list("endpoint/")
         .unwrap()
         .0
         .into_iter()
         .map(|e| (e.key, serde_json::from_slice::<Value>(&e.value).unwrap()))
-        .find(|(_, record)| record["id"] == own.id.as_str())
+        .find(|(_, record)| record["id"] == local.id.as_str())
         .unwrap();
-    assert_eq!(record["attachment"]["path"], "", "where a link is, is nobody else's business");
+    assert_eq!(record["attachment"]["path"], "", "namespace paths must not be in the shared store");
     let host_namespace = a.kernel.namespace(std::path::Path::new("/proc/thread-self/ns/net")).unwrap();
-    let before = host_picture(a);
+    let before = host_snapshot(a);
     let mut forged = Vec::new();
     for (n, (at, namespace)) in [
         ("/proc/self/ns/net".into(), &host_namespace),
         (path("bystander"), &bystander.id),
-        (path("c0"), &own.namespace),
+        (path("c0"), &local.namespace),
     ]
     .into_iter()
     .enumerate()
@@ -85,48 +85,48 @@ fn an_endpoint_that_is_said_to_be_a_hosts_own_is_not_made() {
         record["ep_iface"] = json!({"addr": format!("10.9.0.{}/24", 100 + n), "mac": format!("02:42:0a:09:00:0{n}")});
         record["routes"] = json!([{"destination": "198.51.100.0/24", "gateway": "10.9.0.1"}]);
         record["attachment"] = json!({"path": at, "namespace": namespace});
-        forged.push((key.replace(own.id.as_str(), &id), record));
+        forged.push((key.replace(local.id.as_str(), &id), record));
     }
     write(&cluster, &forged);
     for _ in 0..2 {
         a.restart();
         a.engine().gc(true).unwrap();
-        assert_eq!(host_picture(a), before);
+        assert_eq!(host_snapshot(a), before);
         assert!(a.links_in("bystander").is_empty());
-        assert_eq!(a.own().len(), 2);
-        assert_eq!(a.links_in("c0").len(), 2, "its link and the way out");
+        assert_eq!(a.local_endpoints().len(), 2);
+        assert_eq!(a.links_in("c0").len(), 2, "expected the overlay and egress links");
     }
-    // Nor if it was another host's before.
+    // Forged records are also ignored when they are reassigned from another host to this one.
     for (_, record) in &mut forged {
         record["host"] = json!("c".repeat(64));
     }
     write(&cluster, &forged);
     for (_, record) in &mut forged {
-        record["host"] = json!(own.host);
+        record["host"] = json!(local.host);
     }
     write(&cluster, &forged);
     a.restart();
-    assert_eq!(host_picture(a), before);
-    assert!(a.links_in("bystander").is_empty() && a.own().len() == 2);
+    assert_eq!(host_snapshot(a), before);
+    assert!(a.links_in("bystander").is_empty() && a.local_endpoints().len() == 2);
 }
 
 #[test]
-fn a_host_takes_no_address_that_it_did_not_choose() {
+fn forged_host_access_addresses_are_ignored() {
     let cluster = victims();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    let before = [host_picture(a), host_picture(b)];
+    let before = [host_snapshot(a), host_snapshot(b)];
     let (key, lan) = network(&cluster, "lan");
     let id = lan["id"].as_str().unwrap();
-    let shims: Vec<(String, Value)> = cluster
+    let access_records: Vec<(String, Value)> = cluster
         .hosts
         .iter()
         .map(|host| {
-            let me = host.engine().hosts().into_iter().find(|h| h.this).unwrap().id;
-            (format!("shim/{id}/{me}/"), json!({"schema": 1, "addresses": ["192.168.5.1", "8.8.8.8"]}))
+            let target_host = host.engine().hosts().into_iter().find(|h| h.this).unwrap().id;
+            (format!("shim/{id}/{target_host}/"), json!({"schema": 1, "addresses": ["192.168.5.1", "8.8.8.8"]}))
         })
         .collect();
-    // The one has an endpoint there, the other has not. And the parent is said to be another one.
-    write(&cluster, &shims);
+    // Forge host-access records for a, which has an endpoint, and b, which has none. Then forge the parent.
+    write(&cluster, &access_records);
     let mut moved = lan;
     moved["parent"] = json!("eth0");
     write(&cluster, &[(key, moved)]);
@@ -134,23 +134,23 @@ fn a_host_takes_no_address_that_it_did_not_choose() {
         host.restart();
         host.engine().gc(false).unwrap();
     }
-    assert_eq!([host_picture(a), host_picture(b)], before);
+    assert_eq!([host_snapshot(a), host_snapshot(b)], before);
 }
 
-/// Links are found by marks out of an identifier, and overlays' namespaces have names out of it: whoever makes a
-/// network can choose them to be another's.
+/// Link groups and overlay namespace names are derived from the network ID, so an attacker can choose an ID that
+/// collides with another network's resources.
 #[test]
-fn a_network_with_a_chosen_identifier_comes_and_goes_without_a_trace() {
+fn colliding_network_id_does_not_affect_other_networks() {
     let cluster = victims();
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
-    let (before, seat, peers) = (host_picture(a), a.seat("n").unwrap(), a.peers("n"));
+    let (before, overlay_netns, peers) = (host_snapshot(a), a.overlay_netns("n").unwrap(), a.peers("n"));
     let groups: Vec<u32> = a.kernel.host_links().unwrap().iter().map(|l| l.group).filter(|group| *group != 0).collect();
     assert!(groups.len() > 2, "bridge, trunk, shim: {groups:?}");
-    let (_, over) = network(&cluster, "n");
+    let (_, overlay) = network(&cluster, "n");
     let (_, lan) = network(&cluster, "lan");
     let mut forged: Vec<Value> = Vec::new();
-    let short = &over["id"].as_str().unwrap()[..12];
-    forged.push(json!({"id": format!("{short:f<64}"), "of": over}));
+    let short = &overlay["id"].as_str().unwrap()[..12];
+    forged.push(json!({"id": format!("{short:f<64}"), "of": overlay}));
     for group in groups {
         forged.push(json!({"id": format!("{:08x}{:08x}", forged.len(), group << 1).repeat(4), "of": lan}));
     }
@@ -163,29 +163,29 @@ fn a_network_with_a_chosen_identifier_comes_and_goes_without_a_trace() {
         let key = format!("network/{id}/");
         write(&cluster, &[(key.clone(), record)]);
         if n > 0 {
-            // Who attaches to it is told.
+            // Attaching to the forged network reports the collision.
             let error = a.attach(&format!("forged{n}"), "x").unwrap_err();
             assert_error(&error, ErrorCode::InterfaceConflict, &["group 0"]);
         }
         delete(&cluster, &[&key]);
-        until("it is gone", || !a.knows(&format!("forged{n}")));
-        assert_eq!(host_picture(a), before, "{n}");
-        assert_eq!((a.seat("n").as_ref(), a.peers("n")), (Some(&seat), peers.clone()), "{n}");
+        until("the network is removed", || !a.has_network(&format!("forged{n}")));
+        assert_eq!(host_snapshot(a), before, "{n}");
+        assert_eq!((a.overlay_netns("n").as_ref(), a.peers("n")), (Some(&overlay_netns), peers.clone()), "{n}");
     }
 }
 
-/// Puts another network in the place of one that nobody uses.
+/// Replaces the unused network `name` with a forged copy that has a new ID, probing disabled, and `change` applied.
 fn replace(cluster: &Cluster, name: &str, change: impl Fn(&mut Value)) {
     let (key, mut record) = network(cluster, name);
     delete(cluster, &[&key]);
-    until("it is gone", || cluster.hosts.iter().all(|host| !host.knows(name)));
+    until("the network is removed", || cluster.hosts.iter().all(|host| !host.has_network(name)));
     let old = record["id"].as_str().unwrap().to_owned();
     record["id"] = json!(old.chars().rev().collect::<String>());
     record["settings"]["probe"] = json!(false);
     change(&mut record);
     let id = record["id"].as_str().unwrap().to_owned();
     let name_key = format!("network-name/{name}/");
-    cluster.server.now().commit(Txn::new().put(name_key, id.as_str())).unwrap();
+    cluster.server.store().commit(Txn::new().put(name_key, id.as_str())).unwrap();
     write(cluster, &[(format!("network/{id}/"), record)]);
     cluster.await_network(name);
 }
@@ -206,9 +206,9 @@ fn lan_with_a_router() -> Cluster {
 }
 
 #[test]
-fn a_network_in_anothers_place_leads_no_packets_of_the_host_to_containers() {
+fn forged_network_cannot_redirect_host_traffic() {
     let cluster = lan_with_a_router();
-    let before: Vec<_> = cluster.hosts.iter().map(host_picture).collect();
+    let before: Vec<_> = cluster.hosts.iter().map(host_snapshot).collect();
     replace(&cluster, "lan", |lan| {
         lan["settings"]["host_access"] = json!(true);
         lan["subnets"] = json!([{"prefix": "203.0.113.8/29"}]);
@@ -217,28 +217,32 @@ fn a_network_in_anothers_place_leads_no_packets_of_the_host_to_containers() {
         let error = host.attach("lan", "x").unwrap_err();
         assert_error(&error, ErrorCode::PermissionDenied, &["network lan", "--host-access 203.0.113.8/29"]);
     }
-    assert_eq!(cluster.hosts.iter().map(host_picture).collect::<Vec<_>>(), before);
-    // On its own LAN the host takes nobody's address, though the network says that nobody is to be asked.
+    assert_eq!(cluster.hosts.iter().map(host_snapshot).collect::<Vec<_>>(), before);
+    // On its own LAN, the host still avoids addresses in use, even though the forged record disables probing.
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
-    let neighbour: std::net::IpAddr = "192.168.56.4".parse().unwrap();
-    a.kernel.add_neighbour(&"eth0".parse().unwrap(), neighbour, "02:00:00:00:00:04".parse().unwrap());
+    let neighbor: std::net::IpAddr = "192.168.56.4".parse().unwrap();
+    a.kernel.add_neighbour(&"eth0".parse().unwrap(), neighbor, "02:00:00:00:00:04".parse().unwrap());
     replace(&cluster, "lan", |lan| {
         lan["settings"]["host_access"] = json!(true);
         lan["subnets"] = json!([{"prefix": "192.168.56.0/28", "aux": {"a": "192.168.56.2", "b": "192.168.56.3"}}]);
     });
     let endpoint = a.attach("lan", "y").unwrap();
     let taken = [endpoint.addresses[0].addr(), a.engine().network("lan").unwrap().host_addresses[0]];
-    assert_eq!(taken.map(|a| a.to_string()), ["192.168.56.5", "192.168.56.6"], "the router has 1, the neighbour 4");
+    assert_eq!(
+        taken.map(|a| a.to_string()),
+        ["192.168.56.5", "192.168.56.6"],
+        "the router uses .1 and the neighbor .4"
+    );
 }
 
 #[test]
-fn a_network_in_anothers_place_does_not_take_the_hosts_card() {
+fn forged_passthru_network_cannot_take_host_nic() {
     let cluster = lan_with_a_router();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     for host in [a, b] {
         host.kernel.add_physical("eth1");
     }
-    let before = [host_picture(a), host_picture(b)];
+    let before = [host_snapshot(a), host_snapshot(b)];
     let passthru = |lan: &mut Value| lan["settings"]["driver"]["mode"] = json!("passthru");
     replace(&cluster, "lan", passthru);
     for host in [a, b] {
@@ -246,19 +250,19 @@ fn a_network_in_anothers_place_does_not_take_the_hosts_card() {
         assert_error(&error, ErrorCode::ParentInUse, &["network lan", "eth0", "another host"]);
         assert!(host.links_in("x").is_empty());
     }
-    assert_eq!([host_picture(a), host_picture(b)], before);
-    // A card that the host has no address on is there for it.
+    assert_eq!([host_snapshot(a), host_snapshot(b)], before);
+    // Passthru is allowed on a NIC that has no host address.
     replace(&cluster, "lan", |lan| lan["parent"] = json!("eth1"));
     b.attach("lan", "y").unwrap();
 }
 
 #[test]
-fn records_close_no_well_known_port_for_containers() {
+fn forged_records_cannot_block_well_known_ports() {
     let cluster = victims();
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
-    let (_, over) = network(&cluster, "n");
+    let (_, overlay) = network(&cluster, "n");
     let forged = [(80, "1"), (5000, "2")].map(|(port, digit)| {
-        let (id, mut record) = (digit.repeat(64), over.clone());
+        let (id, mut record) = (digit.repeat(64), overlay.clone());
         record["id"] = json!(id);
         record["name"] = json!(format!("forged{port}"));
         record["vni"] = json!(port);
@@ -272,13 +276,14 @@ fn records_close_no_well_known_port_for_containers() {
     write(&cluster, &[(format!("host/{id}/"), host)]);
     write(&cluster, &forged);
     let closed = || a.kernel.masquerades().into_values().next().unwrap().closed_ports;
-    until("the rules are renewed", || closed().contains(&5000));
+    until("the egress rules are updated", || closed().contains(&5000));
     assert_eq!(closed().into_iter().collect::<Vec<_>>(), [4789, 5000, 7946]);
 }
 
-/// Root decides: on the host where he makes a network, and by the addresses that he gives others.
+/// Root authorizes host access either by creating the network on that host or by giving the host an address in the
+/// subnet.
 #[test]
-fn root_may_give_networks_what_is_the_hosts() {
+fn root_can_authorize_host_access() {
     let cluster = lan_with_a_router();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let options = [("parent", "eth0"), ("host_access", "true")];
@@ -292,24 +297,24 @@ fn root_may_give_networks_what_is_the_hosts() {
 }
 
 #[test]
-fn what_runs_outlives_a_network_that_wants_its_subnet_and_records_that_nobody_can_read() {
+fn endpoints_survive_conflicting_and_malformed_records() {
     let cluster = victims();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    let (_, over) = network(&cluster, "n");
-    // It sorts before the true one.
+    let (_, overlay) = network(&cluster, "n");
+    // This ID sorts before the ID of the legitimate network.
     let id = "0".repeat(64);
-    let mut rival = over;
+    let mut rival = overlay;
     rival["id"] = json!(id);
     write(&cluster, &[(format!("network/{id}/"), rival)]);
     let text = "\u{1b}]0;owned\u{7}".to_owned();
-    let me = a.engine().hosts().into_iter().find(|h| !h.this).unwrap();
-    let host = json!({"schema": 1, "id": me.id, "name": text, "vtep": "192.168.56.12", "gossip": null,
+    let target_host = a.engine().hosts().into_iter().find(|h| !h.this).unwrap();
+    let host = json!({"schema": 1, "id": target_host.id, "name": text, "vtep": "192.168.56.12", "gossip": null,
         "underlay_mtu": 4_000_000_000_u32, "version": text, "registered": 0});
     write(
         &cluster,
         &[
-            (format!("known-host/{}/", me.id), host.clone()),
-            (format!("host/{}/", me.id), host),
+            (format!("known-host/{}/", target_host.id), host.clone()),
+            (format!("host/{}/", target_host.id), host),
             (format!("network/{}/", "9".repeat(64)), json!({"x": "y".repeat(200_000)})),
             (format!("endpoint/{id}/{}/", "8".repeat(64)), json!([])),
             (format!("claim/{}/", "x".repeat(480)), json!(0)),
@@ -317,44 +322,44 @@ fn what_runs_outlives_a_network_that_wants_its_subnet_and_records_that_nobody_ca
     );
     assert!(a.engine().hosts().iter().all(|h| !h.name.contains('\u{1b}') && !h.version.contains('\u{1b}')));
     let d1 = b.attach("n", "d1").unwrap();
-    until("the last view goes on", || {
+    until("the cached snapshot includes d1", || {
         a.local.list("view/endpoint/").unwrap().0.iter().any(|e| e.key.contains(d1.id.as_str()))
     });
     let deleted = a.kernel.counts().links_deleted;
-    for away in [false, true] {
-        if away {
-            a.line.set(crate::rig::cluster::Condition::Cut);
+    for offline in [false, true] {
+        if offline {
+            a.connection.set(crate::fixture::cluster::Condition::Disconnected);
         }
         a.restart();
-        assert_eq!(a.own().len(), 2);
+        assert_eq!(a.local_endpoints().len(), 2);
         assert!(a.has_peer("n", &d1) && a.links_in("c0").len() == 2);
     }
     assert_eq!(a.kernel.counts().links_deleted, deleted);
 }
 
-/// Earlier versions copied some records of a host's own from the shared store; a host that had a store of its own has
-/// its endpoints there. At the first start with this version what runs is taken over, and nothing is made.
+/// Earlier versions cached local endpoint records from the shared store, or stored them locally in standalone mode. The
+/// first start after an upgrade adopts only records whose links exist, and creates no links.
 #[test]
-fn records_of_earlier_versions_count_as_far_as_the_kernel_has_them() {
-    for alone in [false, true] {
+fn legacy_records_are_adopted_only_if_links_exist() {
+    for standalone in [false, true] {
         let cluster = victims();
         let [a, _] = &cluster.hosts[..] else { unreachable!() };
         let bystander = a.sandbox("bystander");
-        let (own, before) = (a.own(), host_picture(a));
+        let (local, before) = (a.local_endpoints(), host_snapshot(a));
         a.stop();
         let records = a.local.list("view/endpoint/").unwrap().0.into_iter().filter(|e| {
             let record: Value = serde_json::from_slice(&e.value).unwrap();
-            own.iter().any(|own| record["id"] == own.id.as_str())
+            local.iter().any(|local| record["id"] == local.id.as_str())
         });
         let records: Vec<store::Entry> = records.collect();
         assert_eq!(records.len(), 2);
         let mut txn = Txn::new().delete("view-own/");
-        if alone {
+        if standalone {
             txn = records
                 .iter()
                 .fold(txn, |txn, e| txn.delete(e.key.clone()).put(e.key.trim_start_matches("view/"), e.value.clone()));
         }
-        // One that never had a link, with its record in the shared store, too.
+        // Plant a record in both stores for an endpoint that never had a link.
         let mut planted: Value = serde_json::from_slice(&records[0].value).unwrap();
         let (id, network) = ("5".repeat(64), planted["network"].as_str().unwrap().to_owned());
         planted["id"] = json!(id);
@@ -363,14 +368,14 @@ fn records_of_earlier_versions_count_as_far_as_the_kernel_has_them() {
         planted["attachment"] = json!({"path": bystander.path, "namespace": bystander.id});
         let (key, value) = (format!("endpoint/{network}/{id}/"), serde_json::to_vec(&planted).unwrap());
         a.local.commit(txn.put(format!("view/{key}"), value.clone())).unwrap();
-        cluster.server.now().commit(Txn::new().put(key, value)).unwrap();
+        cluster.server.store().commit(Txn::new().put(key, value)).unwrap();
         for _ in 0..2 {
             a.start();
             assert_eq!(
-                a.own().iter().map(|e| &e.id).collect::<Vec<_>>(),
-                own.iter().map(|e| &e.id).collect::<Vec<_>>()
+                a.local_endpoints().iter().map(|e| &e.id).collect::<Vec<_>>(),
+                local.iter().map(|e| &e.id).collect::<Vec<_>>()
             );
-            assert_eq!(host_picture(a), before, "alone {alone}");
+            assert_eq!(host_snapshot(a), before, "standalone {standalone}");
             assert!(a.links_in("bystander").is_empty() && a.links_in("c0").len() == 2);
             a.stop();
         }

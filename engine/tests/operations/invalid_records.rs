@@ -1,6 +1,6 @@
-//! An invalid record never prevents startup or harms running containers, and `gc` gets rid of it.
+//! Tests that an invalid record never prevents startup or harms running containers, and that `gc` removes it.
 
-use crate::rig::{Rig, spec};
+use crate::fixture::{TestEngine, spec};
 use dhcp::fake::Server;
 use kernel::{Kernel, Place, SandboxPath};
 use lab::until;
@@ -28,51 +28,53 @@ const SELF_HEALING: &[&str] = &["host-id/", "host/", "runs-in/", "gateway/", "ad
 
 /// A host with running containers and every kind of record.
 struct Host {
-    rig: Rig,
+    fixture: TestEngine,
     containers: Vec<SandboxPath>,
     dhcp: Arc<Mutex<Server>>,
 }
 
 impl Host {
     fn new(shared: bool) -> Self {
-        let rig = if shared { Rig::shared() } else { Rig::new() };
+        let fixture = if shared { TestEngine::shared() } else { TestEngine::new() };
         let pool = (100..104).map(|last| [192, 0, 2, last].into());
         let dhcp = Arc::new(Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool)));
         let server = Arc::clone(&dhcp);
-        rig.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().answer(frame));
+        fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().answer(frame));
         let vlan = [("parent", "eth1.5.6"), ("host_access", "true"), ("probe", "false")];
-        rig.create(&spec("macvlan", "vlan", &["10.1.0.0/24"], &vlan)).unwrap();
-        rig.create(&spec("macvlan", "lan", &[], &[("parent", "eth0"), ("dhcp", "true"), ("probe", "false")])).unwrap();
-        rig.create(&spec("overlay", "overlay", &["10.2.0.0/24"], &[])).unwrap();
+        fixture.create(&spec("macvlan", "vlan", &["10.1.0.0/24"], &vlan)).unwrap();
+        fixture
+            .create(&spec("macvlan", "lan", &[], &[("parent", "eth0"), ("dhcp", "true"), ("probe", "false")]))
+            .unwrap();
+        fixture.create(&spec("overlay", "overlay", &["10.2.0.0/24"], &[])).unwrap();
         let named = |name: &str| EndpointSpec { name: name.into(), ..EndpointSpec::default() };
         let mut containers = Vec::new();
         for (network, name) in [("lan", "a"), ("overlay", "b"), ("overlay", "stopped")] {
-            containers.push(rig.sandbox(name));
-            rig.connect(network, name, named(name)).unwrap();
+            containers.push(fixture.sandbox(name));
+            fixture.connect(network, name, named(name)).unwrap();
         }
-        rig.disconnect("overlay", "stopped").unwrap();
+        fixture.disconnect("overlay", "stopped").unwrap();
         let pid = std::process::id();
-        containers.push(rig.kernel().add_namespace(Path::new(&format!("/proc/{pid}/ns/net"))));
+        containers.push(fixture.kernel().add_namespace(Path::new(&format!("/proc/{pid}/ns/net"))));
         let endpoints = vec![EndpointSpec { network: "vlan".into(), ..named("c") }];
         let request = SandboxRequest { name: "c".into(), pid, endpoints, ..SandboxRequest::default() };
-        rig.engine.create_sandbox(Caller::ROOT, &request).unwrap();
+        fixture.engine.create_sandbox(Caller::ROOT, &request).unwrap();
         let docker =
             EngineNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
-        rig.engine.bind_network(Docker, &docker).unwrap();
-        rig.engine.create_endpoint(Docker, &docker.id, &"e".repeat(64), &EngineEndpoint::default()).unwrap();
+        fixture.engine.bind_network(Docker, &docker).unwrap();
+        fixture.engine.create_endpoint(Docker, &docker.id, &"e".repeat(64), &EngineEndpoint::default()).unwrap();
         let pool = PoolRequest { subnet: Some("10.3.0.0/24".into()), ..PoolRequest::default() };
-        rig.engine.request_pool(&pool).unwrap();
-        let host = Self { rig, containers, dhcp };
+        fixture.engine.request_pool(&pool).unwrap();
+        let host = Self { fixture, containers, dhcp };
         until("the cached view is current", || {
             !shared || host.records().keys().any(|k| k.contains("view/claim/10.1.0.0_24/10.1.0.4/"))
         });
-        host.rig.engine.stop();
+        host.fixture.engine.stop();
         host
     }
 
     /// Lists each record's store and key under a label that has no random IDs.
     fn records(&self) -> BTreeMap<String, (&dyn Store, String)> {
-        let Rig { engine, process, .. } = &self.rig;
+        let TestEngine { engine, process, .. } = &self.fixture;
         let mut names: BTreeMap<_, _> = engine.networks().into_iter().map(|n| (n.id.to_string(), n.name)).collect();
         names.extend(engine.endpoints().into_iter().map(|e| (e.id.to_string(), e.addresses[0].addr().to_string())));
         let mut records = BTreeMap::new();
@@ -103,47 +105,47 @@ impl Host {
 
     /// Describes what the running containers have: interfaces, IP addresses, claims and leases.
     fn resources(&self) -> String {
-        let observe = |at: &SandboxPath| self.rig.kernel().observe(&Place::Sandbox(at.clone()), None).unwrap();
+        let observe = |at: &SandboxPath| self.fixture.kernel().observe(&Place::Sandbox(at.clone()), None).unwrap();
         let links: Vec<_> = self.containers.iter().flat_map(observe).map(|l| (l.info.index, l.addresses)).collect();
-        let mut claims = self.rig.process.claims();
+        let mut claims = self.fixture.process.claims();
         claims.retain(|key| links.iter().flat_map(|l| &l.1).any(|a| key.ends_with(&format!("/{}/", a.addr()))));
         format!("{links:?} {claims:?} {}", self.dhcp.lock().unwrap().leases.len())
     }
 
     fn reported(&self) -> Vec<String> {
-        self.rig.engine.check().unwrap().into_iter().filter(|f| f.object == "record").map(|f| f.name).collect()
+        self.fixture.engine.check().unwrap().into_iter().filter(|f| f.object == "record").map(|f| f.name).collect()
     }
 }
 
-fn survives(mut host: Host, label: &str, value: String) {
+fn assert_survives(mut host: Host, label: &str, value: String) {
     let (case, before) = (format!("{label} = {value}"), host.resources());
     println!("corrupting {label}");
     let key = host.write(label, value);
-    host.rig.reopen();
+    host.fixture.reopen();
     let reported = host.reported().contains(&key);
     assert!(reported || SELF_HEALING.iter().any(|part| label.contains(part)), "not reported: {case}");
-    // The last loaded endpoint of an overlay must not take the overlay away from a skipped one.
-    host.rig.sandbox("visitor");
-    if host.rig.connect("overlay", "visitor", EndpointSpec::default()).is_ok() {
-        host.rig.disconnect("overlay", "visitor").unwrap();
+    // Detaching the last valid endpoint must not tear down an overlay that an endpoint with an invalid record uses.
+    host.fixture.sandbox("visitor");
+    if host.fixture.connect("overlay", "visitor", EndpointSpec::default()).is_ok() {
+        host.fixture.disconnect("overlay", "visitor").unwrap();
     } else {
         assert!(label.contains("network/overlay"), "failed to attach: {case}");
     }
     for _ in 0..2 {
-        host.rig.engine.gc(false).unwrap();
+        host.fixture.engine.gc(false).unwrap();
         assert_eq!(host.resources(), before, "{case}");
     }
     if !label.contains("sandbox/") {
-        host.rig.engine.sandbox_exited(Caller::ROOT, "c", &ExitReport { code: 0 }).unwrap();
+        host.fixture.engine.sandbox_exited(Caller::ROOT, "c", &ExitReport { code: 0 }).unwrap();
     }
-    host.containers.iter().for_each(|container| host.rig.kernel().end_namespace(&container.id));
-    host.rig.engine.delete_endpoint(Docker, &"e".repeat(64)).unwrap();
+    host.containers.iter().for_each(|container| host.fixture.kernel().end_namespace(&container.id));
+    host.fixture.engine.delete_endpoint(Docker, &"e".repeat(64)).unwrap();
     until(&format!("gc cleans up {case}"), || {
-        host.rig.engine.gc(false).unwrap();
+        host.fixture.engine.gc(false).unwrap();
         host.reported().is_empty()
     });
-    if host.rig.engine.network("overlay").is_err() {
-        host.rig.create(&spec("overlay", "overlay", &["10.2.0.0/24"], &[])).unwrap();
+    if host.fixture.engine.network("overlay").is_err() {
+        host.fixture.create(&spec("overlay", "overlay", &["10.2.0.0/24"], &[])).unwrap();
     }
 }
 
@@ -152,35 +154,35 @@ fn corrupt_each_record(shared: bool, place: &str) {
     let labels: Vec<_> = template.records().into_keys().filter(|label| label.starts_with(place)).collect();
     assert!(labels.len() > 15, "{labels:?}");
     for label in &labels {
-        survives(Host::new(shared), label, "{broken".into());
+        assert_survives(Host::new(shared), label, "{broken".into());
         for (_, pointer, value) in INVALID_FIELDS.iter().filter(|(part, ..)| label.contains(part)) {
             if template.read(label).is_some_and(|record| record.pointer(pointer).is_some()) {
                 let host = Host::new(shared);
                 let mut record = host.read(label).unwrap();
                 *record.pointer_mut(pointer).unwrap() = json!(value);
-                survives(host, label, record.to_string());
+                assert_survives(host, label, record.to_string());
             }
         }
     }
 }
 
 #[test]
-fn each_record_of_a_single_host() {
+fn standalone_host_survives_any_corrupt_record() {
     corrupt_each_record(false, "embedded");
 }
 
 #[test]
-fn each_local_record_of_a_cluster_member() {
+fn cluster_host_survives_any_corrupt_local_record() {
     corrupt_each_record(true, "embedded");
 }
 
 #[test]
-fn each_record_of_a_shared_store() {
+fn cluster_host_survives_any_corrupt_shared_record() {
     corrupt_each_record(true, "shared");
 }
 
 #[test]
-fn a_network_with_an_invalid_learned_subnet_stays_usable() {
+fn network_with_invalid_learned_subnet_stays_usable() {
     for (shared, label) in [(false, "embedded network/lan/"), (true, "shared network/lan/")] {
         let mut host = Host::new(shared);
         let mut record = host.read(label).unwrap();
@@ -189,22 +191,22 @@ fn a_network_with_an_invalid_learned_subnet_stays_usable() {
         record["subnets"].as_array_mut().unwrap().insert(0, subnet);
         let key = host.write(label, record.to_string());
         assert!(validate_write(&key, record.to_string().as_bytes()).is_err());
-        host.rig.reopen();
-        host.rig.sandbox("new");
-        host.rig.connect("lan", "new", EndpointSpec::default()).unwrap();
-        host.rig.engine.gc(true).unwrap();
+        host.fixture.reopen();
+        host.fixture.sandbox("new");
+        host.fixture.connect("lan", "new", EndpointSpec::default()).unwrap();
+        host.fixture.engine.gc(true).unwrap();
         assert_eq!(host.reported(), [key]);
-        host.rig.engine.gc(false).unwrap();
-        assert_eq!(host.rig.findings(), [""; 0]);
+        host.fixture.engine.gc(false).unwrap();
+        assert_eq!(host.fixture.findings(), [""; 0]);
     }
 }
 
 #[test]
 fn invalid_intent_files_are_skipped() {
     let mut host = Host::new(false);
-    let (intents, before) = (host.rig.engine.run_dir().join("intents"), host.resources());
+    let (intents, before) = (host.fixture.engine.run_dir().join("intents"), host.resources());
     std::fs::write(intents.join("broken.json"), "{broken").unwrap();
     std::fs::create_dir(intents.join("directory.json")).unwrap();
-    host.rig.reopen();
+    host.fixture.reopen();
     assert_eq!(host.resources(), before);
 }

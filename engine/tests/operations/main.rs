@@ -1,31 +1,31 @@
-//! The engine's operations, on a kernel and a store in memory. One program: each one more takes seconds to link.
+//! Engine integration tests with an in-memory kernel and store. They share one binary to save link time.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "../rig/mod.rs"]
-mod rig;
+#[path = "../fixture/mod.rs"]
+mod fixture;
 
-mod address_plans;
+mod address_spaces;
 mod cluster;
-mod cluster_away;
-mod cluster_follows;
+mod cluster_data_loss;
+mod cluster_host_access;
 mod cluster_hosts;
-mod cluster_lost;
 mod cluster_mtu;
+mod cluster_outage;
 mod cluster_races;
 mod cluster_random;
-mod cluster_shims;
+mod cluster_watch_scope;
 mod dhcp;
 mod endpoints;
-mod engines;
 mod faults;
 mod handoff;
 mod hostile_store;
 mod invalid_records;
-mod lasting;
 mod networks;
-mod orders;
+mod ordering;
 mod probes;
+mod runtime_plugins;
+mod sticky_addresses;
 mod store_switch;
 mod versions;
 

@@ -1,6 +1,5 @@
-//! Every call of the API, with the type of its answer.
+//! Typed constructors for the API's requests.
 
-use crate::method::Method;
 use crate::path;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
 use model::view::{
@@ -10,76 +9,75 @@ use model::view::{
 use model::{NetworkSpec, Timestamp};
 use serde::Serialize;
 use std::{fmt, marker::PhantomData};
+use ureq_proto::http::Method;
 
-/// A request whose answer is a `T`.
+/// An API request whose response deserializes to `T`.
 #[derive(Debug)]
 pub struct Call<T> {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) body: Vec<u8>,
-    answer: PhantomData<fn() -> T>,
+    response: PhantomData<fn() -> T>,
 }
 
 impl<T> fmt::Display for Call<T> {
-    /// Method and path.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
 }
 
 fn call<T>(method: Method, path: impl Into<String>) -> Call<T> {
-    Call { method, path: path.into(), body: Vec::new(), answer: PhantomData }
+    Call { method, path: path.into(), body: Vec::new(), response: PhantomData }
 }
 
-/// The request types are structs of texts and numbers, which JSON can always express; were it
-/// otherwise, the empty body makes the daemon refuse the call.
+/// Builds a POST request with a JSON body. If serialization fails, the body is empty and the daemon rejects it.
 fn post<T>(path: impl Into<String>, body: &impl Serialize) -> Call<T> {
-    Call { body: serde_json::to_vec(body).unwrap_or_default(), ..call(Method::Post, path) }
+    Call { body: serde_json::to_vec(body).unwrap_or_default(), ..call(Method::POST, path) }
 }
 
-/// The daemon's version and run directory.
+/// Gets the daemon's version and run directory.
 pub fn version() -> Call<VersionView> {
-    call(Method::Get, path::VERSION)
+    call(Method::GET, path::VERSION)
 }
 
-/// The daemon at a glance.
+/// Gets a summary of the daemon's state and health.
 pub fn status() -> Call<Status> {
-    call(Method::Get, path::STATUS)
+    call(Method::GET, path::STATUS)
 }
 
-/// All networks.
+/// Lists all networks.
 pub fn networks() -> Call<Vec<NetworkView>> {
-    call(Method::Get, path::NETWORKS)
+    call(Method::GET, path::NETWORKS)
 }
 
-/// One network.
+/// Gets a network by name or ID.
 pub fn network(reference: &str) -> Call<NetworkView> {
-    call(Method::Get, path::fill(path::NETWORK, reference))
+    call(Method::GET, path::fill(path::NETWORK, reference))
 }
 
-/// Makes a network.
+/// Creates a network.
 pub fn create_network(spec: &NetworkSpec) -> Call<NetworkCreated> {
     post(path::NETWORKS, spec)
 }
 
-/// Tells what making a network would do.
+/// Reports the changes that creating a network would apply, without applying them.
 pub fn plan_network(spec: &NetworkSpec) -> Call<DryRun> {
     post(format!("{}?dry_run=true", path::NETWORKS), spec)
 }
 
 /// Removes a network.
 pub fn remove_network(reference: &str) -> Call<NetworkView> {
-    call(Method::Delete, path::fill(path::NETWORK, reference))
+    call(Method::DELETE, path::fill(path::NETWORK, reference))
 }
 
-/// Removes a network, also if an engine's network stands on it.
+/// Removes a network even if a container runtime's network depends on it.
 pub fn force_remove_network(reference: &str) -> Call<NetworkView> {
-    call(Method::Delete, format!("{}?force=true", path::fill(path::NETWORK, reference)))
+    call(Method::DELETE, format!("{}?force=true", path::fill(path::NETWORK, reference)))
 }
 
-/// Removes every network that has no endpoint and no engine's network on it.
+/// Removes all networks that no endpoint or container runtime uses.
 pub fn prune_networks() -> Call<Pruned> {
-    call(Method::Post, path::PRUNE)
+    call(Method::POST, path::PRUNE)
 }
 
 /// Attaches a namespace to a network.
@@ -92,100 +90,102 @@ pub fn disconnect(network: &str, request: &DisconnectRequest) -> Call<EndpointVi
     post(path::fill(path::DISCONNECT, network), request)
 }
 
-/// Compares a network, and perhaps an endpoint of it, with the kernel.
+/// Compares a network, and optionally one of its endpoints, with the kernel's state.
 pub fn check_network(network: &str, request: &CheckRequest) -> Call<NetworkCheck> {
     post(path::fill(path::CHECK_NETWORK, network), request)
 }
 
-/// An overlay's peers beside what the kernel has.
+/// Lists an overlay's remote endpoints and the state of their kernel entries.
 pub fn peers(network: &str) -> Call<Vec<PeerView>> {
-    call(Method::Get, path::fill(path::PEERS, network))
+    call(Method::GET, path::fill(path::PEERS, network))
 }
 
-/// The hosts that share the store.
+/// Lists the hosts that share the store.
 pub fn hosts() -> Call<Vec<HostView>> {
-    call(Method::Get, path::HOSTS)
+    call(Method::GET, path::HOSTS)
 }
 
-/// Releases all that a host that will not come back held.
+/// Removes a permanently failed host and releases its resources.
 pub fn remove_host(reference: &str) -> Call<HostView> {
-    call(Method::Delete, path::fill(path::HOST, reference))
+    call(Method::DELETE, path::fill(path::HOST, reference))
 }
 
-/// The same, also if only its daemon is away.
+/// Removes a host and releases its resources, even if only its daemon is down.
 pub fn force_remove_host(reference: &str) -> Call<HostView> {
-    call(Method::Delete, format!("{}?force=true", path::fill(path::HOST, reference)))
+    call(Method::DELETE, format!("{}?force=true", path::fill(path::HOST, reference)))
 }
 
-/// All endpoints.
+/// Lists all endpoints.
 pub fn endpoints() -> Call<Vec<EndpointView>> {
-    call(Method::Get, path::ENDPOINTS)
+    call(Method::GET, path::ENDPOINTS)
 }
 
-/// The names of all endpoints, with their addresses.
+/// Lists the DNS names and addresses of all endpoints.
 pub fn names() -> Call<Vec<NameView>> {
-    call(Method::Get, path::NAMES)
+    call(Method::GET, path::NAMES)
 }
 
-/// All sandboxes of `trunkline run`.
+/// Lists the sandboxes created by `trunkline run`.
 pub fn sandboxes() -> Call<Vec<SandboxView>> {
-    call(Method::Get, path::SANDBOXES)
+    call(Method::GET, path::SANDBOXES)
 }
 
-/// One sandbox.
+/// Gets a sandbox by name or ID.
 pub fn sandbox(reference: &str) -> Call<SandboxView> {
-    call(Method::Get, path::fill(path::SANDBOX, reference))
+    call(Method::GET, path::fill(path::SANDBOX, reference))
 }
 
-/// Makes a waiting process known and attaches it.
+/// Registers a process as a sandbox and attaches it to its networks before it runs its command.
 pub fn create_sandbox(request: &SandboxRequest) -> Call<SandboxView> {
     post(path::SANDBOXES, request)
 }
 
-/// Reports that a sandbox's command ended.
+/// Reports that a sandbox's command has exited.
 pub fn sandbox_exited(reference: &str, report: &ExitReport) -> Call<SandboxView> {
     post(path::fill(path::EXITED, reference), report)
 }
 
-/// Removes a sandbox whose command ended.
+/// Removes a sandbox whose command has exited.
 pub fn remove_sandbox(reference: &str) -> Call<SandboxView> {
-    call(Method::Delete, path::fill(path::SANDBOX, reference))
+    call(Method::DELETE, path::fill(path::SANDBOX, reference))
 }
 
-/// The host's links that could be parents.
+/// Lists the host interfaces that a network can use as its parent.
 pub fn parents() -> Call<Vec<ParentView>> {
-    call(Method::Get, path::PARENTS)
+    call(Method::GET, path::PARENTS)
 }
 
-/// Compares the records with the kernel; what differs.
+/// Lists the differences between the stored records and the kernel.
 pub fn check() -> Call<Vec<Finding>> {
-    call(Method::Post, path::CHECK)
+    call(Method::POST, path::CHECK)
 }
 
-/// Tests the underlay to every other host.
+/// Tests underlay connectivity to every other host.
 pub fn check_peers() -> Call<Vec<PeerCheck>> {
-    call(Method::Post, path::CHECK_PEERS)
+    call(Method::POST, path::CHECK_PEERS)
 }
 
-/// What hosts share, as `trunkline store import` reads it: a JSON object a line. Read by [`crate::Client::lines`].
+/// Exports the shared records for `trunkline store import`. Send this request with [`crate::Client::lines`].
 pub fn export() -> Call<Box<serde_json::value::RawValue>> {
-    call(Method::Get, path::EXPORT)
+    call(Method::GET, path::EXPORT)
 }
 
-/// Removes what no record needs; what was, or with `dry_run` would be, removed.
+/// Removes orphaned resources and lists them. With `dry_run`, only lists them.
 pub fn gc(dry_run: bool) -> Call<Vec<Finding>> {
-    call(Method::Post, if dry_run { format!("{}?dry_run=true", path::GC) } else { path::GC.into() })
+    call(Method::POST, if dry_run { format!("{}?dry_run=true", path::GC) } else { path::GC.into() })
 }
 
-/// Events of the past, from `since` on (none: none of the past if `follow`, else all that are kept), and with `follow`
-/// those to come, until [`crate::ClientError::Ended`] if they are read too slowly. Read by [`crate::Client::lines`].
+/// Gets the events starting at `since`. Send this request with [`crate::Client::lines`].
+///
+/// With `follow`, also streams new events, and fails with [`crate::ClientError::Ended`] if the client falls too far
+/// behind. If `since` is `None`, returns only new events when following, and all buffered events otherwise.
 pub fn events(since: Option<Timestamp>, follow: bool) -> Call<model::view::Event> {
     let mut query: Vec<String> = since.map(|t| format!("since={}", t.0)).into_iter().collect();
     if follow {
         query.push("follow=true".into());
     }
-    let mark = if query.is_empty() { "" } else { "?" };
-    call(Method::Get, format!("{}{mark}{}", path::EVENTS, query.join("&")))
+    let separator = if query.is_empty() { "" } else { "?" };
+    call(Method::GET, format!("{}{separator}{}", path::EVENTS, query.join("&")))
 }
 
 #[cfg(test)]
@@ -193,14 +193,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries() {
+    fn options_are_encoded_as_query_parameters() {
         assert_eq!(events(None, false).path, "/v1/events");
         assert_eq!(events(Some(Timestamp(5)), true).path, "/v1/events?since=5&follow=true");
         assert_eq!(gc(true).path, "/v1/gc?dry_run=true");
     }
 
     #[test]
-    fn bodies() {
+    fn post_has_json_body_and_get_has_none() {
         let call = create_network(&NetworkSpec { name: "a".into(), ..NetworkSpec::default() });
         assert_eq!(serde_json::from_slice::<NetworkSpec>(&call.body).unwrap().name, "a");
         assert!(networks().body.is_empty());

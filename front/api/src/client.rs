@@ -1,142 +1,144 @@
-//! A client for code that may wait: the command line, the processes that it leaves behind, and plugins that engines
-//! start for one call. It starts no runtime and no thread.
+//! A blocking HTTP client for the CLI and for short-lived plugins. It does not start a runtime or any threads.
 
-use crate::http::{self, Head};
-use crate::method::Method;
+use crate::http::{self, Response};
 use crate::{ClientError, ErrorBody, call::Call, error};
 use model::ErrorCode;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use ureq_proto::http::Method;
 
-/// Gets what another server has on its socket at this path: Docker, for one. `patience` is for each part of the answer.
+/// Sends a GET request to any HTTP server on a Unix socket, such as Docker, and returns the response body. `timeout`
+/// applies to each read.
 ///
 /// # Errors
-/// Nobody listens there, the answer ends too early, or its status is none of success.
-pub fn get(socket: &Path, path: &str, patience: Duration) -> io::Result<Vec<u8>> {
-    let mut stream = BufReader::new(UnixStream::connect(socket)?);
-    stream.get_ref().set_read_timeout(Some(patience))?;
-    stream.get_mut().write_all(&http::request(Method::Get, path, &[]))?;
-    let head = http::head(&mut stream)?;
+/// Fails if the connection fails, the response is incomplete, or the status is not 2xx.
+pub fn get(socket: &Path, path: &str, timeout: Duration) -> io::Result<Vec<u8>> {
+    let stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(timeout))?;
+    let mut response = exchange(&stream, &Method::GET, path, &[])?;
     let mut body = Vec::new();
-    http::body(&mut stream, &head).take(LARGEST).read_to_end(&mut body)?;
-    match head.status {
+    response.by_ref().take(MAX_RESPONSE_BYTES).read_to_end(&mut body)?;
+    match response.status {
         200..300 => Ok(body),
         status => Err(io::Error::other(format!("HTTP status {status}: {}", String::from_utf8_lossy(&body).trim()))),
     }
 }
 
-/// The most of another server's answer that is read, in bytes.
-const LARGEST: u64 = 64 << 20;
+/// Size at which [`get`] truncates a response body.
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
-/// A connection to the daemon, kept alive from call to call. When the daemon has closed it between calls, the next
-/// call connects anew.
+/// A keep-alive connection to the daemon. Reconnects automatically if the daemon closes it between requests.
 #[derive(Debug)]
 pub struct Client {
     socket: PathBuf,
-    stream: BufReader<UnixStream>,
+    stream: UnixStream,
 }
 
 impl Client {
-    /// Connects.
+    /// Connects to the daemon's API socket.
     pub fn connect(socket: &Path) -> Result<Self, ClientError> {
         Ok(Self { socket: socket.to_owned(), stream: open(socket)? })
     }
 
-    /// Makes a call and waits for the answer.
+    /// Sends a request and waits for the response.
     pub fn send<T: DeserializeOwned>(&mut self, call: &Call<T>) -> Result<T, ClientError> {
-        let head = self.exchange(call)?;
-        let mut body = Vec::new();
-        http::body(&mut self.stream, &head).read_to_end(&mut body).map_err(|e| self.broken(&e))?;
-        self.keep(&head);
-        if (200..300).contains(&head.status) {
-            return serde_json::from_slice(&body).map_err(|error| misread(call, &error));
+        self.reconnect_if_closed()?;
+        let mut response = self.request(call)?;
+        let (status, mut body) = (response.status, Vec::new());
+        response.read_to_end(&mut body).map_err(|e| self.connection_lost(&e))?;
+        if !response.finish() {
+            // Forces the next request to reconnect.
+            let _ = self.stream.shutdown(std::net::Shutdown::Both);
         }
-        Err(error_response(call, head.status, &body))
+        if (200..300).contains(&status) {
+            return serde_json::from_slice(&body).map_err(|error| parse_error(call, &error));
+        }
+        Err(error_response(call, status, &body))
     }
 
-    /// Makes a call whose answer is one value a line, and hands each to `each` until that returns
-    /// false, the answer ends, or `limit` is over.
+    /// Sends a request whose response has one JSON value per line, and passes each value to `on_value`. Returns when
+    /// `on_value` returns false, the response ends, or `limit` has elapsed.
     pub fn lines<T: DeserializeOwned>(
         mut self,
         call: &Call<T>,
         limit: Option<Duration>,
-        mut each: impl FnMut(T) -> bool,
+        mut on_value: impl FnMut(T) -> bool,
     ) -> Result<(), ClientError> {
-        let until = limit.map(|limit| Instant::now() + limit);
-        let head = self.exchange(call)?;
-        if !(200..300).contains(&head.status) {
+        let deadline = limit.map(|limit| Instant::now() + limit);
+        self.reconnect_if_closed()?;
+        let mut response = self.request(call)?;
+        if !(200..300).contains(&response.status) {
             let mut body = Vec::new();
-            http::body(&mut self.stream, &head).read_to_end(&mut body).map_err(|e| self.broken(&e))?;
-            return Err(error_response(call, head.status, &body));
+            response.read_to_end(&mut body).map_err(|e| self.connection_lost(&e))?;
+            return Err(error_response(call, response.status, &body));
         }
-        // A descriptor of its own: what waits for the answer is the reader below.
-        let stream = self.stream.get_ref().try_clone().map_err(|e| self.broken(&e))?;
-        let mut body = http::body(&mut self.stream, &head);
+        let mut body = BufReader::new(response);
         let mut line = Vec::new();
         loop {
-            let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-            if left.is_some_and(|left| left.is_zero()) {
+            let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            if remaining.is_some_and(|remaining| remaining.is_zero()) {
                 return Ok(());
             }
-            let read = stream.set_read_timeout(left).and_then(|()| http::line(&mut body, &mut line));
-            match read {
-                Ok(false) => return Ok(()),
-                Ok(true) => {}
+            match self.stream.set_read_timeout(remaining).and_then(|()| body.read_until(b'\n', &mut line)) {
+                Ok(_) if line.pop() == Some(b'\n') => {}
+                Ok(_) => return Ok(()),
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => return Ok(()),
-                Err(error) => return Err(broken(&self.socket, &error)),
+                Err(error) => return Err(self.connection_lost(&error)),
             }
-            let value = error::value(call, &line)?;
+            let value = error::parse_line(call, &line)?;
             line.clear();
-            if !each(value) {
+            if !on_value(value) {
                 return Ok(());
             }
         }
     }
 
-    /// Sends a request and reads the head of the answer.
-    fn exchange<T>(&mut self, call: &Call<T>) -> Result<Head, ClientError> {
-        // Closed after an answer, or because nobody asked anything for some seconds.
+    /// Reconnects if the connection was closed after the last response or by the daemon's idle timeout.
+    fn reconnect_if_closed(&mut self) -> Result<(), ClientError> {
         if !is_open(&self.stream) {
             self.stream = open(&self.socket)?;
         }
-        let request = http::request(call.method, &call.path, &call.body);
-        self.stream.get_mut().write_all(&request).map_err(|e| self.broken(&e))?;
-        http::head(&mut self.stream).map_err(|e| self.broken(&e))
+        Ok(())
     }
 
-    /// After an answer: a connection that the daemon closes with it is not used again.
-    fn keep(&mut self, head: &Head) {
-        if head.closes {
-            // The next call finds it closed.
-            let _ = self.stream.get_ref().shutdown(std::net::Shutdown::Both);
-        }
+    fn request<T>(&self, call: &Call<T>) -> Result<Response<&UnixStream>, ClientError> {
+        exchange(&self.stream, &call.method, &call.path, &call.body).map_err(|e| self.connection_lost(&e))
     }
 
-    fn broken(&self, error: &io::Error) -> ClientError {
-        broken(&self.socket, error)
+    fn connection_lost(&self, error: &io::Error) -> ClientError {
+        ClientError::Broken { socket: self.socket.clone(), reason: error.to_string() }
     }
 }
 
-fn open(socket: &Path) -> Result<BufReader<UnixStream>, ClientError> {
-    let stream = UnixStream::connect(socket);
-    let stream = stream.map_err(|source| ClientError::Unreachable { socket: socket.into(), source })?;
-    Ok(BufReader::new(stream))
+fn open(socket: &Path) -> Result<UnixStream, ClientError> {
+    UnixStream::connect(socket).map_err(|source| ClientError::Unreachable { socket: socket.into(), source })
 }
 
-/// Whether the daemon has neither closed the connection nor said anything that nobody asked for.
-fn is_open(stream: &BufReader<UnixStream>) -> bool {
-    let socket = stream.get_ref();
-    let look = || {
+/// Sends a request and reads the response headers.
+fn exchange<'a>(
+    mut stream: &'a UnixStream,
+    method: &Method,
+    path: &str,
+    body: &[u8],
+) -> io::Result<Response<&'a UnixStream>> {
+    let (request, parser) = http::encode(method, path, body)?;
+    stream.write_all(&request)?;
+    Response::read_head(stream, parser)
+}
+
+/// Returns whether the connection is still open and has no unexpected input pending.
+fn is_open(socket: &UnixStream) -> bool {
+    let try_read = || {
         socket.set_nonblocking(true)?;
         let read = (&*socket).read(&mut [0]);
         socket.set_nonblocking(false)?;
         read
     };
-    stream.buffer().is_empty() && look().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    try_read().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 /// Converts a response with an error status into an error.
@@ -148,10 +150,6 @@ fn error_response(call: &impl Display, status: u16, body: &[u8]) -> ClientError 
     ClientError::Refused { status, message, code }
 }
 
-fn broken(socket: &Path, error: &io::Error) -> ClientError {
-    ClientError::Broken { socket: socket.into(), reason: error.to_string() }
-}
-
-fn misread(call: &impl ToString, error: &impl Display) -> ClientError {
+fn parse_error(call: &impl ToString, error: &impl Display) -> ClientError {
     ClientError::Answer { call: call.to_string(), reason: error.to_string() }
 }

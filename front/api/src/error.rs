@@ -1,4 +1,4 @@
-//! What can go wrong between a client and the daemon.
+//! Errors returned by the API client.
 
 use crate::ErrorBody;
 use model::ErrorCode;
@@ -6,52 +6,52 @@ use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A call that got no answer, or a refusal.
+/// A failed API request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody listens on the socket, or not to us.
-    #[error("failed to connect to the daemon at {}: {}; hint: {}", socket.display(), reason(source), remedy(source))]
+    /// The daemon is not listening on the socket, or the user lacks permission to connect.
+    #[error("failed to connect to the daemon at {}: {}; hint: {}", socket.display(), reason(source), hint(source))]
     Unreachable {
-        /// The socket.
+        /// Path of the API socket.
         socket: PathBuf,
-        /// The kernel's reason.
+        /// The error from `connect`.
         source: io::Error,
     },
-    /// The daemon refused, with its own line.
+    /// The daemon returned an error response.
     #[error("{message}")]
     Refused {
-        /// The HTTP status: 400 invalid, 404 not found, 409 conflict, 503 not now, 500 our fault.
+        /// The HTTP status, such as 404 (not found), 409 (conflict) or 503 (temporarily unavailable).
         status: u16,
-        /// One line: what failed, on which object, why, what to do.
+        /// The daemon's one-line error message, including any hint.
         message: String,
         /// The stable error code.
         code: ErrorCode,
     },
-    /// The daemon ended an answer of many lines before its time, with its own line.
+    /// The daemon aborted a streaming response with an error.
     #[error("{message}")]
     Ended {
-        /// One line: what is missing, and why.
+        /// The daemon's one-line error message, including any hint.
         message: String,
         /// The stable error code.
         code: ErrorCode,
     },
-    /// The connection ended before the answer did.
+    /// The connection failed before the response was complete.
     #[error("lost the connection to the daemon at {}: {reason}; hint: check the daemon log", socket.display())]
     Broken {
-        /// The socket.
+        /// Path of the API socket.
         socket: PathBuf,
-        /// The transport's reason.
+        /// The I/O or HTTP protocol error.
         reason: String,
     },
-    /// The answer is none that this program knows.
+    /// The response body could not be parsed.
     #[error(
         "failed to parse the daemon's response to {call}: {reason}; hint: check that the client and the daemon are \
          the same version"
     )]
     Answer {
-        /// Method and path.
+        /// The request's method and path.
         call: String,
-        /// The parser's reason.
+        /// The JSON parser's error message.
         reason: String,
     },
 }
@@ -67,7 +67,7 @@ impl ClientError {
         }
     }
 
-    /// The HTTP status, if the daemon answered.
+    /// Returns the HTTP status if the daemon sent an error response.
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Refused { status, .. } => Some(*status),
@@ -75,18 +75,18 @@ impl ClientError {
         }
     }
 
-    /// Whether the socket is there, and not for us.
+    /// Returns whether the user lacks permission to open the socket.
     pub fn is_forbidden(&self) -> bool {
         matches!(self, Self::Unreachable { source, .. } if source.kind() == io::ErrorKind::PermissionDenied)
     }
 
-    /// Whether the same call may succeed once the daemon is back.
+    /// Returns whether a retry may succeed, for example after the daemon has restarted.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Broken { .. } | Self::Refused { status: 503, .. })
     }
 }
 
-/// The kernel's words without Rust's "(os error 2)".
+/// Formats an I/O error without the "(os error N)" suffix.
 fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     match text.find(" (os error ") {
@@ -95,12 +95,12 @@ fn reason(error: &io::Error) -> String {
     }
 }
 
-fn remedy(error: &io::Error) -> &'static str {
+fn hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "run with sudo, or join the group that owns the socket (this grants root-level access)"
         }
-        // Where the package has its unit.
+        // Suggest systemctl only if systemd is running and the package's unit is installed.
         _ if Path::new("/run/systemd/system").exists()
             && Path::new("/usr/lib/systemd/system/trunkline.service").exists() =>
         {
@@ -110,8 +110,8 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// A value of an answer that has one a line. An error of the daemon's is its last.
-pub(crate) fn value<T: DeserializeOwned>(call: &impl ToString, line: &[u8]) -> Result<T, ClientError> {
+/// Parses one line of a streaming response, which contains either a value or a final error from the daemon.
+pub(crate) fn parse_line<T: DeserializeOwned>(call: &impl ToString, line: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(line).map_err(|error| match serde_json::from_slice(line) {
         Ok(body @ ErrorBody { .. }) => ClientError::Ended { message: body.message(), code: body.code },
         Err(_) => ClientError::Answer { call: call.to_string(), reason: error.to_string() },
@@ -123,16 +123,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_a_value_or_the_daemons_error() {
+    fn stream_line_parses_as_value_or_daemon_error() {
         let call = "GET /v1/events";
-        assert_eq!(value::<u64>(&call, b"7").unwrap(), 7);
-        assert_eq!(value::<u64>(&call, br#"{"error":"too slow"}"#).unwrap_err().to_string(), "too slow");
-        let unknown = value::<u64>(&call, br#"{"errors":[]}"#).unwrap_err();
+        assert_eq!(parse_line::<u64>(&call, b"7").unwrap(), 7);
+        assert_eq!(parse_line::<u64>(&call, br#"{"error":"too slow"}"#).unwrap_err().to_string(), "too slow");
+        let unknown = parse_line::<u64>(&call, br#"{"errors":[]}"#).unwrap_err();
         assert!(matches!(unknown, ClientError::Answer { .. }), "{unknown}");
     }
 
     #[test]
-    fn the_remedy_fits_the_reason() {
+    fn connect_hint_depends_on_errno() {
         let unreachable = |errno| ClientError::Unreachable {
             socket: "/run/x.sock".into(),
             source: io::Error::from_raw_os_error(errno),

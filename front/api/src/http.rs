@@ -1,208 +1,164 @@
-//! As much of HTTP/1.1 (RFC 9112) as a client of the daemon needs.
+//! Blocking I/O for the HTTP/1.1 state machine of `ureq-proto`.
 
-use crate::method::Method;
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
+use ureq_proto::BodyMode;
+use ureq_proto::client::state::{RecvBody, RecvResponse};
+use ureq_proto::client::{Call, RecvBodyResult, RecvResponseResult, SendRequestResult};
+use ureq_proto::http::{Method, Request, header};
 
-/// The longest line taken, in bytes.
-const LINE: u64 = 64 << 10;
+/// Upper bound for the size of a request's line and headers, excluding the path.
+const REQUEST_HEAD_BYTES: usize = 256;
 
-/// The most header lines taken.
-const HEADERS: usize = 256;
+/// Limit for input that cannot be parsed yet, such as incomplete headers.
+const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
-/// What stands before an answer's body.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Head {
-    pub(crate) status: u16,
-    pub(crate) length: Length,
-    /// Whether the connection ends with this answer.
-    pub(crate) closes: bool,
+fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
 }
 
-/// How long a body is (RFC 9112 section 6.3).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Length {
-    /// So many bytes.
-    Known(u64),
-    /// In chunks, each with its length.
-    Chunked,
-    /// Until the connection ends.
-    Rest,
-}
-
-/// A request, whole.
-pub(crate) fn request(method: Method, path: &str, body: &[u8]) -> Vec<u8> {
-    let length = body.len();
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: trunkline\r\nContent-Type: application/json\r\nContent-Length: \
-         {length}\r\n\r\n"
-    );
-    [head.as_bytes(), body].concat()
-}
-
-fn invalid(what: &'static str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, what)
-}
-
-/// Reads an answer's head; interim answers (1xx) are passed over.
-pub(crate) fn head(from: &mut impl BufRead) -> io::Result<Head> {
-    loop {
-        let head = one_head(from)?;
-        if head.status >= 200 {
-            return Ok(head);
+/// Encodes a request into one buffer, and returns it with the parser for the response. Only POST sends `body`.
+pub(crate) fn encode(method: &Method, path: &str, body: &[u8]) -> io::Result<(Vec<u8>, Call<RecvResponse>)> {
+    let mut request = Request::builder().method(method).uri(path).header(header::HOST, "trunkline");
+    if method == Method::POST {
+        request = request.header(header::CONTENT_TYPE, "application/json").header(header::CONTENT_LENGTH, body.len());
+    }
+    let mut call = Call::new(request.body(()).map_err(invalid_data)?).map_err(invalid_data)?.proceed();
+    let mut bytes = vec![0; REQUEST_HEAD_BYTES + path.len()];
+    let length = call.write(&mut bytes).map_err(invalid_data)?;
+    bytes.truncate(length);
+    let parser = match call.proceed().map_err(invalid_data)? {
+        Some(SendRequestResult::RecvResponse(call)) => Some(call),
+        Some(SendRequestResult::SendBody(mut call)) => {
+            bytes.extend_from_slice(body);
+            call.consume_direct_write(body.len()).map_err(invalid_data)?;
+            call.proceed()
         }
-    }
-}
-
-fn one_head(from: &mut impl BufRead) -> io::Result<Head> {
-    let status = text_line(from)?;
-    let mut words = status.split(' ');
-    let version = words.next().filter(|word| word.starts_with("HTTP/1."));
-    let status = words.next().filter(|word| word.len() == 3).and_then(|word| word.parse().ok());
-    let (Some(version), Some(status)) = (version, status) else { return Err(invalid("invalid HTTP status line")) };
-    let mut head = Head { status, length: Length::Rest, closes: version == "HTTP/1.0" };
-    for _ in 0..HEADERS {
-        let line = text_line(from)?;
-        if line.is_empty() {
-            // These have none, whatever the headers say.
-            if status < 200 || status == 204 || status == 304 {
-                head.length = Length::Known(0);
-            }
-            head.closes |= head.length == Length::Rest;
-            return Ok(head);
-        }
-        let (name, value) = line.split_once(':').ok_or_else(|| invalid("malformed HTTP header"))?;
-        let value = value.trim();
-        if name.eq_ignore_ascii_case("content-length") && head.length != Length::Chunked {
-            head.length = Length::Known(value.parse().map_err(|_| invalid("invalid Content-Length"))?);
-        } else if name.eq_ignore_ascii_case("transfer-encoding") {
-            if !value.eq_ignore_ascii_case("chunked") {
-                return Err(invalid("unsupported Transfer-Encoding"));
-            }
-            head.length = Length::Chunked;
-        } else if name.eq_ignore_ascii_case("connection") {
-            head.closes |= value.eq_ignore_ascii_case("close");
-        }
-    }
-    Err(invalid("too many headers"))
-}
-
-/// A line without its end.
-fn text_line(from: &mut impl BufRead) -> io::Result<String> {
-    let mut line = Vec::new();
-    from.take(LINE).read_until(b'\n', &mut line)?;
-    if line.pop() != Some(b'\n') {
-        return Err(ErrorKind::UnexpectedEof.into());
-    }
-    if line.last() == Some(&b'\r') {
-        line.pop();
-    }
-    String::from_utf8(line).map_err(|_| invalid("HTTP header is not valid UTF-8"))
-}
-
-/// The body that follows a head.
-pub(crate) fn body<'a, R: BufRead>(from: &'a mut R, head: &Head) -> Body<'a, R> {
-    let left = match head.length {
-        Length::Known(length) => length,
-        Length::Chunked | Length::Rest => 0,
+        Some(SendRequestResult::Await100(_)) | None => None,
     };
-    Body { from, length: head.length, left, begun: false, ended: false }
+    Ok((bytes, parser.ok_or_else(|| invalid_data("incomplete HTTP request"))?))
 }
 
-/// A body being read, to its end and no further.
-#[derive(Debug)]
-pub(crate) struct Body<'a, R> {
-    from: &'a mut R,
-    length: Length,
-    /// Of the body, or of the chunk.
-    left: u64,
-    /// Whether a chunk came before.
-    begun: bool,
-    ended: bool,
+/// A response whose headers have been parsed. Reading from it yields the decoded body.
+pub(crate) struct Response<R> {
+    pub(crate) status: u16,
+    stream: R,
+    /// Bytes that have been received but not parsed.
+    input: Vec<u8>,
+    state: RecvResponseResult,
 }
 
-impl<R: BufRead> Body<'_, R> {
-    fn next_chunk(&mut self) -> io::Result<()> {
-        if self.begun && !text_line(self.from)?.is_empty() {
-            return Err(invalid("HTTP chunk exceeds its declared size"));
+impl<R: Read> Response<R> {
+    /// Reads the status line and headers, skipping interim (1xx) responses.
+    pub(crate) fn read_head(mut stream: R, mut parser: Call<RecvResponse>) -> io::Result<Self> {
+        let mut input = Vec::new();
+        let head = loop {
+            let (consumed, head) = parser.try_response(&input, false).map_err(invalid_data)?;
+            input.drain(..consumed);
+            match head {
+                Some(head) => break head,
+                None if consumed == 0 && fill(&mut stream, &mut input)? == 0 => {
+                    return Err(ErrorKind::UnexpectedEof.into());
+                }
+                None => {}
+            }
+        };
+        // ureq-proto would return a body in any other encoding without decoding it.
+        let encoding = head.headers().get(header::TRANSFER_ENCODING);
+        if encoding.is_some_and(|value| !value.as_bytes().eq_ignore_ascii_case(b"chunked")) {
+            return Err(invalid_data("unsupported Transfer-Encoding"));
         }
-        self.begun = true;
-        let line = text_line(self.from)?;
-        let size = line.split(';').next().unwrap_or_default().trim();
-        self.left = u64::from_str_radix(size, 16).map_err(|_| invalid("invalid HTTP chunk size"))?;
-        if self.left == 0 {
-            // Trailers, and the empty line after them.
-            while !text_line(self.from)?.is_empty() {}
-            self.ended = true;
-        }
-        Ok(())
+        let state = parser.proceed().ok_or_else(|| invalid_data("incomplete HTTP response"))?;
+        Ok(Self { status: head.status().as_u16(), stream, input, state })
+    }
+
+    /// Returns whether the connection can be used for another request. Call this after reading the body.
+    pub(crate) fn finish(self) -> bool {
+        let end = match self.state {
+            RecvResponseResult::RecvBody(call) => call.proceed(),
+            RecvResponseResult::Cleanup(call) => Some(RecvBodyResult::Cleanup(call)),
+            RecvResponseResult::Redirect(_) => None,
+        };
+        self.input.is_empty() && matches!(end, Some(RecvBodyResult::Cleanup(call)) if !call.must_close_connection())
     }
 }
 
-impl<R: BufRead> Read for Body<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.length == Length::Rest {
-            return self.from.read(buffer);
+impl<R: Read> Read for Response<R> {
+    fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
+        let RecvResponseResult::RecvBody(body) = &mut self.state else { return Ok(0) };
+        while !output.is_empty() && !is_complete(body) {
+            let (consumed, produced) = body.read(&self.input, output).map_err(invalid_data)?;
+            self.input.drain(..consumed);
+            if produced > 0 {
+                return Ok(produced);
+            }
+            if consumed == 0 && fill(&mut self.stream, &mut self.input)? == 0 {
+                return if body.can_proceed() { Ok(0) } else { Err(ErrorKind::UnexpectedEof.into()) };
+            }
         }
-        if self.length == Length::Chunked && self.left == 0 && !self.ended {
-            self.next_chunk()?;
-        }
-        if self.left == 0 || buffer.is_empty() {
-            return Ok(0);
-        }
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(buffer.len());
-        let read = self.from.read(&mut buffer[..most])?;
-        if read == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        self.left -= read as u64;
-        Ok(read)
+        Ok(0)
     }
 }
 
-/// Reads up to the end of a line into `line`, which may have a part of it already; false at the body's end. On a
-/// stream with a limit of time what was read stays in `line`.
-pub(crate) fn line(body: &mut impl Read, line: &mut Vec<u8>) -> io::Result<bool> {
-    let mut byte = [0];
-    while body.read(&mut byte)? == 1 {
-        if byte[0] == b'\n' {
-            return Ok(true);
-        }
-        line.push(byte[0]);
+/// Returns whether the whole body has been decoded. A body without a declared length continues until EOF.
+fn is_complete(body: &Call<RecvBody>) -> bool {
+    body.can_proceed() && body.body_mode() != BodyMode::CloseDelimited
+}
+
+/// Appends the next bytes from `stream` to `input`. Returns their number, which is 0 at EOF.
+fn fill(stream: &mut impl Read, input: &mut Vec<u8>) -> io::Result<usize> {
+    if input.len() >= MAX_BUFFERED_BYTES {
+        return Err(invalid_data("HTTP headers are too large"));
     }
-    Ok(false)
+    let mut buffer = [0; 8192];
+    loop {
+        match stream.read(&mut buffer) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            result => return result.inspect(|length| input.extend_from_slice(&buffer[..*length])),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn whole(answer: &str) -> io::Result<(u16, String, bool)> {
-        let mut from = answer.as_bytes();
-        let head = head(&mut from)?;
-        let mut text = String::new();
-        body(&mut from, &head).read_to_string(&mut text)?;
-        Ok((head.status, text, head.closes))
+    /// Returns a response's status, its body and whether the connection can be reused.
+    fn parse(stream: impl Read) -> io::Result<(u16, String, bool)> {
+        let mut response = Response::read_head(stream, encode(&Method::GET, "/", &[])?.1)?;
+        let mut body = String::new();
+        response.read_to_string(&mut body)?;
+        Ok((response.status, body, response.finish()))
     }
 
     #[test]
-    fn bodies_of_every_length() {
-        for (answer, expected) in [
-            ("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nab and more", (200, "ab".into(), false)),
+    fn response_is_decoded_when_split_at_any_offset() {
+        for (response, expected) in [
+            ("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nab", (200, "ab".into(), true)),
             (
                 "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\nA;x=1\r\n0123456789\r\n0\r\n\r\n",
-                (200, "abc0123456789".into(), false),
+                (200, "abc0123456789".into(), true),
             ),
-            ("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\nrest", (404, "rest".into(), true)),
-            ("HTTP/1.1 204 No Content\r\n\r\nof the next", (204, String::new(), false)),
-            ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 201 Created\nContent-Length: 0\n\n", (201, String::new(), false)),
+            ("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\nrest", (404, "rest".into(), false)),
+            ("HTTP/1.1 204 No Content\r\n\r\n", (204, String::new(), true)),
+            ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 201 Created\nContent-Length: 0\n\n", (201, String::new(), true)),
         ] {
-            assert_eq!(whole(answer).unwrap(), expected, "{answer}");
+            for offset in 0..response.len() {
+                let (first, second) = response.as_bytes().split_at(offset);
+                assert_eq!(parse(first.chain(second)).unwrap(), expected, "{offset}: {response}");
+            }
         }
     }
 
     #[test]
-    fn what_is_no_answer() {
-        for answer in [
+    fn bytes_after_the_body_prevent_connection_reuse() {
+        let parse = |response: &str| parse(response.as_bytes()).unwrap();
+        assert_eq!(parse("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nab and more"), (200, "ab".into(), false));
+        assert_eq!(parse("HTTP/1.1 204 No Content\r\n\r\nmore"), (204, String::new(), false));
+    }
+
+    #[test]
+    fn malformed_or_truncated_response_is_rejected() {
+        for response in [
             "",
             "HTTP/1.1 200 OK",
             "HTTP/1.1 2000 OK\r\n\r\n",
@@ -213,16 +169,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nabc\r\n0\r\n\r\n",
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nab",
         ] {
-            assert!(whole(answer).is_err(), "{answer}");
+            assert!(parse(response.as_bytes()).is_err(), "{response}");
         }
-    }
-
-    #[test]
-    fn lines_may_come_in_pieces() {
-        let mut text = Vec::new();
-        assert!(line(&mut "a\nb".as_bytes(), &mut text).unwrap());
-        assert_eq!(text, b"a");
-        assert!(!line(&mut "b".as_bytes(), &mut text).unwrap());
-        assert_eq!(text, b"ab");
     }
 }

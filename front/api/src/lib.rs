@@ -1,9 +1,9 @@
-//! The daemon's API as its clients see it: its calls, the error body, and a client over the unix socket.
+//! A blocking client for the daemon's HTTP API, which is served on a Unix socket.
 //!
-//! HTTP/1.1 with JSON bodies, version 1 below `/v1`. Requests and answers are the types of
-//! [`model::request`] and [`model::view`]; an answer with a status of 400 or more has an [`ErrorBody`].
+//! The API uses HTTP/1.1 with JSON bodies under `/v1`. The request and response types are defined in
+//! [`model::request`] and [`model::view`]. A response with status 400 or higher contains an [`ErrorBody`].
 //!
-//! A [`call::Call`] says what is asked and what type answers it; [`Client`] sends it:
+//! A [`call::Call`] describes a request and its response type, and [`Client`] sends it:
 //!
 //! ```no_run
 //! # use trunkline_api as api;
@@ -20,7 +20,6 @@ pub mod call;
 mod client;
 mod error;
 mod http;
-mod method;
 pub mod path;
 
 pub use client::{Client, get};
@@ -29,16 +28,16 @@ pub use error::ClientError;
 use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-/// Where the daemon listens unless told otherwise.
+/// Default path of the API socket.
 pub const DEFAULT_SOCKET: &str = "/run/trunkline/trunkline.sock";
 
-/// The name of the socket that everybody may open, beside the API's unless told otherwise.
+/// File name of the read-only socket that all users can open. By default, it is in the run directory.
 pub const PUBLIC_SOCKET: &str = "public.sock";
 
-/// The name of the socket that the name server hears of endpoints by, in the run directory.
+/// File name of the socket in the run directory on which the daemon sends updates to the DNS server.
 pub const NAMES_SOCKET: &str = "names.sock";
 
-/// The largest request body taken, in bytes.
+/// Maximum size of a request body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
 
 /// The body of an error response, or the last line of a stream that ended early.

@@ -1,73 +1,76 @@
-//! The API's paths, as the daemon's router writes them: `{reference}` stands for a name, an
-//! identifier (in full, or the 12 digits that listings show), percent-encoded (RFC 3986 section 2.1).
+//! The API's routes, in axum's syntax.
+//!
+//! `{reference}` is a percent-encoded name, full ID or 12-digit short ID.
 
-/// GET: the OpenAPI document.
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// GET returns the OpenAPI document.
 pub const OPENAPI: &str = "/v1/openapi.json";
-/// GET: [`model::view::VersionView`].
+/// GET returns a [`model::view::VersionView`].
 pub const VERSION: &str = "/v1/version";
-/// GET: [`model::view::Status`].
+/// GET returns a [`model::view::Status`].
 pub const STATUS: &str = "/v1/status";
-/// GET: the networks. POST a [`model::NetworkSpec`]: [`model::view::NetworkCreated`], or with
-/// `?dry_run=true` a [`model::view::DryRun`].
+/// GET lists the networks. POST creates one from a [`model::NetworkSpec`] and returns [`model::view::NetworkCreated`],
+/// or a [`model::view::DryRun`] with `?dry_run=true`.
 pub const NETWORKS: &str = "/v1/networks";
-/// POST: removes the networks without endpoints that no engine's network stands on: [`model::view::Pruned`].
+/// POST removes all networks that no endpoint or container runtime uses, and returns [`model::view::Pruned`].
 pub const PRUNE: &str = "/v1/networks/prune";
-/// GET, DELETE: one [`model::view::NetworkView`]. DELETE `?force=true`: also if an engine's network stands on it.
+/// GET returns a [`model::view::NetworkView`]. DELETE removes the network, which requires `?force=true` if a container
+/// runtime's network depends on it.
 pub const NETWORK: &str = "/v1/networks/{reference}";
-/// POST a [`model::request::ConnectRequest`]: [`model::view::EndpointView`].
+/// POST takes a [`model::request::ConnectRequest`] and returns the new [`model::view::EndpointView`].
 pub const CONNECT: &str = "/v1/networks/{reference}/connect";
-/// POST a [`model::request::DisconnectRequest`]: [`model::view::EndpointView`].
+/// POST takes a [`model::request::DisconnectRequest`] and returns the removed [`model::view::EndpointView`].
 pub const DISCONNECT: &str = "/v1/networks/{reference}/disconnect";
-/// POST a [`model::request::CheckRequest`]: [`model::view::NetworkCheck`].
+/// POST takes a [`model::request::CheckRequest`] and returns a [`model::view::NetworkCheck`].
 pub const CHECK_NETWORK: &str = "/v1/networks/{reference}/check";
-/// GET: an overlay's [`model::view::PeerView`]s.
+/// GET lists an overlay's remote endpoints as [`model::view::PeerView`]s.
 pub const PEERS: &str = "/v1/networks/{reference}/peers";
-/// GET: the [`model::view::HostView`]s of the hosts that share the store.
+/// GET lists the hosts that share the store as [`model::view::HostView`]s.
 pub const HOSTS: &str = "/v1/hosts";
-/// DELETE: releases what a dead host held; its [`model::view::HostView`]. `?force=true`: also if only its daemon is
-/// away.
+/// DELETE releases a failed host's resources and returns its [`model::view::HostView`]. Use `?force=true` if only the
+/// host's daemon is down.
 pub const HOST: &str = "/v1/hosts/{reference}";
-/// GET: the endpoints of all networks.
+/// GET lists the endpoints of all networks.
 pub const ENDPOINTS: &str = "/v1/endpoints";
-/// GET: the names of the endpoints of all networks, with their addresses ([`model::view::NameView`]).
+/// GET lists the DNS names and addresses of all endpoints as [`model::view::NameView`]s.
 pub const NAMES: &str = "/v1/names";
-/// GET: the sandboxes. POST a [`model::request::SandboxRequest`]: [`model::view::SandboxView`].
+/// GET lists the sandboxes. POST takes a [`model::request::SandboxRequest`] and returns a [`model::view::SandboxView`].
 pub const SANDBOXES: &str = "/v1/sandboxes";
-/// GET, DELETE: one [`model::view::SandboxView`].
+/// GET returns a [`model::view::SandboxView`]. DELETE removes the sandbox.
 pub const SANDBOX: &str = "/v1/sandboxes/{reference}";
-/// POST a [`model::request::ExitReport`]: [`model::view::SandboxView`].
+/// POST takes a [`model::request::ExitReport`] and returns the updated [`model::view::SandboxView`].
 pub const EXITED: &str = "/v1/sandboxes/{reference}/exited";
-/// GET: the host's links that could be parents.
+/// GET lists the host interfaces that a network can use as its parent.
 pub const PARENTS: &str = "/v1/parents";
-/// GET `?since=MILLISECONDS&follow=true`: [`model::view::Event`]s, one JSON object a line; with
-/// `follow` the answer goes on until either side ends it. Who reads so slowly that events are lost for him gets an
-/// [`crate::ErrorBody`] as the last line.
+/// GET returns one JSON [`model::view::Event`] per line, starting at `?since=UNIX_MILLISECONDS`.
+///
+/// With `follow=true`, the response stays open for new events. If the client falls so far behind that events are
+/// dropped, the last line is an [`crate::ErrorBody`].
 pub const EVENTS: &str = "/v1/events";
-/// POST: compares records and kernel; what differs.
+/// POST returns the differences between the stored records and the kernel.
 pub const CHECK: &str = "/v1/check";
-/// POST: tests the underlay to every other host; [`model::view::PeerCheck`]s.
+/// POST tests underlay connectivity to every other host and returns [`model::view::PeerCheck`]s.
 pub const CHECK_PEERS: &str = "/v1/check/peers";
-/// GET: what hosts share, in the form that `trunkline store import` reads: a JSON object a line.
+/// GET returns the shared records as one JSON object per line, the format that `trunkline store import` reads.
 pub const EXPORT: &str = "/v1/store/export";
-/// GET: metrics as Prometheus reads them.
+/// GET returns Prometheus metrics in the OpenMetrics text format.
 pub const METRICS: &str = "/metrics";
-/// POST `?dry_run=true`: removes what no record needs; what was, or would be, removed.
+/// POST removes orphaned resources and lists them. With `?dry_run=true`, it only lists them.
 pub const GC: &str = "/v1/gc";
-/// POST what a container runtime tells `trunkline-cni`, as `application/octet-stream`: variables as in
-/// `/proc/PID/environ` (`NAME=value`, a NUL after each), an empty one, then the configuration. What the plugin is to
-/// print, with status 200; with 422 an error of the CNI specification.
+/// POST runs a CNI request that `trunkline-cni` has forwarded as `application/octet-stream`.
+///
+/// The body contains NUL-terminated `NAME=value` environment variables, another NUL and the network configuration. The
+/// response is the plugin's output: a CNI result with status 200, or a CNI error with status 422.
 pub const CNI: &str = "/v1/plugin/cni";
 
-/// `template` with `{reference}` filled in.
+/// All characters except the unreserved ones (RFC 3986 section 2.3).
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Replaces `{reference}` in `template` with the percent-encoded `reference`.
 pub(crate) fn fill(template: &str, reference: &str) -> String {
-    let mut encoded = String::with_capacity(reference.len());
-    for byte in reference.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => encoded.push(char::from(byte)),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    // "." and ".." are path segments with a meaning of their own (RFC 3986 section 3.3).
+    let mut encoded = utf8_percent_encode(reference, ESCAPED).to_string();
+    // Unescaped, "." and ".." would be relative path segments (RFC 3986 section 3.3).
     if matches!(encoded.as_str(), "." | "..") {
         encoded = encoded.replace('.', "%2E");
     }

@@ -1,4 +1,4 @@
-//! `trunkline check`: fails when something is found; with `--peers`, tests the network between hosts.
+//! `trunkline check`: reports configuration problems, or tests connectivity between hosts with `--peers`.
 
 use crate::error::Error;
 use crate::filter::Filtered;
@@ -31,7 +31,7 @@ impl Filtered for Finding {
 
 impl Row for Finding {
     const HEADERS: &'static [&'static str] = &["OBJECT", "NAME", "CODE", "FINDING"];
-    const NONE: &'static str = "No findings match the filter.";
+    const EMPTY_MESSAGE: &'static str = "No findings match the filter.";
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         vec![self.object.clone(), self.name.clone(), self.code.to_string(), self.problem.clone()]

@@ -1,16 +1,16 @@
-//! Times for people: ages as Docker writes them, and points in time as users do.
+//! Formats human-readable durations and parses time arguments.
 
 use crate::error::Error;
 use model::Timestamp;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The wall clock.
+/// Returns the current wall-clock time.
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The time from `then` to `now`, in Docker's words (docker/go-units `HumanDuration`).
+/// Formats the time between `then` and `now` as Docker does (`HumanDuration` in docker/go-units).
 pub(crate) fn span(then: Timestamp, now: Timestamp) -> String {
     let seconds = now.0.saturating_sub(then.0) / 1000;
     let (minutes, hours) = (seconds / 60, (seconds / 60 + 30) / 60);
@@ -29,10 +29,10 @@ pub(crate) fn span(then: Timestamp, now: Timestamp) -> String {
     }
 }
 
-/// Reads a point in time: seconds since 1970 (with a fraction if need be), RFC 3339 (`2026-11-22T01:23:45Z`; without an
-/// offset it is UTC, without a time midnight), or an age (`90s`, `10m`, `1h30m`, `2d`).
+/// Parses Unix time in seconds, an RFC 3339 timestamp or a relative time such as `90s`, `1h30m` or `2d`. Timestamps
+/// default to UTC and to midnight.
 pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Error> {
-    let found = unix(text).or_else(|| before(text, now)).or_else(|| rfc3339(text));
+    let found = unix(text).or_else(|| relative(text, now)).or_else(|| rfc3339(text));
     found.ok_or_else(|| Error::Value {
         what: "time",
         text: text.into(),
@@ -50,11 +50,11 @@ fn unix(text: &str) -> Option<Timestamp> {
     Some(Timestamp(seconds.parse::<u64>().ok()?.checked_mul(1000)?.checked_add(millis)?))
 }
 
-/// The time that is as long ago as `text` says.
-fn before(text: &str, now: Timestamp) -> Option<Timestamp> {
+/// Parses a duration and subtracts it from `now`.
+fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
     let age = text.parse::<jiff::Span>().ok().filter(|age| !age.is_negative())?;
     let millis = age.total((jiff::Unit::Millisecond, jiff::SpanRelativeTo::days_are_24_hours())).ok()?;
-    // The kernel's clock does not know the times before 1970 either.
+    // Clamp to the Unix epoch.
     Some(Timestamp(now.0.saturating_sub(millis as u64)))
 }
 
@@ -70,9 +70,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans() {
+    fn span_matches_docker_format() {
         let span = |seconds: u64| span(Timestamp(0), Timestamp(seconds * 1000));
-        let seen = [0, 1, 59, 60, 120, 3599, 3600, 7200, 200_000, 2_000_000].map(span);
+        let actual = [0, 1, 59, 60, 120, 3599, 3600, 7200, 200_000, 2_000_000].map(span);
         let expected = [
             "Less than a second",
             "1 second",
@@ -85,11 +85,11 @@ mod tests {
             "2 days",
             "3 weeks",
         ];
-        assert_eq!(seen, expected);
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn points() {
+    fn parse_accepts_absolute_and_relative_times() {
         let now = Timestamp(1_795_310_625_000);
         let parse = |text| parse(text, now).map(|t| t.0).ok();
         assert_eq!(parse("2026-11-22T01:23:45Z"), Some(1_795_310_625_000));
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(parse("1h30m"), Some(1_795_310_625_000 - 5_400_000));
         assert_eq!(parse("2d"), Some(1_795_310_625_000 - 2 * 86_400_000));
         assert_eq!(parse("2026-11-22T02:23:45+01:00"), Some(1_795_310_625_000));
-        for wrong in [
+        for invalid in [
             "",
             "yesterday",
             "10",
@@ -112,13 +112,13 @@ mod tests {
             "1.2.3",
             "99999999999999999999",
         ] {
-            assert!(parse(wrong).is_none() || wrong == "10", "{wrong}");
+            assert!(parse(invalid).is_none() || invalid == "10", "{invalid}");
         }
     }
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_a_time_or_refused(text in "\\PC{0,24}|[0-9TZ:.smhd-]{0,30}") {
+        fn parse_never_panics(text in "\\PC{0,24}|[0-9TZ:.smhd-]{0,30}") {
             let _ = parse(&text, Timestamp(1_795_310_625_000));
         }
     }

@@ -1,4 +1,4 @@
-//! The table of commands: parsing, help, completions and man pages come from it.
+//! Command definitions, from which the parser, help, completions and man pages are generated.
 
 use crate::error::Error;
 use crate::session::Session;
@@ -117,18 +117,18 @@ enum Command {
 }
 
 impl Cli {
-    /// What gives the exit code for an error.
-    pub(crate) fn failure(&self) -> fn(&Error) -> u8 {
+    /// Returns the function that maps this command's errors to exit codes.
+    pub(crate) fn exit_code_mapper(&self) -> fn(&Error) -> u8 {
         match self.command {
-            Command::Run(_) | Command::Exec(_) => Error::code_of_run,
+            Command::Run(_) | Command::Exec(_) => Error::run_exit_code,
             _ => Error::code,
         }
     }
 }
 
-/// Runs the command; the exit code.
+/// Runs the selected command and returns its exit code.
 pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
-    // As elsewhere in the world of shells, a variable set to nothing is not set.
+    // By shell convention, an empty environment variable counts as unset.
     let socket = cli.socket.filter(|socket| !socket.as_os_str().is_empty());
     let session = Session::new(socket.clone());
     match cli.command {

@@ -1,4 +1,4 @@
-//! What the shell offers for names: the daemon is asked for those that there are. Without it nothing is offered.
+//! Shell completion of object names. The names come from the daemon, so there are none while it is unreachable.
 
 use crate::session::Session;
 use api::{Client, ClientError, call};
@@ -8,28 +8,28 @@ use std::ffi::OsStr;
 
 type Names = Result<Vec<String>, ClientError>;
 
-/// A completer of what `list` gives.
+/// Creates a completer that filters the names from `list` by the typed prefix.
 fn completer(list: fn(&mut Client) -> Names) -> ArgValueCompleter {
-    ArgValueCompleter::new(move |begun: &OsStr| {
+    ArgValueCompleter::new(move |prefix: &OsStr| {
         let socket = std::env::var_os("TRUNKLINE_SOCKET").filter(|path| !path.is_empty());
         let client = Session::new(socket.map(Into::into)).daemon();
         let names = client.ok().and_then(|mut client| list(&mut client).ok()).unwrap_or_default();
-        let begun = begun.to_string_lossy();
-        names.into_iter().filter(|name| name.starts_with(&*begun)).map(CompletionCandidate::new).collect()
+        let prefix = prefix.to_string_lossy();
+        names.into_iter().filter(|name| name.starts_with(&*prefix)).map(CompletionCandidate::new).collect()
     })
 }
 
-/// Names of networks.
+/// Completes network names.
 pub(crate) fn networks() -> ArgValueCompleter {
     completer(|client| Ok(client.send(&call::networks())?.into_iter().map(|network| network.name).collect()))
 }
 
-/// Names of processes of `run`.
+/// Completes sandbox names.
 pub(crate) fn sandboxes() -> ArgValueCompleter {
     completer(|client| Ok(client.send(&call::sandboxes())?.into_iter().map(|sandbox| sandbox.name).collect()))
 }
 
-/// Names of those that run.
+/// Completes the names of running sandboxes.
 pub(crate) fn running_sandboxes() -> ArgValueCompleter {
     completer(|client| {
         let all = client.send(&call::sandboxes())?.into_iter();
@@ -37,7 +37,7 @@ pub(crate) fn running_sandboxes() -> ArgValueCompleter {
     })
 }
 
-/// Names of hosts.
+/// Completes host names.
 pub(crate) fn hosts() -> ArgValueCompleter {
     completer(|client| Ok(client.send(&call::hosts())?.into_iter().map(|host| host.name).collect()))
 }

@@ -10,7 +10,7 @@ pub(crate) struct Args {
     flags: Flags,
 }
 
-/// Runs until it is told to stop.
+/// Runs the daemon until it receives a shutdown signal.
 pub(crate) fn run(args: &Args, socket: Option<&Path>) -> Result<u8, Error> {
     let config = Config::load(&args.flags, socket, |name| std::env::var(name).ok());
     let outcome = config.and_then(|config| ::daemon::run(&config));

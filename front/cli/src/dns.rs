@@ -9,14 +9,14 @@ pub(crate) struct Args {
     flags: ::dns::Flags,
 }
 
-/// Runs until it is told to stop.
+/// Runs the DNS server until it receives a shutdown signal.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     ::daemon::start_log();
     let passed = sd_notify::listen_fds_with_names()
         .map_err(|source| Error::Process { operation: "receive sockets from systemd".into(), source })?;
-    // SAFETY: the service manager passed these descriptors to this process, which has only begun: nothing else in it
-    // knows them.
-    let kept = passed.map(|(raw, name)| (name, unsafe { OwnedFd::from_raw_fd(raw) })).collect();
-    ::dns::run(&args.flags, kept)?;
+    // SAFETY: systemd passed these descriptors to this process at startup, and no other code has taken ownership of
+    // them.
+    let restored = passed.map(|(raw, name)| (name, unsafe { OwnedFd::from_raw_fd(raw) })).collect();
+    ::dns::run(&args.flags, restored)?;
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! `trunkline completions` and `trunkline man`: what is written from the table of commands.
+//! `trunkline completions` and `trunkline man`, which generate their output from the command definitions.
 
 use crate::error::Error;
 use crate::{help, output};
@@ -22,7 +22,7 @@ pub(crate) fn completions(args: &CompletionArgs) -> Result<u8, Error> {
     Ok(0)
 }
 
-/// The shell's part: it asks this program for what may come next ([`crate::complete`]).
+/// Generates a shell script that calls this binary for completion candidates (see [`crate::complete`]).
 fn script(shell: Shell) -> String {
     let mut script = Vec::new();
     let shells = clap_complete::env::Shells::builtins();
@@ -46,7 +46,7 @@ mod tests {
     use clap::ValueEnum;
 
     #[test]
-    fn every_shell_asks() {
+    fn every_shell_script_uses_dynamic_completion() {
         for shell in Shell::value_variants() {
             assert!(script(*shell).contains("COMPLETE"), "{shell}");
         }

@@ -63,7 +63,7 @@ impl Row for EndpointView {
     }
 }
 
-/// Health in a cell.
+/// Formats a health status for a table cell.
 pub(crate) fn health(health: &Health) -> String {
     match health {
         Health::Ready => "ready".into(),

@@ -1,157 +1,92 @@
-//! What can go wrong in a command, and the exit code that tells it.
+//! CLI errors and their exit codes.
 
 use model::ErrorCode;
 use std::{io, path::PathBuf};
 
-/// A command that failed. Its message is one line.
+/// An error from a CLI command. Each message is a single line.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The daemon refused, or is away.
+    /// The daemon rejected the request or is unreachable.
     #[error(transparent)]
     Client(#[from] api::ClientError),
-    /// The daemon answers on the socket that everybody may open alone.
+    /// The command needs the privileged API socket, but the user can only access the public one.
     #[error("permission denied on {}; hint: run the command with sudo", socket.display())]
-    NeedsRoot {
-        /// The API's socket.
-        socket: PathBuf,
-    },
-    /// The daemon could not run.
+    NeedsRoot { socket: PathBuf },
+    /// The daemon exited with an error.
     #[error(transparent)]
     Daemon(#[from] ::daemon::Error),
-    /// The name server could not run.
+    /// The DNS server exited with an error.
     #[error(transparent)]
     Dns(#[from] ::dns::Error),
-    /// Writing to standard output.
+    /// Writing to standard output failed.
     #[error("failed to write output: {0}")]
     Output(#[from] io::Error),
-    /// A value of the command line that only its command can judge.
+    /// An argument was accepted by clap but failed the command's own validation.
     #[error("invalid {what} {text:?}: {expected}")]
     Value {
-        /// Which.
+        /// Name of the argument.
         what: &'static str,
-        /// As written.
+        /// The rejected value.
         text: String,
-        /// What it should be.
+        /// Description of the valid values.
         expected: String,
     },
-    /// A file, directory or device.
+    /// A file system operation failed.
     #[error("failed to {operation} {}: {source}", path.display())]
-    File {
-        /// What was tried.
-        operation: &'static str,
-        /// On what.
-        path: PathBuf,
-        /// The kernel's reason.
-        source: io::Error,
-    },
-    /// A file that is not written over.
+    File { operation: &'static str, path: PathBuf, source: io::Error },
+    /// The output file already exists.
     #[error("{} already exists; hint: remove it or choose another file name", path.display())]
-    Exists {
-        /// The file.
-        path: PathBuf,
-    },
-    /// A step in making, joining or ending a process.
+    Exists { path: PathBuf },
+    /// Starting, signaling or waiting for a process failed, or its namespaces could not be entered.
     #[error("failed to {operation}: {source}")]
-    Process {
-        /// What was tried, on what.
-        operation: String,
-        /// The kernel's reason.
-        source: io::Error,
-    },
-    /// The process of `run` could not prepare its namespaces; its own line.
+    Process { operation: String, source: io::Error },
+    /// The sandbox process failed to set up its namespaces and reported this message.
     #[error("{0}")]
     Preparation(String),
     /// The command does not exist.
     #[error("failed to run {command}: command not found; hint: specify a program on this host, not an image")]
-    CommandNotFound {
-        /// As written.
-        command: String,
-    },
-    /// The command exists, and cannot be executed.
+    CommandNotFound { command: String },
+    /// The command exists but cannot be executed.
     #[error("failed to run {command}: {reason}")]
-    CommandNotExecutable {
-        /// As written.
-        command: String,
-        /// The kernel's reason.
-        reason: String,
-    },
-    /// A sandbox whose process is not there (any more).
-    #[error("sandbox {name} is not running; hint: {remedy}")]
-    NotRunning {
-        /// Its name.
-        name: String,
-        /// What to do.
-        remedy: &'static str,
-    },
-    /// A sandbox without a log.
+    CommandNotExecutable { command: String, reason: String },
+    /// The sandbox's process is not running.
+    #[error("sandbox {name} is not running; hint: {hint}")]
+    NotRunning { name: String, hint: &'static str },
+    /// The sandbox has no log file.
     #[error("sandbox {name} has no log because it was started without --detach")]
-    NoLog {
-        /// Its name.
-        name: String,
-    },
-    /// A sandbox that did not end when told to.
+    NoLog { name: String },
+    /// The sandbox's process did not exit after SIGKILL.
     #[error("sandbox {name} did not exit within {seconds}s of SIGKILL: process {pid} is blocked in the kernel")]
-    Hangs {
-        /// Its name.
-        name: String,
-        /// Its process.
-        pid: u32,
-        /// How long was waited.
-        seconds: u64,
-    },
-    /// All but the last of several failures have been printed; this is the count.
+    KillTimeout { name: String, pid: u32, seconds: u64 },
+    /// A summary of multiple errors that have already been printed.
     #[error("{failed} of {all} operations failed")]
-    Several {
-        /// How many failed.
-        failed: usize,
-        /// How many there were.
-        all: usize,
-    },
-    /// `peers --check` found differences.
+    Multiple { failed: usize, all: usize },
+    /// `peers --check` found differences between the kernel and the store.
     #[error(
         "{drifted} of {all} peers of network {network} differ from the store; hint: the daemon normally repairs this \
          within seconds; if it does not, see `journalctl -u trunkline`"
     )]
-    Drift {
-        /// The overlay.
-        network: String,
-        /// How many differ.
-        drifted: usize,
-        /// How many there are.
-        all: usize,
-    },
-    /// `check --peers` found something.
+    Drift { network: String, drifted: usize, all: usize },
+    /// At least one connectivity test in `check --peers` failed.
     #[error("{failed} of {all} checks between hosts failed")]
-    Underlay {
-        /// How many failed.
-        failed: usize,
-        /// How many there were.
-        all: usize,
-    },
-    /// A store that is opened by the command itself.
+    Underlay { failed: usize, all: usize },
+    /// Direct access to a store failed.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// An import that was refused, or broke off.
+    /// A store import was rejected or interrupted.
     #[error("failed to import: {reason}")]
-    Import {
-        /// The store's reason.
-        reason: String,
-    },
-    /// `install` found something else where a file of its own belongs.
+    Import { reason: String },
+    /// `install` would have to overwrite a file that it did not create.
     #[error("{} already exists and was not created by Trunkline; hint: move or remove it first", path.display())]
-    InTheWay {
-        /// The path.
-        path: PathBuf,
-    },
-    /// `install` without the program that it is to make known.
+    UnmanagedFile { path: PathBuf },
+    /// `install` could not find a plugin binary.
     #[error("{name} not found in {directories}; hint: specify its directory with --lib DIR")]
     NoPlugin {
-        /// The program.
         name: &'static str,
-        /// Where it was looked for.
+        /// The directories that were searched.
         directories: String,
     },
-    /// `check` found something.
+    /// `check` found this number of problems.
     #[error("check found {0} problem{plural}", plural = if *.0 == 1 { "" } else { "s" })]
     Problems(usize),
 }
@@ -168,19 +103,19 @@ impl Error {
             Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {
                 ErrorCode::IoError
             }
-            Self::Exists { .. } | Self::InTheWay { .. } => ErrorCode::FileExists,
+            Self::Exists { .. } | Self::UnmanagedFile { .. } => ErrorCode::FileExists,
             Self::Preparation(_) | Self::CommandNotFound { .. } | Self::CommandNotExecutable { .. } => {
                 ErrorCode::CommandFailed
             }
             Self::NotRunning { .. } => ErrorCode::SandboxNotRunning,
-            Self::Hangs { .. } => ErrorCode::SandboxRunning,
+            Self::KillTimeout { .. } => ErrorCode::SandboxRunning,
             Self::Import { .. } => ErrorCode::StoreError,
             Self::Drift { .. } => ErrorCode::CheckFailed,
-            Self::Several { .. } | Self::Underlay { .. } | Self::Problems(_) => return None,
+            Self::Multiple { .. } | Self::Underlay { .. } | Self::Problems(_) => return None,
         })
     }
 
-    /// The line for standard error; none where the reader of our output has simply gone.
+    /// Returns the message for standard error, or `None` for a broken output pipe, which is not reported.
     pub(crate) fn line(&self) -> Option<String> {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => None,
@@ -191,7 +126,7 @@ impl Error {
         }
     }
 
-    /// The exit code: 126 and 127 as a shell's, otherwise 1. (2, usage, is clap's.)
+    /// Returns the process exit code. Codes 126 and 127 follow shell conventions, and clap uses 2 for usage errors.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
@@ -201,9 +136,9 @@ impl Error {
         }
     }
 
-    /// The exit code of `run` and `exec`, which is the command's wherever that began: 125 where Trunkline failed, as
-    /// `docker run` has it.
-    pub(crate) fn code_of_run(&self) -> u8 {
+    /// Returns the exit code for `run` and `exec`. As in `docker run`, 125 distinguishes a failure in Trunkline from a
+    /// failure of the command.
+    pub(crate) fn run_exit_code(&self) -> u8 {
         match self.code() {
             1 => 125,
             code => code,

@@ -74,12 +74,12 @@ fn print(event: &Event, style: Style) -> Result<(), Error> {
     output::line(&match style {
         Style::Table => text(event),
         Style::Json => {
-            serde_json::to_string(event).map(output::visible_json).map_err(|error| Error::Output(error.into()))?
+            serde_json::to_string(event).map(output::sanitize_json).map_err(|error| Error::Output(error.into()))?
         }
     })
 }
 
-/// A line as `docker events` prints it.
+/// Formats an event in the style of `docker events`.
 fn text(event: &Event) -> String {
     let name = std::iter::once(("name", event.name.as_str())).filter(|(_, name)| !name.is_empty());
     let attributes = event.attributes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_and_filters() {
+    fn event_formats_like_docker_and_matches_filters() {
         let event = Event {
             time: model::Timestamp(0),
             object: "endpoint".into(),

@@ -1,8 +1,8 @@
-//! `trunkline exec`: becomes the command, in the namespaces of a sandbox.
+//! `trunkline exec`: executes a command in the namespaces of a sandbox.
 //!
-//! The command is ours, with all that we may do, so it must be our program that runs. In mounts that somebody else
-//! arranged, /usr/bin/id may be anything. So the mounts are entered only if they were made in our own user namespace
-//! and for a process that root registered; the network alone is safe.
+//! The command runs with the caller's privileges, and an untrusted mount namespace could substitute any binary for it.
+//! The mount namespace is therefore entered only if it belongs to the caller's user namespace and the sandbox was
+//! registered by root or the caller. Entering the network namespace is always safe.
 
 use crate::error::Error;
 use crate::output;
@@ -41,14 +41,14 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let sandbox = session.daemon()?.send(&call::sandbox(&args.sandbox))?;
     let process = Process::of(&sandbox).ok_or(Error::NotRunning {
         name: sandbox.name.clone(),
-        remedy: "check its exit status with `trunkline ps -a`",
+        hint: "check its exit status with `trunkline ps -a`",
     })?;
     let directory = std::env::current_dir().ok();
     let failed =
         |source| Error::Process { operation: format!("enter the namespaces of sandbox {}", sandbox.name), source };
     let namespaces = Namespaces::of(&sandbox).map_err(failed)?;
-    // The files were opened by the pid: that was still the same process, or else it has ended.
-    if process.has_ended() {
+    // The namespaces were opened by PID. If the process is still running, the PID cannot have been reused.
+    if process.has_exited() {
         return Err(failed(io::Error::other("the process has exited")));
     }
     if namespaces.mounts.is_none() {
@@ -56,27 +56,27 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         output::warn(&format!("sandbox {name} has an untrusted mount namespace; using the host's file system"));
     }
     namespaces.enter().map_err(failed)?;
-    // The change moved us to the root directory.
+    // Entering a mount namespace resets the working directory to `/`.
     if let Some(directory) = directory {
         let _ = std::env::set_current_dir(directory);
     }
     drop(process);
     let [program, arguments @ ..] = args.command.as_slice() else { return Ok(0) };
-    setup::close_the_rest().map_err(failed)?;
+    setup::close_inherited_fds_on_exec().map_err(failed)?;
     let mut command = Command::new(program);
-    launch::hide_settings(&mut command);
+    launch::remove_trunkline_env(&mut command);
     let error = command.args(arguments).exec();
     Err(lookup::failed(program, &error))
 }
 
-/// What `exec` enters.
+/// The namespaces that `exec` enters.
 struct Namespaces {
     network: File,
-    /// None: they may hold anything.
+    /// The mount namespace, or `None` if it is untrusted.
     mounts: Option<File>,
 }
 
-/// `NS_GET_USERNS` of linux/nsfs.h: `_IO(0xb7, 0x1)`.
+/// The ioctl request `_IO(0xb7, 0x1)` from linux/nsfs.h.
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 
 impl Namespaces {
@@ -89,11 +89,11 @@ impl Namespaces {
         }
         let registered = sandbox.uid == 0 || sandbox.uid == rustix::process::geteuid().as_raw();
         let mounts = open("mnt")?;
-        let ours = registered && is_of_our_users(&mounts)?;
-        Ok(Self { network, mounts: ours.then_some(mounts) })
+        let trusted = registered && is_owned_by_current_userns(&mounts)?;
+        Ok(Self { network, mounts: trusted.then_some(mounts) })
     }
 
-    /// setns(2). No thread runs but this one (the client starts none), as a change of the mount namespace demands.
+    /// Enters the namespaces with setns(2). The process must be single-threaded to change its mount namespace.
     fn enter(&self) -> io::Result<()> {
         move_into_link_name_space(self.network.as_fd(), Some(LinkNameSpaceType::Network))?;
         if let Some(mounts) = &self.mounts {
@@ -103,18 +103,19 @@ impl Namespaces {
     }
 }
 
-/// Whether a namespace was made in our own user namespace. Anybody may make one of his own, and be root there.
-fn is_of_our_users(namespace: &File) -> io::Result<bool> {
+/// Returns whether the current user namespace owns `namespace`. Other owners are untrusted, because any user can create
+/// a user namespace and become root in it.
+fn is_owned_by_current_userns(namespace: &File) -> io::Result<bool> {
     // SAFETY: the descriptor is open, and this request takes no argument.
     let owner = unsafe { libc::ioctl(namespace.as_raw_fd(), NS_GET_USERNS) };
     if owner < 0 {
         return match io::Error::last_os_error() {
-            // ioctl_nsfs(2): it is outside of our own user namespace.
+            // EPERM means that the owner is outside the current user namespace (ioctl_nsfs(2)).
             error if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
             error => Err(error),
         };
     }
-    // SAFETY: the kernel has just made this descriptor, and nobody else knows it.
+    // SAFETY: the ioctl returned a new descriptor that has no other owner.
     let owner = File::from(unsafe { OwnedFd::from_raw_fd(owner) }).metadata()?;
     let own = std::fs::metadata("/proc/self/ns/user")?;
     Ok((owner.dev(), owner.ino()) == (own.dev(), own.ino()))

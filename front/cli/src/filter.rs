@@ -1,38 +1,38 @@
-//! `--filter KEY=VALUE` of listings, by Docker's rules: one key's values are alternatives, different
-//! keys must all match, and so must all labels.
+//! `--filter KEY=VALUE` for list commands. As in Docker, values of the same key are combined with OR, while different
+//! keys and all labels are combined with AND.
 
 use crate::error::Error;
 use std::collections::BTreeMap;
 
-/// Something that filters choose from.
+/// An item that can be selected with `--filter`.
 pub(crate) trait Filtered {
-    /// The keys that it knows.
+    /// The supported filter keys.
     const KEYS: &'static [&'static str];
 
-    /// Whether `key` (one of `KEYS`) has this value.
+    /// Returns whether this item matches `key=value`. `key` is one of `KEYS`.
     fn matches(&self, key: &str, value: &str) -> bool;
 }
 
-/// The filters of a command line.
+/// Parsed `--filter` values, grouped by key.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Filters(BTreeMap<String, Vec<String>>);
 
 impl Filters {
-    /// Reads `KEY=VALUE`s for a listing of `T`.
+    /// Parses `KEY=VALUE` arguments, rejecting keys that `T` does not support.
     pub(crate) fn parse<T: Filtered>(texts: &[String]) -> Result<Self, Error> {
         let mut filters = BTreeMap::<_, Vec<_>>::new();
         for text in texts {
-            let wrong = |expected| Error::Value { what: "filter", text: text.clone(), expected };
-            let (key, value) = text.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE".into()))?;
+            let invalid = |expected| Error::Value { what: "filter", text: text.clone(), expected };
+            let (key, value) = text.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE".into()))?;
             if !T::KEYS.contains(&key) {
-                return Err(wrong(format!("valid keys are {}", T::KEYS.join(", "))));
+                return Err(invalid(format!("valid keys are {}", T::KEYS.join(", "))));
             }
             filters.entry(key.to_owned()).or_default().push(value.to_owned());
         }
         Ok(Self(filters))
     }
 
-    /// Whether `item` passes.
+    /// Returns whether `item` matches the filters.
     pub(crate) fn pass<T: Filtered>(&self, item: &T) -> bool {
         self.0.iter().all(|(key, values)| {
             let matches = |value: &String| item.matches(key, value);
@@ -41,10 +41,10 @@ impl Filters {
     }
 }
 
-/// Whether `labels` has `wanted`: `KEY`, or `KEY=VALUE`.
-pub(crate) fn has_label(labels: &BTreeMap<String, String>, wanted: &str) -> bool {
-    match wanted.split_once('=') {
-        None => labels.contains_key(wanted),
+/// Returns whether `labels` matches `selector`, which is `KEY` or `KEY=VALUE`.
+pub(crate) fn has_label(labels: &BTreeMap<String, String>, selector: &str) -> bool {
+    match selector.split_once('=') {
+        None => labels.contains_key(selector),
         Some((key, value)) => labels.get(key).is_some_and(|v| v == value),
     }
 }
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn alternatives_and_all() {
+    fn filters_combine_like_docker() {
         let labels = [("a", "1"), ("b", "2")].map(|(k, v)| (k.to_owned(), v.to_owned()));
         let thing = Thing("web-1", labels.into());
         assert!(pass(&[], &thing));
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_filters() {
+    fn parse_rejects_unknown_key_and_missing_value() {
         let error = Filters::parse::<Thing>(&["colour=red".into()]).unwrap_err().to_string();
         assert_eq!(error, "invalid filter \"colour=red\": valid keys are name, label");
         assert!(Filters::parse::<Thing>(&["name".into()]).is_err());

@@ -45,7 +45,7 @@ impl Filtered for HostView {
         match key {
             "name" => self.name.contains(value),
             "id" => self.id.as_str().starts_with(value),
-            _ => standing(self.status) == value,
+            _ => state_name(self.status) == value,
         }
     }
 }
@@ -57,7 +57,7 @@ impl Row for HostView {
         vec![
             if self.this { format!("{} *", self.name) } else { self.name.clone() },
             self.id.short().into(),
-            standing(self.status).into(),
+            state_name(self.status).into(),
             self.vtep.map(|vtep| vtep.to_string()).unwrap_or_default(),
             self.endpoints.to_string(),
             self.version.clone(),
@@ -69,7 +69,7 @@ impl Row for HostView {
     }
 }
 
-fn standing(state: HostState) -> &'static str {
+fn state_name(state: HostState) -> &'static str {
     match state {
         HostState::Alive => "alive",
         HostState::Unknown => "unknown",

@@ -1,4 +1,4 @@
-//! Listings: one way to filter and to print them all.
+//! Filtering and output formatting shared by all list commands.
 
 use crate::error::Error;
 use crate::filter::{Filtered, Filters};
@@ -7,16 +7,16 @@ use crate::{clock, output};
 use serde::Serialize;
 use std::str::FromStr;
 
-/// How a listing is printed.
+/// The output format of a list command.
 #[derive(Debug, Clone)]
 pub(crate) enum Format {
-    /// Columns.
+    /// A table with the default columns.
     Table,
     /// One JSON array.
     Json,
     /// A template for each row.
     Template(Template),
-    /// Columns by a template, as Docker's `table {{.Name}}\t{{.Driver}}`.
+    /// A table whose columns come from a template, such as `table {{.Name}}\t{{.Driver}}`.
     Columns(Template),
 }
 
@@ -47,18 +47,17 @@ pub(crate) struct Listing {
     pub(crate) format: Format,
 }
 
-/// What a listing lists.
+/// An item that a list command prints as a table row.
 pub(crate) trait Row: Serialize + Filtered {
-    /// The columns' headers.
     const HEADERS: &'static [&'static str];
 
-    /// What is printed in place of a table without rows; empty: its head.
-    const NONE: &'static str = "";
+    /// Message to print when there are no rows. If it is empty, the column headers are printed instead.
+    const EMPTY_MESSAGE: &'static str = "";
 
-    /// The cells; `now` is for ages.
+    /// Returns the row's cells. Ages are relative to `now`.
     fn cells(&self, now: model::Timestamp) -> Vec<String>;
 
-    /// What `-q` prints.
+    /// Returns the ID or name that `--quiet` prints.
     fn key(&self) -> &str;
 
     /// Returns the advice to print below the row in a table.
@@ -70,11 +69,11 @@ pub(crate) trait Row: Serialize + Filtered {
 impl Listing {
     /// Prints the rows that pass the filters.
     pub(crate) fn print<T: Row>(&self, rows: &[T]) -> Result<(), Error> {
-        self.print_or(T::NONE, rows)
+        self.print_or(T::EMPTY_MESSAGE, rows)
     }
 
-    /// As [`Self::print`]; an empty table is this sentence, unless it is empty, too.
-    pub(crate) fn print_or<T: Row>(&self, none: &str, rows: &[T]) -> Result<(), Error> {
+    /// Prints the rows that match the filters. If `empty_message` is not empty, it replaces a table that has no rows.
+    pub(crate) fn print_or<T: Row>(&self, empty_message: &str, rows: &[T]) -> Result<(), Error> {
         let filters = Filters::parse::<T>(&self.filter)?;
         let rows: Vec<&T> = rows.iter().filter(|row| filters.pass(*row)).collect();
         if self.quiet {
@@ -88,8 +87,7 @@ impl Listing {
                 let rows: Vec<String> = rows.iter().map(|row| template.render(row)).collect::<Result<_, _>>()?;
                 output::text(&output::columns(&template.headers(), &rows)?)
             }
-            // A head without a table says nothing.
-            Format::Table if rows.is_empty() && !none.is_empty() => output::line(none),
+            Format::Table if rows.is_empty() && !empty_message.is_empty() => output::line(empty_message),
             Format::Table => output::text(&table_with_hints(&rows)?),
         }
     }
@@ -109,7 +107,7 @@ pub(crate) fn table_with_hints<T: Row>(rows: &[&T]) -> Result<String, Error> {
     Ok(lines.collect())
 }
 
-/// JSON as every command prints it.
+/// Serializes `value` as indented JSON that is safe to print to a terminal.
 pub(crate) fn json(value: &impl Serialize) -> Result<String, Error> {
-    serde_json::to_string_pretty(value).map(output::visible_json).map_err(|error| Error::Output(error.into()))
+    serde_json::to_string_pretty(value).map(output::sanitize_json).map_err(|error| Error::Output(error.into()))
 }

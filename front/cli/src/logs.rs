@@ -1,7 +1,7 @@
 //! `trunkline logs`.
 
 use crate::error::Error;
-use crate::output::Screen;
+use crate::output::SanitizingWriter;
 use crate::session::Session;
 use api::{ClientError, call};
 use model::SandboxStatus;
@@ -23,8 +23,8 @@ pub(crate) struct Args {
     sandbox: String,
 }
 
-/// How often a log that is followed is looked at.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How often `--follow` checks for new output.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
@@ -33,68 +33,68 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let failed = |source| Error::File { operation: "read the log", path: path.clone(), source };
     let mut log = File::open(&path).map_err(failed)?;
     if let Some(lines) = args.tail {
-        let kept = skip_hole(&mut log).map_err(failed)?;
-        let start = start_of_last(&mut BufReader::new(&log), lines).map_err(failed)?;
-        log.seek(SeekFrom::Start(kept + start)).map_err(failed)?;
+        let data_start = skip_hole(&mut log).map_err(failed)?;
+        let start = tail_offset(&mut BufReader::new(&log), lines).map_err(failed)?;
+        log.seek(SeekFrom::Start(data_start + start)).map_err(failed)?;
     }
-    // Another user's command may have printed it. Files and pipes get its bytes as they are.
-    let mut screen = io::stdout().is_terminal().then(|| Screen::new(io::stdout()));
+    // The log is untrusted, so sanitize it for terminals. Files and pipes receive the raw bytes.
+    let mut sanitizer = io::stdout().is_terminal().then(|| SanitizingWriter::new(io::stdout()));
     loop {
-        // Asked first: what was printed before the end is in the log by then.
-        let runs = args.follow
+        // Check the status before reading, so that output written just before the exit is not missed.
+        let running = args.follow
             && match daemon.send(&call::sandbox(sandbox.id.as_str())) {
-                Ok(seen) => seen.status == SandboxStatus::Running,
+                Ok(current) => current.status == SandboxStatus::Running,
                 Err(ClientError::Refused { status: 404, .. }) => false,
                 Err(error) => return Err(error.into()),
             };
         skip_hole(&mut log).map_err(failed)?;
-        match &mut screen {
-            Some(screen) => io::copy(&mut log, screen)?,
+        match &mut sanitizer {
+            Some(sanitizer) => io::copy(&mut log, sanitizer)?,
             None => io::copy(&mut log, &mut io::stdout().lock())?,
         };
         io::stdout().flush()?;
-        if !runs {
-            screen.map_or(Ok(()), Screen::finish)?;
+        if !running {
+            sanitizer.map_or(Ok(()), SanitizingWriter::finish)?;
             return Ok(0);
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Passes over what the daemon no longer keeps; where the log is read next.
+/// Seeks past the file hole that the daemon leaves when it trims a log, and returns the new offset.
 fn skip_hole(log: &mut File) -> io::Result<u64> {
-    let at = log.stream_position()?;
-    match rustix::fs::seek(&*log, rustix::fs::SeekFrom::Data(at)) {
-        // Nothing was printed since.
-        Err(rustix::io::Errno::NXIO) => Ok(at),
+    let offset = log.stream_position()?;
+    match rustix::fs::seek(&*log, rustix::fs::SeekFrom::Data(offset)) {
+        // There is no data after the current offset.
+        Err(rustix::io::Errno::NXIO) => Ok(offset),
         found => Ok(found?),
     }
 }
 
-/// Where the last lines begin.
-fn start_of_last(log: &mut impl BufRead, lines: usize) -> io::Result<u64> {
-    let (mut starts, mut at, mut line) = (VecDeque::new(), 0, Vec::new());
+/// Returns the byte offset at which the last `lines` lines start.
+fn tail_offset(log: &mut impl BufRead, lines: usize) -> io::Result<u64> {
+    let (mut starts, mut offset, mut line) = (VecDeque::new(), 0, Vec::new());
     loop {
         let length = log.read_until(b'\n', &mut line)?;
         if length == 0 {
-            return Ok(starts.front().copied().unwrap_or(at));
+            return Ok(starts.front().copied().unwrap_or(offset));
         }
-        starts.push_back(at);
+        starts.push_back(offset);
         if starts.len() > lines {
             starts.pop_front();
         }
-        at += length as u64;
+        offset += length as u64;
         line.clear();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::start_of_last;
+    use super::tail_offset;
 
     #[test]
-    fn the_last_lines() {
-        let start = |lines| start_of_last(&mut "one\ntwo\nthree".as_bytes(), lines).unwrap();
+    fn tail_offset_finds_start_of_last_lines() {
+        let start = |lines| tail_offset(&mut "one\ntwo\nthree".as_bytes(), lines).unwrap();
         assert_eq!([0, 1, 2, 3, 9].map(start), [13, 8, 4, 0, 0]);
     }
 }

@@ -1,8 +1,7 @@
-//! `trunkline`: real networks for containers and plain processes.
+//! The `trunkline` binary, which contains the daemon, the DNS server and the CLI.
 //!
-//! One binary: the daemon, and the commands that talk to it. [`command`] is the table of commands;
-//! each has a file of its own. [`run`] is more than a front end: it makes the process whose namespace
-//! the daemon then attaches, so that processes outlive the daemon.
+//! [`command`] defines the subcommands, each of which has its own module. Most are thin API clients. [`run`] also
+//! spawns the sandbox process itself, so that sandboxes survive a daemon restart.
 
 mod check;
 mod clock;
@@ -44,21 +43,21 @@ use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // Before the command line is looked at: the processes of `run` that are copies of this program.
+    // `run` re-executes this binary for its child processes, which bypass normal argument parsing.
     if let Some(code) = run::role() {
         return code;
     }
-    // A shell that asks what may come next.
+    // If the shell is requesting completions, this prints them and exits.
     clap_complete::CompleteEnv::with_factory(command::Cli::command).complete();
     let cli = command::Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit());
-    let failure = cli.failure();
+    let exit_code = cli.exit_code_mapper();
     match command::dispatch(cli) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             if let Some(line) = error.line() {
-                output::complain(&line);
+                output::print_error(&line);
             }
-            ExitCode::from(failure(&error))
+            ExitCode::from(exit_code(&error))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `KEY=VALUE` arguments, and what the table of driver options gives to completions.
+//! Parses `KEY=VALUE` arguments and completes driver options.
 
 use crate::error::Error;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
@@ -6,24 +6,24 @@ use model::option::{DriverOption, TABLE};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 
-/// Reads `KEY=VALUE` (or `KEY`: an empty value). The same key twice with different values is an error.
+/// Parses `KEY=VALUE` arguments. A bare `KEY` has an empty value. Fails if a key is repeated with a different value.
 pub(crate) fn pairs(what: &'static str, texts: &[String]) -> Result<BTreeMap<String, String>, Error> {
     let mut found = BTreeMap::new();
     for text in texts {
-        let wrong = |expected: String| Error::Value { what, text: text.clone(), expected };
+        let invalid = |expected: String| Error::Value { what, text: text.clone(), expected };
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         if key.is_empty() {
-            return Err(wrong("expected KEY=VALUE".into()));
+            return Err(invalid("expected KEY=VALUE".into()));
         }
         match found.insert(key.to_owned(), value.to_owned()) {
-            Some(other) if other != value => return Err(wrong(format!("{key} is already set to {other:?}"))),
+            Some(other) if other != value => return Err(invalid(format!("{key} is already set to {other:?}"))),
             _ => {}
         }
     }
     Ok(found)
 }
 
-/// Takes any `KEY=VALUE`, and tells completions the known ones.
+/// Value parser for `-o` that accepts any `KEY=VALUE` and offers the known options as completions.
 #[derive(Debug, Clone)]
 pub(crate) struct DriverOptionParser;
 
@@ -37,7 +37,7 @@ impl TypedValueParser for DriverOptionParser {
         value: &OsStr,
     ) -> Result<String, clap::Error> {
         let given = StringValueParser::new().parse_ref(command, argument, value)?;
-        // `-o parent eth0`; a switch may stand alone, as with Docker.
+        // Catch mistakes such as `-o parent eth0`. As in Docker, boolean options may omit the value.
         match TABLE.iter().find(|option| option.key == given && !option.is_boolean()) {
             Some(option) => {
                 let text = format!("option {0} requires a value, as in -o {0}=VALUE\n", option.key);
@@ -52,10 +52,10 @@ impl TypedValueParser for DriverOptionParser {
     }
 }
 
-/// `key=` or, where the values are words, `key=word` for each.
+/// Returns an option's completions: `key=value` for each enumerated value, or just `key=`.
 fn values(option: &DriverOption) -> Vec<PossibleValue> {
-    let words = option.values.contains('|');
-    let ends: Vec<&str> = if words { option.values.split('|').collect() } else { vec![""] };
+    let enumerated = option.values.contains('|');
+    let ends: Vec<&str> = if enumerated { option.values.split('|').collect() } else { vec![""] };
     ends.into_iter().map(|end| PossibleValue::new(format!("{}={end}", option.key)).help(option.help)).collect()
 }
 
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_of_text() {
+    fn pairs_parses_values_and_rejects_conflicts() {
         let read = |texts: &[&str]| pairs("option", &texts.iter().map(|t| (*t).to_owned()).collect::<Vec<_>>());
         let found = read(&["a=1", "b", "c=x=y", "a=1"]).unwrap();
         assert_eq!(found["a"], "1");

@@ -1,4 +1,4 @@
-//! `trunkline peers`: what the store says of an overlay's remote endpoints beside what the kernel's tables have.
+//! `trunkline peers`: compares an overlay's remote endpoints in the store with the kernel's tables.
 
 use crate::error::Error;
 use crate::filter::Filtered;

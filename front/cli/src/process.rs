@@ -1,4 +1,4 @@
-//! A sandbox's process, taken hold of so that it cannot be another with the same pid.
+//! A pidfd-based process handle that is safe against PID reuse.
 
 use crate::error::Error;
 use model::view::SandboxView;
@@ -7,22 +7,22 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-/// A running process.
+/// A handle to a sandbox's process.
 #[derive(Debug)]
 pub(crate) struct Process {
     descriptor: OwnedFd,
 }
 
 impl Process {
-    /// The process of a sandbox, if it is still there: a pid that now belongs to another does not count.
+    /// Opens the sandbox's process. Returns `None` if it no longer exists or its PID has been reused.
     pub(crate) fn of(sandbox: &SandboxView) -> Option<Self> {
         let pid = Pid::from_raw(i32::try_from(sandbox.pid).ok()?)?;
         let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
-        // Only now: the descriptor holds on to this process, whatever becomes of the number.
-        (started(sandbox.pid)? == sandbox.pid_started).then_some(Self { descriptor })
+        // Check the start time after opening the pidfd, so that PID reuse cannot race with the check.
+        (start_time(sandbox.pid)? == sandbox.pid_started).then_some(Self { descriptor })
     }
 
-    /// Sends a signal; a process that has ended is fine.
+    /// Sends a signal. Succeeds if the process has already exited.
     pub(crate) fn signal(&self, signal: Signal) -> Result<(), Error> {
         match pidfd_send_signal(&self.descriptor, signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
@@ -30,7 +30,7 @@ impl Process {
         }
     }
 
-    /// Waits until it has ended, or the time has come; whether it has ended.
+    /// Waits for the process to exit. Returns `false` if `deadline` passes first.
     pub(crate) fn wait_until(&self, deadline: Instant) -> Result<bool, Error> {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -46,8 +46,7 @@ impl Process {
         }
     }
 
-    /// Whether it has ended.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub(crate) fn has_exited(&self) -> bool {
         self.wait_until(Instant::now()).unwrap_or(true)
     }
 }
@@ -59,9 +58,9 @@ fn timespec(duration: Duration) -> Timespec {
     }
 }
 
-/// When a process started: field 22 of /proc/PID/stat (proc_pid_stat(5)), clock ticks since boot. The
-/// second field, the name, may hold blanks and parentheses: the last one closes it.
-pub(crate) fn started(pid: u32) -> Option<u64> {
+/// Returns a process's start time in clock ticks since boot (field 22 in proc_pid_stat(5)). Parsing starts after the
+/// last `)`, because the command name can contain spaces and parentheses.
+pub(crate) fn start_time(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
@@ -71,8 +70,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_times() {
-        assert!(started(std::process::id()).unwrap() > 0);
-        assert_eq!(started(0), None);
+    fn start_time_is_available_only_for_existing_process() {
+        assert!(start_time(std::process::id()).unwrap() > 0);
+        assert_eq!(start_time(0), None);
     }
 }

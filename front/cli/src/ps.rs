@@ -61,9 +61,9 @@ impl Row for SandboxView {
     }
 }
 
-/// The command in quotes, at most 20 characters of it, as Docker shows it.
-fn command(words: &[String]) -> String {
-    let line = words.join(" ");
+/// Quotes a command and truncates it to 20 characters, as Docker does.
+fn command(argv: &[String]) -> String {
+    let line = argv.join(" ");
     match line.char_indices().nth(20) {
         None => format!("\"{line}\""),
         Some(_) => format!("\"{}…\"", line.chars().take(19).collect::<String>()),
@@ -72,8 +72,8 @@ fn command(words: &[String]) -> String {
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut sandboxes = session.daemon()?.send(&call::sandboxes())?;
-    let asked = args.listing.filter.iter().any(|filter| filter.starts_with("status="));
-    if !args.all && !asked {
+    let has_status_filter = args.listing.filter.iter().any(|filter| filter.starts_with("status="));
+    if !args.all && !has_status_filter {
         sandboxes.retain(|sandbox| sandbox.status == SandboxStatus::Running);
     }
     args.listing.print(&sandboxes)?;
@@ -85,7 +85,7 @@ mod tests {
     use super::command;
 
     #[test]
-    fn long_commands_are_cut() {
+    fn long_commands_are_truncated() {
         assert_eq!(command(&["ping".into(), "-c".into(), "4".into()]), "\"ping -c 4\"");
         assert_eq!(command(&["sleep".into(), "1".repeat(30)]), "\"sleep 1111111111111…\"");
         assert_eq!(command(&["ü".repeat(20)]), format!("\"{}\"", "ü".repeat(20)));

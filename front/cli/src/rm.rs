@@ -26,11 +26,11 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     for_all(&args.sandboxes, |reference| {
         let sandbox = daemon.send(&call::sandbox(reference))?;
         if args.force && sandbox.status == SandboxStatus::Running {
-            stop::end(&mut daemon, &sandbox, Process::of(&sandbox).as_ref(), Instant::now())?;
+            stop::wait_or_kill(&mut daemon, &sandbox, Process::of(&sandbox).as_ref(), Instant::now())?;
         }
         match daemon.send(&call::remove_sandbox(sandbox.id.as_str())) {
             Ok(_) => {}
-            // With `--rm` it went by itself.
+            // A sandbox started with `--rm` is removed automatically when it exits.
             Err(ClientError::Refused { status: 404, .. }) if args.force => {}
             Err(error) => return Err(error.into()),
         }
@@ -39,12 +39,12 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     })
 }
 
-/// Removes a sandbox's log, if it is one of those that `run` keeps.
+/// Deletes the sandbox's log file if it is in the `logs` directory.
 fn remove_log(sandbox: &SandboxView, logs: &Path) {
     if let Some(log) = &sandbox.log
         && log.parent() == Some(logs)
     {
-        // Gone already, or on a file system that has become read-only: nothing hangs on it.
+        // Best effort: the file may already be deleted, or the file system may be read-only.
         let _ = std::fs::remove_file(log);
     }
 }

@@ -1,10 +1,10 @@
-//! Where the daemon is.
+//! Connects to the daemon and aggregates errors for commands with multiple targets.
 
 use crate::error::Error;
 use api::{Client, call};
 use std::path::{Path, PathBuf};
 
-/// The daemon as the command line names it.
+/// The paths of the daemon's privileged and public sockets.
 #[derive(Debug, Clone)]
 pub(crate) struct Session {
     socket: PathBuf,
@@ -12,28 +12,28 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// The daemon at this socket, or at the usual one.
+    /// Creates a session for `socket`, or for the default socket if it is `None`.
     pub(crate) fn new(socket: Option<PathBuf>) -> Self {
         let socket = socket.unwrap_or_else(|| api::DEFAULT_SOCKET.into());
-        // Processes of `run` use it after they changed their directory.
+        // Make the path absolute, because the monitor process uses it after changing its working directory.
         let socket = std::path::absolute(&socket).unwrap_or(socket);
         let public = std::env::var_os("TRUNKLINE_PUBLIC_SOCKET").filter(|path| !path.is_empty());
         Self { public: public.map_or_else(|| socket.with_file_name(api::PUBLIC_SOCKET), PathBuf::from), socket }
     }
 
-    /// The daemon's socket.
+    /// Returns the path of the privileged API socket.
     pub(crate) fn socket(&self) -> &Path {
         &self.socket
     }
 
-    /// The daemon's run directory, as it says itself.
+    /// Queries the daemon for its runtime directory.
     pub(crate) fn run_dir(&self) -> Result<PathBuf, Error> {
         let version = self.daemon()?.send(&call::version())?;
         version.run_dir.ok_or_else(|| Error::NeedsRoot { socket: self.socket.clone() })
     }
 
-    /// A connection. Who may not open the API's socket gets the one beside it that everybody may open: there the
-    /// daemon itself says what needs root.
+    /// Connects to the daemon. If access to the privileged socket is denied, falls back to the public socket, where the
+    /// daemon rejects requests that require root.
     pub(crate) fn daemon(&self) -> Result<Client, Error> {
         match Client::connect(&self.socket) {
             Err(error) if error.is_forbidden() => Client::connect(&self.public).map_err(|_| error.into()),
@@ -42,7 +42,7 @@ impl Session {
     }
 }
 
-/// Does `each` for all `names`, printing the errors of all; fails if any did.
+/// Calls `each` for every name, continuing after failures other than output errors. Fails if any call failed.
 pub(crate) fn for_all(names: &[String], mut each: impl FnMut(&str) -> Result<(), Error>) -> Result<u8, Error> {
     let mut errors = Vec::new();
     for name in names {
@@ -52,16 +52,16 @@ pub(crate) fn for_all(names: &[String], mut each: impl FnMut(&str) -> Result<(),
             Err(error) => errors.push(error),
         }
     }
-    settle(errors, names.len())
+    report_errors(errors, names.len())
 }
 
-/// One error is the command's own; several are printed each.
-pub(crate) fn settle(mut errors: Vec<Error>, all: usize) -> Result<u8, Error> {
+/// Returns a single error unchanged. If there are several, prints each one and returns a summary error.
+pub(crate) fn report_errors(mut errors: Vec<Error>, all: usize) -> Result<u8, Error> {
     if errors.len() > 1 {
         for line in errors.iter().filter_map(Error::line) {
-            crate::output::complain(&line);
+            crate::output::print_error(&line);
         }
-        return Err(Error::Several { failed: errors.len(), all });
+        return Err(Error::Multiple { failed: errors.len(), all });
     }
     errors.pop().map_or(Ok(0), Err)
 }

@@ -20,30 +20,30 @@ pub(crate) struct Args {
     sandboxes: Vec<String>,
 }
 
-/// How long a killed process, and the daemon's notice of it, may take.
-const END: Duration = Duration::from_secs(10);
+/// How long to wait for a killed process to exit, and then for the daemon to record the exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All get SIGTERM at once, so that ten of them that ignore it cost one timeout.
+/// Stops the sandboxes. All receive SIGTERM before the wait starts, so they share a single timeout.
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
-    let (mut told, mut errors) = (Vec::new(), Vec::new());
+    let (mut signaled, mut errors) = (Vec::new(), Vec::new());
     for reference in &args.sandboxes {
-        match tell(&mut daemon, reference) {
-            Ok(pair) => told.push((reference, pair)),
+        match send_sigterm(&mut daemon, reference) {
+            Ok(pair) => signaled.push((reference, pair)),
             Err(error) => errors.push(error),
         }
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
-    for (reference, (sandbox, process)) in told {
-        match end(&mut daemon, &sandbox, process.as_ref(), deadline) {
+    for (reference, (sandbox, process)) in signaled {
+        match wait_or_kill(&mut daemon, &sandbox, process.as_ref(), deadline) {
             Ok(()) => output::line(reference)?,
             Err(error) => errors.push(error),
         }
     }
-    session::settle(errors, args.sandboxes.len())
+    session::report_errors(errors, args.sandboxes.len())
 }
 
-fn tell(daemon: &mut Client, reference: &str) -> Result<(SandboxView, Option<Process>), Error> {
+fn send_sigterm(daemon: &mut Client, reference: &str) -> Result<(SandboxView, Option<Process>), Error> {
     let sandbox = daemon.send(&call::sandbox(reference))?;
     let process = if sandbox.status == SandboxStatus::Running { Process::of(&sandbox) } else { None };
     if let Some(process) = &process {
@@ -52,8 +52,8 @@ fn tell(daemon: &mut Client, reference: &str) -> Result<(SandboxView, Option<Pro
     Ok((sandbox, process))
 }
 
-/// Waits for the end of a process until `deadline`, then kills it, then waits until the daemon knows.
-pub(crate) fn end(
+/// Waits for the process to exit, killing it at `deadline`, and then waits for the daemon to record the exit.
+pub(crate) fn wait_or_kill(
     daemon: &mut Client,
     sandbox: &SandboxView,
     process: Option<&Process>,
@@ -63,25 +63,29 @@ pub(crate) fn end(
         && !process.wait_until(deadline)?
     {
         process.signal(Signal::KILL)?;
-        if !process.wait_until(Instant::now() + END)? {
-            return Err(Error::Hangs { name: sandbox.name.clone(), pid: sandbox.pid, seconds: END.as_secs() });
+        if !process.wait_until(Instant::now() + EXIT_TIMEOUT)? {
+            return Err(Error::KillTimeout {
+                name: sandbox.name.clone(),
+                pid: sandbox.pid,
+                seconds: EXIT_TIMEOUT.as_secs(),
+            });
         }
     }
-    // Only the processes of `run` have somebody who tells the daemon; it finds the ends of others by itself, in a
-    // minute.
-    if sandbox.uid == 0 { known(daemon, sandbox) } else { Ok(()) }
+    // Only `trunkline run` reports exits promptly. The daemon can take a minute to detect other exits, so do not wait
+    // for those.
+    if sandbox.uid == 0 { wait_for_exit_record(daemon, sandbox) } else { Ok(()) }
 }
 
-/// Waits until the daemon has it as ended, or (`--rm`) no more at all.
-fn known(daemon: &mut Client, sandbox: &SandboxView) -> Result<(), Error> {
-    let deadline = Instant::now() + END;
+/// Polls until the daemon reports that the sandbox has exited or was removed.
+fn wait_for_exit_record(daemon: &mut Client, sandbox: &SandboxView) -> Result<(), Error> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     loop {
         match daemon.send(&call::sandbox(sandbox.id.as_str())) {
-            Ok(seen) if seen.status != SandboxStatus::Running => return Ok(()),
+            Ok(current) if current.status != SandboxStatus::Running => return Ok(()),
             Ok(_) if Instant::now() > deadline => {
                 return Err(Error::NotRunning {
                     name: sandbox.name.clone(),
-                    remedy: "the daemon has not recorded the exit yet; see `journalctl -u trunkline`",
+                    hint: "the daemon has not recorded the exit yet; see `journalctl -u trunkline`",
                 });
             }
             Ok(_) => std::thread::sleep(Duration::from_millis(5)),

@@ -1,4 +1,4 @@
-//! `trunkline store export` and `trunkline store import`: what hosts share, out of one store and into another.
+//! `trunkline store export` and `trunkline store import`, which back up and migrate shared records.
 
 use crate::error::Error;
 use crate::output;
@@ -61,13 +61,13 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
 }
 
 fn export(args: &ExportArgs, session: &Session) -> Result<u8, Error> {
-    // A variable of the environment may name the daemon's own store: that is for the daemon.
+    // Open a store directly only with `--store`. The environment may name the store that the daemon is using.
     let config = if args.store.store.is_some() { config(&args.store)? } else { None };
     let mut lines = Vec::new();
     match config {
         Some(config) => {
             if let Some(path) = config.path() {
-                // Opening would make it: there is a slip of the pen, not a store.
+                // Check that the file exists, because opening a mistyped path would create an empty store.
                 let failed = |source| Error::File { operation: "open the store", path: path.into(), source };
                 std::fs::symlink_metadata(path).map_err(failed)?;
             }
@@ -84,9 +84,9 @@ fn export(args: &ExportArgs, session: &Session) -> Result<u8, Error> {
         None => output::text(&String::from_utf8_lossy(&lines))?,
         Some(path) => {
             let failed = |source| Error::File { operation: "write", path: path.into(), source };
-            // The records tell who has which address: not everybody's business.
-            let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-            let file = made.map_err(|error| match error.kind() {
+            // Restrict access to the file, because it reveals address assignments.
+            let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+            let file = created.map_err(|error| match error.kind() {
                 io::ErrorKind::AlreadyExists => Error::Exists { path: path.into() },
                 _ => failed(error),
             })?;
@@ -99,7 +99,7 @@ fn export(args: &ExportArgs, session: &Session) -> Result<u8, Error> {
 }
 
 fn import(args: &ImportArgs) -> Result<u8, Error> {
-    let refused = |reason: &str| Error::Import { reason: reason.into() };
+    let rejected = |reason: &str| Error::Import { reason: reason.into() };
     let config = config(&args.store)?.unwrap_or_else(StoreConfig::own);
     let into = match (args.merge, args.replace) {
         (true, _) => Into::Merge { owned: ::daemon::sole_owner },
@@ -107,9 +107,9 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
         _ => Into::Empty,
     };
     let store = config.open()?;
-    let in_use = || ::daemon::is_in_use(store.as_ref()).map_err(|error| refused(&error.to_string()));
+    let in_use = || ::daemon::is_in_use(store.as_ref()).map_err(|error| rejected(&error.to_string()));
     if args.replace && in_use()? {
-        return Err(refused(
+        return Err(rejected(
             "the store is in use by running hosts; hint: stop their daemons before using --replace, or use --merge",
         ));
     }

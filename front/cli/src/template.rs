@@ -1,5 +1,5 @@
-//! `-f '{{.Id}}'`: the part of Go's templates that scripts use with Docker. Fields by Docker's names
-//! or by their path in the JSON output; `json` and `index` as functions.
+//! The subset of Go templates that scripts commonly use with Docker: field access, `json` and `index`. Fields can be
+//! referenced by their Docker name or their JSON path.
 
 use crate::error::Error;
 use crate::output;
@@ -14,15 +14,15 @@ pub(crate) struct Template(Vec<Part>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
     Text(String),
-    /// `{{.A.B}}`
+    /// Prints a field: `{{.A.B}}`.
     Field(String),
-    /// `{{json .A.B}}`
+    /// Prints a field as JSON: `{{json .A.B}}`.
     Json(String),
-    /// `{{index .A "key"}}`
+    /// Prints a map entry or array element: `{{index .A "key"}}`.
     Index(String, String),
 }
 
-/// Docker's names of what is called otherwise here.
+/// Maps Docker's field names to Trunkline's.
 const ALIASES: &[(&str, &str)] = &[
     ("ID", "id"),
     ("EnableIPv6", "ipv6"),
@@ -50,7 +50,7 @@ impl FromStr for Template {
     }
 }
 
-/// Docker reads `\n` and `\t` in a template (docker/cli, templates.Parse after `\` processing).
+/// Expands newline and tab escapes, as the Docker CLI does in templates.
 fn unescape(text: &str) -> String {
     text.replace("\\n", "\n").replace("\\t", "\t")
 }
@@ -71,7 +71,7 @@ fn action(text: &str) -> Result<Part, String> {
 }
 
 impl Template {
-    /// The heads of its columns: the fields' names, as Docker has them.
+    /// Returns the header row, with field names in uppercase as in Docker.
     pub(crate) fn headers(&self) -> String {
         let head = |path: &str| snake(path.rsplit('.').next().unwrap_or_default()).replace('_', " ").to_uppercase();
         let part = |part: &Part| match part {
@@ -82,9 +82,9 @@ impl Template {
         self.0.iter().map(part).collect()
     }
 
-    /// Fills it in.
+    /// Renders the template with the fields of `value`.
     pub(crate) fn render(&self, value: &impl Serialize) -> Result<String, Error> {
-        // By way of text: a `Value` takes no integer beyond 64 bits directly.
+        // Serialize to a string first, because `serde_json::to_value` rejects integers wider than 64 bits.
         let read = |text: String| serde_json::from_str::<Value>(&text);
         let value = serde_json::to_string(value).and_then(read).map_err(|error| Error::Output(error.into()))?;
         let mut text = String::new();
@@ -92,11 +92,11 @@ impl Template {
             match part {
                 Part::Text(literal) => text += literal,
                 Part::Field(path) => text += &plain(lookup(&value, path)?),
-                Part::Json(path) => text += &output::visible_json(lookup(&value, path)?.to_string()),
+                Part::Json(path) => text += &output::sanitize_json(lookup(&value, path)?.to_string()),
                 Part::Index(path, key) => {
                     let found = lookup(&value, path)?;
                     let item = key.parse::<usize>().map_or_else(|_| found.get(key), |index| found.get(index));
-                    // Go prints nothing for a key that a map has not.
+                    // Go prints nothing for a missing map key.
                     text += &item.map(plain).unwrap_or_default();
                 }
             }
@@ -128,10 +128,10 @@ fn lookup<'a>(value: &'a Value, path: &str) -> Result<&'a Value, Error> {
 }
 
 fn alias(name: &str) -> Option<&'static str> {
-    ALIASES.iter().find(|(docker, _)| *docker == name).map(|(_, ours)| *ours)
+    ALIASES.iter().find(|(docker, _)| *docker == name).map(|(_, field)| *field)
 }
 
-/// `NetworkId` and `NetworkID` as `network_id`.
+/// Converts a name such as `NetworkId` or `NetworkID` to `network_id`.
 fn snake(name: &str) -> String {
     let mut snake = String::new();
     let mut lower = false;
@@ -145,13 +145,13 @@ fn snake(name: &str) -> String {
     snake
 }
 
-/// A value as Go's templates print it.
+/// Formats a value as a Go template would.
 fn plain(value: &Value) -> String {
     let list = |items: Vec<String>| items.join(" ");
     match value {
         Value::Null => "<nil>".into(),
         Value::String(text) => text.clone(),
-        // Counts of IPv6 addresses go beyond 64 bits.
+        // IPv6 address counts can exceed 64 bits, in which case they are parsed as floats.
         Value::Number(n) => {
             n.as_f64().filter(|f| n.is_f64() && f.fract() == 0.0).map_or(n.to_string(), |f| format!("{f:.0}"))
         }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn fields() {
+    fn fields_resolve_by_docker_or_json_name() {
         assert_eq!(render("{{.Id}} {{ .ID }}\\t{{.Name}}"), "abc abc\tmcv");
         assert_eq!(render("{{.EnableIPv6}} {{.NetworkID}} {{.network_id}}"), "true n1 n1");
         assert_eq!(render("{{.Settings.Driver.Kind}} {{.settings.mtu}}"), "macvlan <nil>");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn compounds() {
+    fn maps_and_arrays_render_like_go() {
         assert_eq!(render("{{.IPAM.Config}}"), "[map[prefix:10.0.0.0/24]]");
         assert_eq!(render("{{json .Options}}"), r#"{"com.docker.x":"1","parent":"eth0.215"}"#);
         assert_eq!(render("{{index .Options \"com.docker.x\"}}{{index .Options \"none\"}}"), "1");
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn invalid_templates_report_descriptive_errors() {
         assert_eq!(render("{{.Id"), "missing }} in template");
         assert_eq!(
             render("{{range .Subnets}}"),
@@ -216,7 +216,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_a_template_or_refused(text in "\\PC{0,40}|[{}.a-zA-Z ]{0,40}") {
+        fn render_never_panics(text in "\\PC{0,40}|[{}.a-zA-Z ]{0,40}") {
             render(&text);
         }
     }

@@ -5,7 +5,7 @@ use crate::output;
 use crate::session::Session;
 use api::call;
 
-/// Prints this program's version and the daemon's.
+/// Prints the client and daemon versions.
 pub(crate) fn run(session: &Session) -> Result<u8, Error> {
     output::line(&format!("Client:  {}", env!("CARGO_PKG_VERSION")))?;
     let daemon = session.daemon()?.send(&call::version())?;

@@ -1,7 +1,6 @@
-//! `trunkline install` on the root of another machine: what it makes, that it makes it once, and that it takes back
-//! that and nothing else.
+//! Tests `trunkline install` and `--uninstall` in a temporary root directory.
 
-#![allow(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,8 +9,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use tempfile::TempDir;
 
-/// A machine with the package's programs.
-fn machine(units: bool) -> TempDir {
+/// Creates a root directory with the plugin binaries and, if `units` is set, the systemd units.
+fn fake_root(units: bool) -> TempDir {
     let root = tempfile::tempdir().unwrap();
     let put = |path: &str| {
         let path = root.path().join(path);
@@ -38,7 +37,7 @@ fn ok(root: &TempDir, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Every file with its text, every link with its target.
+/// Maps each path under `root` to its contents or symlink target.
 fn files(root: &TempDir) -> BTreeMap<String, String> {
     fn walk(directory: &Path, root: &Path, found: &mut BTreeMap<String, String>) {
         for entry in fs::read_dir(directory).unwrap() {
@@ -61,12 +60,12 @@ fn files(root: &TempDir) -> BTreeMap<String, String> {
 const ALL: &str = "--cni --docker --podman";
 
 #[test]
-fn with_units() {
-    let root = machine(true);
+fn install_is_idempotent_and_reversible() {
+    let root = fake_root(true);
     let before = files(&root);
-    let said = ok(&root, ALL);
-    let mut made = files(&root);
-    made.retain(|path, _| !before.contains_key(path));
+    let stdout = ok(&root, ALL);
+    let mut created = files(&root);
+    created.retain(|path, _| !before.contains_key(path));
     let expected: BTreeMap<String, String> = [
         ("opt/cni/bin/trunkline-cni", "/usr/lib/trunkline/trunkline-cni"),
         (
@@ -91,42 +90,41 @@ fn with_units() {
     ]
     .map(|(path, target)| (path.to_owned(), format!("-> {target}")))
     .into();
-    assert_eq!(made, expected);
-    assert_eq!(said.lines().filter(|line| line.starts_with("created /")).count(), 8, "{said}");
-    assert_eq!(said.lines().count(), 8, "{said}");
-    // Twice is once.
+    assert_eq!(created, expected);
+    assert_eq!(stdout.lines().filter(|line| line.starts_with("created /")).count(), 8, "{stdout}");
+    assert_eq!(stdout.lines().count(), 8, "{stdout}");
+    // A second installation changes nothing.
     let after = files(&root);
     let again = ok(&root, ALL);
     assert_eq!(again.lines().filter(|line| line.ends_with(" is up to date")).count(), 8, "{again}");
     assert_eq!(files(&root), after);
-    // And back.
-    let back = ok(&root, &format!("{ALL} --uninstall"));
-    assert_eq!(back.lines().filter(|line| line.starts_with("removed /")).count(), 8, "{back}");
-    assert_eq!(back.lines().count(), 8, "{back}");
+    // Uninstalling restores the original state.
+    let uninstalled = ok(&root, &format!("{ALL} --uninstall"));
+    assert_eq!(uninstalled.lines().filter(|line| line.starts_with("removed /")).count(), 8, "{uninstalled}");
+    assert_eq!(uninstalled.lines().count(), 8, "{uninstalled}");
     assert_eq!(files(&root), before);
     let again = ok(&root, &format!("{ALL} --uninstall"));
     assert_eq!(again.lines().filter(|line| line.ends_with(" does not exist")).count(), 8, "{again}");
 }
 
 #[test]
-fn without_units() {
-    let root = machine(false);
+fn install_writes_docker_specs_without_systemd_units() {
+    let root = fake_root(false);
     let before = files(&root);
-    let said = ok(&root, "--docker");
+    let stdout = ok(&root, "--docker");
     assert_eq!(
         files(&root)["etc/docker/plugins/trunkline-overlay.spec"],
         "unix:///run/docker/plugins/trunkline-overlay.sock\n"
     );
     assert!(files(&root).contains_key("etc/docker/plugins/trunkline.spec"));
-    assert!(said.ends_with("--docker-plugins /run/docker/plugins\n"), "{said}");
+    assert!(stdout.ends_with("--docker-plugins /run/docker/plugins\n"), "{stdout}");
     ok(&root, "--docker --uninstall");
     assert_eq!(files(&root), before);
 }
 
-/// A directory that Podman does not look in is made known to it, beside the ones where it does.
 #[test]
-fn another_directory_for_netavark() {
-    let root = machine(false);
+fn custom_netavark_directory_is_added_to_podman_config() {
+    let root = fake_root(false);
     let before = files(&root);
     ok(&root, "--podman --netavark-dir /srv/plug\"ins");
     let conf = &files(&root)["etc/containers/containers.conf.d/50-trunkline.conf"];
@@ -136,37 +134,37 @@ fn another_directory_for_netavark() {
     );
     ok(&root, "--podman --netavark-dir /srv/plug\"ins --uninstall");
     assert_eq!(files(&root), before);
-    // A setting of the machine's own would hide ours: it is pointed out, and not changed.
+    // An existing setting that hides the plugin directory is reported but not changed.
     let own = root.path().join("etc/containers/containers.conf");
     fs::write(&own, "[network]\nnetavark_plugin_dirs = [\"/opt/x\"]\n").unwrap();
-    let said = ok(&root, "--podman");
+    let stdout = ok(&root, "--podman");
     assert!(
-        said.contains(
+        stdout.contains(
             "note: /etc/containers/containers.conf sets netavark_plugin_dirs without /usr/local/libexec/netavark"
         ),
-        "{said}"
+        "{stdout}"
     );
     fs::write(&own, "[network]\nnetavark_plugin_dirs = [\"/opt/x\", \"/usr/local/libexec/netavark\"]\n").unwrap();
     assert!(!ok(&root, "--podman").contains("note:"));
 }
 
 #[test]
-fn what_is_not_ours_is_left() {
-    let root = machine(false);
+fn install_preserves_unmanaged_files() {
+    let root = fake_root(false);
     let foreign = root.path().join("usr/local/libexec/netavark/trunkline-overlay");
     fs::create_dir_all(foreign.parent().unwrap()).unwrap();
     fs::write(&foreign, "precious").unwrap();
     let before = files(&root);
-    // Refused as a whole: no link to the other two either.
+    // One conflict prevents the entire installation.
     let output = install(&root, ALL);
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(1), b"".as_slice()), "{error}");
     assert!(error.contains("libexec/netavark/trunkline-overlay already exists"), "{error}");
     assert_eq!(files(&root), before);
-    let said = ok(&root, "--podman --uninstall");
-    assert!(said.contains("skipped /usr/local/libexec/netavark/trunkline-overlay"), "{said}");
+    let stdout = ok(&root, "--podman --uninstall");
+    assert!(stdout.contains("skipped /usr/local/libexec/netavark/trunkline-overlay"), "{stdout}");
     assert_eq!(files(&root), before);
-    // A link of the same name to something else, and a file with another text.
+    // A symlink with another target and a file with other contents are also preserved.
     fs::remove_file(&foreign).unwrap();
     symlink("/bin/true", &foreign).unwrap();
     assert_eq!(install(&root, "--podman").status.code(), Some(1));
@@ -180,8 +178,8 @@ fn what_is_not_ours_is_left() {
 }
 
 #[test]
-fn the_programs_place() {
-    let root = machine(false);
+fn symlink_tracks_plugin_binary_location() {
+    let root = fake_root(false);
     fs::remove_file(root.path().join("usr/lib/trunkline/trunkline-cni")).unwrap();
     let output = install(&root, "--cni");
     assert!(
@@ -194,11 +192,11 @@ fn the_programs_place() {
     fs::write(other.join("trunkline-cni"), "a program").unwrap();
     ok(&root, "--cni --lib /opt/trunkline --cni-bin /usr/lib/cni");
     assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "-> /opt/trunkline/trunkline-cni");
-    // It moved: the link follows.
+    // The symlink is updated when the binary moves.
     fs::write(root.path().join("usr/lib/trunkline/trunkline-cni"), "a program").unwrap();
     assert!(ok(&root, "--cni --cni-bin /usr/lib/cni").starts_with("updated /usr/lib/cni/trunkline-cni"));
     assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "-> /usr/lib/trunkline/trunkline-cni");
-    // It is gone: the link still goes.
+    // The symlink can be removed after the binary is deleted.
     fs::remove_file(root.path().join("usr/lib/trunkline/trunkline-cni")).unwrap();
     assert_eq!(ok(&root, "--cni --cni-bin /usr/lib/cni --uninstall"), "removed /usr/lib/cni/trunkline-cni\n");
 }

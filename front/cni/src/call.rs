@@ -1,4 +1,4 @@
-//! A call as `trunkline-cni` hands it on, and the answer that it prints.
+//! Decodes and handles the requests forwarded by the `trunkline-cni` binary.
 
 use crate::{Config, Environment, Error, Verb, Version, verbs};
 use engine::Engine;
@@ -6,35 +6,35 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// An answer.
+/// The response to a CNI request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// What was asked, if configuration and variables could be read.
+    /// The requested command, or `None` if the request could not be parsed.
     pub verb: Option<Verb>,
-    /// What is to be printed: a result, if the verb has one, or the specification's error.
+    /// The JSON result or error for the plugin to print. It is empty for commands that have no result.
     pub text: Result<String, String>,
 }
 
-/// A call's two parts.
+/// A forwarded CNI request, split into its environment and its configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call<'a> {
     variables: &'a [u8],
-    /// The configuration.
+    /// The network configuration as raw JSON.
     pub config: &'a [u8],
 }
 
 impl<'a> Call<'a> {
-    /// Reads a call: variables as in `/proc/PID/environ`, `NAME=value` with a NUL after each (proc(5)); an empty one;
-    /// then the configuration, to the end.
+    /// Parses a request body: NUL-terminated `NAME=value` entries, one more NUL, and then the configuration.
     ///
     /// # Errors
-    /// [`Error::Decode`].
+    /// Returns [`Error::Decode`] if the environment block is unterminated.
     pub fn read(body: &'a [u8]) -> Result<Self, Error> {
-        let cut_off = || Error::Decode { what: "the CNI request", reason: "unterminated environment block".to_owned() };
+        let truncated =
+            || Error::Decode { what: "the CNI request", reason: "unterminated environment block".to_owned() };
         let mut start = 0;
         loop {
             let rest = &body[start..];
-            let length = rest.iter().position(|byte| *byte == 0).ok_or_else(cut_off)?;
+            let length = rest.iter().position(|byte| *byte == 0).ok_or_else(truncated)?;
             if length == 0 {
                 return Ok(Self { variables: &body[..start], config: &rest[1..] });
             }
@@ -42,7 +42,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// A variable's value. Of several of one name the first counts, as with getenv(3).
+    /// Returns the value of an environment variable. As with getenv(3), the first duplicate wins.
     pub fn variable(&self, name: &str) -> Option<OsString> {
         let of = |variable: &'a [u8]| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"=");
         let value = self.variables.split(|byte| *byte == 0).find_map(of)?;
@@ -50,7 +50,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Carries out a call.
+/// Handles one forwarded CNI request.
 pub fn call(engine: &Engine, body: &[u8]) -> Answer {
     let (mut verb, mut version) = (None, Version::NEWEST.word().to_owned());
     let mut run = || {
@@ -65,11 +65,11 @@ pub fn call(engine: &Engine, body: &[u8]) -> Answer {
         tracing::debug!(verb = ?request.verb, container = request.container, ifname = request.ifname, "CNI request");
         verbs::run(engine, &request, &config)
     };
-    // The thread is its connection's own, and the engine's locks outlive a panic.
-    let ran = catch_unwind(AssertUnwindSafe(&mut run)).unwrap_or_else(|_| {
+    // Catching a panic is safe because the engine's locks remain usable afterward.
+    let result = catch_unwind(AssertUnwindSafe(&mut run)).unwrap_or_else(|_| {
         Err(Error::Internal("internal error; hint: check the daemon log, then run `trunkline check`".to_owned()))
     });
-    let text = ran.map_err(|error| {
+    let text = result.map_err(|error| {
         match error.code() {
             Error::INTERNAL => tracing::error!(%error, "CNI request failed"),
             _ => tracing::debug!(%error, "CNI request rejected"),
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_and_configuration() {
+    fn read_splits_environment_from_configuration() {
         let call = Call::read(b"CNI_A=x=y\0B\0CNI_C=\0CNI_A=z\0\0{\"a\": \"\0\"}").unwrap();
         assert_eq!(call.config, b"{\"a\": \"\0\"}");
         assert_eq!(call.variable("CNI_A"), Some("x=y".into()));
@@ -93,8 +93,8 @@ mod tests {
             (Some("".into()), None, None)
         );
         assert_eq!(Call::read(b"\0").unwrap().config, b"");
-        for cut_off in [&b""[..], b"CNI_A=x", b"CNI_A=x\0"] {
-            assert_eq!(Call::read(cut_off).unwrap_err().code(), 6);
+        for truncated in [&b""[..], b"CNI_A=x", b"CNI_A=x\0"] {
+            assert_eq!(Call::read(truncated).unwrap_err().code(), 6);
         }
     }
 }

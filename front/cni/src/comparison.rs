@@ -1,46 +1,45 @@
-//! CHECK: the result that the runtime kept, beside the endpoint as the daemon has just seen it.
+//! Compares the container runtime's cached result with an endpoint's current state, for CNI CHECK.
 
 use crate::result::{Interface, Output};
 use ipnet::IpNet;
 use model::view::{EndpointView, Finding};
 
-/// What of it keeps an attachment from being what it was: its own faults and its parent's. A full pool, or a store
-/// that is away, is nothing to what is attached.
-fn concerns(finding: &Finding) -> bool {
+/// Returns whether a finding affects existing attachments. An exhausted pool or an unreachable store does not.
+fn affects_attachment(finding: &Finding) -> bool {
     matches!(finding.object.as_str(), "endpoint" | "parent" | "overlay")
 }
 
-/// What is not as it was, in words; empty: nothing.
+/// Returns a message for each relevant finding and for each difference between `prev_result` and `endpoint`.
 pub fn differences(
-    kept: &Output,
+    prev_result: &Output,
     ifname: &str,
     sandbox: &str,
     endpoint: &EndpointView,
     findings: &[Finding],
 ) -> Vec<String> {
-    let mut told: Vec<String> = findings.iter().filter(|f| concerns(f)).map(Finding::message).collect();
-    let ours = |i: &&Interface| i.name == ifname && i.sandbox.as_deref() == Some(sandbox);
-    let Some(place) = kept.interfaces.iter().position(|i| ours(&i)) else {
-        told.push(format!("prevResult has no interface {ifname} in {sandbox}"));
-        return told;
+    let mut problems: Vec<String> = findings.iter().filter(|f| affects_attachment(f)).map(Finding::message).collect();
+    let is_target = |i: &&Interface| i.name == ifname && i.sandbox.as_deref() == Some(sandbox);
+    let Some(index) = prev_result.interfaces.iter().position(|i| is_target(&i)) else {
+        problems.push(format!("prevResult has no interface {ifname} in {sandbox}"));
+        return problems;
     };
-    let interface = &kept.interfaces[place];
-    let has = endpoint.link_mac.map(|mac| mac.to_string());
+    let interface = &prev_result.interfaces[index];
+    let actual = endpoint.link_mac.map(|mac| mac.to_string());
     if let Some(mac) =
-        interface.mac.as_ref().filter(|mac| !has.as_ref().is_some_and(|has| has.eq_ignore_ascii_case(mac)))
+        interface.mac.as_ref().filter(|mac| !actual.as_ref().is_some_and(|actual| actual.eq_ignore_ascii_case(mac)))
     {
-        told.push(format!("{ifname} has MAC address {}, expected {mac}", has.unwrap_or_else(|| "none".into())));
+        problems.push(format!("{ifname} has MAC address {}, expected {mac}", actual.unwrap_or_else(|| "none".into())));
     }
-    // Not the MTU: `tuning` sets it after us, and leaves it in the result as it was.
-    // Those without a place are an older plugin's word for all of them.
-    let on_it = kept.ips.iter().filter(|ip| ip.interface.is_none_or(|n| n == place));
-    let listed: Vec<IpNet> = on_it.filter_map(|ip| ip.address.parse().ok()).collect();
-    told.extend(
+    // The MTU is not compared, because the chained `tuning` plugin changes it without updating the result.
+    // Older plugins omit the interface index, so treat such addresses as belonging to this interface.
+    let interface_ips = prev_result.ips.iter().filter(|ip| ip.interface.is_none_or(|n| n == index));
+    let listed: Vec<IpNet> = interface_ips.filter_map(|ip| ip.address.parse().ok()).collect();
+    problems.extend(
         listed.iter().filter(|a| !endpoint.addresses.contains(a)).map(|a| format!("{ifname} is missing address {a}")),
     );
     let unknown = endpoint.addresses.iter().filter(|a| !listed.contains(a));
-    told.extend(unknown.map(|a| format!("{ifname} has address {a}, which is not in prevResult")));
-    told
+    problems.extend(unknown.map(|a| format!("{ifname} has address {a}, which is not in prevResult")));
+    problems
 }
 
 /// Combines messages into one line, with all problems first and all hints last.
@@ -60,11 +59,11 @@ mod tests {
         Finding::new(model::FindingCode::InspectionFailed, object, "x", object)
     }
 
-    fn told(change: impl Fn(&mut Output, &mut EndpointView), findings: &[Finding]) -> Vec<String> {
-        let mut seen = endpoint();
-        let mut kept = output(Version::V110, None, &seen, "eth0", "/n", Dns::default());
-        change(&mut kept, &mut seen);
-        differences(&kept, "eth0", "/n", &seen, findings)
+    fn problems(change: impl Fn(&mut Output, &mut EndpointView), findings: &[Finding]) -> Vec<String> {
+        let mut observed = endpoint();
+        let mut prev_result = output(Version::V110, None, &observed, "eth0", "/n", Dns::default());
+        change(&mut prev_result, &mut observed);
+        differences(&prev_result, "eth0", "/n", &observed, findings)
     }
 
     #[test]
@@ -74,23 +73,28 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_named() {
+    fn differences_reports_each_mismatch() {
         let nothing = |_: &mut Output, _: &mut EndpointView| {};
-        assert!(told(nothing, &[finding("pool"), finding("store")]).is_empty());
+        assert!(problems(nothing, &[finding("pool"), finding("store")]).is_empty());
         assert_eq!(
-            told(nothing, &[finding("parent"), finding("endpoint")]),
+            problems(nothing, &[finding("parent"), finding("endpoint")]),
             ["parent [inspection_failed]", "endpoint [inspection_failed]"]
         );
         assert_eq!(
-            told(|_, seen| seen.link_mac = None, &[]),
+            problems(|_, observed| observed.link_mac = None, &[]),
             ["eth0 has MAC address none, expected 02:42:0a:00:00:05"]
         );
-        assert!(told(|_, seen| seen.mtu = Some(1300), &[]).is_empty());
-        let lost = told(|_, seen| seen.addresses.truncate(1), &[]);
+        assert!(problems(|_, observed| observed.mtu = Some(1300), &[]).is_empty());
+        let lost = problems(|_, observed| observed.addresses.truncate(1), &[]);
         assert_eq!(lost, ["eth0 is missing address fd00::5/64"]);
-        let more = told(|kept, _| drop(kept.ips.pop()), &[]);
+        let more = problems(|prev_result, _| drop(prev_result.ips.pop()), &[]);
         assert_eq!(more, ["eth0 has address fd00::5/64, which is not in prevResult"]);
-        assert_eq!(told(|kept, _| kept.interfaces.clear(), &[]), ["prevResult has no interface eth0 in /n"]);
-        assert!(told(|kept, _| kept.interfaces[0].mac = Some("02:42:0A:00:00:05".into()), &[]).is_empty());
+        assert_eq!(
+            problems(|prev_result, _| prev_result.interfaces.clear(), &[]),
+            ["prevResult has no interface eth0 in /n"]
+        );
+        assert!(
+            problems(|prev_result, _| prev_result.interfaces[0].mac = Some("02:42:0A:00:00:05".into()), &[]).is_empty()
+        );
     }
 }

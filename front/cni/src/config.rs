@@ -1,4 +1,5 @@
-//! The network's configuration, on standard input (section 1), with the keys of the reference plugins and whereabouts.
+//! The CNI network configuration (specification section 1), including fields from the reference plugins and
+//! whereabouts.
 
 use crate::environment::{NAME_RULE, is_name};
 use crate::result::{Dns, Output};
@@ -8,244 +9,243 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// A configuration.
+/// A CNI network configuration.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Config {
-    /// The specification's version, as written.
+    /// The CNI specification version, not yet validated.
     pub cni_version: Option<String>,
-    /// The runtime's name for the network.
+    /// The container runtime's name for the network.
     pub name: Option<String>,
-    /// The daemon's socket; none: where it usually is.
+    /// Overrides the path of the daemon's socket.
     pub socket: Option<PathBuf>,
-    /// A network of Trunkline's, which is there; none: the one that the following keys define.
+    /// An existing Trunkline network to join. If unset, this configuration defines the network.
     pub network: Option<String>,
-    /// macvlan (none says so too), ipvlan or overlay.
+    /// The network driver: `macvlan`, `ipvlan` or `overlay`. If unset, it is inferred from `mode`.
     pub driver: Option<String>,
-    /// The parent.
+    /// The parent interface.
     pub master: Option<String>,
-    /// The driver's mode.
+    /// The macvlan or ipvlan mode.
     pub mode: Option<String>,
-    /// The parent's VLAN.
+    /// The VLAN ID to use on the parent interface.
     pub vlan: Option<u32>,
-    /// The same, as the reference plugin calls it.
+    /// Alias for `vlan`, as used by the reference `vlan` plugin.
     pub vlan_id: Option<u32>,
-    /// MTU in bytes; 0: the parent's.
+    /// The MTU in bytes. Zero selects the parent's MTU.
     pub mtu: Option<u32>,
-    /// A MAC address.
+    /// A static MAC address for the container's interface.
     pub mac: Option<String>,
-    /// No way out.
+    /// Whether the network is internal (has no egress).
     pub internal: Option<bool>,
-    /// Further driver options, as of `trunkline network create -o`.
+    /// Additional driver options, as accepted by `trunkline network create -o`.
     pub options: Option<BTreeMap<String, String>>,
-    /// Of the reference plugins: not done.
+    /// An unsupported option of the reference plugins. A value of `true` is rejected.
     pub link_in_container: Option<bool>,
-    /// Of the reference macvlan: not done.
+    /// An unsupported option of the reference macvlan plugin. Nonzero values are rejected.
     pub bcqueuelen: Option<u32>,
-    /// Addresses.
+    /// IP address management settings.
     pub ipam: Option<Ipam>,
-    /// Name servers for the result.
+    /// DNS settings to return in the result.
     pub dns: Option<Dns>,
-    /// What the runtime fills in by the capabilities of the configuration.
+    /// Capability arguments inserted by the container runtime.
     pub runtime_config: Option<RuntimeConfig>,
-    /// What users fill in by conventions.
+    /// User-supplied arguments (see CNI's `CONVENTIONS.md`).
     pub args: Option<Args>,
-    /// The result of the plugin before this one, or of the ADD.
+    /// The result of the previous plugin in the chain, or of the original ADD.
     pub prev_result: Option<Value>,
-    /// GC: what is still attached.
+    /// The attachments that GC must preserve. `Some(None)` represents an explicit `null`.
     #[serde(rename = "cni.dev/valid-attachments", default, deserialize_with = "present")]
     pub valid_attachments: Option<Option<Vec<Attachment>>>,
-    /// The same, as early libraries wrote it.
+    /// The name that early CNI libraries used for `valid_attachments`.
     #[serde(rename = "cni.dev/attachments", default, deserialize_with = "present")]
     pub attachments: Option<Option<Vec<Attachment>>>,
-    /// Keys that are neither read nor known to be harmless.
+    /// Paths of unrecognized fields that are not known to be safe to ignore.
     #[serde(skip)]
     pub unknown: Vec<String>,
 }
 
-/// Addresses, with the keys of host-local, static and whereabouts.
+/// The `ipam` section, which accepts the fields of the host-local, static and whereabouts plugins.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ipam {
-    /// host-local, static, whereabouts, trunkline or none.
+    /// The IPAM type: `dhcp`, `host-local`, `static`, `whereabouts` or `trunkline`.
     #[serde(rename = "type")]
     pub kind: Option<String>,
-    /// A range of its own.
+    /// A single range specified directly in the `ipam` section.
     #[serde(flatten)]
     pub range: Range,
-    /// Sets of ranges: of each set one address.
+    /// Range sets in host-local format. The container gets one address from each set.
     pub ranges: Option<Vec<Vec<Range>>>,
-    /// whereabouts: ranges, of each of which comes one address.
+    /// Ranges in whereabouts format. The container gets one address from each range.
     pub ip_ranges: Option<Vec<Range>>,
-    /// The container's routes.
+    /// Routes to add in the container.
     pub routes: Option<Vec<RouteConfig>>,
-    /// static: the container's addresses.
+    /// Fixed addresses, in the format of the `static` plugin.
     pub addresses: Option<Vec<AddressConfig>>,
-    /// static: name servers for the result.
+    /// DNS settings, in the format of the `static` plugin.
     pub dns: Option<Dns>,
-    /// A file to take name servers from.
+    /// Path of a resolv.conf file to read DNS settings from.
     pub resolv_conf: Option<PathBuf>,
 }
 
-/// A range of addresses.
+/// An allocation range in host-local or whereabouts format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Range {
-    /// host-local: the prefix.
+    /// The subnet in CIDR notation (host-local format).
     pub subnet: Option<String>,
-    /// whereabouts: the prefix, of which host bits are ignored, or first and last address as in `10.1.0.5-10.1.0.9/16`.
+    /// A subnet, or a span such as `10.1.0.5-10.1.0.9/16` (whereabouts format). Host bits in a subnet are ignored.
     pub range: Option<String>,
-    /// The first address that is given out.
+    /// The first allocatable address.
     #[serde(alias = "range_start")]
     pub range_start: Option<String>,
-    /// The last.
+    /// The last allocatable address.
     #[serde(alias = "range_end")]
     pub range_end: Option<String>,
-    /// whereabouts: prefixes that are not given out.
+    /// Prefixes to exclude from allocation (whereabouts format).
     pub exclude: Option<Vec<String>>,
-    /// The gateway; none: the first address, but with whereabouts none.
+    /// The gateway address. It defaults to the first host address with `subnet`, and has no default with `range`.
     pub gateway: Option<String>,
 }
 
-/// A route.
+/// An entry in `ipam.routes`.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteConfig {
-    /// Where to.
+    /// The destination prefix.
     pub dst: Option<String>,
-    /// The next hop; none: the gateway.
+    /// The next hop, which defaults to the subnet's gateway.
     pub gw: Option<String>,
-    /// Its metric.
+    /// The route metric.
     pub priority: Option<u32>,
-    /// Not done.
+    /// The route MTU. Unsupported; nonzero values are rejected.
     pub mtu: Option<Value>,
-    /// Not done.
+    /// The advertised TCP MSS. Unsupported; nonzero values are rejected.
     pub advmss: Option<Value>,
-    /// Not done.
+    /// The routing table ID. Unsupported; nonzero values are rejected.
     pub table: Option<Value>,
-    /// Not done.
+    /// The route scope. Unsupported; nonzero values are rejected.
     pub scope: Option<Value>,
 }
 
-/// An address of static.
+/// An entry in `ipam.addresses`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct AddressConfig {
-    /// The address with its prefix length.
+    /// The IP address in CIDR notation.
     pub address: Option<String>,
-    /// Its gateway.
+    /// The gateway for this address.
     pub gateway: Option<String>,
 }
 
-/// What the runtime fills in (`CONVENTIONS.md`).
+/// Capability arguments inserted by the container runtime (see CNI's `CONVENTIONS.md`).
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RuntimeConfig {
-    /// Addresses.
+    /// Requested static IP addresses.
     pub ips: Option<Vec<String>>,
-    /// A MAC address.
+    /// The requested MAC address.
     pub mac: Option<String>,
-    /// Sets of ranges, before those of the configuration.
+    /// Range sets, which are placed before those in the `ipam` section.
     pub ip_ranges: Option<Vec<Vec<Range>>>,
-    /// Name servers.
+    /// DNS settings, which override those in the configuration.
     pub dns: Option<RuntimeDns>,
-    /// The container's names.
+    /// Additional DNS names for the container.
     pub aliases: Option<Vec<String>>,
 }
 
-/// The capability `dns`.
+/// The arguments of the `dns` capability.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct RuntimeDns {
-    /// Name servers.
+    /// DNS server addresses.
     pub servers: Option<Vec<String>>,
     /// Search domains.
     pub searches: Option<Vec<String>>,
-    /// Options of the resolver.
+    /// Resolver options, as in resolv.conf(5).
     pub options: Option<Vec<String>>,
 }
 
-/// The convention `args`.
+/// The `args` section of a configuration (see CNI's `CONVENTIONS.md`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Args {
-    /// Those that plugins share.
+    /// Well-known arguments shared by all plugins.
     pub cni: Option<CniArgs>,
 }
 
-/// Those that plugins share.
+/// The well-known arguments in `args.cni`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct CniArgs {
-    /// Addresses.
+    /// Requested static IP addresses.
     pub ips: Option<Vec<String>>,
-    /// A MAC address.
+    /// The requested MAC address.
     pub mac: Option<String>,
 }
 
-/// What is attached.
+/// An attachment listed in a GC request.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Attachment {
-    /// The container.
+    /// The container ID.
     #[serde(rename = "containerID")]
     pub container: String,
-    /// The link's name in it.
+    /// The interface name inside the container.
     pub ifname: String,
 }
 
-fn wrong(reason: String) -> Error {
+fn invalid(reason: String) -> Error {
     Error::Decode { what: "the network configuration", reason }
 }
 
 fn object(text: &[u8]) -> Result<Map<String, Value>, Error> {
     match serde_json::from_slice(text) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(wrong("expected a JSON object".into())),
-        Err(error) => Err(wrong(error.to_string())),
+        Ok(_) => Err(invalid("expected a JSON object".into())),
+        Err(error) => Err(invalid(error.to_string())),
     }
 }
 
-/// A key that is there is told from one that is not, even if it is null.
+/// Deserializes a field as `Some` even if it is `null`, to distinguish it from a missing field.
 fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
 
 impl Config {
-    /// Reads a configuration.
+    /// Parses a configuration, matching field names case-insensitively.
     ///
     /// # Errors
-    /// [`Error::Decode`].
+    /// Returns [`Error::Decode`] if the JSON is malformed or a field has the wrong type.
     pub fn read(text: &[u8]) -> Result<Self, Error> {
-        Self::of(object(text)?)
+        Self::from_object(object(text)?)
     }
 
-    /// Reads which network a configuration is of, and no more: what was attached by a configuration is detached by any
-    /// later text of it, right or wrong.
+    /// Parses only `name` and `network`, so that DEL works even if the other fields have since become invalid.
     ///
     /// # Errors
-    /// [`Error::Decode`].
+    /// Returns [`Error::Decode`] if the JSON or either field is malformed.
     pub fn read_network(text: &[u8]) -> Result<Self, Error> {
         let mut object = object(text)?;
-        let wanted = |key: &String| ["name", "network"].iter().any(|wanted| wanted.eq_ignore_ascii_case(key));
-        object.retain(|key, _| wanted(key));
-        Self::of(object)
+        let required = |key: &String| ["name", "network"].iter().any(|required| required.eq_ignore_ascii_case(key));
+        object.retain(|key, _| required(key));
+        Self::from_object(object)
     }
 
-    fn of(object: Map<String, Value>) -> Result<Self, Error> {
+    fn from_object(object: Map<String, Value>) -> Result<Self, Error> {
         let mut value = Value::Object(object);
-        let unknown = keys::spell(&mut value)?;
-        let read = serde_json::from_value(value).map_err(|error| wrong(error.to_string()))?;
+        let unknown = keys::normalize(&mut value)?;
+        let read = serde_json::from_value(value).map_err(|error| invalid(error.to_string()))?;
         Ok(Self { unknown, ..read })
     }
 
-    /// The version of the specification that it is of.
+    /// Returns the configuration's CNI version.
     ///
     /// # Errors
-    /// [`Error::Version`].
+    /// Returns [`Error::Version`] if the version is unsupported.
     pub fn version(&self) -> Result<Version, Error> {
         Version::of(self.cni_version.as_deref())
     }
 
-    /// The name of the network of Trunkline's that it means.
+    /// Returns the name of the Trunkline network: `network` if set, and `name` otherwise.
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// Returns [`Error::Config`] if `name` is missing or invalid.
     pub fn network_name(&self) -> Result<&str, Error> {
         let name = self.name.as_deref().unwrap_or_default();
         if name.is_empty() {
@@ -257,20 +257,20 @@ impl Config {
         Ok(self.network.as_deref().filter(|network| !network.is_empty()).unwrap_or(name))
     }
 
-    /// The earlier result, if there is any.
+    /// Parses `prevResult`. Returns `None` if it is missing or `null`.
     ///
     /// # Errors
-    /// [`Error::Decode`].
+    /// Returns [`Error::Decode`] if it is malformed.
     pub fn earlier(&self) -> Result<Option<Output>, Error> {
         let Some(value) = self.prev_result.as_ref().filter(|value| !value.is_null()) else { return Ok(None) };
         let read = serde_json::from_value(value.clone());
         read.map(Some).map_err(|error| Error::Decode { what: "prevResult", reason: error.to_string() })
     }
 
-    /// GC: what is still attached.
+    /// Returns the attachments that GC must preserve.
     ///
     /// # Errors
-    /// [`Error::Config`] if the runtime does not say: without a word of it everything would go.
+    /// Returns [`Error::Config`] if the list is missing, because treating it as empty would delete every attachment.
     pub fn attached(&self) -> Result<&[Attachment], Error> {
         let given = self.valid_attachments.as_ref().or(self.attachments.as_ref());
         let given = given.ok_or_else(|| Error::Config("GC requires cni.dev/valid-attachments".into()))?;

@@ -1,26 +1,26 @@
-//! A configuration to the network that it means: one that is there, by name, or one that it defines in the words of
-//! the reference plugins (macvlan, ipvlan, vlan; host-local, static) and whereabouts.
+//! Translates a CNI configuration into a network definition. Accepts the formats of whereabouts and of the reference
+//! plugins (macvlan, ipvlan, vlan, host-local and static).
 
 use crate::Error;
-use crate::address::Asked;
+use crate::address::StaticAddress;
 use crate::config::{Config, Ipam, Range};
-use crate::range::ReadRange;
+use crate::range::ParsedRange;
 use ipnet::IpNet;
 use model::{NetworkSpec, Subnet};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The network that a configuration defines; none if it names one. `asked`: the addresses that the request asks for,
-/// whose prefixes are the network's where no range is given.
+/// Returns the network that `config` defines, or `None` if it refers to an existing network. If no range is configured,
+/// the subnets are derived from the `requested` static addresses.
 ///
 /// # Errors
-/// [`Error::Config`], and [`Error::Unsupported`] for what a reference plugin does and Trunkline does not.
-pub fn definition(config: &Config, asked: &[Asked]) -> Result<Option<NetworkSpec>, Error> {
+/// Returns [`Error::Config`] for invalid settings and [`Error::Unsupported`] for features that Trunkline lacks.
+pub fn definition(config: &Config, requested: &[StaticAddress]) -> Result<Option<NetworkSpec>, Error> {
     let name = config.network_name()?;
-    refuse_unsupported(config)?;
+    reject_unsupported(config)?;
     let ipam = config.ipam.clone().unwrap_or_default();
     if config.network.as_deref().is_some_and(|network| !network.is_empty()) {
-        refuse_both(name, config, &ipam)?;
+        reject_overrides(name, config, &ipam)?;
         return Ok(None);
     }
     let driver = driver(config);
@@ -41,23 +41,24 @@ pub fn definition(config: &Config, asked: &[Asked]) -> Result<Option<NetworkSpec
     if dhcp {
         spec.options.insert("dhcp".into(), "true".into());
     }
-    // An overlay's gateway is the daemon's choice, a routed link needs none, and a DHCP server names its own.
-    let has_usual_gateway = !overlay && !dhcp && !matches!(config.mode.as_deref(), Some("l3" | "l3s"));
-    for subnet in subnets(config, &ipam, asked)? {
-        add_subnet(&mut spec, subnet, has_usual_gateway);
+    // Do not infer a gateway if the daemon chooses it (overlay), DHCP supplies it or none is needed (ipvlan L3).
+    let infer_gateway = !overlay && !dhcp && !matches!(config.mode.as_deref(), Some("l3" | "l3s"));
+    for subnet in subnets(config, &ipam, requested)? {
+        add_subnet(&mut spec, subnet, infer_gateway);
     }
     if !overlay && !dhcp && spec.subnets.is_empty() {
-        refuse_missing(&ipam)?;
+        reject_missing_subnet(&ipam)?;
     }
     Ok(Some(spec))
 }
 
-/// Whether the LAN's DHCP server is to give the addresses.
+/// Returns whether addresses are leased from the LAN's DHCP server.
 pub(crate) fn is_dhcp(ipam: &Ipam) -> bool {
     ipam.kind.as_deref() == Some("dhcp")
 }
 
-/// The driver; where none is named the mode tells, for a configuration of the reference ipvlan says no more than that.
+/// Returns the driver name. If unset, it is inferred from the mode, because reference ipvlan configurations have no
+/// `driver` field.
 fn driver(config: &Config) -> &str {
     match (config.driver.as_deref().unwrap_or_default(), config.mode.as_deref()) {
         ("", Some("l2" | "l3" | "l3s")) => "ipvlan",
@@ -66,26 +67,26 @@ fn driver(config: &Config) -> &str {
     }
 }
 
-/// Whether addresses, and with them the network's subnets, come with each ADD only, as static's from the runtime.
-pub(crate) fn waits_for_addresses(config: &Config) -> bool {
+/// Returns whether the configuration uses static IPAM without ranges, so that its subnets are known only at ADD time.
+pub(crate) fn has_runtime_only_subnets(config: &Config) -> bool {
     let Some(ipam) = &config.ipam else { return false };
     ipam.kind.as_deref() == Some("static") && matches!(subnets(config, ipam, &[]), Ok(subnets) if subnets.is_empty())
 }
 
-/// A subnet of the network to be, and where it comes from.
-struct Wanted {
+/// A requested subnet and the path of the configuration field that defines it.
+struct SubnetRequest {
     key: String,
-    read: ReadRange,
-    /// host-local's gateway, where none is given, is the first address; others have none then.
+    read: ParsedRange,
+    /// Whether the gateway defaults to the first host address, as it does in host-local.
     first_is_gateway: bool,
 }
 
-fn add_subnet(spec: &mut NetworkSpec, wanted: Wanted, has_usual_gateway: bool) {
-    let Wanted { read, first_is_gateway, .. } = wanted;
-    let ReadRange { subnet, range, gateway, excluded } = read;
+fn add_subnet(spec: &mut NetworkSpec, request: SubnetRequest, infer_gateway: bool) {
+    let SubnetRequest { read, first_is_gateway, .. } = request;
+    let ParsedRange { subnet, range, gateway, excluded } = read;
     spec.subnets.push(subnet.to_string());
     spec.ip_ranges.extend(range.map(|r| r.to_string()));
-    let gateway = gateway.or_else(|| first(&subnet).filter(|_| first_is_gateway && has_usual_gateway));
+    let gateway = gateway.or_else(|| first_host(&subnet).filter(|_| first_is_gateway && infer_gateway));
     spec.gateways.extend(gateway.map(|g| g.to_string()));
     if gateway.is_some_and(|gateway| !subnet.contains(&gateway)) {
         spec.options.entry("onlink".into()).or_insert_with(|| "true".into());
@@ -94,9 +95,9 @@ fn add_subnet(spec: &mut NetworkSpec, wanted: Wanted, has_usual_gateway: bool) {
     spec.aux_addresses.extend(excluded.map(|address| (format!("{}{address}", Subnet::EXCLUDED), address.to_string())));
 }
 
-/// Without any address plan a link has no address, and that is for who looks after it himself. Who names a plan has
-/// forgotten its subnet.
-fn refuse_missing(ipam: &Ipam) -> Result<(), Error> {
+/// Rejects an `ipam` section that requires a subnet but has none. Omitting IPAM entirely is valid and creates an
+/// interface without addresses.
+fn reject_missing_subnet(ipam: &Ipam) -> Result<(), Error> {
     let missing = match ipam.kind.as_deref().unwrap_or_default() {
         "" if ipam.routes.as_ref().is_none_or(Vec::is_empty) => return Ok(()),
         "" => "ipam.routes requires an IP address; hint: set ipam.subnet",
@@ -113,8 +114,8 @@ fn refuse_missing(ipam: &Ipam) -> Result<(), Error> {
     Err(Error::Config(missing.into()))
 }
 
-fn refuse_unsupported(config: &Config) -> Result<(), Error> {
-    let unsupported = |key: &str, value: String, remedy| Err(Error::Unsupported { key: key.into(), value, remedy });
+fn reject_unsupported(config: &Config) -> Result<(), Error> {
+    let unsupported = |key: &str, value: String, hint| Err(Error::Unsupported { key: key.into(), value, hint });
     if !config.unknown.is_empty() {
         return Err(Error::UnknownKeys(config.unknown.clone()));
     }
@@ -140,8 +141,8 @@ fn refuse_unsupported(config: &Config) -> Result<(), Error> {
     }
 }
 
-/// A network that is there has its settings: a second set of them would be believed by somebody.
-fn refuse_both(name: &str, config: &Config, ipam: &Ipam) -> Result<(), Error> {
+/// Rejects settings for an existing network, because ignoring them would mislead the user.
+fn reject_overrides(name: &str, config: &Config, ipam: &Ipam) -> Result<(), Error> {
     let runtime = config.runtime_config.as_ref();
     let given = [
         ("driver", config.driver.as_deref().is_some_and(|text| !text.is_empty())),
@@ -191,65 +192,68 @@ fn options(config: &Config, driver: &str) -> Result<BTreeMap<String, String>, Er
     Ok(options)
 }
 
-/// The subnets in host-local's order: the runtime's, `ipam.subnet`, `ipam.ranges`; then whereabouts' further ones, or
-/// else those of the addresses that are asked for.
-fn subnets(config: &Config, ipam: &Ipam, asked: &[Asked]) -> Result<Vec<Wanted>, Error> {
+/// Collects subnets from `runtimeConfig.ipRanges`, `ipam.subnet`, `ipam.ranges` and `ipam.ipRanges`, in that order.
+/// Falls back to the prefixes of the `requested` addresses.
+fn subnets(config: &Config, ipam: &Ipam, requested: &[StaticAddress]) -> Result<Vec<SubnetRequest>, Error> {
     let read = |key: &str, range: &Range| {
         let first_is_gateway = range.range.is_none();
-        ReadRange::of(key, range).map(|read| Wanted { key: key.to_owned(), read, first_is_gateway })
+        ParsedRange::of(key, range).map(|read| SubnetRequest { key: key.to_owned(), read, first_is_gateway })
     };
-    let nested = |key: &str, sets: Option<&Vec<Vec<Range>>>| -> Result<Vec<Vec<Wanted>>, Error> {
+    let nested = |key: &str, sets: Option<&Vec<Vec<Range>>>| -> Result<Vec<Vec<SubnetRequest>>, Error> {
         let set = |(n, set): (usize, &Vec<Range>)| {
             set.iter().enumerate().map(|(m, range)| read(&format!("{key}[{n}][{m}]"), range)).collect()
         };
         sets.into_iter().flatten().enumerate().map(set).collect()
     };
-    // Of each set comes one address.
+    // The container gets one address from each set.
     let mut sets = nested("runtimeConfig.ipRanges", config.runtime_config.as_ref().and_then(|r| r.ip_ranges.as_ref()))?;
-    let further = ipam.ip_ranges.as_deref().unwrap_or_default();
-    // whereabouts' gateway stands beside its ranges.
+    let ip_ranges = ipam.ip_ranges.as_deref().unwrap_or_default();
+    // In whereabouts format, `ipam.gateway` applies to `ipRanges` and does not define a range by itself.
     let gateway = Range { gateway: ipam.range.gateway.clone(), ..Range::default() };
-    if ipam.range != Range::default() && (further.is_empty() || ipam.range != gateway) {
+    if ipam.range != Range::default() && (ip_ranges.is_empty() || ipam.range != gateway) {
         sets.push(vec![read("ipam", &ipam.range)?]);
     }
     sets.extend(nested("ipam.ranges", ipam.ranges.as_ref())?);
-    for (n, range) in further.iter().enumerate() {
-        let mut wanted = read(&format!("ipam.ipRanges[{n}]"), range)?;
+    for (n, range) in ip_ranges.iter().enumerate() {
+        let mut request = read(&format!("ipam.ipRanges[{n}]"), range)?;
         let shared = gateway.gateway.as_deref().and_then(|text| text.parse::<IpAddr>().ok());
-        let fits = |gateway: &IpAddr| wanted.read.subnet.contains(gateway);
-        wanted.read.gateway = wanted.read.gateway.or(shared.filter(fits));
-        sets.push(vec![wanted]);
+        let fits = |gateway: &IpAddr| request.read.subnet.contains(gateway);
+        request.read.gateway = request.read.gateway.or(shared.filter(fits));
+        sets.push(vec![request]);
     }
     if sets.is_empty() {
-        sets = asked.iter().map(|asked| prefix_of(asked).map(|wanted| vec![wanted])).collect::<Result<_, _>>()?;
+        sets = requested
+            .iter()
+            .map(|requested| prefix_of(requested).map(|request| vec![request]))
+            .collect::<Result<_, _>>()?;
     }
     check_families(&sets)?;
     Ok(sets.into_iter().flatten().collect())
 }
 
-/// The subnet of an address of which nobody said that it is in a range.
-fn prefix_of(asked: &Asked) -> Result<Wanted, Error> {
+/// Derives a subnet from the prefix length of a static address.
+fn prefix_of(requested: &StaticAddress) -> Result<SubnetRequest, Error> {
     let missing = || {
-        let Asked { key, address, .. } = asked;
+        let StaticAddress { key, address, .. } = requested;
         Error::Config(format!(
             "{key} {address} has no prefix length; hint: use CIDR notation such as {address}/24, or set ipam.subnet"
         ))
     };
-    let subnet = asked.subnet.ok_or_else(missing)?;
-    let read = ReadRange { subnet, range: None, gateway: asked.gateway, excluded: Vec::new() };
-    Ok(Wanted { key: asked.key.clone(), read, first_is_gateway: false })
+    let subnet = requested.subnet.ok_or_else(missing)?;
+    let read = ParsedRange { subnet, range: None, gateway: requested.gateway, excluded: Vec::new() };
+    Ok(SubnetRequest { key: requested.key.clone(), read, first_is_gateway: false })
 }
 
-fn check_families(sets: &[Vec<Wanted>]) -> Result<(), Error> {
+fn check_families(sets: &[Vec<SubnetRequest>]) -> Result<(), Error> {
     let mut seen: Vec<bool> = Vec::new();
     for set in sets {
         let Some(one) = set.first() else { continue };
-        let subnets: Vec<IpNet> = set.iter().map(|wanted| wanted.read.subnet).collect();
+        let subnets: Vec<IpNet> = set.iter().map(|request| request.read.subnet).collect();
         if let Some((n, subnet)) = subnets.iter().enumerate().find(|(n, subnet)| subnets[..*n].contains(subnet)) {
             return Err(Error::Unsupported {
                 key: set[n].key.clone(),
                 value: subnet.to_string(),
-                remedy: "use a single range (rangeStart to rangeEnd) per subnet",
+                hint: "use a single range (rangeStart to rangeEnd) per subnet",
             });
         }
         let family = one.read.subnet.addr().is_ipv6();
@@ -262,7 +266,7 @@ fn check_families(sets: &[Vec<Wanted>]) -> Result<(), Error> {
             return Err(Error::Unsupported {
                 key: one.key.clone(),
                 value: subnets.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-                remedy: "an interface gets one IP address per family, so put all ranges of a family in one \
+                hint: "an interface gets one IP address per family, so put all ranges of a family in one \
                          ipam.ranges set, or attach a second interface",
             });
         }
@@ -271,10 +275,11 @@ fn check_families(sets: &[Vec<Wanted>]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The first address of a subnet that has more than two: host-local's gateway where none is given.
-fn first(subnet: &IpNet) -> Option<IpAddr> {
-    let roomy = subnet.prefix_len() + 1 < subnet.max_prefix_len();
-    subnet.hosts().find(|address| *address != subnet.network()).filter(|_| roomy)
+/// Returns host-local's default gateway, the first host address. Returns `None` if the subnet has at most two
+/// addresses.
+fn first_host(subnet: &IpNet) -> Option<IpAddr> {
+    let large_enough = subnet.prefix_len() + 1 < subnet.max_prefix_len();
+    subnet.hosts().find(|address| *address != subnet.network()).filter(|_| large_enough)
 }
 
 #[cfg(test)]

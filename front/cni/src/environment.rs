@@ -1,21 +1,21 @@
-//! The request's parameters, in the environment (section "Parameters").
+//! Parses the `CNI_*` environment variables (specification section "Parameters").
 
 use crate::Error;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// What is asked. VERSION is the program's own to answer, with no daemon about.
+/// A CNI command. VERSION is omitted because the plugin binary handles it without the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// Attach.
+    /// Attach a container to the network.
     Add,
-    /// Detach.
+    /// Detach a container from the network.
     Del,
-    /// Compare an attachment with what it was.
+    /// Verify that an attachment still matches its ADD result.
     Check,
-    /// Whether anything could be attached.
+    /// Report whether the network can accept new attachments.
     Status,
-    /// Detach what the runtime does not name.
+    /// Remove attachments that the container runtime no longer lists.
     Gc,
 }
 
@@ -24,34 +24,34 @@ impl Verb {
         [(Self::Add, "ADD"), (Self::Del, "DEL"), (Self::Check, "CHECK"), (Self::Status, "STATUS"), (Self::Gc, "GC")];
 }
 
-/// The parameters.
+/// The parameters of a CNI request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Environment {
-    /// What is asked.
+    /// The command from `CNI_COMMAND`.
     pub verb: Verb,
-    /// The runtime's name for the container; empty where the verb has none.
+    /// The container ID. Empty for STATUS and GC.
     pub container: String,
-    /// The container's namespace; at DEL there may be none any more.
+    /// Path of the container's network namespace. Required only for ADD and CHECK.
     pub netns: Option<PathBuf>,
-    /// The link's name in the container; empty where the verb has none.
+    /// The interface name inside the container. Empty for STATUS and GC.
     pub ifname: String,
-    /// `CNI_ARGS` as it is; [`Arguments::read`] reads it.
+    /// The raw value of `CNI_ARGS`, which [`Arguments::read`] parses.
     pub arguments: String,
 }
 
 impl Environment {
-    /// Reads the variables. What the verb needs and lacks is named, all of it.
+    /// Reads and validates the parameters, using `get` to look up each variable.
     ///
     /// # Errors
-    /// [`Error::Environment`].
+    /// Returns [`Error::Environment`] if a variable is invalid or required variables are missing.
     pub fn read(get: impl Fn(&str) -> Option<OsString>) -> Result<Self, Error> {
         let text = |name: &str| {
             let value = get(name).unwrap_or_default().into_string();
             value.map_err(|_| Error::Environment(format!("environment variable {name} is not valid UTF-8")))
         };
         let command = text("CNI_COMMAND")?;
-        let verb = Verb::ALL.into_iter().find(|(_, word)| *word == command).map(|(verb, _)| verb);
-        let known = || Verb::ALL.map(|(_, word)| word).join(", ");
+        let verb = Verb::ALL.into_iter().find(|(_, name)| *name == command).map(|(verb, _)| verb);
+        let known = || Verb::ALL.map(|(_, name)| name).join(", ");
         let unknown = || format!("unknown CNI_COMMAND {command:?}: expected one of {}, VERSION", known());
         let verb = verb.ok_or_else(|| Error::Environment(unknown()))?;
         let needed: &[&str] = match verb {
@@ -84,24 +84,24 @@ impl Environment {
     }
 
     fn check(&self) -> Result<(), Error> {
-        let wrong =
+        let invalid =
             |name: &str, value: &str, rule: &str| Err(Error::Environment(format!("invalid {name} {value:?}: {rule}")));
         if !is_name(&self.container) {
-            return wrong("CNI_CONTAINERID", &self.container, NAME_RULE);
+            return invalid("CNI_CONTAINERID", &self.container, NAME_RULE);
         }
         if let Err(error) = self.ifname.parse::<model::LinkName>() {
-            return wrong("CNI_IFNAME", &self.ifname, &error.to_string());
+            return invalid("CNI_IFNAME", &self.ifname, &error.to_string());
         }
         match &self.netns {
             Some(path) if !path.is_absolute() => {
-                wrong("CNI_NETNS", &path.to_string_lossy(), "must be an absolute path")
+                invalid("CNI_NETNS", &path.to_string_lossy(), "must be an absolute path")
             }
             _ => Ok(()),
         }
     }
 }
 
-/// What names of networks and containers look like (section "Section 1", `utils.go`).
+/// Describes valid network names and container IDs (specification section 1, and CNI's `utils.go`).
 pub(crate) const NAME_RULE: &str =
     "must start with a letter or digit and contain only letters, digits, '_', '.' and '-'";
 
@@ -110,29 +110,29 @@ pub(crate) fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
 }
 
-/// What `CNI_ARGS` asks for: `IP=10.1.0.5;MAC=02:00:00:00:00:01`. Other keys are other plugins'.
+/// The recognized keys of `CNI_ARGS`, as in `IP=10.1.0.5;MAC=02:00:00:00:00:01`. Other keys are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Arguments {
-    /// `IP`, a list separated by commas.
+    /// Static addresses from the comma-separated `IP` key.
     pub ips: Vec<String>,
-    /// `GATEWAY`, likewise.
+    /// Gateways from the comma-separated `GATEWAY` key.
     pub gateways: Vec<String>,
-    /// `MAC`.
+    /// The static MAC address from the `MAC` key.
     pub mac: Option<String>,
-    /// `K8S_POD_NAME`: Kubernetes' runtimes say which pod it is for.
+    /// The Kubernetes pod name from the `K8S_POD_NAME` key.
     pub pod: Option<String>,
 }
 
 impl Arguments {
-    /// Reads `CNI_ARGS`.
+    /// Parses the value of `CNI_ARGS`.
     ///
     /// # Errors
-    /// [`Error::Environment`].
+    /// Returns [`Error::Environment`] if an entry is not `KEY=VALUE`.
     pub fn read(text: &str) -> Result<Self, Error> {
         let mut read = Self::default();
         for pair in text.split(';').map(str::trim).filter(|pair| !pair.is_empty()) {
-            let wrong = || Error::Environment(format!("invalid CNI_ARGS entry {pair:?}: expected KEY=VALUE"));
-            let (key, value) = pair.split_once('=').ok_or_else(wrong)?;
+            let invalid = || Error::Environment(format!("invalid CNI_ARGS entry {pair:?}: expected KEY=VALUE"));
+            let (key, value) = pair.split_once('=').ok_or_else(invalid)?;
             let list = || value.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect();
             match key {
                 "IP" => read.ips = list(),
@@ -155,21 +155,21 @@ mod tests {
     }
 
     #[test]
-    fn what_each_verb_needs() {
+    fn required_variables_depend_on_command() {
         assert_eq!(read(&[("CNI_IFNAME", "eth0")]).unwrap_err().code(), 4);
         let error = read(&[("CNI_COMMAND", "ADD"), ("CNI_IFNAME", "eth0")]).unwrap_err();
         assert_eq!(error.to_string(), "missing environment variables for ADD: CNI_CONTAINERID, CNI_NETNS");
         assert_eq!(error.code(), 4);
         let del = [("CNI_COMMAND", "DEL"), ("CNI_CONTAINERID", "c"), ("CNI_IFNAME", "eth0"), ("CNI_NETNS", "")];
         assert_eq!(read(&del).unwrap().netns, None);
-        // A runtime may leave what it likes there.
+        // STATUS does not validate the variables that it does not use.
         let status = [("CNI_COMMAND", "STATUS"), ("CNI_CONTAINERID", "-"), ("CNI_IFNAME", "a/b")];
         assert_eq!(read(&status).unwrap().verb, Verb::Status);
         assert_eq!(read(&[("CNI_COMMAND", "add")]).unwrap_err().code(), 4);
     }
 
     #[test]
-    fn names() {
+    fn invalid_container_id_ifname_or_netns_is_rejected() {
         let with = |container: &str, ifname: &str, netns: &str| {
             read(&[
                 ("CNI_COMMAND", "ADD"),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments() {
+    fn cni_args_parser_ignores_unknown_keys() {
         let text = "IgnoreUnknown=1;K8S_POD_NAME=a=b; IP=10.0.0.5,fd00::5;MAC=02:00:00:00:00:01;";
         let read = Arguments::read(text).unwrap();
         assert_eq!(read.ips, ["10.0.0.5", "fd00::5"]);

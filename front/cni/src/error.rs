@@ -1,65 +1,65 @@
-//! Failures, with the codes of the specification (section "Error").
+//! CNI errors and their numeric codes (specification section "Error").
 
 use crate::Version;
 use engine::Kind;
 use model::ErrorCode;
 use serde_json::json;
 
-/// What went wrong.
+/// An error from a CNI request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A `cniVersion` that is not spoken.
+    /// The `cniVersion` is not supported.
     #[error(
         "incompatible CNI version {0}; hint: set cniVersion to one of {all}",
         all = Version::ALL.map(Version::word).join(", ")
     )]
     Version(String),
-    /// A verb that the configuration's version does not have.
-    #[error("{verb} requires CNI version {least} or later, but the configuration uses {given}")]
+    /// The command does not exist in the configuration's CNI version.
+    #[error("{verb} requires CNI version {minimum} or later, but the configuration uses {given}")]
     TooOld {
-        /// The verb.
+        /// The CNI command.
         verb: String,
         /// The configuration's version.
         given: Version,
-        /// The version that introduced the verb.
-        least: Version,
+        /// The version that introduced the command.
+        minimum: Version,
     },
-    /// A key whose value would mean something that is not done.
-    #[error("unsupported field {key}: {value}; hint: {remedy}")]
+    /// A field requests a feature that Trunkline does not support.
+    #[error("unsupported field {key}: {value}; hint: {hint}")]
     Unsupported {
-        /// The key, from the top.
+        /// The full path of the field.
         key: String,
-        /// Its value.
+        /// The rejected value.
         value: String,
-        /// What to do.
-        remedy: &'static str,
+        /// How to fix the configuration.
+        hint: &'static str,
     },
-    /// Keys that nobody here knows.
+    /// The configuration contains unrecognized fields.
     #[error("unsupported {}; hint: check the spelling, and remove fields that Trunkline does not support", fields(.0))]
     UnknownKeys(Vec<String>),
-    /// The container is not known: nothing of it need be cleaned up.
+    /// The container is unknown, so the container runtime has nothing to clean up.
     #[error("unknown container: {0}")]
     Unknown(String),
-    /// The environment.
+    /// A `CNI_*` environment variable is missing or invalid.
     #[error("{0}")]
     Environment(String),
-    /// Reading or writing.
+    /// An I/O operation failed.
     #[error("failed to {what}: {reason}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// The system's reason.
+        /// The operating system's error message.
         reason: String,
     },
-    /// What can't be read.
+    /// Part of the request could not be parsed.
     #[error("failed to parse {what}: {reason}")]
     Decode {
-        /// What it is.
+        /// The part that is malformed.
         what: &'static str,
-        /// The parser's reason.
+        /// The parser's error message.
         reason: String,
     },
-    /// The configuration.
+    /// The network configuration is invalid.
     #[error("invalid network configuration: {0}")]
     Config(String),
     /// An engine error.
@@ -70,19 +70,19 @@ pub enum Error {
         /// The cause.
         source: Box<engine::Error>,
     },
-    /// Nothing can be attached now.
+    /// The network cannot currently accept new attachments.
     #[error("{0}")]
     Unavailable(String),
-    /// Nothing can be attached now, and what is may be cut off.
+    /// The network cannot accept new attachments, and existing containers may have lost connectivity.
     #[error("{0}")]
     Limited(String),
-    /// It does not go with what is there.
+    /// The request conflicts with the current state.
     #[error("{0}")]
     Refused(String),
-    /// An attachment is not as it was.
+    /// An attachment no longer matches its ADD result.
     #[error("{0}")]
     Drift(String),
-    /// A fault of the daemon's.
+    /// The daemon encountered an internal error.
     #[error("{0}")]
     Internal(String),
 }
@@ -120,7 +120,8 @@ impl Error {
         }
     }
 
-    /// The specification's code; from 100 on ours: 100 refused, 101 not as it was. 8 and 999 are `types.go`'s.
+    /// Returns the numeric CNI error code. Codes 100 (rejected) and 101 (drift) are specific to Trunkline; 8 and 999
+    /// come from CNI's `types.go`.
     pub fn code(&self) -> u32 {
         match self {
             Self::Version(_) | Self::TooOld { .. } => 1,
@@ -139,12 +140,12 @@ impl Error {
         }
     }
 
-    /// One line: what failed, on which object, why; and no escape sequence that a configuration smuggled in.
+    /// Formats the error as one line, replacing any control characters that came from the configuration.
     fn line(&self) -> String {
         self.error_code().annotate(&self.to_string()).replace(char::is_control, " ")
     }
 
-    /// As the runtime reads it. `version` is the configuration's, as it was given.
+    /// Serializes the error as a CNI error object whose `cniVersion` is `version`.
     pub fn json(&self, version: &str) -> String {
         let line = self.line();
         let (message, hint) = model::split_hint(&line);

@@ -1,25 +1,26 @@
-//! The keys of a configuration. The reference plugins read them in any case, as Go's `encoding/json` does, and pass
-//! over those that they don't know. Here they are read in any case too; but a key that is passed over may be the one
-//! that names the VLAN, so one that is neither read nor known to be harmless is refused by its name.
+//! Normalizes and validates the field names of a CNI configuration.
+//!
+//! Names are case-insensitive, as in the reference plugins, which use Go's `encoding/json`. Unlike those plugins,
+//! Trunkline rejects unknown fields, because ignoring a misspelled VLAN field would select the wrong LAN.
 
 use crate::Error;
 use serde_json::{Map, Value};
 
-/// The keys of one level.
+/// The fields allowed in one JSON object.
 struct Keys {
-    /// Those that are read, with those below them.
-    read: &'static [(&'static str, &'static Keys)],
-    /// Those that change nothing of what Trunkline makes.
-    harmless: &'static [&'static str],
-    /// Whether all others are harmless, too.
-    open: bool,
+    /// The fields that Trunkline uses, each with the schema of its value.
+    known: &'static [(&'static str, &'static Keys)],
+    /// Fields that are safe to ignore.
+    ignored: &'static [&'static str],
+    /// Whether unlisted fields are also ignored.
+    allow_unknown: bool,
 }
 
-/// A value, or an object whose keys are somebody else's.
-const ANY: &Keys = &Keys { read: &[], harmless: &[], open: true };
+/// Schema for a scalar, or for an object whose fields are not checked.
+const ANY: &Keys = &Keys { known: &[], ignored: &[], allow_unknown: true };
 
 const CONFIG: &Keys = &Keys {
-    read: &[
+    known: &[
         ("cniVersion", ANY),
         ("name", ANY),
         ("socket", ANY),
@@ -43,22 +44,23 @@ const CONFIG: &Keys = &Keys {
         ("cni.dev/valid-attachments", ANY),
         ("cni.dev/attachments", ANY),
     ],
-    harmless: &[
-        // For the runtime.
+    ignored: &[
+        // Fields used by the container runtime.
         "type",
         "capabilities",
         "cniVersions",
         "disableCheck",
         "disableGC",
         "loadOnlyInlinedPlugins",
-        // The reference bridge's: macvlan and ipvlan pass over them, and configurations that were a bridge's have them.
+        // Bridge plugin fields, which remain in converted configurations. The reference macvlan and ipvlan plugins
+        // ignore them too.
         "isGateway",
         "isDefaultGateway",
         "forceAddress",
         "hairpinMode",
         "ipMasq",
         "promiscMode",
-        // Of plugins that log by themselves, or ask Kubernetes.
+        // Logging and Kubernetes settings of other plugins.
         "logLevel",
         "logFile",
         "log_level",
@@ -67,11 +69,11 @@ const CONFIG: &Keys = &Keys {
         "kubeconfig",
         "kubernetes",
     ],
-    open: false,
+    allow_unknown: false,
 };
 
 const IPAM: &Keys = &Keys {
-    read: &[
+    known: &[
         ("type", ANY),
         ("subnet", ANY),
         ("rangeStart", ANY),
@@ -88,10 +90,10 @@ const IPAM: &Keys = &Keys {
         ("exclude", ANY),
         ("ipRanges", RANGE),
     ],
-    harmless: &[
+    ignored: &[
         "name",
         "dataDir",
-        // whereabouts': where it keeps its addresses, and how it comes there. The daemon has the plan.
+        // Storage and coordination settings of whereabouts, which the daemon's IPAM replaces.
         "configuration_path",
         "datastore",
         "enable_overlapping_ranges",
@@ -113,11 +115,11 @@ const IPAM: &Keys = &Keys {
         "reconciler_cron_expression",
         "sleep_for_race",
     ],
-    open: false,
+    allow_unknown: false,
 };
 
 const RANGE: &Keys = &Keys {
-    read: &[
+    known: &[
         ("subnet", ANY),
         ("rangeStart", ANY),
         ("rangeEnd", ANY),
@@ -127,12 +129,12 @@ const RANGE: &Keys = &Keys {
         ("range_end", ANY),
         ("exclude", ANY),
     ],
-    harmless: &[],
-    open: false,
+    ignored: &[],
+    allow_unknown: false,
 };
 
 const ROUTE: &Keys = &Keys {
-    read: &[
+    known: &[
         ("dst", ANY),
         ("gw", ANY),
         ("priority", ANY),
@@ -141,58 +143,59 @@ const ROUTE: &Keys = &Keys {
         ("table", ANY),
         ("scope", ANY),
     ],
-    harmless: &[],
-    open: false,
+    ignored: &[],
+    allow_unknown: false,
 };
 
-const ADDRESS: &Keys = &Keys { read: &[("address", ANY), ("gateway", ANY)], harmless: &["version"], open: false };
+const ADDRESS: &Keys =
+    &Keys { known: &[("address", ANY), ("gateway", ANY)], ignored: &["version"], allow_unknown: false };
 
 const DNS: &Keys = &Keys {
-    read: &[("nameservers", ANY), ("domain", ANY), ("search", ANY), ("options", ANY)],
-    harmless: &[],
-    open: false,
+    known: &[("nameservers", ANY), ("domain", ANY), ("search", ANY), ("options", ANY)],
+    ignored: &[],
+    allow_unknown: false,
 };
 
-/// What the runtime fills in for all plugins of a chain.
+/// Schema for `runtimeConfig`, which can also contain fields for other plugins in the chain.
 const RUNTIME: &Keys = &Keys {
-    read: &[("ips", ANY), ("mac", ANY), ("ipRanges", RANGE), ("dns", RUNTIME_DNS), ("aliases", ANY)],
-    harmless: &[],
-    open: true,
+    known: &[("ips", ANY), ("mac", ANY), ("ipRanges", RANGE), ("dns", RUNTIME_DNS), ("aliases", ANY)],
+    ignored: &[],
+    allow_unknown: true,
 };
 
 const RUNTIME_DNS: &Keys =
-    &Keys { read: &[("servers", ANY), ("searches", ANY), ("options", ANY)], harmless: &[], open: true };
+    &Keys { known: &[("servers", ANY), ("searches", ANY), ("options", ANY)], ignored: &[], allow_unknown: true };
 
-/// The specification has plugins pass over arguments that they don't know.
-const ARGS: &Keys = &Keys { read: &[("cni", CNI_ARGS)], harmless: &[], open: true };
+/// Schema for `args`. The specification requires plugins to ignore unknown arguments.
+const ARGS: &Keys = &Keys { known: &[("cni", CNI_ARGS)], ignored: &[], allow_unknown: true };
 
-const CNI_ARGS: &Keys = &Keys { read: &[("ips", ANY), ("mac", ANY)], harmless: &[], open: true };
+const CNI_ARGS: &Keys = &Keys { known: &[("ips", ANY), ("mac", ANY)], ignored: &[], allow_unknown: true };
 
-/// Gives the keys of a configuration the case in which they are read; those that are not known, from the top.
+/// Rewrites field names to their canonical case and returns the paths of unknown fields.
 ///
 /// # Errors
-/// [`Error::Decode`] for a key that is there twice, with two values.
-pub(crate) fn spell(config: &mut Value) -> Result<Vec<String>, Error> {
+/// Returns [`Error::Decode`] if a field appears twice with different values.
+pub(crate) fn normalize(config: &mut Value) -> Result<Vec<String>, Error> {
     let mut unknown = Vec::new();
-    spell_below(config, CONFIG, "", &mut unknown)?;
+    normalize_level(config, CONFIG, "", &mut unknown)?;
     Ok(unknown)
 }
 
-fn spell_below(value: &mut Value, keys: &Keys, at: &str, unknown: &mut Vec<String>) -> Result<(), Error> {
+fn normalize_level(value: &mut Value, keys: &Keys, prefix: &str, unknown: &mut Vec<String>) -> Result<(), Error> {
     match value {
         Value::Array(items) => {
             for (n, item) in items.iter_mut().enumerate() {
-                spell_below(item, keys, &format!("{at}[{n}]"), unknown)?;
+                normalize_level(item, keys, &format!("{prefix}[{n}]"), unknown)?;
             }
         }
-        Value::Object(object) if !keys.read.is_empty() => {
+        Value::Object(object) if !keys.known.is_empty() => {
             for (given, mut value) in std::mem::take(object) {
-                let path = if at.is_empty() { given.clone() } else { format!("{at}.{given}") };
-                let Some((key, below)) = keys.read.iter().find(|(key, _)| key.eq_ignore_ascii_case(&given)) else {
-                    unknown.extend((!keys.passes_over(&given)).then_some(path));
+                let path = if prefix.is_empty() { given.clone() } else { format!("{prefix}.{given}") };
+                let Some((key, nested)) = keys.known.iter().find(|(key, _)| key.eq_ignore_ascii_case(&given)) else {
+                    unknown.extend((!keys.ignores(&given)).then_some(path));
                     continue;
                 };
-                spell_below(&mut value, below, &path, unknown)?;
+                normalize_level(&mut value, nested, &path, unknown)?;
                 put(object, key, value, &path)?;
             }
         }
@@ -215,11 +218,11 @@ fn put(object: &mut Map<String, Value>, key: &str, value: Value, path: &str) -> 
 }
 
 impl Keys {
-    fn passes_over(&self, given: &str) -> bool {
+    fn ignores(&self, given: &str) -> bool {
         let comment = given.starts_with(['_', '#', '/', '$']) || ["comment", "description"].contains(&given);
-        let known = || self.harmless.iter().any(|key| key.eq_ignore_ascii_case(given));
-        // The specification keeps `cni.dev/` for runtimes.
-        self.open || comment || given.starts_with("cni.dev/") || known()
+        let known = || self.ignored.iter().any(|key| key.eq_ignore_ascii_case(given));
+        // The specification reserves the `cni.dev/` prefix for container runtimes.
+        self.allow_unknown || comment || given.starts_with("cni.dev/") || known()
     }
 }
 
@@ -229,14 +232,14 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn any_case_at_every_level() {
+    fn normalize_fixes_case_of_nested_fields() {
         let mut config = json!({
             "CNIVersion": "1.0.0", "vlanid": 7, "MTU": 1400, "Options": { "Own": "kept" }, "PREVRESULT": { "IPs": [] },
             "ipam": { "Type": "host-local", "rangestart": "a", "Ranges": [[{ "SUBNET": "s" }]],
             "Routes": [{ "DST": "d" }] },
             "runtimeconfig": { "IPs": ["i"], "ipranges": [[{ "Subnet": "s" }]] }, "Args": { "CNI": { "Ips": ["i"] } },
         });
-        assert_eq!(spell(&mut config).unwrap(), [""; 0]);
+        assert_eq!(normalize(&mut config).unwrap(), [""; 0]);
         let expected = json!({
             "cniVersion": "1.0.0", "vlanId": 7, "mtu": 1400, "options": { "Own": "kept" }, "prevResult": { "IPs": [] },
             "ipam": { "type": "host-local", "rangeStart": "a", "ranges": [[{ "subnet": "s" }]],
@@ -247,15 +250,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_named() {
+    fn normalize_reports_unknown_and_conflicting_fields() {
         let mut config = json!({
             "type": "macvlan", "ipmasq": true, "_note": 1, "cni.dev/later": [], "vlanTag": 7, "args": { "labels": [] },
             "ipam": { "log_level": "debug", "leases": 3, "routes": [{ "dst": "d" }, { "dst": "d", "metric": 5 }] },
         });
-        assert_eq!(spell(&mut config).unwrap(), ["ipam.leases", "ipam.routes[1].metric", "vlanTag"]);
-        assert!(spell(&mut json!({ "vlan": 5, "VLAN": 6 })).is_err());
-        assert!(spell(&mut json!({ "vlan": 5, "VLAN": 5 })).is_ok());
-        // Not an object: that is the reader's to say.
-        assert!(spell(&mut json!([1])).unwrap().is_empty());
+        assert_eq!(normalize(&mut config).unwrap(), ["ipam.leases", "ipam.routes[1].metric", "vlanTag"]);
+        assert!(normalize(&mut json!({ "vlan": 5, "VLAN": 6 })).is_err());
+        assert!(normalize(&mut json!({ "vlan": 5, "VLAN": 5 })).is_ok());
+        // Rejecting a non-object is left to the parser.
+        assert!(normalize(&mut json!([1])).unwrap().is_empty());
     }
 }

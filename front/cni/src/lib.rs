@@ -1,16 +1,11 @@
-//! The CNI plugin, as the daemon has it: environment and configuration in, one call of the engine, a result or an error
-//! out (CNI specification 1.1.0, `SPEC.md`; configurations of 0.1.0 to 1.1.0). What runtimes start is `front/relay`,
-//! which hands on what it is told and prints what it is answered.
+//! The daemon's implementation of the CNI specification, versions 0.1.0 to 1.1.0.
 //!
-//! - [`mod@call`]: what it hands on.
-//! - [`environment`] and [`config`]: what the runtime says, by the keys of `keys`. [`version`]: in which version of the
-//!   specification. [`address`]: the addresses that it asks for.
-//! - [`definition`]: a configuration to the network that it means, its subnets by `range`. [`wish`]: to the endpoint
-//!   that
-//!   it asks for.
-//! - [`result`]: the engine's answer as the specification has it. [`comparison`]: a result that the runtime kept,
-//!   beside what the engine sees. [`resolv`]: name servers.
-//! - `verbs`: the verbs. [`error`]: failures with their codes.
+//! Container runtimes execute the binary in `front/relay`, which forwards each request to the daemon. This crate
+//! translates the request into one engine call and formats the result.
+//!
+//! - Parsing: [`mod@call`], [`environment`], [`config`], [`version`] and [`address`].
+//! - Translation: [`definition`] builds the network specification, and [`wish`] builds the endpoint specification.
+//! - Responses: [`result`], [`resolv`] (DNS settings), [`comparison`] (CHECK) and [`error`].
 
 #![forbid(unsafe_code)]
 

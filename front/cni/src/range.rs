@@ -1,4 +1,4 @@
-//! Ranges of addresses, in the words of host-local and of whereabouts.
+//! Parses allocation ranges in host-local and whereabouts format.
 
 use crate::Error;
 use crate::config::Range;
@@ -6,34 +6,34 @@ use ipnet::IpNet;
 use model::AddressRange;
 use std::net::IpAddr;
 
-/// How many addresses within a range can be left out one by one.
-const MOST_EXCLUDED: usize = 256;
+/// Maximum number of addresses that can be excluded from the middle of a range.
+const MAX_EXCLUDED: usize = 256;
 
-/// A range, read.
+/// A validated allocation range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ReadRange {
+pub(crate) struct ParsedRange {
     pub(crate) subnet: IpNet,
-    /// What is given out; none: all of it.
+    /// The allocatable addresses, or `None` for the entire subnet.
     pub(crate) range: Option<AddressRange>,
     pub(crate) gateway: Option<IpAddr>,
-    /// Addresses between those that are given out.
+    /// Addresses inside the range that must not be allocated.
     pub(crate) excluded: Vec<IpAddr>,
 }
 
-impl ReadRange {
-    /// Reads a range that stands at `key`.
+impl ParsedRange {
+    /// Parses `range`. `key` is its path in the configuration, for error messages.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::Unsupported`].
+    /// Fails if the range is invalid or excludes too many addresses.
     pub(crate) fn of(key: &str, range: &Range) -> Result<Self, Error> {
-        let given =
+        let non_empty =
             |text: &Option<String>| text.as_deref().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned);
-        let (subnet, first, last) = match (given(&range.subnet), given(&range.range)) {
+        let (subnet, first, last) = match (non_empty(&range.subnet), non_empty(&range.range)) {
             (Some(_), Some(_)) => {
                 return Err(Error::Config(format!("{key}: subnet and range are mutually exclusive")));
             }
-            (None, Some(text)) => whereabouts(key, &text)?,
-            (subnet, None) => (strict(key, &subnet.unwrap_or_default())?, None, None),
+            (None, Some(text)) => parse_whereabouts(key, &text)?,
+            (subnet, None) => (parse_subnet(key, &subnet.unwrap_or_default())?, None, None),
         };
         let address = |name: &str, text: Option<String>| {
             let Some(text) = text else { return Ok(None) };
@@ -41,15 +41,15 @@ impl ReadRange {
             read.map(Some)
                 .ok_or_else(|| Error::Config(format!("{key}.{name} {text:?}: expected an IP address in {subnet}")))
         };
-        let first = address("rangeStart", given(&range.range_start))?.or(first);
-        let last = address("rangeEnd", given(&range.range_end))?.or(last);
-        let gateway = given(&range.gateway).map(|text| {
+        let first = address("rangeStart", non_empty(&range.range_start))?.or(first);
+        let last = address("rangeEnd", non_empty(&range.range_end))?.or(last);
+        let gateway = non_empty(&range.gateway).map(|text| {
             let read = text.parse::<IpAddr>().ok().filter(|a| a.is_ipv6() == subnet.addr().is_ipv6());
             read.ok_or_else(|| {
                 Error::Config(format!("{key}.gateway {text:?}: expected an IP address in the same family as {subnet}"))
             })
         });
-        // The subnet's own first and last address are given to nobody anyway.
+        // These defaults are safe because the network and broadcast addresses are never allocated.
         let (first, last) = (first.unwrap_or(subnet.network()), last.unwrap_or(subnet.broadcast()));
         let span = AddressRange::span(first, last)
             .ok_or_else(|| Error::Config(format!("{key}: rangeStart {first} is greater than rangeEnd {last}")))?;
@@ -59,8 +59,8 @@ impl ReadRange {
     }
 }
 
-/// host-local's prefix, which has no host bits.
-fn strict(key: &str, text: &str) -> Result<IpNet, Error> {
+/// Parses a host-local subnet, which must not have host bits set.
+fn parse_subnet(key: &str, text: &str) -> Result<IpNet, Error> {
     let subnet: IpNet = text
         .parse()
         .map_err(|_| Error::Config(format!("{key}.subnet {text:?}: expected a subnet such as 10.1.0.0/16")))?;
@@ -70,19 +70,20 @@ fn strict(key: &str, text: &str) -> Result<IpNet, Error> {
     Ok(subnet)
 }
 
-/// whereabouts' range: `10.1.0.7/16`, all of the prefix, or `10.1.0.5-10.1.0.9/16`.
-fn whereabouts(key: &str, text: &str) -> Result<(IpNet, Option<IpAddr>, Option<IpAddr>), Error> {
-    let wrong =
+/// Parses a whereabouts range (`10.1.0.7/16` or `10.1.0.5-10.1.0.9/16`) into a subnet and optional bounds.
+fn parse_whereabouts(key: &str, text: &str) -> Result<(IpNet, Option<IpAddr>, Option<IpAddr>), Error> {
+    let invalid =
         || Error::Config(format!("{key}.range {text:?}: expected a range such as 10.1.0.0/16 or 10.1.0.5-10.1.0.9/16"));
     let Some((first, last)) = text.split_once('-') else {
-        return text.parse::<IpNet>().map(|net| (net.trunc(), None, None)).map_err(|_| wrong());
+        return text.parse::<IpNet>().map(|net| (net.trunc(), None, None)).map_err(|_| invalid());
     };
     let (first, last): (IpAddr, IpNet) =
-        (first.trim().parse().map_err(|_| wrong())?, last.trim().parse().map_err(|_| wrong())?);
-    if last.contains(&first) { Ok((last.trunc(), Some(first), Some(last.addr()))) } else { Err(wrong()) }
+        (first.trim().parse().map_err(|_| invalid())?, last.trim().parse().map_err(|_| invalid())?);
+    if last.contains(&first) { Ok((last.trunc(), Some(first), Some(last.addr()))) } else { Err(invalid()) }
 }
 
-/// Takes prefixes out of a range: what is left of it, and the addresses that lie between those.
+/// Trims the excluded `prefixes` from both ends of `range`. Returns the trimmed range and the excluded addresses still
+/// inside it.
 fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(AddressRange, Vec<IpAddr>), Error> {
     let mut holes: Vec<IpNet> = Vec::new();
     for text in prefixes {
@@ -93,23 +94,23 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(Addre
         holes.push(hole.trunc());
     }
     let (mut first, mut last) = (range.first(), range.last());
-    let nothing = || Error::Config(format!("{key}.exclude covers the entire range {range}"));
-    // One may reach into the next.
+    let empty_range = || Error::Config(format!("{key}.exclude covers the entire range {range}"));
+    // Loop because excluded prefixes can be adjacent or overlap.
     while let Some(hole) = holes.iter().find(|hole| hole.contains(&first)) {
-        first = step(hole.broadcast(), true).filter(|next| *next <= last).ok_or_else(nothing)?;
+        first = step(hole.broadcast(), true).filter(|next| *next <= last).ok_or_else(empty_range)?;
     }
     while let Some(hole) = holes.iter().find(|hole| hole.contains(&last)) {
-        last = step(hole.network(), false).filter(|next| *next >= first).ok_or_else(nothing)?;
+        last = step(hole.network(), false).filter(|next| *next >= first).ok_or_else(empty_range)?;
     }
     let mut between: Vec<IpAddr> = Vec::new();
     for hole in holes.iter().filter(|hole| first < hole.network() && hole.network() < last) {
         let mut address = Some(hole.network());
         while let Some(next) = address.filter(|next| hole.contains(next)) {
-            if between.len() == MOST_EXCLUDED {
+            if between.len() == MAX_EXCLUDED {
                 return Err(Error::Unsupported {
                     key: format!("{key}.exclude"),
                     value: hole.to_string(),
-                    remedy: "exclude at most 256 addresses from the middle of a range, or narrow the range with \
+                    hint: "exclude at most 256 addresses from the middle of a range, or narrow the range with \
                              rangeStart and rangeEnd",
                 });
             }
@@ -119,10 +120,10 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(Addre
     }
     between.sort_unstable();
     between.dedup();
-    Ok((AddressRange::span(first, last).ok_or_else(nothing)?, between))
+    Ok((AddressRange::span(first, last).ok_or_else(empty_range)?, between))
 }
 
-/// The next address, or the one before.
+/// Increments `address` if `up` is set, and decrements it otherwise. Returns `None` on overflow.
 fn step(address: IpAddr, up: bool) -> Option<IpAddr> {
     match address {
         IpAddr::V4(a) => {
@@ -143,12 +144,12 @@ mod tests {
     fn read(range: &str, exclude: &[&str]) -> Result<(String, usize), u32> {
         let exclude = Some(exclude.iter().map(|text| (*text).to_owned()).collect());
         let range = Range { range: Some(range.into()), exclude, ..Range::default() };
-        let read = ReadRange::of("ipam", &range).map_err(|error| error.code())?;
+        let read = ParsedRange::of("ipam", &range).map_err(|error| error.code())?;
         Ok((read.range.map_or_else(|| read.subnet.to_string(), |range| range.to_string()), read.excluded.len()))
     }
 
     #[test]
-    fn as_whereabouts_has_it() {
+    fn whereabouts_ranges_and_exclusions_are_parsed() {
         for (range, exclude, expected, between) in [
             ("192.0.2.5/24", &[][..], "192.0.2.0/24", 0),
             ("192.0.2.5-192.0.2.9/24", &[], "192.0.2.5-192.0.2.9", 0),

@@ -1,4 +1,4 @@
-//! Results (section 5), in the shape of each version.
+//! CNI results (specification section 5) in the format of each supported version.
 
 use crate::{Error, Version};
 use ipnet::IpNet;
@@ -7,97 +7,97 @@ use model::view::{EndpointView, WayOutView};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// A result, and a `prevResult`. What a version does not have is left out when it is written.
+/// A CNI result, also used to parse `prevResult`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Output {
-    /// The version of its shape.
+    /// The CNI version that this result conforms to.
     pub cni_version: String,
-    /// All links that the plugins made, in the container and on the host.
+    /// The interfaces created by the plugin chain, both in the container and on the host.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub interfaces: Vec<Interface>,
-    /// Addresses.
+    /// The assigned IP addresses.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub ips: Vec<Ip>,
-    /// Routes.
+    /// The routes added in the container.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
-    /// Name servers.
+    /// The container's DNS settings.
     #[serde(deserialize_with = "or_default")]
     pub dns: Dns,
 }
 
-/// A link.
+/// A network interface in a CNI result.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
-    /// Its name.
+    /// The interface name.
     #[serde(default)]
     pub name: String,
-    /// Its MAC address.
+    /// The interface's MAC address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
-    /// Its MTU in bytes, from 1.1.0 on.
+    /// The MTU in bytes (since CNI 1.1.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
-    /// The namespace that it is in; none: the host's.
+    /// Path of the interface's network namespace, or `None` for a host interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
-    /// Of other plugins, from 1.1.0 on.
+    /// The interface's socket path, preserved from other plugins (since CNI 1.1.0).
     #[serde(rename = "socketPath", default, skip_serializing_if = "Option::is_none")]
     pub socket_path: Option<String>,
-    /// Of other plugins, from 1.1.0 on.
+    /// The interface's PCI device ID, preserved from other plugins (since CNI 1.1.0).
     #[serde(rename = "pciID", default, skip_serializing_if = "Option::is_none")]
     pub pci_id: Option<String>,
 }
 
-/// An address.
+/// An IP address assignment in a CNI result.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ip {
-    /// "4" or "6", before 1.0.0.
+    /// The IP version, `"4"` or `"6"` (removed in CNI 1.0.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The address with its prefix length.
+    /// The IP address in CIDR notation.
     #[serde(default)]
     pub address: String,
-    /// Its subnet's gateway.
+    /// The gateway for this address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
-    /// The place of its link in `interfaces`.
+    /// Index of the address's interface in [`Output::interfaces`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<usize>,
 }
 
-/// A route.
+/// A route in a CNI result.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// Where to.
+    /// The destination prefix.
     #[serde(default)]
     pub dst: String,
     /// The next hop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gw: Option<String>,
-    /// From 1.1.0 on.
+    /// The route MTU in bytes (since CNI 1.1.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<i64>,
-    /// From 1.1.0 on.
+    /// The advertised TCP MSS in bytes (since CNI 1.1.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advmss: Option<i64>,
-    /// From 1.1.0 on.
+    /// The route metric (since CNI 1.1.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u32>,
-    /// From 1.1.0 on.
+    /// The routing table ID (since CNI 1.1.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<i64>,
-    /// From 1.1.0 on.
+    /// The route scope (since CNI 1.1.0).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<i64>,
 }
 
-/// Name servers.
+/// DNS settings in a CNI configuration or result.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Dns {
-    /// Their addresses.
+    /// DNS server addresses.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub nameservers: Vec<String>,
     /// The local domain.
@@ -106,12 +106,12 @@ pub struct Dns {
     /// Search domains.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub search: Vec<String>,
-    /// Options of the resolver.
+    /// Resolver options, as in resolv.conf(5).
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
 }
 
-/// null stands for nothing.
+/// Deserializes `null` as the default value.
 fn or_default<'de, D, T>(from: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,
@@ -120,16 +120,16 @@ where
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
-/// The result of an attach: what came before, and the endpoint.
+/// Builds an ADD result by appending `endpoint` to the previous plugin's result.
 pub fn output(
     version: Version,
-    earlier: Option<Output>,
+    previous: Option<Output>,
     endpoint: &EndpointView,
     ifname: &str,
     sandbox: &str,
     dns: Dns,
 ) -> Output {
-    let mut output = earlier.unwrap_or_default();
+    let mut output = previous.unwrap_or_default();
     let link = Interface {
         name: endpoint.link.clone().unwrap_or_else(|| ifname.to_owned()),
         mac: endpoint.link_mac.or(endpoint.mac).map(|mac| mac.to_string()),
@@ -138,7 +138,7 @@ pub fn output(
         ..Interface::default()
     };
     output.add(link, &endpoint.addresses, &endpoint.gateways, &endpoint.routes);
-    // After the network's own: a runtime takes the first address for the container's.
+    // List the egress interface last, because container runtimes treat the first address as the primary one.
     if let Some(WayOutView { link: Some(name), mac, mtu, addresses, routes }) = &endpoint.way_out {
         let (name, mac, sandbox) = (name.clone(), mac.map(|mac| mac.to_string()), Some(sandbox.to_owned()));
         let gateways: Vec<IpAddr> = routes.iter().filter_map(|route| route.gateway).collect();
@@ -153,20 +153,20 @@ pub fn output(
     output.into_version(version)
 }
 
-/// A result of 0.1.0 and 0.2.0: of each family one address.
+/// The result format of CNI 0.1.0 and 0.2.0, which has one address per family.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct OldOutput<'a> {
+struct LegacyOutput<'a> {
     cni_version: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    ip4: Option<OldIp<'a>>,
+    ip4: Option<LegacyIp<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    ip6: Option<OldIp<'a>>,
+    ip6: Option<LegacyIp<'a>>,
     dns: &'a Dns,
 }
 
 #[derive(Serialize)]
-struct OldIp<'a> {
+struct LegacyIp<'a> {
     ip: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<&'a str>,
@@ -174,19 +174,19 @@ struct OldIp<'a> {
     routes: Vec<&'a Route>,
 }
 
-/// A result as its version writes it.
+/// Serializes a result in the format of `version`.
 ///
 /// # Errors
-/// [`Error::Internal`]: never, as all of it can be expressed.
+/// Returns [`Error::Internal`] if serialization fails, which is not expected for these types.
 pub fn text(version: Version, output: &Output) -> Result<String, Error> {
     let of = |ipv6: bool| {
         let ip = output.ips.iter().find(|ip| ip.address.contains(':') == ipv6)?;
         let routes = output.routes.iter().filter(|route| route.dst.contains(':') == ipv6).collect();
-        Some(OldIp { ip: &ip.address, gateway: ip.gateway.as_deref(), routes })
+        Some(LegacyIp { ip: &ip.address, gateway: ip.gateway.as_deref(), routes })
     };
     let written = if version < Version::V030 {
         let (ip4, ip6) = (of(false), of(true));
-        serde_json::to_string(&OldOutput { cni_version: &output.cni_version, ip4, ip6, dns: &output.dns })
+        serde_json::to_string(&LegacyOutput { cni_version: &output.cni_version, ip4, ip6, dns: &output.dns })
     } else {
         serde_json::to_string(output)
     };
@@ -194,10 +194,10 @@ pub fn text(version: Version, output: &Output) -> Result<String, Error> {
 }
 
 impl Output {
-    /// A link of the container with what is on it. Each address is told its gateway: the one in its subnet, or else the
-    /// one of its family, which is reached directly on the link.
+    /// Appends an interface with its addresses and routes. Each address gets the gateway in its subnet, or else an
+    /// on-link gateway of the same family.
     fn add(&mut self, link: Interface, addresses: &[IpNet], gateways: &[IpAddr], routes: &[EndpointRoute]) {
-        let place = self.interfaces.len();
+        let index = self.interfaces.len();
         self.interfaces.push(link);
         let gateway = |address: &IpNet| {
             let inside = gateways.iter().find(|gateway| address.contains(*gateway));
@@ -207,7 +207,7 @@ impl Output {
             version: None,
             address: address.to_string(),
             gateway: gateway(address).map(ToString::to_string),
-            interface: Some(place),
+            interface: Some(index),
         }));
         self.routes.extend(routes.iter().map(|route| Route {
             dst: route.destination.to_string(),
@@ -217,7 +217,7 @@ impl Output {
         }));
     }
 
-    /// Writes the version's own keys, and takes away what it does not have.
+    /// Adds the fields that `version` requires and removes those that it does not support.
     fn into_version(mut self, version: Version) -> Self {
         version.word().clone_into(&mut self.cni_version);
         for ip in &mut self.ips {
@@ -242,7 +242,7 @@ pub(crate) mod tests {
     use model::view::Health;
     use model::{EndpointId, HostId, NamespaceId, NetworkId, Timestamp};
 
-    /// An endpoint with both families on `eth0`.
+    /// Returns a dual-stack endpoint on `eth0`.
     pub(crate) fn endpoint() -> EndpointView {
         EndpointView {
             id: EndpointId::from_entropy([1; 32]),
@@ -279,13 +279,13 @@ pub(crate) mod tests {
         }
     }
 
-    fn written(version: Version, earlier: Option<&str>) -> serde_json::Value {
-        let earlier = earlier.map(|text| serde_json::from_str(text).unwrap());
-        serde_json::to_value(output(version, earlier, &endpoint(), "eth0", "/n", Dns::default())).unwrap()
+    fn written(version: Version, previous: Option<&str>) -> serde_json::Value {
+        let previous = previous.map(|text| serde_json::from_str(text).unwrap());
+        serde_json::to_value(output(version, previous, &endpoint(), "eth0", "/n", Dns::default())).unwrap()
     }
 
     #[test]
-    fn the_oldest_shape() {
+    fn legacy_result_has_one_address_per_family() {
         let output = output(Version::V010, None, &endpoint(), "eth0", "/n", Dns::default());
         let written: serde_json::Value = serde_json::from_str(&text(Version::V010, &output).unwrap()).unwrap();
         let expected = serde_json::json!({
@@ -298,7 +298,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_shape_of_each_version() {
+    fn result_fields_depend_on_version() {
         let newest = written(Version::V110, None);
         let expected = serde_json::json!({
             "cniVersion": "1.1.0",
@@ -323,7 +323,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_overlays_way_out_comes_last() {
+    fn overlay_egress_interface_is_listed_last() {
         let mut endpoint = endpoint();
         let gateway = Some("172.18.0.1".parse().unwrap());
         endpoint.routes.clear();
@@ -341,18 +341,18 @@ pub(crate) mod tests {
         let address = serde_json::json!({ "address": "172.18.0.2/16", "gateway": "172.18.0.1", "interface": 1 });
         assert_eq!(result["ips"][2], address);
         assert_eq!(result["routes"], serde_json::json!([{ "dst": "0.0.0.0/0", "gw": "172.18.0.1" }]));
-        // One that nobody has seen since the daemon began has no name to tell.
+        // An egress interface is omitted if the daemon has not yet observed its name.
         endpoint.way_out.as_mut().unwrap().link = None;
         let result = output(Version::V110, None, &endpoint, "eth0", "/n", Dns::default());
         assert_eq!((result.interfaces.len(), result.ips.len()), (1, 2));
     }
 
     #[test]
-    fn what_came_before_stays() {
-        let earlier = r#"{"cniVersion": "1.0.0", "interfaces": [{"name": "br0"}, {"name": "lo", "sandbox": "/n"}],
+    fn result_preserves_prev_result() {
+        let previous = r#"{"cniVersion": "1.0.0", "interfaces": [{"name": "br0"}, {"name": "lo", "sandbox": "/n"}],
             "ips": [{"address": "127.0.0.1/8", "interface": 1}], "routes": null,
             "dns": {"nameservers": ["10.0.0.1"]}}"#;
-        let merged = written(Version::V100, Some(earlier));
+        let merged = written(Version::V100, Some(previous));
         assert_eq!(merged["interfaces"].as_array().unwrap().len(), 3);
         assert_eq!((&merged["ips"][0]["interface"], &merged["ips"][1]["interface"]), (&1.into(), &2.into()));
         assert_eq!(merged["dns"]["nameservers"][0], "10.0.0.1");

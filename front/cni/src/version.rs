@@ -1,35 +1,35 @@
-//! Versions of the specification.
+//! CNI specification versions.
 
 use crate::Error;
 use std::fmt;
 
-/// A version of the specification that the plugin speaks.
+/// A supported version of the CNI specification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// 0.1.0: one address of each family, in a shape of its own. What has no version is of it.
+    /// Version 0.1.0, which allows one address per family. It is the default if `cniVersion` is missing.
     V010,
-    /// 0.2.0.
+    /// Version 0.2.0.
     V020,
-    /// 0.3.0: several interfaces and addresses.
+    /// Version 0.3.0, which adds multiple interfaces and addresses.
     V030,
-    /// 0.3.1.
+    /// Version 0.3.1.
     V031,
-    /// 0.4.0: CHECK.
+    /// Version 0.4.0, which adds CHECK.
     V040,
-    /// 1.0.0: addresses without the number of their family.
+    /// Version 1.0.0, which removes the `version` field from addresses.
     V100,
-    /// 1.1.0: STATUS and GC; MTUs in results.
+    /// Version 1.1.0, which adds STATUS, GC and MTUs in results.
     V110,
 }
 
 impl Version {
-    /// All, the oldest first.
+    /// All supported versions, oldest first.
     pub const ALL: [Self; 7] = [Self::V010, Self::V020, Self::V030, Self::V031, Self::V040, Self::V100, Self::V110];
 
-    /// The newest.
+    /// The latest supported version.
     pub const NEWEST: Self = Self::V110;
 
-    /// As it is written.
+    /// Returns the version string, such as `"1.1.0"`.
     pub fn word(self) -> &'static str {
         match self {
             Self::V010 => "0.1.0",
@@ -42,18 +42,18 @@ impl Version {
         }
     }
 
-    /// A configuration's `cniVersion`; without one it is of 0.1.0 (`skel.go`).
+    /// Parses a `cniVersion`, defaulting to 0.1.0 as CNI's `skel.go` does.
     ///
     /// # Errors
-    /// [`Error::Version`].
+    /// Returns [`Error::Version`] if the version is unsupported.
     pub fn of(given: Option<&str>) -> Result<Self, Error> {
         let given = given.filter(|text| !text.is_empty()).unwrap_or("0.1.0");
         Self::ALL.into_iter().find(|v| v.word() == given).ok_or_else(|| Error::Version(given.to_owned()))
     }
 
-    /// Whether a verb may be called with such a configuration.
-    pub fn at_least(self, least: Self, verb: &str) -> Result<(), Error> {
-        if self >= least { Ok(()) } else { Err(Error::TooOld { verb: verb.to_owned(), given: self, least }) }
+    /// Checks that this version is at least `minimum`, the version that introduced the command `verb`.
+    pub fn at_least(self, minimum: Self, verb: &str) -> Result<(), Error> {
+        if self >= minimum { Ok(()) } else { Err(Error::TooOld { verb: verb.to_owned(), given: self, minimum }) }
     }
 }
 

@@ -1,6 +1,6 @@
-//! A request to the endpoint that it asks for.
+//! Translates a CNI request into an endpoint specification.
 
-use crate::address::Asked;
+use crate::address::StaticAddress;
 use crate::config::{Config, RouteConfig};
 use crate::definition::is_dhcp;
 use crate::environment::Arguments;
@@ -10,25 +10,31 @@ use model::request::EndpointSpec;
 use model::{EndpointRoute, EngineKind, Name, Owner};
 use std::net::IpAddr;
 
-/// Whose the attachment is.
+/// Returns the owner key that identifies a CNI attachment.
 pub fn owner(container: &str, ifname: &str) -> Owner {
     Owner { engine: EngineKind::Cni, container: container.to_owned(), ifname: ifname.to_owned() }
 }
 
-/// The endpoint that a request asks for, with these addresses. `defines`: the configuration defines the network
-/// itself, so that it has the routes that the configuration names and no others, as with the reference plugins; but for
-/// a DHCP server's.
+/// Builds the endpoint specification for an ADD request.
+///
+/// If the configuration `defines` the network, the endpoint gets only the configured routes, as with the reference
+/// plugins. Overlay and DHCP networks keep their default routes unless `ipam.routes` is set.
 ///
 /// # Errors
-/// [`Error::Environment`], [`Error::Config`], [`Error::Unsupported`].
-pub fn wish(request: &Environment, config: &Config, asked: &[Asked], defines: bool) -> Result<EndpointSpec, Error> {
+/// Fails if `CNI_ARGS`, the network name or a route is invalid or unsupported.
+pub fn wish(
+    request: &Environment,
+    config: &Config,
+    requested: &[StaticAddress],
+    defines: bool,
+) -> Result<EndpointSpec, Error> {
     let arguments = Arguments::read(&request.arguments)?;
-    let address = |ipv6| asked.iter().find(|a| a.address.is_ipv6() == ipv6).map(|a| a.address.to_string());
+    let address = |ipv6| requested.iter().find(|a| a.address.is_ipv6() == ipv6).map(|a| a.address.to_string());
     let routes = config.ipam.as_ref().and_then(|ipam| ipam.routes.as_ref());
-    let others = config.driver.as_deref() == Some("overlay") || config.ipam.as_ref().is_some_and(is_dhcp);
+    let has_implicit_routes = config.driver.as_deref() == Some("overlay") || config.ipam.as_ref().is_some_and(is_dhcp);
     let routes = match routes {
         Some(routes) => Some(routes.iter().enumerate().map(|(n, r)| route(n, r)).collect::<Result<_, _>>()?),
-        None if defines && !others => Some(Vec::new()),
+        None if defines && !has_implicit_routes => Some(Vec::new()),
         None => None,
     };
     Ok(EndpointSpec {
@@ -41,13 +47,13 @@ pub fn wish(request: &Environment, config: &Config, asked: &[Asked], defines: bo
         owner: Some(owner(&request.container, &request.ifname)),
         routes,
         metric: None,
-        // The chained plugin `portmap` sees to them.
+        // Ports are published by the chained `portmap` plugin.
         publish: Vec::new(),
         aliases: aliases(&arguments, config),
     })
 }
 
-/// The endpoint's name: the container's, and the link's unless that is the usual one.
+/// Derives an endpoint name from the container ID, appending the interface name unless it is `eth0`.
 fn name(container: &str, ifname: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-') { c } else { '_' };
     let mut name = container.to_owned();
@@ -58,24 +64,24 @@ fn name(container: &str, ifname: &str) -> String {
     if name.len() <= Name::MAX {
         return name;
     }
-    // Cut, and told from others that begin so by a hash (FNV-1a, 64 bits).
+    // Truncate the name and append a 64-bit FNV-1a hash to keep it unique.
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = name.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
     format!("{}-{hash:016x}", &name[..Name::MAX - 17])
 }
 
-/// What the container is called: its identifier, which is the endpoint's name, says nothing to people.
+/// Returns the container's human-readable names: its pod name and any aliases from the container runtime.
 fn aliases(arguments: &Arguments, config: &Config) -> Vec<String> {
     let runtime = config.runtime_config.as_ref().and_then(|r| r.aliases.as_ref());
     arguments.pod.iter().chain(runtime.into_iter().flatten()).cloned().collect()
 }
 
-/// The MAC address asked for, in the order of the addresses.
+/// Returns the first MAC address found in `runtimeConfig`, `args.cni`, `CNI_ARGS` or the top-level `mac` field.
 fn mac(arguments: &Arguments, config: &Config) -> Option<String> {
     let runtime = config.runtime_config.as_ref().and_then(|r| r.mac.as_ref());
     let args = config.args.as_ref().and_then(|a| a.cni.as_ref()?.mac.as_ref());
-    let mut levels = [runtime, args, arguments.mac.as_ref(), config.mac.as_ref()].into_iter().flatten();
-    levels.find(|mac| !mac.is_empty()).cloned()
+    let mut sources = [runtime, args, arguments.mac.as_ref(), config.mac.as_ref()].into_iter().flatten();
+    sources.find(|mac| !mac.is_empty()).cloned()
 }
 
 fn route(n: usize, route: &RouteConfig) -> Result<EndpointRoute, Error> {
@@ -86,7 +92,7 @@ fn route(n: usize, route: &RouteConfig) -> Result<EndpointRoute, Error> {
             return Err(Error::Unsupported {
                 key: format!("ipam.routes[{n}].{key}"),
                 value: value.to_string(),
-                remedy: "remove the field",
+                hint: "remove the field",
             });
         }
     }
@@ -127,21 +133,21 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_first() {
-        let own = r#", "mac": "02:00:00:00:00:01", "ipam": {"addresses": [{"address": "10.0.0.1/24"}]}"#;
+    fn address_and_mac_sources_follow_precedence() {
+        let configured = r#", "mac": "02:00:00:00:00:01", "ipam": {"addresses": [{"address": "10.0.0.1/24"}]}"#;
         let args = r#", "args": {"cni": {"ips": ["10.0.0.3"], "mac": "02:00:00:00:00:03"}}"#;
         let runtime = r#", "runtimeConfig": {"ips": ["10.0.0.4/24", "fd00::4"], "mac": "02:00:00:00:00:04"}"#;
         let environment = "IP=10.0.0.2;MAC=02:00:00:00:00:02";
         for (arguments, keys, last) in [
-            ("", own.to_owned(), 1),
-            (environment, own.to_owned(), 2),
-            (environment, format!("{own}{args}"), 3),
-            (environment, format!("{own}{args}{runtime}"), 4),
+            ("", configured.to_owned(), 1),
+            (environment, configured.to_owned(), 2),
+            (environment, format!("{configured}{args}"), 3),
+            (environment, format!("{configured}{args}{runtime}"), 4),
         ] {
-            let wish = read(arguments, &keys).unwrap();
-            assert_eq!(wish.ip, Some(format!("10.0.0.{last}")));
-            assert_eq!(wish.mac_address, Some(format!("02:00:00:00:00:0{last}")));
-            assert_eq!(wish.ip6.is_some(), last == 4);
+            let spec = read(arguments, &keys).unwrap();
+            assert_eq!(spec.ip, Some(format!("10.0.0.{last}")));
+            assert_eq!(spec.mac_address, Some(format!("02:00:00:00:00:0{last}")));
+            assert_eq!(spec.ip6.is_some(), last == 4);
         }
         assert_eq!(read("", "").unwrap().ip, None);
         assert_eq!(read("IP=x", "").unwrap_err().code(), 7);
@@ -149,8 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn routes() {
-        let routes = |keys: &str| read("", &format!(r#", "ipam": {{"routes": {keys}}}"#)).map(|wish| wish.routes);
+    fn routes_are_parsed_and_validated() {
+        let routes = |keys: &str| read("", &format!(r#", "ipam": {{"routes": {keys}}}"#)).map(|spec| spec.routes);
         let read_all = routes(r#"[{"dst": "0.0.0.0/0"}, {"dst": "10.9.1.1/16", "gw": "10.0.0.9", "priority": 7}]"#);
         let read_all = read_all.unwrap().unwrap();
         assert_eq!((read_all[0].destination.prefix_len(), read_all[0].gateway), (0, None));
@@ -164,21 +170,21 @@ mod tests {
         ] {
             assert_eq!(routes(keys).unwrap_err().code(), code, "{keys}");
         }
-        // A network that is defined here has the routes that are named here; one that is there has its own.
+        // A network defined by the configuration has no implicit routes, but an existing network keeps its own.
         assert_eq!(read("", "").unwrap().routes, Some(Vec::new()));
         let config = Config::read(br#"{"name": "n", "network": "m"}"#).unwrap();
         assert_eq!(wish(&request(""), &config, &[], false).unwrap().routes, None);
     }
 
     #[test]
-    fn aliases() {
+    fn aliases_include_pod_name_and_runtime_aliases() {
         let keys = r#", "runtimeConfig": {"aliases": ["db", "primary"]}"#;
         assert_eq!(read("IgnoreUnknown=1;K8S_POD_NAME=web-0", keys).unwrap().aliases, ["web-0", "db", "primary"]);
         assert!(read("K8S_POD_NAME=", "").unwrap().aliases.is_empty());
     }
 
     #[test]
-    fn names() {
+    fn endpoint_name_is_sanitized_and_truncated() {
         assert_eq!(name("c1", "eth0"), "c1");
         assert_eq!(name("c1", "net@1"), "c1-net_1");
         let long = ["a".repeat(200), format!("{}b", "a".repeat(199))].map(|container| name(&container, "eth0"));

@@ -1,4 +1,4 @@
-//! What is written reads the same again, and what is asked for arrives, whatever it is.
+//! Property tests for the translation of CNI requests.
 
 #![allow(clippy::unwrap_used)]
 
@@ -10,17 +10,18 @@ use trunkline_cni::definition::definition;
 use trunkline_cni::{Environment, Verb, wish};
 
 fn name() -> impl Strategy<Value = String> {
-    // As the specification has them.
+    // The container ID syntax from the CNI specification.
     "[a-zA-Z0-9][a-zA-Z0-9_.-]{0,150}"
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever the container is called, the endpoint's name is one, and no two of one length of container have the
-    /// same.
     #[test]
-    fn names_of_endpoints(containers in prop::collection::btree_set(name(), 2..6), ifname in "[a-z]{1,10}[0-9]?") {
+    fn endpoint_names_are_valid_and_unique(
+        containers in prop::collection::btree_set(name(), 2..6),
+        ifname in "[a-z]{1,10}[0-9]?"
+    ) {
         let config = Config::read(br#"{"name": "n", "network": "n"}"#).unwrap();
         let named = |container: &String| {
             let request = Environment {
@@ -39,9 +40,13 @@ proptest! {
         }
     }
 
-    /// A range from one address to another gives out these and no others.
     #[test]
-    fn ranges_are_exact(subnet in any::<u32>(), length in 8u8..=29, from in any::<u32>(), to in any::<u32>()) {
+    fn configured_range_bounds_are_preserved(
+        subnet in any::<u32>(),
+        length in 8u8..=29,
+        from in any::<u32>(),
+        to in any::<u32>()
+    ) {
         let prefix = ipnet::Ipv4Net::new(Ipv4Addr::from_bits(subnet), length).unwrap().trunc();
         let within = |n: u32| Ipv4Addr::from_bits(prefix.network().to_bits() | (n & prefix.hostmask().to_bits()));
         let (first, last) = (within(from).min(within(to)), within(from).max(within(to)));

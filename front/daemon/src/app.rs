@@ -1,10 +1,10 @@
-//! The routes: parse, call the engine, answer.
+//! The API's routes and their handlers.
 
-use crate::answer::{Failure, json};
 use crate::gossip::Membership;
-use crate::metrics::{Histogram, Metrics};
-use crate::public::{self, LastStatus, Public};
-use crate::{body, checks, cni, events, export};
+use crate::metrics::{Latency, Metrics};
+use crate::public::{self, Redact, StatusCache};
+use crate::response::{ApiError, json};
+use crate::{body, cni, events, export, peer_checks};
 use api::{MAX_BODY, path};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
@@ -21,29 +21,28 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// What every route has at hand.
+/// State shared by all request handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct App {
     pub(crate) engine: Arc<Engine>,
-    /// The gossip, where there is any.
+    /// The gossip membership, or `None` if the store is not shared.
     pub(crate) membership: Option<Arc<Membership>>,
     pub(crate) metrics: Arc<Metrics>,
-    /// On the socket that is open to everybody; none on the API's own.
-    pub(crate) public: Option<Arc<LastStatus>>,
-    /// Turns true when the daemon stops: answers without an end must end.
+    /// The status cache, which is set only on the public socket. When it is set, responses are redacted.
+    pub(crate) public: Option<Arc<StatusCache>>,
+    /// Becomes true on shutdown, which ends streaming responses.
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-type Answer = Result<Response, Failure>;
+type ApiResult = Result<Response, ApiError>;
 type Reference = Result<Path<String>, PathRejection>;
 pub(crate) type Payload = Result<Bytes, BytesRejection>;
 
-/// The API of `engine`, for [`crate::Server`]. Its calls block the thread that they are made on. Streams end when
-/// `stopping` turns true.
+/// Returns the API router for `engine`. Its handlers block, so serve it with [`crate::Server`]. Event streams end when
+/// `stopping` becomes true.
 pub fn router(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Router {
     routes(App { engine, membership: None, metrics: Arc::default(), public: None, stopping })
 }
@@ -90,51 +89,59 @@ pub(crate) fn routes(app: App) -> Router {
 }
 
 impl App {
-    /// Calls the engine, which may wait for kernel and disk: the thread is its connection's own (`serve`).
-    /// Once begun the call is carried through, even if the client goes away.
-    fn call<T: Serialize>(&self, call: impl FnOnce(&Engine) -> Result<T, Failure>) -> Answer {
-        self.call_as(StatusCode::OK, call)
+    /// Runs a privileged engine call and returns its result as JSON. The call blocks, and completes even if the client
+    /// disconnects.
+    fn call<T: Serialize>(&self, call: impl FnOnce(&Engine) -> Result<T, ApiError>) -> ApiResult {
+        self.call_with_status(StatusCode::OK, call)
     }
 
-    /// The same for what is for everybody, in part at least.
-    fn show<T: Serialize + Public>(&self, call: impl FnOnce(&Engine) -> Result<T, Failure>) -> Answer {
+    /// Runs a read-only engine call, and redacts the result if the request came from the public socket.
+    fn call_redacted<T: Serialize + Redact>(&self, call: impl FnOnce(&Engine) -> Result<T, ApiError>) -> ApiResult {
         if self.public.is_none() {
             return self.call(call);
         }
-        self.carry_out(StatusCode::OK, |engine| call(engine).map(Public::public))
+        self.execute(StatusCode::OK, |engine| call(engine).map(Redact::redact))
     }
 
-    /// The same for a call that attaches or detaches: its time is measured.
+    /// Runs an attach or detach, and records its duration or its failure in the metrics.
     fn timed<T: Serialize>(
         &self,
         status: StatusCode,
-        times: fn(&Metrics) -> &Histogram,
-        call: impl FnOnce(&Engine) -> Result<T, Failure>,
-    ) -> Answer {
-        let begun = Instant::now();
-        let answer = self.call_as(status, call);
-        match &answer {
-            Ok(_) => times(&self.metrics).observe(begun.elapsed()),
-            Err(_) => drop(self.metrics.failed.fetch_add(1, Ordering::Relaxed)),
+        histogram: fn(&Metrics) -> &Latency,
+        call: impl FnOnce(&Engine) -> Result<T, ApiError>,
+    ) -> ApiResult {
+        let start = Instant::now();
+        let response = self.call_with_status(status, call);
+        match &response {
+            Ok(_) => histogram(&self.metrics).observe(start.elapsed()),
+            Err(_) => drop(self.metrics.failed.inc()),
         }
-        answer
+        response
     }
 
-    fn call_as<T: Serialize>(&self, status: StatusCode, call: impl FnOnce(&Engine) -> Result<T, Failure>) -> Answer {
+    fn call_with_status<T: Serialize>(
+        &self,
+        status: StatusCode,
+        call: impl FnOnce(&Engine) -> Result<T, ApiError>,
+    ) -> ApiResult {
         match self.public {
-            Some(_) => Err(public::refused()),
-            None => self.carry_out(status, call),
+            Some(_) => Err(public::permission_denied()),
+            None => self.execute(status, call),
         }
     }
 
-    fn carry_out<T: Serialize>(&self, status: StatusCode, call: impl FnOnce(&Engine) -> Result<T, Failure>) -> Answer {
-        // The engine's locks outlive a panic (`PoisonError::into_inner`), and so may the connection.
+    fn execute<T: Serialize>(
+        &self,
+        status: StatusCode,
+        call: impl FnOnce(&Engine) -> Result<T, ApiError>,
+    ) -> ApiResult {
+        // A panic does not poison the engine's locks, so the daemon can keep serving requests.
         match catch_unwind(AssertUnwindSafe(|| call(&self.engine))) {
             Ok(Ok(value)) => Ok(json(status, &value)),
             Ok(Err(failure)) => Err(failure),
             Err(_) => {
                 tracing::error!("request handler panicked");
-                Err(Failure::new(
+                Err(ApiError::new(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     "internal error; hint: check the daemon log, then run `trunkline check`",
                 ))
@@ -143,195 +150,191 @@ impl App {
     }
 }
 
-/// The metrics alone, for a listener that anybody may reach.
-pub(crate) fn metrics_only(app: App) -> Router {
-    Router::new()
-        .route(path::METRICS, get(metrics))
-        .fallback(async || {
-            Failure::new(StatusCode::NOT_FOUND, format!("not found; hint: this port serves only {}", path::METRICS))
-        })
-        .with_state(app)
+fn reference(path: Reference) -> Result<String, ApiError> {
+    path.map(|Path(reference)| reference).map_err(|error| ApiError::new(error.status(), error.body_text()))
 }
 
-fn reference(path: Reference) -> Result<String, Failure> {
-    path.map(|Path(reference)| reference).map_err(|error| Failure::new(error.status(), error.body_text()))
-}
-
-/// A request's body, whole.
-pub(crate) fn bytes(payload: Payload) -> Result<Bytes, Failure> {
+/// Returns the request body, or an API error if it is too large or could not be read.
+pub(crate) fn bytes(payload: Payload) -> Result<Bytes, ApiError> {
     payload.map_err(|error| match error.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
-            Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format!("request body exceeds the limit of {MAX_BODY} bytes"))
+            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("request body exceeds the limit of {MAX_BODY} bytes"))
         }
-        status => Failure::new(status, error.body_text()),
+        status => ApiError::new(status, error.body_text()),
     })
 }
 
-fn payload<T: DeserializeOwned>(payload: Payload) -> Result<T, Failure> {
+fn payload<T: DeserializeOwned>(payload: Payload) -> Result<T, ApiError> {
     body::parse(&bytes(payload)?)
 }
 
-fn dry_run(query: Option<&str>) -> Result<bool, Failure> {
-    body::switch(&body::query(query, &["dry_run"])?, "dry_run")
+fn dry_run(query: Option<&str>) -> Result<bool, ApiError> {
+    body::flag(&body::query(query, &["dry_run"])?, "dry_run")
 }
 
 pub(crate) async fn openapi() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], crate::openapi::DOCUMENT.as_str()).into_response()
 }
 
-pub(crate) async fn version(State(app): State<App>) -> Answer {
+pub(crate) async fn version(State(app): State<App>) -> ApiResult {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    app.show(|engine| Ok(VersionView { version, run_dir: Some(engine.run_dir().into()) }))
+    app.call_redacted(|engine| Ok(VersionView { version, run_dir: Some(engine.run_dir().into()) }))
 }
 
-async fn status(State(app): State<App>) -> Answer {
+async fn status(State(app): State<App>) -> ApiResult {
     app.call(|engine| {
         let members = app.membership.as_ref().map(|m| m.members()).unwrap_or_default();
         Ok(Status { members, ..engine.status() })
     })
 }
 
-pub(crate) async fn networks(State(app): State<App>) -> Answer {
-    app.show(|engine| Ok(engine.networks()))
+pub(crate) async fn networks(State(app): State<App>) -> ApiResult {
+    app.call_redacted(|engine| Ok(engine.networks()))
 }
 
-async fn create_network(State(app): State<App>, RawQuery(query): RawQuery, body: Payload) -> Answer {
+async fn create_network(State(app): State<App>, RawQuery(query): RawQuery, body: Payload) -> ApiResult {
     let (dry_run, spec) = (dry_run(query.as_deref())?, payload::<NetworkSpec>(body)?);
     if dry_run {
         app.call(|engine| Ok(engine.plan_network(&spec)?))
     } else {
-        app.call_as(StatusCode::CREATED, |engine| Ok(engine.create_network(&spec)?))
+        app.call_with_status(StatusCode::CREATED, |engine| Ok(engine.create_network(&spec)?))
     }
 }
 
-async fn prune_networks(State(app): State<App>, RawQuery(query): RawQuery) -> Answer {
+async fn prune_networks(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
     // Ignoring `dry_run`, which other routes accept, would remove networks unexpectedly.
     body::query(query.as_deref(), &[])?;
     app.call(|engine| Ok(engine.prune_networks()?))
 }
 
-pub(crate) async fn network(State(app): State<App>, path: Reference) -> Answer {
+pub(crate) async fn network(State(app): State<App>, path: Reference) -> ApiResult {
     let reference = reference(path)?;
-    app.show(|engine| Ok(engine.network(&reference)?))
+    app.call_redacted(|engine| Ok(engine.network(&reference)?))
 }
 
-async fn remove_network(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> Answer {
+async fn remove_network(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> ApiResult {
     let (reference, query) = (reference(path)?, body::query(query.as_deref(), &["force"])?);
-    let force = body::switch(&query, "force")?;
+    let force = body::flag(&query, "force")?;
     app.call(|engine| match force {
         true => Ok(engine.force_remove_network(&reference)?),
         false => Ok(engine.remove_network(&reference)?),
     })
 }
 
-async fn connect(State(app): State<App>, by: Extension<Caller>, path: Reference, body: Payload) -> Answer {
+async fn connect(State(app): State<App>, caller: Extension<Caller>, path: Reference, body: Payload) -> ApiResult {
     let (reference, request) = (reference(path)?, payload::<ConnectRequest>(body)?);
-    let call = |engine: &Engine| Ok(engine.connect_for(*by, &reference, &request)?);
+    let call = |engine: &Engine| Ok(engine.connect_for(*caller, &reference, &request)?);
     app.timed(StatusCode::CREATED, |m| &m.attach, call)
 }
 
-async fn disconnect(State(app): State<App>, by: Extension<Caller>, path: Reference, body: Payload) -> Answer {
+async fn disconnect(State(app): State<App>, caller: Extension<Caller>, path: Reference, body: Payload) -> ApiResult {
     let (reference, request) = (reference(path)?, payload::<DisconnectRequest>(body)?);
-    let call = |engine: &Engine| Ok(engine.disconnect_for(*by, &reference, &request.target)?);
+    let call = |engine: &Engine| Ok(engine.disconnect_for(*caller, &reference, &request.target)?);
     app.timed(StatusCode::OK, |m| &m.detach, call)
 }
 
-async fn check_network(State(app): State<App>, path: Reference, body: Payload) -> Answer {
+async fn check_network(State(app): State<App>, path: Reference, body: Payload) -> ApiResult {
     let (reference, request) = (reference(path)?, payload::<CheckRequest>(body)?);
     app.call(|engine| Ok(engine.check_network(&reference, &request)?))
 }
 
-async fn peers(State(app): State<App>, path: Reference) -> Answer {
+async fn peers(State(app): State<App>, path: Reference) -> ApiResult {
     let reference = reference(path)?;
     app.call(|engine| Ok(engine.peers(&reference)?))
 }
 
-async fn hosts(State(app): State<App>) -> Answer {
+async fn hosts(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.hosts()))
 }
 
-async fn remove_host(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> Answer {
+async fn remove_host(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> ApiResult {
     let (reference, query) = (reference(path)?, body::query(query.as_deref(), &["force"])?);
-    let force = body::switch(&query, "force")?;
+    let force = body::flag(&query, "force")?;
     app.call(|engine| {
         let removed = match force {
             true => engine.force_remove_host(&reference)?,
             false => engine.remove_host(&reference)?,
         };
         if let Some(membership) = &app.membership {
-            membership.forget(&removed.name);
+            membership.force_leave(&removed.name);
         }
         Ok(removed)
     })
 }
 
-pub(crate) async fn endpoints(State(app): State<App>) -> Answer {
-    app.show(|engine| Ok(engine.endpoints()))
+pub(crate) async fn endpoints(State(app): State<App>) -> ApiResult {
+    app.call_redacted(|engine| Ok(engine.endpoints()))
 }
 
-pub(crate) async fn names(State(app): State<App>) -> Answer {
-    app.show(|engine| Ok(engine.names()))
+pub(crate) async fn names(State(app): State<App>) -> ApiResult {
+    app.call_redacted(|engine| Ok(engine.names()))
 }
 
-async fn sandboxes(State(app): State<App>) -> Answer {
+async fn sandboxes(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.sandboxes()))
 }
 
-async fn create_sandbox(State(app): State<App>, by: Extension<Caller>, body: Payload) -> Answer {
+async fn create_sandbox(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let request = payload::<SandboxRequest>(body)?;
-    let call = |engine: &Engine| Ok(engine.create_sandbox(*by, &request)?);
+    let call = |engine: &Engine| Ok(engine.create_sandbox(*caller, &request)?);
     app.timed(StatusCode::CREATED, |m| &m.attach, call)
 }
 
-async fn sandbox(State(app): State<App>, path: Reference) -> Answer {
+async fn sandbox(State(app): State<App>, path: Reference) -> ApiResult {
     let reference = reference(path)?;
     app.call(|engine| Ok(engine.sandbox(&reference)?))
 }
 
-async fn remove_sandbox(State(app): State<App>, by: Extension<Caller>, path: Reference) -> Answer {
+async fn remove_sandbox(State(app): State<App>, caller: Extension<Caller>, path: Reference) -> ApiResult {
     let reference = reference(path)?;
-    let call = |engine: &Engine| Ok(engine.remove_sandbox(*by, &reference)?);
+    let call = |engine: &Engine| Ok(engine.remove_sandbox(*caller, &reference)?);
     app.timed(StatusCode::OK, |m| &m.detach, call)
 }
 
-async fn sandbox_exited(State(app): State<App>, by: Extension<Caller>, path: Reference, body: Payload) -> Answer {
+async fn sandbox_exited(
+    State(app): State<App>,
+    caller: Extension<Caller>,
+    path: Reference,
+    body: Payload,
+) -> ApiResult {
     let (reference, report) = (reference(path)?, payload::<ExitReport>(body)?);
-    app.call(|engine| Ok(engine.sandbox_exited(*by, &reference, &report)?))
+    app.call(|engine| Ok(engine.sandbox_exited(*caller, &reference, &report)?))
 }
 
-async fn parents(State(app): State<App>) -> Answer {
+async fn parents(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.parents()?))
 }
 
-async fn check(State(app): State<App>) -> Answer {
+async fn check(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.check()?))
 }
 
-async fn check_peers(State(app): State<App>) -> Answer {
-    app.call(|engine| checks::peers(engine, app.membership.as_deref()))
+async fn check_peers(State(app): State<App>) -> ApiResult {
+    app.call(|engine| peer_checks::peers(engine, app.membership.as_deref()))
 }
 
-async fn records(State(app): State<App>) -> Answer {
+async fn records(State(app): State<App>) -> ApiResult {
     export::records(&app.engine)
 }
 
-pub(crate) async fn metrics(State(app): State<App>) -> Response {
-    let text = app.metrics.write(&app.engine, app.membership.as_deref());
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+pub(crate) async fn metrics(State(app): State<App>) -> ApiResult {
+    let text = app.metrics.encode(&app.engine, app.membership.as_deref());
+    let text = text.map_err(|_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to encode the metrics"))?;
+    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())
 }
 
-async fn gc(State(app): State<App>, RawQuery(query): RawQuery) -> Answer {
+async fn gc(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
     let dry_run = dry_run(query.as_deref())?;
     app.call(|engine| Ok(engine.gc(dry_run)?))
 }
 
-async fn unknown_path(uri: Uri) -> Failure {
-    Failure::new(
+async fn unknown_path(uri: Uri) -> ApiError {
+    ApiError::new(
         StatusCode::NOT_FOUND,
         format!("path {} not found; hint: GET /v1/openapi.json lists all API routes", uri.path()),
     )
 }
 
-async fn wrong_method(method: Method, uri: Uri) -> Failure {
-    Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed for {}", uri.path()))
+async fn wrong_method(method: Method, uri: Uri) -> ApiError {
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed for {}", uri.path()))
 }

@@ -1,7 +1,7 @@
-//! CNI's calls, as `trunkline-cni` hands them on.
+//! Handles the CNI requests that `trunkline-cni` forwards to the daemon.
 
-use crate::answer::Failure;
 use crate::app::{App, Payload, bytes};
+use crate::response::ApiError;
 use ::cni::{Answer, Verb};
 use axum::Extension;
 use axum::body::Body;
@@ -9,41 +9,40 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use engine::Caller;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// The status of an answer that is one, and an error of the specification.
-const FAILED: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
+/// HTTP status of a response whose body is a CNI error object.
+const CNI_ERROR_STATUS: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
-/// Carries out one call.
-pub(crate) async fn call(State(app): State<App>, by: Extension<Caller>, body: Payload) -> Response {
-    // Runtimes start their plugins as root; a call names namespaces by their paths.
-    if !by.is_root() {
-        return Failure::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root").into_response();
+/// Runs one CNI request and returns the output for the plugin to print.
+pub(crate) async fn call(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> Response {
+    // CNI requests refer to namespaces by path, so they require root. Container runtimes run their plugins as root.
+    if !caller.is_root() {
+        return ApiError::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root").into_response();
     }
     let body = match bytes(body) {
         Ok(body) => body,
         Err(failure) => return failure.into_response(),
     };
-    let begun = Instant::now();
-    let answer = ::cni::call(&app.engine, &body);
-    count(&app, &answer, begun);
-    let (status, text) = match answer.text {
+    let start = Instant::now();
+    let response = ::cni::call(&app.engine, &body);
+    record_metrics(&app, &response, start);
+    let (status, text) = match response.text {
         Ok(text) => (StatusCode::OK, text),
-        Err(text) => (FAILED, text),
+        Err(text) => (CNI_ERROR_STATUS, text),
     };
     (status, [(header::CONTENT_TYPE, "application/json")], Body::from(text)).into_response()
 }
 
-/// What attaches and detaches counts as it does by any other way.
-fn count(app: &App, answer: &Answer, begun: Instant) {
-    let times = match answer.verb {
+/// Records ADD and DEL in the same metrics as the API's attach and detach requests.
+fn record_metrics(app: &App, response: &Answer, start: Instant) {
+    let histogram = match response.verb {
         Some(Verb::Add) => &app.metrics.attach,
         Some(Verb::Del) => &app.metrics.detach,
         _ => return,
     };
-    match answer.text {
-        Ok(_) => times.observe(begun.elapsed()),
-        Err(_) => drop(app.metrics.failed.fetch_add(1, Ordering::Relaxed)),
+    match response.text {
+        Ok(_) => histogram.observe(start.elapsed()),
+        Err(_) => drop(app.metrics.failed.inc()),
     }
 }

@@ -1,5 +1,5 @@
-//! The daemon's settings. Each may be written as a flag, in the environment, or in a TOML file; the
-//! first of these that has it wins, and the default stands behind them.
+//! The daemon's configuration. In order of precedence, settings come from flags, environment variables, a TOML file and
+//! the defaults.
 
 mod address;
 mod layer;
@@ -20,74 +20,73 @@ use layer::{Layer, from_environment, from_file, from_flags};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// How the log is written.
+/// The output format of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// A line of text an event.
+    /// One human-readable line per event.
     Text,
-    /// A JSON object an event.
+    /// One JSON object per event.
     Json,
 }
 
-/// The settings in force.
+/// The validated configuration, merged from all sources.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// What is shared with other hosts, or this host's own file.
+    /// The main store, which is either shared (etcd or Consul) or embedded.
     pub store: StoreConfig,
-    /// The file of what is this host's own: the store itself, if that is a file.
+    /// Path of the embedded database for host-local state. Without a shared store, this is also the main store.
     pub local: PathBuf,
-    /// The directory of what outlives a reboot.
+    /// Directory for state that persists across reboots.
     pub state_dir: PathBuf,
-    /// The directory of what does not.
+    /// Directory for runtime state, which is cleared on reboot.
     pub run_dir: PathBuf,
-    /// The API's socket.
+    /// Path of the API socket.
     pub socket: PathBuf,
-    /// The socket that everybody may open; none: there is none, unless it is passed.
+    /// Path of the read-only socket for all users. If `None`, that socket is served only if systemd passes it.
     pub public_socket: Option<PathBuf>,
-    /// How the log is written.
+    /// Output format of the log.
     pub log_format: LogFormat,
-    /// This host's name among those that share the store.
+    /// This host's unique name in the cluster.
     pub host_name: String,
-    /// The address that the other hosts send to, and where that was written; none: it is found.
+    /// Address or interface at which other hosts reach this host. Detected automatically if `None`.
     pub advertise: Option<Setting<Advertise>>,
-    /// Where the gossip listens; none: at the usual port of the advertised address.
+    /// Listen address for gossip. Defaults to port 7946 on the advertised address.
     pub bind: Option<Setting<Bind>>,
-    /// Members of the gossip to join; empty: those that the store knows.
+    /// Gossip members to join. If empty, the daemon joins the hosts registered in the store.
     pub join: Vec<String>,
-    /// The file of the gossip's keys.
+    /// Path of the file that contains the gossip encryption keys.
     pub keyring: Option<PathBuf>,
-    /// Where networks of other hosts may give this host addresses.
+    /// Additional subnets in which networks created by other hosts may assign this host a host access address.
     pub host_access: Vec<IpNet>,
-    /// Where the egress bridge's range comes from.
+    /// Address pool for the overlay egress bridge.
     pub egress_pool: Option<IpNet>,
-    /// Where metrics are served over TCP.
+    /// TCP listen address for metrics.
     pub metrics: Option<Setting<SocketAddr>>,
-    /// Where the name server answers this host and its LAN.
+    /// Host addresses on which the DNS server also listens, for clients on this host or the LAN.
     pub dns_listen: Vec<SocketAddr>,
-    /// Where the sockets of Docker's plugins are made; none: it is no plugin, unless their sockets are passed.
+    /// Directory for the Docker plugin sockets. If `None`, the plugins are served only if systemd passes their sockets.
     pub docker_plugins: Option<PathBuf>,
-    /// Where Docker is asked for its containers' names; none: it is not.
+    /// Path of the Docker API socket for looking up container names. `None` disables the lookups.
     pub docker_socket: Option<PathBuf>,
 }
 
-/// A value, and where it was written.
+/// A configuration value and its source, which error messages refer to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting<T> {
-    /// The value.
+    /// The configured value.
     pub value: T,
-    /// The command line, the environment, or a file's path.
+    /// Source of the value: the command line, the environment or a file path.
     pub place: String,
 }
 
-/// The directory of what outlives a reboot, unless another is set.
-const STATE_DIR: &str = "/var/lib/trunkline";
-/// This host's own store, in that directory.
-const FILE: &str = "trunkline.redb";
+const DEFAULT_STATE_DIR: &str = "/var/lib/trunkline";
+/// File name of the embedded store in the state directory.
+const STORE_FILE: &str = "trunkline.redb";
 
 const COMMAND_LINE: &str = "the command line";
 const ENVIRONMENT: &str = "the environment";
 
-/// Places of settings with what is written there, the first first.
+/// The name and settings of each configuration source, highest precedence first.
 struct Layers(Vec<(String, Layer)>);
 
 impl Layers {
@@ -103,7 +102,7 @@ impl Layers {
         Ok(Self(layers))
     }
 
-    /// The setting as the first place has it.
+    /// Returns a setting from the highest-precedence source that defines it.
     fn get<T: Clone>(&self, get: impl Fn(&Layer) -> &Option<T>) -> Option<Setting<T>> {
         let found =
             |(place, layer): &(String, Layer)| get(layer).clone().map(|value| Setting { value, place: place.clone() });
@@ -116,7 +115,7 @@ impl Layers {
 }
 
 impl Setting<String> {
-    /// Reads the text; the error names the setting and its place.
+    /// Parses the value. An error includes the setting's name and source.
     fn parse<T>(self, name: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<Setting<T>, Error> {
         match parse(&self.value) {
             Ok(value) => Ok(Setting { value, place: self.place }),
@@ -125,13 +124,14 @@ impl Setting<String> {
     }
 }
 
-/// An error about a setting.
+/// Creates an error for the setting `name`, whose value came from `place`.
 pub(crate) fn setting(name: &str, place: &str, reason: String) -> Error {
     Error::Setting { name: name.into(), place: place.into(), reason }
 }
 
 impl Config {
-    /// Puts the settings together. `socket` is the global `--socket`, `environment` looks a variable up.
+    /// Loads and validates the configuration. `socket` is the global `--socket` flag, and `environment` looks up an
+    /// environment variable.
     pub fn load(
         flags: &Flags,
         socket: Option<&Path>,
@@ -141,32 +141,32 @@ impl Config {
     }
 
     fn merge(layers: &Layers) -> Result<Self, Error> {
-        let state_dir = layers.value(|l| &l.state_dir).unwrap_or_else(|| STATE_DIR.into());
+        let state_dir = layers.value(|l| &l.state_dir).unwrap_or_else(|| DEFAULT_STATE_DIR.into());
         let run_dir = layers.value(|l| &l.run_dir).unwrap_or_else(|| "/run/trunkline".into());
         let socket = layers.value(|l| &l.socket).unwrap_or_else(|| run_dir.join("trunkline.sock"));
-        let own = state_dir.join(FILE);
+        let default_store = state_dir.join(STORE_FILE);
         let public = layers.value(|l| &l.public_socket).unwrap_or_else(|| run_dir.join(api::PUBLIC_SOCKET));
-        let store = store::load(layers)?.unwrap_or_else(|| StoreConfig::file(own.clone()));
-        let local = store.path().map_or(own, Path::to_path_buf);
+        let store = store::load(layers)?.unwrap_or_else(|| StoreConfig::file(default_store.clone()));
+        let local = store.path().map_or(default_store, Path::to_path_buf);
         let log_format = layers.get(|l| &l.log_format).map(|s| s.parse("log_format", log_format)).transpose()?;
         let host_name = match layers.get(|l| &l.host_name) {
             Some(name) => name.parse("host_name", host_name)?.value,
-            None => own_name()?,
+            None => system_host_name()?,
         };
         let advertise = layers.get(|l| &l.advertise).map(|s| s.parse("advertise", address::advertise)).transpose()?;
         let bind = layers.get(|l| &l.bind).map(|s| s.parse("bind", address::bind)).transpose()?;
         let join = layers.get(|l| &l.join).map(join).transpose()?;
         let keyring = layers.get(|l| &l.keyring).map(|s| readable("keyring", s)).transpose()?;
-        let host_access = layers.get(|l| &l.host_access).map(prefixes).transpose()?;
+        let host_access = layers.get(|l| &l.host_access).map(parse_host_access).transpose()?;
         let pool = layers.get(|l| &l.egress_pool).map(|s| s.parse("egress_pool", egress_pool)).transpose()?;
         let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
-        let dns_listen = layers.get(|l| &l.dns_listen).map(name_listeners).transpose()?;
+        let dns_listen = layers.get(|l| &l.dns_listen).map(parse_dns_listen).transpose()?;
         let gossip = [
             ("bind", bind.as_ref().map(|s| &s.place)),
             ("join", join.as_ref().map(|s| &s.place)),
             ("keyring", keyring.as_ref().map(|s| &s.place)),
         ];
-        if let ((name, Some(place)), true) = (first(&gossip), store.path().is_some()) {
+        if let ((name, Some(place)), true) = (first_defined(&gossip), store.path().is_some()) {
             let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
             return Err(setting(name, place, reason.into()));
         }
@@ -192,31 +192,30 @@ impl Config {
         })
     }
 
-    /// Whether other hosts use the store, too.
+    /// Returns whether the store is shared with other hosts (etcd or Consul).
     pub fn is_shared(&self) -> bool {
         self.store.path().is_none()
     }
 }
 
-/// The first setting that is written anywhere.
-fn first<'a>(settings: &[(&'static str, Option<&'a String>)]) -> (&'static str, Option<&'a String>) {
+/// Returns the name and source of the first setting that is defined, or `("", None)` if none is.
+fn first_defined<'a>(settings: &[(&'static str, Option<&'a String>)]) -> (&'static str, Option<&'a String>) {
     settings.iter().copied().find(|(_, place)| place.is_some()).unwrap_or(("", None))
 }
 
-fn prefixes(given: Setting<Vec<String>>) -> Result<Vec<IpNet>, Error> {
-    let wrong = |text: &str| format!("{text:?} is not a subnet; hint: use CIDR notation, such as 192.168.5.0/24");
-    let prefix = |text: &String| text.parse().map_err(|_| setting("host_access", &given.place, wrong(text)));
+fn parse_host_access(given: Setting<Vec<String>>) -> Result<Vec<IpNet>, Error> {
+    let invalid = |text: &str| format!("{text:?} is not a subnet; hint: use CIDR notation, such as 192.168.5.0/24");
+    let prefix = |text: &String| text.parse().map_err(|_| setting("host_access", &given.place, invalid(text)));
     given.value.iter().map(prefix).collect()
 }
 
-/// The port of the name service.
 const DNS_PORT: u16 = 53;
 
-fn name_listeners(given: Setting<Vec<String>>) -> Result<Vec<SocketAddr>, Error> {
+fn parse_dns_listen(given: Setting<Vec<String>>) -> Result<Vec<SocketAddr>, Error> {
     let expected = "use an IP address of this host, such as 192.168.1.10 or 127.0.0.1:5300";
     let read = |text: &String| {
         let address = text.parse().or_else(|_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, DNS_PORT)));
-        // All addresses would be a container's, too, and those that another name server has.
+        // A wildcard address would also cover container-facing addresses and those used by other DNS servers.
         let address = address.ok().filter(|at| !at.ip().is_unspecified() && at.port() != 0);
         let reason = || format!("{text:?} is not a valid listen address; hint: {expected}");
         address.ok_or_else(|| setting("dns_listen", &given.place, reason()))
@@ -224,11 +223,11 @@ fn name_listeners(given: Setting<Vec<String>>) -> Result<Vec<SocketAddr>, Error>
     given.value.iter().map(read).collect()
 }
 
-/// A range that leaves room for the bridge and some endpoints.
+/// Parses an IPv4 pool that is large enough for the egress bridge and several endpoints.
 fn egress_pool(text: &str) -> Result<IpNet, String> {
-    let wrong = || format!("{text:?} is not an IPv4 subnet of size /28 or larger, such as 100.64.0.0/16");
-    let pool: IpNet = text.parse().map_err(|_| wrong())?;
-    if pool.addr().is_ipv4() && pool.prefix_len() <= 28 { Ok(pool.trunc()) } else { Err(wrong()) }
+    let invalid = || format!("{text:?} is not an IPv4 subnet of size /28 or larger, such as 100.64.0.0/16");
+    let pool: IpNet = text.parse().map_err(|_| invalid())?;
+    if pool.addr().is_ipv4() && pool.prefix_len() <= 28 { Ok(pool.trunc()) } else { Err(invalid()) }
 }
 
 fn log_format(text: &str) -> Result<LogFormat, String> {
@@ -239,17 +238,17 @@ fn log_format(text: &str) -> Result<LogFormat, String> {
     }
 }
 
-/// A host's name: it is a word on the command line, and a member's name in the gossip.
+/// Validates a host name, which must be usable as a command-line argument and as a gossip member name.
 fn host_name(text: &str) -> Result<String, String> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    match (1..=128).contains(&text.len()) && text.chars().all(fits) {
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    match (1..=128).contains(&text.len()) && text.chars().all(is_valid) {
         true => Ok(text.into()),
         false => Err(format!("{text:?} is not a valid host name; hint: use 1-128 letters, digits, '-', '.' or '_'")),
     }
 }
 
-/// This machine's name.
-fn own_name() -> Result<String, Error> {
+/// Returns the system's hostname, or an error if it is not a valid Trunkline host name.
+fn system_host_name() -> Result<String, Error> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     host_name(&name).map_err(|_| {
         setting("host_name", "the kernel", format!("{name:?} is not a valid host name; hint: set host_name"))
@@ -259,15 +258,15 @@ fn own_name() -> Result<String, Error> {
 fn join(given: Setting<Vec<String>>) -> Result<Setting<Vec<String>>, Error> {
     match given.value.iter().find(|address| !address::names_a_host(address)) {
         None => Ok(given),
-        Some(wrong) => Err(setting(
+        Some(invalid) => Err(setting(
             "join",
             &given.place,
-            format!("{wrong:?} is not a valid host; hint: use HOST, HOST:PORT or [IPV6]:PORT"),
+            format!("{invalid:?} is not a valid host; hint: use HOST, HOST:PORT or [IPV6]:PORT"),
         )),
     }
 }
 
-/// A file that must be there.
+/// Verifies that a setting refers to a readable regular file.
 fn readable(name: &str, file: Setting<PathBuf>) -> Result<Setting<PathBuf>, Error> {
     match std::fs::File::open(&file.value).and_then(|f| f.metadata()) {
         Ok(found) if found.is_file() => Ok(file),

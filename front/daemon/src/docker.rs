@@ -1,4 +1,5 @@
-//! Docker's plugins, each on a socket of its own: in a directory where Docker looks, or passed by the service manager.
+//! Serves each Docker plugin on a separate socket, which is inherited from systemd or created in Docker's plugin
+//! directory.
 
 use crate::listen::{self, Socket, SocketFile};
 use crate::{Error, app::App};
@@ -17,21 +18,23 @@ use std::path::Path;
 /// The plugins' listening sockets.
 pub(crate) type Sockets = BTreeMap<Plugin, UnixListener>;
 
-/// The sockets of all plugins in a directory, but those that were passed; with the files to remove at the end.
-pub(crate) fn sockets(directory: &Path, passed: Sockets) -> Result<(Sockets, Vec<SocketFile>), Error> {
-    let (mut all, mut files) = (passed, Vec::new());
+/// Binds a socket in `directory` for each plugin that did not inherit one. Returns all sockets, and the files to remove
+/// on shutdown.
+pub(crate) fn sockets(directory: &Path, inherited: Sockets) -> Result<(Sockets, Vec<SocketFile>), Error> {
+    let (mut all, mut files) = (inherited, Vec::new());
     for plugin in Plugin::ALL {
         if all.contains_key(&plugin) {
             continue;
         }
-        let Socket { listener, own } = listen::bind(&directory.join(format!("{}.sock", plugin.name())), listen::GROUP)?;
+        let Socket { listener, file } =
+            listen::bind(&directory.join(format!("{}.sock", plugin.name())), listen::GROUP_MODE)?;
         all.insert(plugin, listener);
-        files.extend(own);
+        files.extend(file);
     }
     Ok((all, files))
 }
 
-/// The routes of one plugin: Docker posts to all of them.
+/// Returns the router for one plugin. Docker's plugin protocol uses only POST.
 pub(crate) fn router(app: App, plugin: Plugin) -> Router {
     let handler =
         async move |State(app): State<App>, method: Method, uri: Uri, body| handle(&app, plugin, &method, &uri, body);
@@ -52,9 +55,9 @@ fn handle(
         Ok(body) => body,
         Err(error) => return (error.status(), error.body_text()).into_response(),
     };
-    // The thread is its connection's own, and the engine's locks outlive a panic.
-    let answer = catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, plugin, uri.path(), &body)));
-    match answer {
+    // A panic does not poison the engine's locks, so the daemon can keep serving requests.
+    let response = catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, plugin, uri.path(), &body)));
+    match response {
         Ok(Answer::Body(body)) => {
             (StatusCode::OK, [(header::CONTENT_TYPE, CONTENT_TYPE)], Body::from(body)).into_response()
         }

@@ -1,5 +1,7 @@
-//! Docker's containers by their names. Before moby#50586 Docker tells its plugins no container's name, and it never
-//! tells aliases, such as the names of Compose's services. So Docker is asked for both once the container runs.
+//! Looks up container names and aliases for DNS through the Docker API.
+//!
+//! Docker did not pass container names to plugins before moby#50586, and it never passes aliases such as Compose
+//! service names. The daemon therefore queries both once the container is running.
 
 use crate::Error;
 use engine::{Engine, News};
@@ -12,16 +14,17 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How long Docker may take for a part of its answer: it waits for a container that is being started.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Read timeout for the Docker API, which blocks while a container is starting.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A container is in Docker's list a moment after its endpoint's link is made. Docker may also be away.
-const SOON: Duration = Duration::from_millis(50);
-const LATEST: Duration = Duration::from_secs(60);
+/// Initial retry delay. Docker lists a container only shortly after its endpoint has been created.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+/// Maximum retry delay, which is also the interval for detecting renamed containers.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct ContainerSummary {
     id: String,
     network_settings: Networks,
 }
@@ -36,55 +39,56 @@ struct Container {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Networks {
-    networks: BTreeMap<String, OnNetwork>,
+    networks: BTreeMap<String, EndpointSettings>,
 }
 
 #[derive(Deserialize)]
-struct OnNetwork {
+struct EndpointSettings {
     #[serde(rename = "EndpointID")]
     endpoint: String,
-    /// Docker writes null for none.
+    /// Docker sends `null` if there are no aliases.
     #[serde(rename = "Aliases")]
     aliases: Option<Vec<String>>,
 }
 
-/// Starts the thread that names the containers of the Docker behind this socket. It ends with the engine.
+/// Starts a thread that copies container names from Docker to their endpoints. It exits when the engine stops.
 pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> Result<JoinHandle<()>, Error> {
-    let (_, mut news) = engine.follow_events(None);
+    let (_, mut events) = engine.follow_events(None);
     let work = move || {
-        let (mut named, mut pause, mut complained) = (BTreeSet::new(), SOON, false);
+        let (mut named, mut backoff, mut warned) = (BTreeSet::new(), MIN_BACKOFF, false);
         loop {
-            let here: BTreeSet<String> = engine.endpoints_of(Docker).into_iter().collect();
-            named.retain(|endpoint| here.contains(endpoint));
-            let open: BTreeSet<&str> = here.iter().filter(|e| !named.contains(*e)).map(String::as_str).collect();
-            match if open.is_empty() { Ok(BTreeSet::new()) } else { name(&engine, &socket, &open) } {
+            let endpoints: BTreeSet<String> = engine.endpoints_of(Docker).into_iter().collect();
+            named.retain(|endpoint| endpoints.contains(endpoint));
+            let pending: BTreeSet<&str> =
+                endpoints.iter().filter(|e| !named.contains(*e)).map(String::as_str).collect();
+            match if pending.is_empty() { Ok(BTreeSet::new()) } else { update_names(&engine, &socket, &pending) } {
                 Ok(done) => {
-                    complained = false;
+                    warned = false;
                     named.extend(done);
                 }
-                Err(reason) if !complained => {
-                    complained = true;
+                Err(reason) if !warned => {
+                    warned = true;
                     tracing::warn!(socket = %socket.display(), reason, "failed to get container names from Docker");
                 }
                 Err(_) => {}
             }
-            pause = if here.len() == named.len() { LATEST } else { (pause * 2).min(LATEST) };
-            let until = Instant::now() + pause;
+            backoff = if endpoints.len() == named.len() { MAX_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+            let deadline = Instant::now() + backoff;
             loop {
-                match news.next(until.saturating_duration_since(Instant::now())) {
+                match events.next(deadline.saturating_duration_since(Instant::now())) {
                     News::Event(event) if event.object == "endpoint" && event.action == "connect" => {
-                        pause = SOON;
+                        backoff = MIN_BACKOFF;
                         break;
                     }
                     News::Event(_) => {}
                     News::Nothing => {
-                        // Containers are renamed, too.
-                        if pause == LATEST {
+                        // Refresh all names periodically, because containers can be renamed.
+                        if backoff == MAX_BACKOFF {
                             named.clear();
                         }
                         break;
                     }
-                    News::Behind => news = engine.follow_events(None).1,
+                    News::Behind => events = engine.follow_events(None).1,
                     News::End => return,
                 }
             }
@@ -94,25 +98,29 @@ pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> Result<JoinHandle<(
     started.map_err(|source| Error::Server { operation: "start the Docker container name watcher", source })
 }
 
-/// Names those of these endpoints whose containers Docker has in its list; which they are.
-fn name(engine: &Engine, socket: &Path, open: &BTreeSet<&str>) -> Result<BTreeSet<String>, String> {
+/// Sets the names of the `pending` endpoints whose containers Docker lists. Returns the IDs of the updated endpoints.
+fn update_names(engine: &Engine, socket: &Path, pending: &BTreeSet<&str>) -> Result<BTreeSet<String>, String> {
     let mut named = BTreeSet::new();
-    let listed: Vec<Listed> = ask(socket, "/containers/json")?;
-    let has = |listed: &&Listed| listed.network_settings.networks.values().any(|n| open.contains(&*n.endpoint));
-    for Listed { id, .. } in listed.iter().filter(has) {
-        let container: Container = ask(socket, &format!("/containers/{id}/json"))?;
-        for on in container.network_settings.networks.into_values().filter(|on| open.contains(&*on.endpoint)) {
-            // Docker adds the beginning of the identifier, which nobody types.
-            let mut names: Vec<String> = on.aliases.into_iter().flatten().filter(|a| !id.starts_with(a)).collect();
+    let listed: Vec<ContainerSummary> = get_json(socket, "/containers/json")?;
+    let is_pending =
+        |listed: &&ContainerSummary| listed.network_settings.networks.values().any(|n| pending.contains(&*n.endpoint));
+    for ContainerSummary { id, .. } in listed.iter().filter(is_pending) {
+        let container: Container = get_json(socket, &format!("/containers/{id}/json"))?;
+        for settings in
+            container.network_settings.networks.into_values().filter(|settings| pending.contains(&*settings.endpoint))
+        {
+            // Skip the short container ID, which Docker adds as an alias.
+            let mut names: Vec<String> =
+                settings.aliases.into_iter().flatten().filter(|a| !id.starts_with(a)).collect();
             names.push(container.name.trim_start_matches('/').to_owned());
-            engine.name_endpoint(Docker, &on.endpoint, &names).map_err(|error| error.to_string())?;
-            named.insert(on.endpoint);
+            engine.name_endpoint(Docker, &settings.endpoint, &names).map_err(|error| error.to_string())?;
+            named.insert(settings.endpoint);
         }
     }
     Ok(named)
 }
 
-fn ask<T: DeserializeOwned>(socket: &Path, path: &str) -> Result<T, String> {
-    let answer = api::get(socket, path, PATIENCE).map_err(|error| error.to_string())?;
-    serde_json::from_slice(&answer).map_err(|error| format!("{path}: {error}"))
+fn get_json<T: DeserializeOwned>(socket: &Path, path: &str) -> Result<T, String> {
+    let body = api::get(socket, path, READ_TIMEOUT).map_err(|error| error.to_string())?;
+    serde_json::from_slice(&body).map_err(|error| format!("{path}: {error}"))
 }

@@ -1,82 +1,82 @@
-//! What keeps the daemon from starting, or ends it.
+//! Fatal errors of the daemon.
 
 use model::ErrorCode;
 use std::{io, path::PathBuf};
 
-/// A daemon that cannot run.
+/// An error that prevents the daemon from starting or running.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting that is none, or has no such value.
+    /// A setting has an invalid value or conflicts with another setting.
     #[error("invalid setting {name} in {place}: {reason}")]
     Setting {
-        /// Its name.
+        /// Name of the setting.
         name: String,
-        /// Where it was written: the command line, the environment, or a file's path.
+        /// Source of the setting: the command line, the environment or a file path.
         place: String,
-        /// What it should be.
+        /// Description of the problem, with an optional hint.
         reason: String,
     },
-    /// A configuration file that cannot be read as one.
+    /// The configuration file could not be read or parsed.
     #[error("failed to read configuration file {}: {reason}", path.display())]
     File {
-        /// The file.
+        /// Path of the configuration file.
         path: PathBuf,
-        /// The kernel's or the parser's reason.
+        /// The I/O or TOML error message.
         reason: String,
     },
-    /// Another daemon has the socket.
+    /// Another daemon is listening on the socket.
     #[error(
         "another daemon is already listening on {}; hint: stop it, or use a different --socket, --state-dir and \
          --run-dir",
         path.display()
     )]
     SocketInUse {
-        /// The socket.
+        /// Path of the socket.
         path: PathBuf,
     },
-    /// Something else has the socket's place.
+    /// A file that is not a socket exists at the socket's path.
     #[error(
         "failed to listen on {}: the file exists and is not a socket; hint: remove it or use a different --socket",
         path.display()
     )]
     NotASocket {
-        /// The file.
+        /// Path of the conflicting file.
         path: PathBuf,
     },
-    /// The service manager passed something that is not one listening unix socket.
+    /// systemd passed an unexpected socket, or a descriptor that is not a listening Unix socket.
     #[error("systemd socket activation failed: {reason}")]
     Activation {
-        /// What is wrong with it.
+        /// Description of the problem, with an optional hint.
         reason: String,
     },
-    /// A file, directory or socket that cannot be made or used.
+    /// An operation on a file, directory or socket failed.
     #[error("failed to {operation} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation as a verb phrase, such as "create directory".
         operation: &'static str,
-        /// On what.
+        /// Path of the file, directory or socket.
         path: PathBuf,
-        /// The kernel's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The server's threads, signals or accept loop.
+    /// The runtime, a thread, a signal handler or a listener could not be set up.
     #[error("failed to {operation}: {source}")]
     Server {
-        /// What was tried.
+        /// The failed operation as a verb phrase, such as "start a thread".
         operation: &'static str,
-        /// The kernel's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The kernel's interface.
+    /// The netlink socket could not be opened.
     #[error("failed to open a netlink socket: {0}")]
     Kernel(#[from] kernel::Error),
-    /// The store; also when another daemon holds it.
+    /// The store could not be opened, for example because another daemon has locked it.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// The gossip; also when its address is in use.
+    /// Gossip could not be started, for example because its address is in use.
     #[error(transparent)]
     Gossip(#[from] transport::Error),
-    /// The engine's recovery.
+    /// The engine failed to load or recover its state.
     #[error(transparent)]
     Engine(Box<engine::Error>),
 }

@@ -1,11 +1,12 @@
-//! The stream of events: the past from the engine's memory, then what happens.
+//! Streams buffered and live events to API clients.
 //!
-//! Nothing on the way to a client grows with what the client leaves unread: its socket, hyper's buffer, and then the
-//! channel here are full, the thread waits, and its place in the engine's log stays where it is (`engine::Follower`).
+//! Memory use per client is bounded. If a client stops reading, the socket, hyper's buffer and the channel fill up, and
+//! the forwarding thread blocks without advancing in the engine's event log.
 
-use crate::answer::Failure;
 use crate::app::App;
 use crate::body;
+use crate::response::ApiError;
+use crate::serve::shutdown_requested;
 use api::ErrorBody;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{RawQuery, State};
@@ -23,42 +24,40 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// How often a follower's thread looks whether its client is still there.
-const LOOK_UP: Duration = Duration::from_millis(250);
+/// Interval at which an idle forwarding thread checks whether its client has disconnected.
+const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Lines that the connection's thread finds when it wakes up, so that it need not for each.
-const READY: usize = 64;
+/// Number of lines buffered per client, so that the connection can send several per wakeup.
+const CHANNEL_CAPACITY: usize = 64;
 
-pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) -> Result<Response, Failure> {
+pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
     let query = body::query(query.as_deref(), &["since", "follow"])?;
-    let follow = body::switch(&query, "follow")?;
+    let follow = body::flag(&query, "follow")?;
     let since = match query.get("since") {
         None => None,
         Some(text) => Some(text.parse().map(Timestamp).map_err(|_| {
-            Failure::invalid(format!("invalid query parameter since={text:?}: expected a Unix time in milliseconds"))
+            ApiError::invalid(format!("invalid query parameter since={text:?}: expected a Unix time in milliseconds"))
         })?),
     };
     let (past, live) = if follow {
-        let (past, follower) = app.engine.follow_events(since);
-        (past, Some(live(follower)?))
+        let (past, subscriber) = app.engine.follow_events(since);
+        (past, Some(spawn_forwarder(subscriber)?))
     } else {
         (app.engine.events_since(since.unwrap_or(Timestamp(0))), None)
     };
-    let mut stopping = app.stopping;
-    let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
-    let lines = Lines { past: past.into_iter(), live, stopped };
+    let stopped = Box::pin(shutdown_requested(app.stopping));
+    let lines = EventStream { past: past.into_iter(), live, stopped };
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(lines)).into_response())
 }
 
-/// The answer's body: lines until there are no more, or the daemon stops. It ends with its connection, and all
-/// that it waits for with it: no task stays behind on a thread that serves others next.
-struct Lines {
+/// A response body that yields past events and then live events, until the subscription ends or the daemon stops.
+struct EventStream {
     past: std::vec::IntoIter<Arc<Event>>,
     live: Option<Receiver<Bytes>>,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl HttpBody for Lines {
+impl HttpBody for EventStream {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -77,24 +76,25 @@ impl HttpBody for Lines {
     }
 }
 
-/// What happens, line by line, from a thread that waits for it.
-fn live(follower: Follower) -> Result<Receiver<Bytes>, Failure> {
-    let (lines, outlet) = channel(READY);
-    let started = std::thread::Builder::new().name("events".into()).spawn(move || forward(follower, &lines));
+/// Starts a thread that sends each new event to the returned channel as a line of JSON.
+fn spawn_forwarder(subscriber: Follower) -> Result<Receiver<Bytes>, ApiError> {
+    let (lines, receiver) = channel(CHANNEL_CAPACITY);
+    let started = std::thread::Builder::new().name("events".into()).spawn(move || forward(subscriber, &lines));
     started
-        .map_err(|error| Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to stream events: {error}")))?;
-    Ok(outlet)
+        .map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to stream events: {error}")))?;
+    Ok(receiver)
 }
 
-/// Passes events on until the client is gone, the engine is, or the client has read so slowly that some are lost.
-fn forward(mut follower: Follower, lines: &Sender<Bytes>) {
+/// Forwards events until the client disconnects, the engine stops, or the client falls so far behind that events are
+/// lost.
+fn forward(mut subscriber: Follower, lines: &Sender<Bytes>) {
     while !lines.is_closed() {
-        let line = match follower.next(LOOK_UP) {
+        let line = match subscriber.next(DISCONNECT_POLL_INTERVAL) {
             News::Event(event) => line(&*event),
             News::Nothing => continue,
             News::Behind => {
-                // Gone already, it need not know.
-                let _ = lines.blocking_send(line(&behind()));
+                // Sending fails only if the client has already disconnected.
+                let _ = lines.blocking_send(line(&lagged_error()));
                 return;
             }
             News::End => return,
@@ -105,10 +105,10 @@ fn forward(mut follower: Follower, lines: &Sender<Bytes>) {
     }
 }
 
-fn behind() -> ErrorBody {
-    let kept = engine::EVENTS_KEPT;
+fn lagged_error() -> ErrorBody {
+    let max = engine::EVENTS_KEPT;
     let error = format!(
-        "events were dropped because the client fell more than {kept} events behind; hint: reconnect with --since to \
+        "events were dropped because the client fell more than {max} events behind; hint: reconnect with --since to \
          replay the events that are still buffered"
     );
     ErrorBody::new(ErrorCode::LimitExceeded, &error)

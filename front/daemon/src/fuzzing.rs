@@ -1,8 +1,7 @@
-//! The parsers of requests, and the API as other users than root meet it, open to the fuzz targets. No part of the
-//! crate's interface.
+//! Entry points for fuzzing the request parsers and the API's access control. Requires the `fuzzing` feature.
 
-use crate::answer::Failure;
 use crate::app::App;
+use crate::response::ApiError;
 use crate::{app, body, public};
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -16,43 +15,50 @@ use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-/// Reads a request's body.
-///
-/// # Errors
-/// The line that the client is answered.
-pub fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    body::parse(bytes).map_err(|failure: Failure| failure.line())
+/// Returns the error message with control characters replaced, as they are in a response.
+fn error_line(error: ApiError) -> String {
+    error.message.replace(char::is_control, " ")
 }
 
-/// Reads a query string with these switches; those that are on.
+/// Parses a JSON request body.
 ///
 /// # Errors
-/// The line that the client is answered.
+/// Returns the error message that a client would receive.
+pub fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    body::parse(bytes).map_err(error_line)
+}
+
+/// Parses a query string that may contain the `known` boolean parameters, and returns those that are true.
+///
+/// # Errors
+/// Returns the error message that a client would receive.
 pub fn query(text: &str, known: &[&'static str]) -> Result<Vec<&'static str>, String> {
     let read = || {
         let found = body::query(Some(text), known)?;
-        let mut on = Vec::new();
+        let mut enabled = Vec::new();
         for key in known {
-            on.extend(body::switch(&found, key)?.then_some(*key));
+            enabled.extend(body::flag(&found, key)?.then_some(*key));
         }
-        Ok(on)
+        Ok(enabled)
     };
-    read().map_err(|failure: Failure| failure.line())
+    read().map_err(error_line)
 }
 
-/// The API of an engine, for users other than root.
+/// An in-process client that calls the API as a non-root user.
 #[derive(Debug)]
 pub struct Others {
     runtime: Runtime,
     api: TowerToHyperService<Router>,
     public: TowerToHyperService<Router>,
-    /// Answers without an end go on as long as it is there.
+    /// Keeps event streams open until the client is dropped.
     _stop: watch::Sender<bool>,
 }
 
 impl Others {
+    /// Creates a client for `engine`.
+    ///
     /// # Errors
-    /// There is nothing to run it in.
+    /// Fails if the tokio runtime cannot be created.
     pub fn new(engine: Arc<Engine>) -> io::Result<Self> {
         let (stop, stopping) = watch::channel(false);
         let app = App { engine, membership: None, metrics: Arc::default(), public: None, stopping };
@@ -64,16 +70,16 @@ impl Others {
         })
     }
 
-    /// Asks as this user, a member of the API socket's group, or (none) as anybody on the socket that is open to all.
-    /// The answer's status and body; none if that is no request.
+    /// Sends a request to the API socket's router as the user ID `member`, or to the public router if `member` is
+    /// `None`. Returns the response's status and body, or `None` if the method or path is malformed.
     pub fn ask(&self, member: Option<u32>, method: &str, path: &str, body: &[u8]) -> Option<(u16, Vec<u8>)> {
         let caller = Caller { uid: member.unwrap_or(u32::MAX) };
         let request = Request::builder().method(method).uri(path).extension(caller).body(Body::from(body.to_vec()));
         let service = if member.is_some() { &self.api } else { &self.public };
         self.runtime.block_on(async {
-            let answer = service.call(request.ok()?).await.ok()?;
-            let status = answer.status().as_u16();
-            Some((status, to_bytes(answer.into_body(), usize::MAX).await.ok()?.to_vec()))
+            let response = service.call(request.ok()?).await.ok()?;
+            let status = response.status().as_u16();
+            Some((status, to_bytes(response.into_body(), usize::MAX).await.ok()?.to_vec()))
         })
     }
 }

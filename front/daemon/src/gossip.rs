@@ -1,15 +1,15 @@
-//! The engine's gossip: a member of a Serf cluster (crate `transport`), and what is made of its news.
+//! Connects the engine to the Serf gossip cluster.
 //!
-//! A daemon that stops does not leave the cluster: as a rule it comes back in a moment, and nobody may take a restart
-//! for a farewell. A host that is gone for good is told to the others by `trunkline host rm`.
+//! The daemon does not leave the cluster on shutdown, because other hosts must not mistake a restart for a departure.
+//! `trunkline host rm` announces that a host has been removed permanently.
 
 mod membership;
 
 pub(crate) use membership::Membership;
 
 use crate::Error;
-use crate::checks;
 use crate::config::Config;
+use crate::peer_checks;
 use crate::vtep;
 use engine::{Engine, Gossip, GossipKey, PEER_LOOKUP};
 use kernel::Kernel;
@@ -23,37 +23,38 @@ use std::time::{Duration, Instant};
 use transport::{Change, Event, Member, Query, Transport};
 use underlay::Responder;
 
-/// How often the hosts that the store knows are compared with the members: while some are missing, and else.
-const REJOIN: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_secs(5);
+/// Delay before retrying a join or a switch to a new local address.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval for checking that every live host in the store is a gossip member.
+const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long news is waited for before the store's key and this host's address are looked at.
-const TURN: Duration = Duration::from_millis(250);
+/// Maximum wait for a gossip event before checking for shutdown, a new signing key or a new local address.
+const EVENT_POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How often this host's address is looked at.
-const ADDRESS: Duration = Duration::from_secs(2);
+/// Interval for checking whether this host's underlay address has changed.
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often a host is joined that is a member and has not proved to be a host: it may have an earlier version.
-const UNPROVED: Duration = Duration::from_secs(30);
+/// Interval for rejoining a host that is a gossip member but has not authenticated. It may be running an older version.
+const UNAUTHENTICATED_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a daemon of this version calls itself among the members.
-const TAG: &str = "trunkline";
+/// Name of the Serf tag that contains the daemon's version.
+const VERSION_TAG: &str = "trunkline";
 
-/// Where this host's gossip will be sent to. Fails if its address can't be listened on: told before anything is made.
-pub(crate) fn may_listen(config: &Config, vtep: IpAddr) -> Result<SocketAddr, Error> {
-    let (address, told) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
+/// Verifies that the gossip address can be bound, so that startup can fail early. Returns the advertised address.
+pub(crate) fn check_bind_address(config: &Config, vtep: IpAddr) -> Result<SocketAddr, Error> {
+    let (address, advertised) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
     let failed = |protocol| move |source| transport::Error::Bind { protocol, address, source };
     TcpListener::bind(address).map_err(failed("TCP"))?;
     UdpSocket::bind(address).map_err(failed("UDP"))?;
-    Ok(told)
+    Ok(advertised)
 }
 
 fn transport(config: &Config, vtep: IpAddr, key: Option<GossipKey>) -> Result<(Transport, Receiver<Event>), Error> {
-    let (listen, told) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
-    let tags = [(TAG, env!("CARGO_PKG_VERSION").to_owned()), ("vtep", vtep.to_string())];
+    let (listen, advertised) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
+    let tags = [(VERSION_TAG, env!("CARGO_PKG_VERSION").to_owned()), ("vtep", vtep.to_string())];
     let settings = transport::Config {
         bind: listen,
-        advertise: Some(told),
+        advertise: Some(advertised),
         join: config.join.clone(),
         tags: tags.map(|(key, value)| (key.to_owned(), value)).into_iter().collect(),
         secret: key.map(transport::Secret::new),
@@ -64,39 +65,41 @@ fn transport(config: &Config, vtep: IpAddr, key: Option<GossipKey>) -> Result<(T
     Ok(Transport::start(settings)?)
 }
 
-/// Starts the member, and joins the engine and the gossip to each other; other members are joined in the background.
+/// Starts gossip and connects it to the engine. Joins the other members in the background.
 pub(crate) fn start(
     config: &Config,
     vtep: IpAddr,
     engine: &Arc<Engine>,
     kernel: Arc<dyn Kernel>,
-) -> Result<Running, Error> {
+) -> Result<GossipService, Error> {
     let key = engine.gossip_key();
     let (transport, events) = transport(config, vtep, key)?;
     let membership = Arc::new(Membership::new(transport, key));
-    engine.attach_gossip(Box::new(Handle(Arc::clone(&membership))));
-    let mut running = Running { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
-    let (engine_too, config_too) = (Arc::clone(engine), config.clone());
+    engine.attach_gossip(Box::new(GossipAdapter(Arc::clone(&membership))));
+    let mut service = GossipService { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
+    let (thread_engine, thread_config) = (Arc::clone(engine), config.clone());
     let responder = Responder::default();
-    let hearing = Hearing { engine: engine_too, membership, events, key, vtep, config: config_too, responder };
-    running.thread("gossip-events", move |stopped| hearing.run(stopped))?;
-    let (config_too, engine_too) = (config.clone(), Arc::clone(engine));
-    running.thread("underlay-address", move |stopped| follow_address(&config_too, &engine_too, &*kernel, stopped))?;
+    let event_loop =
+        EventLoop { engine: thread_engine, membership, events, key, vtep, config: thread_config, responder };
+    service.thread("gossip-events", move |stopped| event_loop.run(stopped))?;
+    let (thread_config, thread_engine) = (config.clone(), Arc::clone(engine));
+    service
+        .thread("underlay-address", move |stopped| watch_address(&thread_config, &thread_engine, &*kernel, stopped))?;
     if config.join.is_empty() {
-        let (engine, membership) = (Arc::clone(engine), Arc::clone(&running.membership));
-        running.thread("gossip-hosts", move |stopped| join_registered(&engine, &membership, stopped))?;
+        let (engine, membership) = (Arc::clone(engine), Arc::clone(&service.membership));
+        service.thread("gossip-hosts", move |stopped| join_registered(&engine, &membership, stopped))?;
     }
-    Ok(running)
+    Ok(service)
 }
 
-/// The gossip and its threads, which end when the senders are dropped.
-pub(crate) struct Running {
+/// The gossip membership and its background threads. Dropping the `stop` senders makes the threads exit.
+pub(crate) struct GossipService {
     pub(crate) membership: Arc<Membership>,
     stop: Vec<Sender<()>>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Running {
+impl GossipService {
     fn thread(&mut self, name: &str, work: impl FnOnce(&Receiver<()>) + Send + 'static) -> Result<(), Error> {
         let (stop, stopped) = channel();
         let started = std::thread::Builder::new().name(name.into()).spawn(move || work(&stopped));
@@ -105,7 +108,7 @@ impl Running {
         Ok(())
     }
 
-    /// Ends them.
+    /// Stops the background threads and waits for them to exit.
     pub(crate) fn stop(self) {
         drop(self.stop);
         for thread in self.threads {
@@ -116,64 +119,64 @@ impl Running {
     }
 }
 
-/// Whether the other end is gone; waits so long at most.
-fn ended(stopped: &Receiver<()>, wait: Duration) -> bool {
+/// Waits up to `wait` for a stop request, and returns whether there was one.
+fn wait_for_stop(stopped: &Receiver<()>, wait: Duration) -> bool {
     !matches!(stopped.recv_timeout(wait), Err(RecvTimeoutError::Timeout))
 }
 
-/// What takes the gossip's news.
-struct Hearing {
+/// Dispatches gossip events and queries to the engine, and applies key and address changes to the transport.
+struct EventLoop {
     engine: Arc<Engine>,
     membership: Arc<Membership>,
     events: Receiver<Event>,
-    /// The store's key, and this host's address, as the member has them.
+    /// The signing key that the transport currently uses.
     key: Option<GossipKey>,
     vtep: IpAddr,
     config: Config,
     responder: Responder,
 }
 
-impl Hearing {
+impl EventLoop {
     fn run(mut self, stopped: &Receiver<()>) {
-        while !ended(stopped, Duration::ZERO) {
+        while !wait_for_stop(stopped, Duration::ZERO) {
             let key = self.engine.gossip_key();
             if let Some(new) = key.filter(|_| key != self.key) {
                 self.membership.set_key(new);
                 self.key = key;
             }
             if let Some(vtep) = self.engine.vtep().filter(|vtep| *vtep != self.vtep)
-                && let Err(error) = self.move_to(vtep)
+                && let Err(error) = self.rebind(vtep)
             {
                 tracing::warn!(%vtep, %error, "gossip: failed to switch to this host's new IP address; will retry");
-                if ended(stopped, REJOIN) {
+                if wait_for_stop(stopped, RETRY_INTERVAL) {
                     return;
                 }
                 continue;
             }
-            match self.events.recv_timeout(TURN) {
-                Ok(event) => self.take(event),
+            match self.events.recv_timeout(EVENT_POLL_TIMEOUT) {
+                Ok(event) => self.handle_event(event),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
 
-    /// This host has another address.
-    fn move_to(&mut self, vtep: IpAddr) -> Result<(), Error> {
+    /// Restarts the transport on this host's new address.
+    fn rebind(&mut self, vtep: IpAddr) -> Result<(), Error> {
         self.events = self.membership.replace(|| transport(&self.config, vtep, self.key))?;
         self.vtep = vtep;
         Ok(())
     }
 
-    fn take(&self, event: Event) {
+    fn handle_event(&self, event: Event) {
         match event {
             Event::User(event) => {
-                if let Some(payload) = self.membership.verified(&event.name, &event.payload) {
+                if let Some(payload) = self.membership.verify_event(&event.name, &event.payload) {
                     self.engine.heard_event(&event.name, payload);
                 }
             }
-            Event::Query(query) => self.answer(&query),
-            Event::Member { change, member } => self.tell_of(change, &member),
+            Event::Query(query) => self.handle_query(&query),
+            Event::Member { change, member } => self.log_member_change(change, &member),
             Event::NameTaken { address } => {
                 tracing::error!(%address, "gossip: duplicate host name; hint: give each host a unique --host-name");
             }
@@ -182,8 +185,8 @@ impl Hearing {
         }
     }
 
-    fn tell_of(&self, change: Change, member: &Member) {
-        let word = match change {
+    fn log_member_change(&self, change: Change, member: &Member) {
+        let description = match change {
             Change::Failed => "is unreachable",
             Change::Leave => "left",
             Change::Reap => "was removed",
@@ -191,77 +194,77 @@ impl Hearing {
             Change::Update => "updated its tags",
         };
         let Member { name, address, .. } = member;
-        // Listeners can be invented by the thousand.
+        // An attacker can forge thousands of external members, so log those only at debug level.
         match self.membership.is_host(name) {
-            true => tracing::info!(member = %name, %address, "gossip: member {word}"),
-            false => tracing::debug!(member = %name, %address, "gossip: external member {word}"),
+            true => tracing::info!(member = %name, %address, "gossip: member {description}"),
+            false => tracing::debug!(member = %name, %address, "gossip: external member {description}"),
         }
     }
 
-    fn answer(&self, query: &Query) {
-        let question = self.membership.question(query);
-        let answer = match query.name.as_str() {
-            // What is told to all, anybody may ask for.
-            PEER_LOOKUP => self.engine.answer_peer_lookup(&question.text),
-            // This one opens sockets.
-            underlay::QUERY if question.is_signed => {
-                let open = checks::open(&self.engine);
-                self.engine.vtep().and_then(|vtep| self.responder.answer(vtep, &question.text, &open))
+    fn handle_query(&self, query: &Query) {
+        let request = self.membership.decode_query(query);
+        let response = match query.name.as_str() {
+            // Peer lookups need no signature, because the same information is broadcast to all members.
+            PEER_LOOKUP => self.engine.answer_peer_lookup(&request.text),
+            // Underlay tests open sockets, so they require a signed query.
+            underlay::QUERY if request.is_signed => {
+                let open = peer_checks::tunnel_opener(&self.engine);
+                self.engine.vtep().and_then(|vtep| self.responder.answer(vtep, &request.text, &open))
             }
             _ => None,
         };
-        if let Some(answer) = answer {
-            self.membership.answer(query, &question, &answer);
+        if let Some(response) = response {
+            self.membership.respond(query, &request, &response);
         }
     }
 }
 
-/// Looks for another address of this host's on the underlay. One that is seen twice is there to stay: a renewal by
-/// DHCP may leave the link without any for a moment, and then nothing is changed.
-fn follow_address(config: &Config, engine: &Engine, kernel: &dyn Kernel, stopped: &Receiver<()>) {
+/// Polls this host's underlay address and reports changes to the engine. A new address must be observed twice in a row,
+/// because a DHCP renewal can briefly remove the interface's address.
+fn watch_address(config: &Config, engine: &Engine, kernel: &dyn Kernel, stopped: &Receiver<()>) {
     let mut last = None;
-    while !ended(stopped, ADDRESS) {
-        let now = vtep::vtep(config, kernel).ok().flatten().filter(|now| engine.vtep() != Some(*now));
-        if let Some(now) = now.filter(|_| now == last) {
-            let (_, gossip) = vtep::gossip_addresses(config.bind.as_ref().map(|bind| bind.value), now);
-            engine.set_address(now, Some(gossip));
+    while !wait_for_stop(stopped, ADDRESS_POLL_INTERVAL) {
+        let observed = vtep::vtep(config, kernel).ok().flatten().filter(|observed| engine.vtep() != Some(*observed));
+        if let Some(observed) = observed.filter(|_| observed == last) {
+            let (_, gossip) = vtep::gossip_addresses(config.bind.as_ref().map(|bind| bind.value), observed);
+            engine.set_address(observed, Some(gossip));
         }
-        last = now;
+        last = observed;
     }
 }
 
-/// Joins the hosts that the store knows and the gossip does not.
+/// Periodically joins the hosts that are registered in the store but missing from the gossip cluster.
 fn join_registered(engine: &Engine, membership: &Membership, stopped: &Receiver<()>) {
     let mut wait = Duration::from_millis(500);
-    let mut unproved: BTreeMap<String, Instant> = BTreeMap::new();
-    while !ended(stopped, wait) {
-        wait = LOOK;
+    let mut last_attempts: BTreeMap<String, Instant> = BTreeMap::new();
+    while !wait_for_stop(stopped, wait) {
+        wait = MEMBER_CHECK_INTERVAL;
         let mut addresses = Vec::new();
         let is_missing = |host: &HostView| !host.this && host.status == HostState::Alive;
         for host in engine.hosts().into_iter().filter(is_missing).filter(|host| !membership.is_alive(&host.name)) {
             let Some(address) = host.gossip.filter(|address| engine.may_be_anothers(address.ip())) else { continue };
-            if membership.has_unproved(&host.name, address) {
-                if unproved.get(&host.name).is_some_and(|tried| tried.elapsed() < UNPROVED) {
+            if membership.has_live_member_at(&host.name, address) {
+                if last_attempts.get(&host.name).is_some_and(|tried| tried.elapsed() < UNAUTHENTICATED_RETRY_INTERVAL) {
                     continue;
                 }
-                unproved.insert(host.name, Instant::now());
+                last_attempts.insert(host.name, Instant::now());
             }
             addresses.push(address.to_string());
         }
         if !addresses.is_empty() {
-            wait = REJOIN;
+            wait = RETRY_INTERVAL;
             membership.join(&addresses);
         }
     }
 }
 
-/// What the engine holds.
+/// Implements the engine's [`Gossip`] trait on top of [`Membership`].
 #[derive(Debug)]
-struct Handle(Arc<Membership>);
+struct GossipAdapter(Arc<Membership>);
 
-impl Gossip for Handle {
+impl Gossip for GossipAdapter {
     fn user_event(&self, name: &str, payload: &[u8]) {
-        self.0.tell(name, payload);
+        self.0.broadcast(name, payload);
     }
 
     fn is_alive(&self, host: &str) -> bool {
@@ -269,6 +272,6 @@ impl Gossip for Handle {
     }
 
     fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-        self.0.ask_all(name, payload, timeout)
+        self.0.query_all(name, payload, timeout)
     }
 }

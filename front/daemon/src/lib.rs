@@ -1,56 +1,48 @@
-//! The daemon: the engine behind an HTTP API on a unix socket.
+//! The Trunkline daemon, which serves the engine's HTTP API on Unix sockets.
 //!
-//! - [`config`]: settings from flags, environment and file.
-//! - `vtep`: this host's address among the others. `gossip`: the cluster that it is a member of.
-//! - `listen`: the socket, made or inherited.
-//! - `body`: bytes to requests, with errors that name the field.
-//! - `answer`: the engine's answers and errors to HTTP.
-//! - `app`: the routes. `events`: the one route that streams.
-//! - `openapi`: the OpenAPI document.
-//! - `public`: what everybody may ask, on a socket of its own.
-//! - `docker`: Docker's plugins, on sockets of their own. `cni`: CNI's calls, on the API's.
-//! - `checks`: tests of the underlay to other hosts. `export`: what hosts share. `metrics`: for Prometheus.
-//! - `serve`: connections, and the threads that wait for them.
-//! - `service`: start, readiness, signals, stop. `refusal`: what callers are told if there is no start.
+//! - `service` handles startup and shutdown, using the settings from [`config`] and the sockets from `listen`.
+//! - `serve` accepts connections and enforces their limits.
+//! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
+//! - `docker` and `cni` handle requests from container runtimes.
+//! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
 
 #![forbid(unsafe_code)]
 
-mod answer;
 mod app;
 mod body;
-mod checks;
 mod cni;
 pub mod config;
+mod dns_feed;
 mod docker;
 mod docker_names;
 mod error;
 mod events;
 mod export;
-#[doc(hidden)]
+#[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gossip;
 mod listen;
 mod logs;
 mod metrics;
-mod names;
 mod openapi;
-mod output;
+mod peer_checks;
 mod public;
-mod publish;
-mod refusal;
+mod response;
+mod sandbox_logs;
 mod serve;
 mod service;
+mod startup_error;
 mod vtep;
 
 pub use app::router;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};
 pub use engine::{is_in_use, is_shared_record, sole_owner, validate_write};
 pub use error::Error;
-pub use refusal::refuse;
 pub use serve::{Limits, Server};
 pub use service::run;
+pub use startup_error::refuse;
 
-/// Starts logging as the daemon does, for what else runs as a service.
+/// Initializes logging in the daemon's text format, for other services such as the DNS server.
 pub fn start_log() {
     logs::start(config::LogFormat::Text);
 }

@@ -1,4 +1,4 @@
-//! The API's socket: made here, or inherited from the service manager.
+//! Creates the daemon's listening sockets or inherits them from systemd.
 
 use crate::config::{Setting, setting};
 use crate::{Error, docker};
@@ -11,14 +11,14 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-/// A listening socket, and the file to remove at the end if we made it.
+/// A listening socket. `file` is set if the daemon created the socket and must remove it on shutdown.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) listener: UnixListener,
-    pub(crate) own: Option<SocketFile>,
+    pub(crate) file: Option<SocketFile>,
 }
 
-/// A socket's file that this process made.
+/// A socket file that this process created, identified by device and inode.
 #[derive(Debug)]
 pub(crate) struct SocketFile {
     path: PathBuf,
@@ -27,13 +27,13 @@ pub(crate) struct SocketFile {
 }
 
 impl SocketFile {
-    /// The file that is at `path` now.
+    /// Records the identity of the file at `path`.
     pub(crate) fn at(path: &Path) -> std::io::Result<Self> {
         let file = std::fs::symlink_metadata(path)?;
         Ok(Self { path: path.into(), device: file.dev(), inode: file.ino() })
     }
 
-    /// Removes it, unless another's has taken its place.
+    /// Removes the socket file, unless another file has replaced it.
     pub(crate) fn remove(self) {
         let same = |m: std::fs::Metadata| m.dev() == self.device && m.ino() == self.inode;
         if std::fs::symlink_metadata(&self.path).is_ok_and(same)
@@ -44,37 +44,35 @@ impl SocketFile {
     }
 }
 
-/// What the service manager passed.
+/// The sockets inherited through systemd socket activation.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
-    /// The API's socket.
     pub(crate) api: Option<Socket>,
-    /// The one that everybody may open.
+    /// The read-only socket that all users can open.
     pub(crate) public: Option<Socket>,
-    /// Those of Docker's plugins.
     pub(crate) docker: docker::Sockets,
 }
 
-/// What the service manager calls the socket that everybody may open.
-const PUBLIC: &str = "public";
+/// The `FileDescriptorName=` of the public socket.
+const PUBLIC_FD_NAME: &str = "public";
 
-/// The sockets passed by the service manager (LISTEN_FDS, sd_listen_fds(3)). Those of Docker's plugins and the public
-/// one are told by their names; one may have any other.
+/// Returns the sockets passed by systemd; see sd_listen_fds(3). The public and Docker sockets are identified by name,
+/// and a socket with any other name is the API socket.
 pub(crate) fn inherited() -> Result<Inherited, Error> {
-    let wrong = |reason: String| Error::Activation { reason };
-    let passed = sd_notify::listen_fds_with_names().map_err(|error| wrong(error.to_string()))?;
+    let invalid = |reason: String| Error::Activation { reason };
+    let passed = sd_notify::listen_fds_with_names().map_err(|error| invalid(error.to_string()))?;
     let mut inherited = Inherited::default();
     for (raw, name) in passed {
         let listener = adopt(raw)?;
-        let again = match Plugin::ALL.into_iter().find(|p| p.descriptor() == name) {
+        let is_duplicate = match Plugin::ALL.into_iter().find(|p| p.descriptor() == name) {
             Some(plugin) => inherited.docker.insert(plugin, listener).is_some(),
-            None if name == PUBLIC => inherited.public.replace(Socket { listener, own: None }).is_some(),
-            None => inherited.api.replace(Socket { listener, own: None }).is_some(),
+            None if name == PUBLIC_FD_NAME => inherited.public.replace(Socket { listener, file: None }).is_some(),
+            None => inherited.api.replace(Socket { listener, file: None }).is_some(),
         };
-        if again {
-            return Err(wrong(format!(
+        if is_duplicate {
+            return Err(invalid(format!(
                 "unexpected extra socket {name:?}; hint: pass one API socket and at most one socket for each of \
-                 these FileDescriptorName= values: {PUBLIC}, {}",
+                 these FileDescriptorName= values: {PUBLIC_FD_NAME}, {}",
                 Plugin::ALL.map(Plugin::descriptor).join(", ")
             )));
         }
@@ -82,38 +80,37 @@ pub(crate) fn inherited() -> Result<Inherited, Error> {
     Ok(inherited)
 }
 
-/// Fails if a daemon answers at `path`.
-pub(crate) fn refuse_live(path: &Path) -> Result<(), Error> {
+/// Fails if another process is listening at `path`.
+pub(crate) fn ensure_not_in_use(path: &Path) -> Result<(), Error> {
     match UnixStream::connect(path) {
         Ok(_) => Err(Error::SocketInUse { path: path.into() }),
         Err(_) => Ok(()),
     }
 }
 
-/// The listener of the metrics.
+/// Binds the TCP metrics listener.
 pub(crate) fn tcp(address: &Setting<SocketAddr>) -> Result<TcpListener, Error> {
     TcpListener::bind(address.value).map_err(|error| {
-        let remedy = match error.kind() {
+        let hint = match error.kind() {
             std::io::ErrorKind::AddrInUse => "; hint: use a different port",
             std::io::ErrorKind::AddrNotAvailable => "; hint: use an IP address that is assigned to this host",
             _ => "",
         };
-        setting("metrics", &address.place, format!("failed to listen on {}: {error}{remedy}", address.value))
+        setting("metrics", &address.place, format!("failed to listen on {}: {error}{hint}", address.value))
     })
 }
 
-/// Who may open a socket: root and the group of its file, which then may do all that root may.
-pub(crate) const GROUP: u32 = 0o660;
-/// Everybody.
-pub(crate) const EVERYBODY: u32 = 0o666;
+/// File mode that restricts a socket to its owner and group.
+pub(crate) const GROUP_MODE: u32 = 0o660;
+/// File mode that allows all users to connect to a socket.
+pub(crate) const WORLD_MODE: u32 = 0o666;
 
-/// Makes room for a socket at `path`: a file left behind by a daemon that is gone is removed; what is no socket is an
-/// error, and so is one that `refuse` refuses.
-pub(crate) fn clear(path: &Path, refuse: impl FnOnce(&Path) -> Result<(), Error>) -> Result<(), Error> {
+/// Removes a socket that a previous daemon left at `path`. Fails if the file is not a socket or `check_unused` fails.
+pub(crate) fn remove_stale(path: &Path, check_unused: impl FnOnce(&Path) -> Result<(), Error>) -> Result<(), Error> {
     match std::fs::symlink_metadata(path) {
         Ok(file) if !file.file_type().is_socket() => Err(Error::NotASocket { path: path.into() }),
         Ok(_) => {
-            refuse(path)?;
+            check_unused(path)?;
             let failed = |source| Error::Io { operation: "remove the stale socket", path: path.into(), source };
             std::fs::remove_file(path).map_err(failed)
         }
@@ -121,29 +118,28 @@ pub(crate) fn clear(path: &Path, refuse: impl FnOnce(&Path) -> Result<(), Error>
     }
 }
 
-/// A socket at `path` with this mode, in place of one that nobody answers at.
+/// Binds a socket at `path` with the given file mode, replacing a stale socket if there is one.
 pub(crate) fn bind(path: &Path, mode: u32) -> Result<Socket, Error> {
     let failed = |operation| move |source| Error::Io { operation, path: path.into(), source };
-    clear(path, refuse_live)?;
-    // bind(2) makes the file with the mode 0777 less the process's mask, which lets nobody else in (`service::run`).
+    remove_stale(path, ensure_not_in_use)?;
+    // The umask set by `service::run` keeps the new socket private until its mode is set.
     let listener = UnixListener::bind(path).map_err(failed("listen on"))?;
     std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed("set permissions on"))?;
-    Ok(Socket { listener, own: Some(SocketFile::at(path).map_err(failed("stat"))?) })
+    Ok(Socket { listener, file: Some(SocketFile::at(path).map_err(failed("stat"))?) })
 }
 
 fn adopt(raw: RawFd) -> Result<UnixListener, Error> {
-    let wrong = |reason: String| Error::Activation { reason };
-    // A copy of our own descriptor by number: pidfd_getfd(2) checks that it is open, where taking the
-    // number itself as owned would have to be believed.
+    let invalid = |reason: String| Error::Activation { reason };
+    // Duplicate the descriptor with pidfd_getfd(2), which verifies that it is open. `from_raw_fd` would be unsafe.
     let duplicate = || -> rustix::io::Result<OwnedFd> {
-        let own = rustix::process::pidfd_open(rustix::process::getpid(), PidfdFlags::empty())?;
-        rustix::process::pidfd_getfd(own, raw, PidfdGetfdFlags::empty())
+        let pidfd = rustix::process::pidfd_open(rustix::process::getpid(), PidfdFlags::empty())?;
+        rustix::process::pidfd_getfd(pidfd, raw, PidfdGetfdFlags::empty())
     };
-    let fd = duplicate().map_err(|error| wrong(format!("file descriptor {raw}: {error}")))?;
+    let fd = duplicate().map_err(|error| invalid(format!("file descriptor {raw}: {error}")))?;
     let unix = rustix::net::getsockname(&fd).is_ok_and(|a| a.address_family() == rustix::net::AddressFamily::UNIX);
     let listens = rustix::net::sockopt::socket_acceptconn(&fd).unwrap_or(false);
     if !unix || !listens {
-        return Err(wrong(format!(
+        return Err(invalid(format!(
             "file descriptor {raw} is not a listening Unix socket; hint: use ListenStream=/path"
         )));
     }
@@ -155,38 +151,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mode_and_removal() {
+    fn socket_is_created_with_mode_and_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("s");
-        let socket = bind(&path, GROUP).unwrap();
+        let socket = bind(&path, GROUP_MODE).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o7777, 0o660);
-        socket.own.unwrap().remove();
+        socket.file.unwrap().remove();
         assert!(!path.exists());
     }
 
     #[test]
-    fn another_ones_socket_stays() {
+    fn remove_keeps_socket_that_was_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("s");
-        let socket = bind(&path, GROUP).unwrap();
+        let socket = bind(&path, GROUP_MODE).unwrap();
         let moved = directory.path().join("old");
         std::fs::rename(&path, moved).unwrap();
         let _other = UnixListener::bind(&path).unwrap();
-        socket.own.unwrap().remove();
+        socket.file.unwrap().remove();
         assert!(path.exists());
     }
 
     #[test]
-    fn stale_is_replaced_and_live_is_not() {
+    fn bind_replaces_only_stale_sockets() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("s");
         drop(UnixListener::bind(&path).unwrap());
-        let socket = bind(&path, GROUP).unwrap();
-        assert!(matches!(bind(&path, GROUP), Err(Error::SocketInUse { .. })));
+        let socket = bind(&path, GROUP_MODE).unwrap();
+        assert!(matches!(bind(&path, GROUP_MODE), Err(Error::SocketInUse { .. })));
         drop(socket);
         std::fs::remove_file(&path).unwrap();
         std::fs::write(&path, "precious").unwrap();
-        assert!(matches!(bind(&path, GROUP), Err(Error::NotASocket { .. })));
+        assert!(matches!(bind(&path, GROUP_MODE), Err(Error::NotASocket { .. })));
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "precious");
     }
 }

@@ -7,19 +7,19 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Standard error, with each line's priority before it where that is the journal: it takes the number off the line
-/// (sd-daemon(3)), and `journalctl -p warning` finds it.
-struct ToStderr {
+/// Writes logs to stderr. Under journald, prefixes each line with its priority (see sd-daemon(3)), so that `journalctl
+/// -p warning` works.
+struct StderrWriter {
     is_journal: bool,
 }
 
-/// What writes one line.
+/// A writer for a single log line.
 struct Line {
     priority: &'static str,
 }
 
 impl Write for Line {
-    /// Takes a whole line, as the formatter hands it over, and writes it at once: others write there, too.
+    /// Writes the prefix and the line in one call, so that output from other threads cannot separate them.
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         let priority = std::mem::take(&mut self.priority);
         std::io::stderr().write_all(&[priority.as_bytes(), line].concat()).map(|()| line.len())
@@ -30,7 +30,7 @@ impl Write for Line {
     }
 }
 
-impl MakeWriter<'_> for ToStderr {
+impl MakeWriter<'_> for StderrWriter {
     type Writer = Line;
 
     fn make_writer(&self) -> Line {
@@ -49,22 +49,22 @@ impl MakeWriter<'_> for ToStderr {
     }
 }
 
-/// Starts logging: `info` and above (on a terminal, warnings alone), or what TRUNKLINE_LOG says (`debug`,
-/// `engine=trace` …). A second call changes nothing.
+/// Initializes logging with the filter in `TRUNKLINE_LOG`. The default level is `warn` on a terminal and `info`
+/// otherwise. Later calls have no effect.
 pub(crate) fn start(format: LogFormat) {
     let terminal = std::io::stderr().is_terminal() && format == LogFormat::Text;
-    let asked = std::env::var("TRUNKLINE_LOG").ok().filter(|filter| !filter.is_empty());
-    let filter = match &asked {
-        // Its user goes on working there.
+    let directives = std::env::var("TRUNKLINE_LOG").ok().filter(|filter| !filter.is_empty());
+    let filter = match &directives {
+        // Log less on a terminal, which the user may still be using for other commands.
         None if terminal => EnvFilter::new("warn"),
         _ => EnvFilter::builder()
             .with_default_directive(LevelFilter::INFO.into())
-            .parse_lossy(asked.as_deref().unwrap_or_default()),
+            .parse_lossy(directives.as_deref().unwrap_or_default()),
     };
-    // Set by systemd (systemd.exec(5)).
+    // systemd sets this variable when output is connected to the journal; see systemd.exec(5).
     let is_journal = std::env::var_os("JOURNAL_STREAM").is_some() && !terminal;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(ToStderr { is_journal });
-    // Fails only where a subscriber is in place already.
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrWriter { is_journal });
+    // This fails only if a subscriber is already installed.
     let _ = match format {
         LogFormat::Text if terminal => builder.with_ansi(true).with_target(false).without_time().try_init(),
         LogFormat::Text => builder.with_ansi(false).try_init(),

@@ -1,126 +1,163 @@
-//! What Prometheus is told, at `/metrics` on the API's socket and on `--metrics`.
+//! The Prometheus metrics served at `/metrics`.
 
+mod instrumented_store;
 mod process;
-mod text;
-mod timed;
+mod scrape;
 
-pub(crate) use text::Histogram;
-pub(crate) use timed::{Measures, Timed};
+pub(crate) use instrumented_store::{InstrumentedStore, StoreMetrics};
 
 use crate::gossip::Membership;
 use engine::Engine;
 use model::view::{HostState, StoreState};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+use scrape::{Scrape, labeled_counter, labeled_gauge};
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use text::Text;
+use std::time::Duration;
 
-/// What is measured at the API's edge and heard from the engine.
+/// Upper bounds of the latency buckets, in seconds. The kernel's part of an attach takes 0.2 ms, and a commit to a
+/// shared store takes several milliseconds.
+const BUCKETS: [f64; 14] = [0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0];
+
+/// A histogram of durations in seconds.
+#[derive(Debug)]
+pub(crate) struct Latency(Histogram);
+
+impl Default for Latency {
+    fn default() -> Self {
+        Self(Histogram::new(BUCKETS))
+    }
+}
+
+impl Latency {
+    pub(crate) fn observe(&self, duration: Duration) {
+        self.0.observe(duration.as_secs_f64());
+    }
+}
+
+/// Metrics that the daemon records itself. All other values are read when a client requests them.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    /// Calls that attach: `network connect`, and `run` with all its networks.
-    pub(crate) attach: Histogram,
-    /// Calls that detach.
-    pub(crate) detach: Histogram,
-    /// Such calls that failed.
-    pub(crate) failed: AtomicU64,
-    /// The store's commits.
-    pub(crate) store: Arc<Measures>,
+    /// Duration of successful attach requests. A `run` with several networks counts as one request.
+    pub(crate) attach: Latency,
+    /// Duration of successful detach requests.
+    pub(crate) detach: Latency,
+    /// Number of failed attach and detach requests.
+    pub(crate) failed: Counter,
+    /// Duration and outcome of store transactions.
+    pub(crate) store: Arc<StoreMetrics>,
 }
 
 impl Metrics {
-    /// All of it.
-    pub(crate) fn write(&self, engine: &Engine, membership: Option<&Membership>) -> String {
-        let mut text = Text::default();
-        text.family("trunkline_build_info", "gauge", "Trunkline build information. The value is always 1.");
-        text.sample("trunkline_build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
-        self.state(engine, &mut text);
-        self.calls(engine, &mut text);
-        self.stored(engine, &mut text);
+    /// Collects all metrics and encodes them in the OpenMetrics text format.
+    pub(crate) fn encode(&self, engine: &Engine, membership: Option<&Membership>) -> Result<String, fmt::Error> {
+        let mut scrape = Scrape::default();
+        let version = labeled_gauge([([("version", env!("CARGO_PKG_VERSION"))], 1)]);
+        scrape.add("trunkline_build_info", "Trunkline build information. The value is always 1.", version);
+        self.collect_state(engine, &mut scrape);
+        self.collect_requests(engine, &mut scrape);
+        self.collect_store(engine, &mut scrape);
         if let Some(membership) = membership {
-            gossip(membership, &mut text);
+            collect_gossip(membership, &mut scrape);
         }
-        process::write(&mut text);
-        text.finish()
+        process::collect(&mut scrape);
+        scrape.encode()
     }
 
-    fn state(&self, engine: &Engine, text: &mut Text) {
+    fn collect_state(&self, engine: &Engine, scrape: &mut Scrape) {
         let gauges = engine.gauges();
-        text.gauge("trunkline_networks", "Number of networks.", gauges.networks);
-        text.gauge("trunkline_endpoints", "Number of endpoints on this host.", gauges.endpoints);
-        text.gauge("trunkline_remote_endpoints", "Number of endpoints on other hosts.", gauges.remote_endpoints);
-        text.gauge(
+        scrape.gauge("trunkline_networks", "Number of networks.", gauges.networks);
+        scrape.gauge("trunkline_endpoints", "Number of endpoints on this host.", gauges.endpoints);
+        scrape.gauge("trunkline_remote_endpoints", "Number of endpoints on other hosts.", gauges.remote_endpoints);
+        scrape.gauge(
             "trunkline_sandboxes_running",
             "Number of running `trunkline run` sandboxes.",
             gauges.sandboxes_running,
         );
-        text.gauge("trunkline_degraded", "Number of `trunkline check` findings for this host.", gauges.degraded);
-        text.gauge("trunkline_overlays", "Number of overlay networks active on this host.", gauges.overlays);
-        text.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
-        text.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
-        text.family("trunkline_hosts", "gauge", "Number of hosts that share the store, by status.");
+        scrape.gauge("trunkline_degraded", "Number of `trunkline check` findings for this host.", gauges.degraded);
+        scrape.gauge("trunkline_overlays", "Number of overlay networks active on this host.", gauges.overlays);
+        scrape.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
+        scrape.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
         let hosts = engine.hosts();
-        for (state, word) in
-            [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]
-        {
-            text.sample("trunkline_hosts", &[("state", word)], hosts.iter().filter(|h| h.status == state).count());
-        }
+        let by_state = [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]
+            .map(|(state, label)| ([("state", label)], hosts.iter().filter(|host| host.status == state).count()));
+        scrape.add("trunkline_hosts", "Number of hosts that share the store, by status.", labeled_gauge(by_state));
         let counters = engine.counters();
         let changes = "Overlay peer entries added to or deleted from the kernel.";
-        text.counter("trunkline_peer_changes_total", changes, counters.peer_changes);
+        scrape.counter("trunkline_peer_changes_total", changes, counters.peer_changes);
         let repaired = "Overlay peer entries repaired after an external change.";
-        text.counter("trunkline_peer_repairs_total", repaired, counters.peer_repairs);
-        text.counter(
+        scrape.counter("trunkline_peer_repairs_total", repaired, counters.peer_repairs);
+        scrape.counter(
             "trunkline_misses_total",
             "Address lookups (misses) on overlays with peers=lazy.",
             counters.misses,
         );
         let unanswered = "Address lookups on overlays with peers=lazy that found no endpoint.";
-        text.counter("trunkline_misses_unanswered_total", unanswered, counters.misses_unanswered);
+        scrape.counter("trunkline_misses_unanswered_total", unanswered, counters.misses_unanswered);
     }
 
-    fn calls(&self, engine: &Engine, text: &mut Text) {
-        text.histogram("trunkline_attach_seconds", "Duration of successful attach requests in seconds.", &self.attach);
-        text.histogram("trunkline_detach_seconds", "Duration of successful detach requests in seconds.", &self.detach);
-        let failed = self.failed.load(Ordering::Relaxed);
-        text.counter("trunkline_attach_failures_total", "Failed attach and detach requests.", failed);
-        text.family("trunkline_events_total", "counter", "Events emitted, as shown by `trunkline events`.");
-        for ((object, action), count) in engine.event_counts() {
-            text.sample("trunkline_events_total", &[("object", object), ("action", action)], count);
-        }
+    fn collect_requests(&self, engine: &Engine, scrape: &mut Scrape) {
+        scrape.add(
+            "trunkline_attach_seconds",
+            "Duration of successful attach requests in seconds.",
+            self.attach.0.clone(),
+        );
+        scrape.add(
+            "trunkline_detach_seconds",
+            "Duration of successful detach requests in seconds.",
+            self.detach.0.clone(),
+        );
+        let failed = self.failed.get();
+        scrape.counter("trunkline_attach_failures_total", "Failed attach and detach requests.", failed);
+        let events = engine.event_counts().into_iter();
+        let events = events.map(|((object, action), count)| ([("object", object), ("action", action)], count));
+        scrape.add(
+            "trunkline_events_total",
+            "Events emitted, as shown by `trunkline events`.",
+            labeled_counter(events),
+        );
     }
 
-    fn stored(&self, engine: &Engine, text: &mut Text) {
+    fn collect_store(&self, engine: &Engine, scrape: &mut Scrape) {
         let reachable = matches!(engine.store_state(), StoreState::Reachable { .. });
-        text.gauge("trunkline_store_reachable", "Whether the store is reachable (1) or not (0).", u8::from(reachable));
-        text.histogram(
+        scrape.gauge(
+            "trunkline_store_reachable",
+            "Whether the store is reachable (1) or not (0).",
+            u32::from(reachable),
+        );
+        scrape.add(
             "trunkline_store_commit_seconds",
             "Duration of store transactions in seconds, including failed ones.",
-            &self.store.commits,
+            self.store.commits.0.clone(),
         );
-        let conflicts = self.store.conflicts.load(Ordering::Relaxed);
-        text.counter(
+        let conflicts = self.store.conflicts.get();
+        scrape.counter(
             "trunkline_store_conflicts_total",
             "Store transactions rejected because of a conflict.",
             conflicts,
         );
-        let failures = self.store.failures.load(Ordering::Relaxed);
-        text.counter("trunkline_store_failures_total", "Failed store transactions, excluding conflicts.", failures);
-        if let Some(seen) = engine.seen_revision() {
-            text.gauge("trunkline_store_seen_revision", "Latest store revision that this host has processed.", seen);
-            let lag = self.store.lag(seen).as_secs_f64();
+        let failures = self.store.failures.get();
+        scrape.counter("trunkline_store_failures_total", "Failed store transactions, excluding conflicts.", failures);
+        if let Some(revision) = engine.seen_revision() {
+            scrape.gauge(
+                "trunkline_store_seen_revision",
+                "Latest store revision that this host has processed.",
+                revision,
+            );
+            let lag = self.store.lag(revision).as_secs_f64();
             let help = "Age in seconds of the oldest local write that the store watch has not yet delivered.";
-            text.gauge("trunkline_store_watch_lag_seconds", help, lag);
+            scrape.gauge("trunkline_store_watch_lag_seconds", help, lag);
         }
     }
 }
 
-fn gossip(membership: &Membership, text: &mut Text) {
+fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
     let stats = membership.stats();
     let serf = stats.serf;
-    text.family("trunkline_gossip_members", "gauge", "Number of gossip members, by state.");
-    for (state, count) in [("alive", serf.alive), ("failed", serf.failed), ("left", serf.left)] {
-        text.sample("trunkline_gossip_members", &[("state", state)], count);
-    }
+    let members = [("alive", serf.alive), ("failed", serf.failed), ("left", serf.left)];
+    let members = labeled_gauge(members.map(|(state, count)| ([("state", state)], count)));
+    scrape.add("trunkline_gossip_members", "Number of gossip members, by state.", members);
     for (name, help, incoming, outgoing) in [
         (
             "trunkline_gossip_datagrams_total",
@@ -136,9 +173,11 @@ fn gossip(membership: &Membership, text: &mut Text) {
             serf.stream_bytes_out,
         ),
     ] {
-        text.family(name, "counter", help);
-        text.sample(name, &[("direction", "in")], incoming);
-        text.sample(name, &[("direction", "out")], outgoing);
+        scrape.add(
+            name,
+            help,
+            labeled_counter([([("direction", "in")], incoming), ([("direction", "out")], outgoing)]),
+        );
     }
     for (name, help, count) in [
         ("trunkline_gossip_exchanges_total", "Full state syncs with other gossip members.", serf.exchanges),
@@ -151,8 +190,8 @@ fn gossip(membership: &Membership, text: &mut Text) {
         ("trunkline_gossip_events_total", "Gossip user events received.", serf.events),
         ("trunkline_gossip_queries_total", "Gossip queries received.", serf.queries),
     ] {
-        text.counter(name, help, count);
+        scrape.counter(name, help, count);
     }
-    text.gauge("trunkline_gossip_health", "Local gossip health score, from 0 (healthy) to 7 (worst).", serf.health);
-    text.gauge("trunkline_gossip_queued", "Number of queued gossip broadcasts.", serf.queued);
+    scrape.gauge("trunkline_gossip_health", "Local gossip health score, from 0 (healthy) to 7 (worst).", serf.health);
+    scrape.gauge("trunkline_gossip_queued", "Number of queued gossip broadcasts.", serf.queued);
 }

@@ -1,10 +1,10 @@
-//! The socket that everybody may open. It answers the GET calls of [`routes`] and refuses all else.
+//! The read-only routes for unprivileged clients.
 //!
-//! An answer has the same type as on the API's socket. [`Public`] says for each field whether it is for everybody: the
-//! structs are written out in full, so a new field does not compile before somebody decided on it.
+//! Responses have the same types as on the API socket, but [`Redact`] removes sensitive fields. Its implementations
+//! list every field, so adding a field causes a compile error until it is classified as public or private.
 
-use crate::answer::{Failure, json};
 use crate::app::{self, App};
+use crate::response::{ApiError, json};
 use api::path;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -14,35 +14,36 @@ use axum::response::Response;
 use axum::routing::get;
 use model::NamespaceId;
 use model::view::{EndpointView, Finding, Health, HostView, NameView, NetworkView, Status, StoreState, VersionView};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How old a status may be: it asks the kernel for much, and anybody may ask for it in a loop.
-const FRESH: Duration = Duration::from_secs(1);
+/// Lifetime of the cached status. Computing the status is expensive, and any user can request it in a loop.
+const STATUS_TTL: Duration = Duration::from_secs(1);
 
-/// What was left out, where a text must stand.
-const ROOT_KNOWS: &str = "run with sudo for details";
+/// Placeholder for a required string that has been redacted.
+const REDACTED: &str = "run with sudo for details";
 
-/// The status that was told last, and when.
+/// The most recent redacted status and the time when it was computed.
 #[derive(Debug, Default)]
-pub(crate) struct LastStatus(Mutex<Option<(Instant, Status)>>);
+pub(crate) struct StatusCache(Mutex<Option<(Instant, Status)>>);
 
-/// Calls on this socket take turns, so that all of them together keep one processor busy at most.
-type Turns = Arc<tokio::sync::Mutex<()>>;
+/// Serializes the requests on a listener, so that its handlers use at most one CPU.
+type RequestLock = Arc<tokio::sync::Mutex<()>>;
 
-async fn in_turn(State(turns): State<Turns>, call: Request, next: Next) -> Response {
-    let _turn = turns.lock().await;
-    next.run(call).await
+async fn serialize_requests(State(lock): State<RequestLock>, request: Request, next: Next) -> Response {
+    let _guard = lock.lock().await;
+    next.run(request).await
 }
 
-/// All that is served.
+/// Returns the router for the public socket. All routes that are not listed return 403 Forbidden.
 pub(crate) fn routes(app: App) -> Router {
-    routes_in_turn(app, Turns::default())
+    routes_with_lock(app, RequestLock::default())
 }
 
-fn routes_in_turn(app: App, turns: Turns) -> Router {
+fn routes_with_lock(app: App, lock: RequestLock) -> Router {
     let app = App { public: Some(Arc::default()), ..app };
     Router::new()
         .route(path::OPENAPI, get(app::openapi))
@@ -53,77 +54,88 @@ fn routes_in_turn(app: App, turns: Turns) -> Router {
         .route(path::ENDPOINTS, get(app::endpoints))
         .route(path::NAMES, get(app::names))
         .route(path::METRICS, get(app::metrics))
-        .fallback(async || refused())
-        .method_not_allowed_fallback(async || refused())
-        .layer(from_fn_with_state(turns, in_turn))
+        .fallback(async || permission_denied())
+        .method_not_allowed_fallback(async || permission_denied())
+        .layer(from_fn_with_state(lock, serialize_requests))
         .with_state(app)
 }
 
-/// The answer to a call that is not for everybody.
-pub(crate) fn refused() -> Failure {
-    Failure::new(
+/// Returns the router for the unauthenticated TCP metrics listener, which handles one request at a time.
+pub(crate) fn metrics_routes(app: App) -> Router {
+    Router::new()
+        .route(path::METRICS, get(app::metrics))
+        .fallback(async || {
+            ApiError::new(StatusCode::NOT_FOUND, format!("not found; hint: this port serves only {}", path::METRICS))
+        })
+        .layer(from_fn_with_state(RequestLock::default(), serialize_requests))
+        .with_state(app)
+}
+
+/// Returns the error for a request that is not allowed on the public socket.
+pub(crate) fn permission_denied() -> ApiError {
+    ApiError::new(
         StatusCode::FORBIDDEN,
         "permission denied; hint: run with sudo (unprivileged users can only read the status, networks, endpoints, \
          DNS names and metrics)",
     )
 }
 
-async fn status(State(app): State<App>) -> Result<Response, Failure> {
-    let Some(last) = &app.public else { return Err(refused()) };
-    let mut last = last.0.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((_, status)) = last.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
+async fn status(State(app): State<App>) -> Result<Response, ApiError> {
+    let Some(cache) = &app.public else { return Err(permission_denied()) };
+    let mut cache = cache.0.lock();
+    if let Some((_, status)) = cache.as_ref().filter(|(at, _)| at.elapsed() < STATUS_TTL) {
         return Ok(json(StatusCode::OK, status));
     }
-    let status = app.engine.status().public();
-    let answer = json(StatusCode::OK, &status);
-    *last = Some((Instant::now(), status));
-    Ok(answer)
+    let status = app.engine.status().redact();
+    let response = json(StatusCode::OK, &status);
+    *cache = Some((Instant::now(), status));
+    Ok(response)
 }
 
-/// An answer of which a part is for everybody.
-pub(crate) trait Public {
-    /// That part.
-    fn public(self) -> Self;
+/// A response that unprivileged users may read once its sensitive fields are removed.
+pub(crate) trait Redact {
+    /// Clears the fields that unprivileged users must not see.
+    fn redact(self) -> Self;
 }
 
-impl<T: Public> Public for Vec<T> {
-    fn public(self) -> Self {
-        self.into_iter().map(Public::public).collect()
+impl<T: Redact> Redact for Vec<T> {
+    fn redact(self) -> Self {
+        self.into_iter().map(Redact::redact).collect()
     }
 }
 
-impl Public for VersionView {
-    fn public(self) -> Self {
+impl Redact for VersionView {
+    fn redact(self) -> Self {
         Self { version: self.version, run_dir: None }
     }
 }
 
-impl Public for NameView {
-    fn public(self) -> Self {
+impl Redact for NameView {
+    fn redact(self) -> Self {
         let Self { name, aliases, network, host, addresses } = self;
         Self { name, aliases, network, host, addresses }
     }
 }
 
-impl Public for Health {
-    fn public(self) -> Self {
+impl Redact for Health {
+    fn redact(self) -> Self {
         match self {
             Self::Ready => Self::Ready,
-            // The reason may name files.
-            Self::Degraded { code, .. } => Self::Degraded { code, reason: ROOT_KNOWS.into(), hint: None },
+            // The reason may contain file paths.
+            Self::Degraded { code, .. } => Self::Degraded { code, reason: REDACTED.into(), hint: None },
         }
     }
 }
 
-impl Public for NetworkView {
-    fn public(self) -> Self {
+impl Redact for NetworkView {
+    fn redact(self) -> Self {
         Self {
             id: self.id,
             name: self.name,
             driver: self.driver,
             scope: self.scope,
             parent: self.parent,
-            // Whoever knows it may send VXLAN packets into the network.
+            // Knowing the VNI would let a user inject VXLAN packets into the network.
             vni: None,
             vtep: None,
             netns: None,
@@ -138,15 +150,15 @@ impl Public for NetworkView {
             options: BTreeMap::new(),
             host_addresses: self.host_addresses,
             name_servers: self.name_servers,
-            endpoints: self.endpoints.public(),
-            health: self.health.public(),
+            endpoints: self.endpoints.redact(),
+            health: self.health.redact(),
             created: self.created,
         }
     }
 }
 
-impl Public for EndpointView {
-    fn public(self) -> Self {
+impl Redact for EndpointView {
+    fn redact(self) -> Self {
         Self {
             id: self.id,
             name: self.name,
@@ -173,14 +185,14 @@ impl Public for EndpointView {
             lease: None,
             advertised: self.advertised,
             lease6: None,
-            health: self.health.public(),
+            health: self.health.redact(),
             created: self.created,
         }
     }
 }
 
-impl Public for HostView {
-    fn public(self) -> Self {
+impl Redact for HostView {
+    fn redact(self) -> Self {
         Self {
             id: self.id,
             name: self.name,
@@ -195,35 +207,35 @@ impl Public for HostView {
     }
 }
 
-impl Public for Finding {
-    fn public(self) -> Self {
-        Self { code: self.code, object: self.object, name: self.name, problem: ROOT_KNOWS.into(), hint: None }
+impl Redact for Finding {
+    fn redact(self) -> Self {
+        Self { code: self.code, object: self.object, name: self.name, problem: REDACTED.into(), hint: None }
     }
 }
 
-impl Public for StoreState {
-    fn public(self) -> Self {
+impl Redact for StoreState {
+    fn redact(self) -> Self {
         match self {
             Self::Reachable { since } => Self::Reachable { since },
-            Self::Unreachable { since, .. } => Self::Unreachable { since, reason: ROOT_KNOWS.into() },
+            Self::Unreachable { since, .. } => Self::Unreachable { since, reason: REDACTED.into() },
         }
     }
 }
 
-impl Public for Status {
-    fn public(self) -> Self {
+impl Redact for Status {
+    fn redact(self) -> Self {
         Self {
             version: self.version,
-            // The kind of store alone: what follows has servers, users and paths.
+            // Keep only the scheme, because the rest of the URL contains server addresses, usernames or paths.
             store: self.store.split(':').next().unwrap_or_default().into(),
-            store_state: self.store_state.public(),
-            host: self.host.map(Public::public),
+            store_state: self.store_state.redact(),
+            host: self.host.map(Redact::redact),
             members: Vec::new(),
             networks: self.networks,
             endpoints: self.endpoints,
             sandboxes_running: self.sandboxes_running,
-            modules: self.modules.into_iter().map(|(name, health)| (name, health.public())).collect(),
-            degraded: self.degraded.public(),
+            modules: self.modules.into_iter().map(|(name, health)| (name, health.redact())).collect(),
+            degraded: self.degraded.redact(),
         }
     }
 }
@@ -242,13 +254,13 @@ mod tests {
     #[test]
     fn redaction_keeps_the_code_and_drops_the_reason_and_hint() {
         let problem = model::Problem::new(model::FindingCode::RepairFailed, "/secret is missing; hint: create /secret");
-        let redacted = model::Problem::new(problem.code, ROOT_KNOWS);
-        assert_eq!(Health::from(problem.clone()).public(), redacted.clone().into());
-        assert_eq!(problem.into_finding("network", "lan").public(), redacted.into_finding("network", "lan"));
+        let redacted = model::Problem::new(problem.code, REDACTED);
+        assert_eq!(Health::from(problem.clone()).redact(), redacted.clone().into());
+        assert_eq!(problem.into_finding("network", "lan").redact(), redacted.into_finding("network", "lan"));
     }
 
     #[test]
-    fn every_call_waits_for_its_turn() {
+    fn public_requests_run_one_at_a_time() {
         let directory = tempfile::tempdir().unwrap();
         let store = store::Redb::in_memory().unwrap();
         let settings = EngineConfig::new(directory.path());
@@ -257,17 +269,17 @@ mod tests {
         let engine = Engine::open(settings, Arc::new(kernel), Arc::new(store)).unwrap();
         let (_stop, stopping) = tokio::sync::watch::channel(false);
         let app = App { engine, membership: None, metrics: Arc::default(), public: None, stopping };
-        let turns = Turns::default();
-        let routes = TowerToHyperService::new(routes_in_turn(app, Arc::clone(&turns)));
+        let lock = RequestLock::default();
+        let routes = TowerToHyperService::new(routes_with_lock(app, Arc::clone(&lock)));
         let mut context = Context::from_waker(Waker::noop());
         for path in
             ["/metrics", "/v1/version", "/v1/status", "/v1/networks", "/v1/networks/lan", "/v1/endpoints", "/v1/x"]
         {
-            let mut answer = pin!(routes.call(Request::get(path).body(Body::empty()).unwrap()));
-            let turn = turns.try_lock().unwrap();
-            assert!(answer.as_mut().poll(&mut context).is_pending(), "{path} takes no turn");
-            drop(turn);
-            assert!(matches!(answer.as_mut().poll(&mut context), Poll::Ready(Ok(_))), "{path}");
+            let mut response = pin!(routes.call(Request::get(path).body(Body::empty()).unwrap()));
+            let guard = lock.try_lock().unwrap();
+            assert!(response.as_mut().poll(&mut context).is_pending(), "{path} did not wait for the lock");
+            drop(guard);
+            assert!(matches!(response.as_mut().poll(&mut context), Poll::Ready(Ok(_))), "{path}");
         }
     }
 }

@@ -1,201 +1,249 @@
-//! Connections: threads that wait for them, and serve them one at a time each.
+//! The HTTP server: one task per listener and one per connection, all on one tokio runtime.
 //!
-//! The engine's calls wait for the kernel and the disk. Handed to another thread they would cost two
-//! wake-ups each, which on an idle machine take longer than the kernel's part of an attach. So whichever
-//! thread hears of a connection accepts it, reads its calls, carries them out and answers them: one wake-up,
-//! and nothing is made for it.
+//! Engine calls block on the kernel and the store, so every handler is polled inside [`block_in_place`], which first
+//! hands the worker's other tasks to another thread. This has two advantages over `spawn_blocking`:
+//!
+//! - One thread reads the request, calls the engine and writes the response, so an attach does not wait for two extra
+//!   thread wakeups.
+//! - A connection outlives its engine call. The call therefore counts toward the [`Limits`] and delays shutdown even if
+//!   the client has disconnected.
 
-mod patience;
-mod waiting;
+mod body_timeout;
+mod limits;
+
+pub use limits::Limits;
 
 use axum::Router;
+use axum::response::Response;
+use body_timeout::TimeoutBody;
+use engine::Caller;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use patience::Patient;
+use limits::UserConnections;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::pin::pin;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
-use waiting::{Connection, Place, Waiting};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinHandle, block_in_place, yield_now};
+use tokio::time::{sleep, timeout};
 
-/// The pause after an accept or the start of a thread that failed: of descriptors, say, there may be enough
-/// again soon.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delay before retrying a failed `accept`, which usually means that the process is out of file descriptors.
+pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long the end waits for clients to take what they are being answered. Calls themselves may take longer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Time that a client has to read its last response during shutdown. Engine calls are never interrupted.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many connections a listener has at once, a thread each, and how long they may last. Who is not root cannot keep
-/// root out: by idle connections, requests that never end, or answers that are never read.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// All connections; more wait in the listener's queue.
-    pub all: usize,
-    /// Those of all users but root. One more is closed at once, as are those of `each`.
-    pub others: usize,
-    /// Those of each user but root.
-    pub each: usize,
-    /// How long a request's head, and then its body, may take to arrive.
-    pub request: Duration,
-    /// How long a connection may last; none: as long as it likes.
-    pub connection: Option<Duration>,
-}
+/// Workers only do socket I/O and HTTP parsing, so their number does not need to grow with the number of CPUs.
+const WORKER_THREADS: usize = 2;
 
-impl Limits {
-    /// Of the API's socket.
-    pub const API: Self = Self { all: 1024, others: 512, each: 256, request: Duration::from_secs(5), connection: None };
+/// Allows one blocked handler per connection, because `block_in_place` stalls a worker if the pool is exhausted.
+/// Threads are started on demand.
+const MAX_BLOCKING_THREADS: usize = Limits::API.max_connections
+    + Limits::DOCKER.max_connections * docker::Plugin::ALL.len()
+    + Limits::PUBLIC.max_connections
+    + Limits::METRICS.max_connections;
 
-    /// Of the sockets that Docker opens: it keeps idle connections, and asks again on them.
-    pub const DOCKER: Self = Self { request: Duration::from_secs(600), ..Self::API };
+/// An unprivileged caller whose user ID is unknown.
+const ANONYMOUS: Caller = Caller { uid: u32::MAX };
 
-    /// Of the socket that everybody may open.
-    pub const PUBLIC: Self = Self {
-        all: 128,
-        others: 96,
-        each: 32,
-        request: Duration::from_secs(5),
-        connection: Some(Duration::from_secs(10)),
-    };
-}
-
-/// The threads that serve.
+/// An HTTP server for a set of listeners. Its handlers may block.
 #[derive(Debug)]
 pub struct Server {
-    waiting: Arc<Waiting>,
-    /// Each thread has a sender; nothing is ever sent.
-    threads: mpsc::Sender<Infallible>,
-    ended: mpsc::Receiver<Infallible>,
+    listener_tasks: Vec<JoinHandle<()>>,
     stopping: watch::Receiver<bool>,
 }
 
 impl Server {
-    /// Serves each of the listeners by its routes, until `stopping` turns true. They become non-blocking.
+    /// Builds the multi-threaded runtime that the server requires.
     ///
     /// # Errors
-    /// The listeners cannot be watched, or no thread be started.
-    pub fn start(listeners: Vec<(UnixListener, Router, Limits)>, stopping: watch::Receiver<bool>) -> io::Result<Self> {
-        let waiting = Arc::new(Waiting::new(listeners, stopping.clone())?);
-        let (threads, ended) = mpsc::channel(1);
-        start(&waiting, &threads)?;
-        Ok(Self { waiting, threads, ended, stopping })
+    /// Fails if the runtime's I/O driver cannot be created.
+    pub fn runtime() -> io::Result<Runtime> {
+        Builder::new_multi_thread()
+            .worker_threads(WORKER_THREADS)
+            .max_blocking_threads(MAX_BLOCKING_THREADS)
+            .thread_name("api")
+            .enable_all()
+            .build()
     }
 
-    /// Waits until `stopping` turns true, and then for the calls under way, but not for clients that do not read their
-    /// answers. Who connects meanwhile is refused, or stays in the listener's queue where somebody else keeps that
-    /// open.
+    /// Serves each listener with its router until `stopping` becomes true or its sender is dropped. Must be called
+    /// within the runtime from [`Self::runtime`].
     ///
-    /// To be called within a runtime that has timers.
-    pub async fn ended(mut self) {
-        // Without a sender nobody can stop it any more: that is as good as a stop.
-        let _ = self.stopping.wait_for(|stop| *stop).await;
-        self.waiting.end();
-        drop(self.threads);
-        if timeout(PATIENCE, self.ended.recv()).await.is_err() {
-            self.waiting.abandon();
-            self.ended.recv().await;
+    /// # Errors
+    /// Fails if a listener cannot be switched to non-blocking mode or registered with the runtime.
+    pub fn start(
+        listeners: Vec<(std::os::unix::net::UnixListener, Router, Limits)>,
+        stopping: watch::Receiver<bool>,
+    ) -> io::Result<Self> {
+        let mut server = Self { listener_tasks: Vec::new(), stopping };
+        for (listener, router, limits) in listeners {
+            listener.set_nonblocking(true)?;
+            server.spawn(UnixListener::from_std(listener)?, router, limits);
         }
+        Ok(server)
     }
-}
 
-/// Starts one more thread.
-fn start(waiting: &Arc<Waiting>, threads: &mpsc::Sender<Infallible>) -> io::Result<()> {
-    let (own, more) = (Arc::clone(waiting), threads.clone());
-    thread::Builder::new().name("api".into()).spawn(move || run(&own, &more)).map(drop)
-}
-
-/// A thread's life: it waits, accepts, serves, and waits again.
-fn run(waiting: &Arc<Waiting>, threads: &mpsc::Sender<Infallible>) {
-    let start = || start(waiting, threads);
-    let Some(runtime) = runtime(waiting) else { return };
-    while let Some(connection) = waiting.next(start) {
-        serve(&runtime, connection);
+    /// Adds a TCP listener. All of its clients count as one unprivileged user.
+    pub(crate) fn add_tcp(
+        &mut self,
+        listener: std::net::TcpListener,
+        router: Router,
+        limits: Limits,
+    ) -> io::Result<()> {
+        listener.set_nonblocking(true)?;
+        self.spawn(TcpListener::from_std(listener)?, router, limits);
+        Ok(())
     }
-}
 
-/// What a thread serves all its connections in; none if the daemon stops before there is one.
-fn runtime(waiting: &Waiting) -> Option<Runtime> {
-    while !waiting.is_over() {
-        match Builder::new_current_thread().enable_io().enable_time().build() {
-            Ok(runtime) => return Some(runtime),
-            Err(error) => tracing::warn!(%error, "failed to start a connection worker"),
-        }
-        thread::sleep(PAUSE);
+    fn spawn(&mut self, listener: impl Listener, router: Router, limits: Limits) {
+        self.listener_tasks.push(tokio::spawn(serve_listener(listener, router, limits, self.stopping.clone())));
     }
-    None
-}
 
-/// Serves one connection to its end.
-fn serve(runtime: &Runtime, connection: Connection<'_>) {
-    let Connection { stream, place } = connection;
-    let served = runtime.block_on(async {
-        match place.limits().connection {
-            None => converse(stream, &place).await,
-            Some(limit) => timeout(limit, converse(stream, &place)).await.unwrap_or(Ok(())),
-        }
-    });
-    if let Err(error) = served {
-        tracing::warn!(%error, "failed to serve a connection");
-    }
-}
-
-/// Once the daemon stops, the call under way is the last.
-async fn converse(stream: UnixStream, place: &Place<'_>) -> io::Result<()> {
-    stream.set_nonblocking(true)?;
-    let stream = tokio::net::UnixStream::from_std(stream)?;
-    // The runtime learns here what has come already. Without it a call that came before the stop would seem to be none.
-    tokio::task::yield_now().await;
-    let routes = TowerToHyperService::new(place.router());
-    let mut stopping = place.stopping();
-    let (caller, patience) = (place.caller(), place.limits().request);
-    let call = |mut call: Request<Incoming>| {
-        call.extensions_mut().insert(caller);
-        logged(&routes, call.map(|body| Patient::new(body, patience)))
-    };
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(patience);
-    let connection = http.serve_connection(TokioIo::new(stream), service_fn(call));
-    tokio::pin!(connection);
-    let ended = tokio::select! {
-        // In this order: a call that came in before the stop is one under way.
-        biased;
-        ended = connection.as_mut() => ended,
-        _ = stopping.wait_for(|stop| *stop) => {
-            connection.as_mut().graceful_shutdown();
-            let mut abandoned = place.abandoned();
-            tokio::select! {
-                // In this order: a call is not under way any more when that is looked at, but answered.
-                biased;
-                ended = connection.as_mut() => ended,
-                _ = abandoned.wait_for(|abandoned| *abandoned) => Ok(()),
+    /// Waits until shutdown has been requested and all requests in progress have finished.
+    ///
+    /// New connections fail during shutdown, unless systemd also holds the socket. In that case they stay in the
+    /// backlog for the next daemon.
+    pub async fn join(self) {
+        for task in self.listener_tasks {
+            if let Err(error) = task.await {
+                tracing::error!(%error, "listener task failed");
             }
         }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "connection closed unexpectedly");
     }
-    Ok(())
 }
 
-/// Has a call answered; its time is in the log for those who debug.
-async fn logged(
-    routes: &TowerToHyperService<Router>,
-    call: Request<Patient>,
-) -> Result<axum::response::Response, Infallible> {
-    if !tracing::enabled!(tracing::Level::DEBUG) {
-        return routes.call(call).await;
+/// Completes when `stopping` becomes true or its sender is dropped.
+pub(crate) async fn shutdown_requested(mut stopping: watch::Receiver<bool>) {
+    let _ = stopping.wait_for(|stop| *stop).await;
+}
+
+/// A Unix or TCP listening socket.
+trait Listener: Send + Sync + 'static {
+    type Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin;
+
+    /// Accepts a connection and identifies its user. Cancel safe.
+    fn accept_client(&self) -> impl Future<Output = io::Result<(Self::Stream, Caller)>> + Send;
+
+    /// Waits until tokio has noticed any input that is already queued on a new connection. Otherwise, a concurrent
+    /// shutdown would consider the connection idle and drop its request.
+    fn sync_readiness(_stream: &Self::Stream) -> impl Future<Output = ()> + Send {
+        async {}
     }
-    let (method, uri, start) = (call.method().clone(), call.uri().clone(), Instant::now());
-    let answer = routes.call(call).await?;
-    let (status, micros) = (answer.status().as_u16(), start.elapsed().as_micros());
+}
+
+impl Listener for UnixListener {
+    type Stream = UnixStream;
+
+    async fn accept_client(&self) -> io::Result<(UnixStream, Caller)> {
+        let (stream, _) = self.accept().await?;
+        // SO_PEERCRED reports the peer's credentials at the time of connect(2); see unix(7).
+        let caller = stream.peer_cred().map_or(ANONYMOUS, |peer| Caller { uid: peer.uid() });
+        // If the daemon does not run as root, its own user has root's permissions on the API.
+        Ok((stream, if caller.uid == rustix::process::geteuid().as_raw() { Caller::ROOT } else { caller }))
+    }
+
+    async fn sync_readiness(stream: &UnixStream) {
+        if rustix::io::ioctl_fionread(stream).is_ok_and(|queued| queued > 0) {
+            // The first read reports any error.
+            let _ = stream.readable().await;
+        }
+    }
+}
+
+impl Listener for TcpListener {
+    type Stream = TcpStream;
+
+    async fn accept_client(&self) -> io::Result<(TcpStream, Caller)> {
+        Ok((self.accept().await?.0, ANONYMOUS))
+    }
+}
+
+/// Accepts connections until shutdown, then closes the listener and waits for the open connections to finish.
+async fn serve_listener<L: Listener>(listener: L, router: Router, limits: Limits, stopping: watch::Receiver<bool>) {
+    let permits = Arc::new(Semaphore::new(limits.max_connections));
+    let users = UserConnections::default();
+    let accept_loop = async {
+        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+            let (stream, caller) = match listener.accept_client().await {
+                Ok(client) => client,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept a connection");
+                    sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                }
+            };
+            let Some(user_permit) = users.try_acquire(caller, &limits) else {
+                // A flood of rejected connections must not monopolize the worker.
+                yield_now().await;
+                continue;
+            };
+            let connection = serve_connection::<L>(stream, caller, router.clone(), limits, stopping.clone());
+            tokio::spawn(async move {
+                // The user's permit is dropped first, so that it is available to the next accepted connection.
+                let _permits = (user_permit, permit);
+                match limits.connection_timeout {
+                    Some(limit) => timeout(limit, connection).await.unwrap_or_default(),
+                    None => connection.await,
+                }
+            });
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shutdown_requested(stopping.clone()) => {}
+        () = accept_loop => {}
+    }
+    drop(listener);
+    let _all_closed = permits.acquire_many(u32::try_from(limits.max_connections).unwrap_or(u32::MAX)).await;
+}
+
+/// Serves requests until the connection closes. On shutdown, finishes the current request and closes the connection.
+async fn serve_connection<L: Listener>(
+    stream: L::Stream,
+    caller: Caller,
+    router: Router,
+    limits: Limits,
+    stopping: watch::Receiver<bool>,
+) {
+    L::sync_readiness(&stream).await;
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(caller);
+        handle_request(router.clone(), request.map(|body| TimeoutBody::new(body, limits.request_timeout)))
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(limits.request_timeout);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
+    let result = tokio::select! {
+        // Poll the connection first, so that a request that arrived before shutdown is still handled.
+        biased;
+        result = connection.as_mut() => result,
+        () = shutdown_requested(stopping) => {
+            connection.as_mut().graceful_shutdown();
+            timeout(DRAIN_TIMEOUT, connection).await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(error) = result {
+        tracing::debug!(%error, "connection closed unexpectedly");
+    }
+}
+
+/// Runs a request's handler, allowing it to block, and logs its duration at debug level.
+async fn handle_request(router: Router, request: Request<TimeoutBody>) -> Result<Response, Infallible> {
+    let (method, uri, start) = (request.method().clone(), request.uri().clone(), Instant::now());
+    let mut handler = pin!(TowerToHyperService::new(router).call(request));
+    let response = poll_fn(|context| block_in_place(|| handler.as_mut().poll(context))).await?;
+    let (status, micros) = (response.status().as_u16(), start.elapsed().as_micros());
     tracing::debug!(%method, %uri, status, micros, "request");
-    Ok(answer)
+    Ok(response)
 }

@@ -1,12 +1,12 @@
-//! The daemon's life: store, socket, engine, readiness, requests, the end.
+//! Daemon startup and shutdown.
 
 use crate::app::{self, App};
 use crate::config::Config;
 use crate::gossip;
 use crate::listen::{self, Socket, SocketFile};
-use crate::metrics::{Metrics, Timed};
+use crate::metrics::{InstrumentedStore, Metrics};
 use crate::serve::{Limits, Server};
-use crate::{Error, docker, docker_names, logs, names, output, public, publish, vtep};
+use crate::{Error, dns_feed, docker, docker_names, logs, public, sandbox_logs, vtep};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
 use rustix::process::{Resource, Rlimit};
@@ -21,54 +21,54 @@ use store::{Redb, Store};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// Runs until SIGTERM or SIGINT. On return the running calls have ended and the socket is gone;
-/// networks, endpoints and sandboxes stay as they are.
+/// Runs the daemon until SIGTERM or SIGINT, then finishes the requests in progress and removes the sockets that it
+/// created. Networks, endpoints and sandboxes are left intact.
 pub fn run(config: &Config) -> Result<(), Error> {
     logs::start(config.log_format);
-    // What the daemon writes is root's alone, unless its place says otherwise. No other thread runs yet.
+    // Create files as private by default. The umask is process-wide, so set it before starting any threads.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let kernel = Rtnl::open()?;
-    // What is wrong with the settings is told before anything is made.
+    // Validate the settings before creating any files.
     let vtep = vtep::vtep(config, &kernel)?;
     let shared = if config.is_shared() { Some(config.store.open()?) } else { None };
     let metrics = config.metrics.as_ref().map(listen::tcp).transpose()?;
-    // First the socket is tried, then the store's lock taken, and only then anything changed: a
-    // second daemon must not reconcile beside the first.
+    // Check the socket and lock the store before changing any state, so that two daemons never reconcile concurrently.
     let inherited = listen::inherited()?;
     if inherited.api.is_none() {
-        listen::refuse_live(&config.socket)?;
+        listen::ensure_not_in_use(&config.socket)?;
     }
-    let gossip = vtep.filter(|_| config.is_shared()).map(|vtep| gossip::may_listen(config, vtep)).transpose()?;
-    directory(&config.state_dir, 0o700)?;
-    // Others may pass, to the sockets, and see nothing.
-    directory(&config.run_dir, 0o711)?;
+    let gossip =
+        vtep.filter(|_| config.is_shared()).map(|vtep| gossip::check_bind_address(config, vtep)).transpose()?;
+    ensure_directory(&config.state_dir, 0o700)?;
+    // Other users can reach the sockets but cannot list the directory.
+    ensure_directory(&config.run_dir, 0o711)?;
     let local = Redb::open(&config.local)?;
-    let api = inherited.api.map_or_else(|| listen::bind(&config.socket, listen::GROUP), Ok)?;
+    let api = inherited.api.map_or_else(|| listen::bind(&config.socket, listen::GROUP_MODE), Ok)?;
     let public = match (inherited.public, &config.public_socket) {
         (Some(socket), _) => Some(socket),
-        (None, Some(path)) => Some(listen::bind(path, listen::EVERYBODY)?),
+        (None, Some(path)) => Some(listen::bind(path, listen::WORLD_MODE)?),
         (None, None) => None,
     };
-    let names = names::bind(&config.run_dir.join(api::NAMES_SOCKET))?;
+    let dns_feed = dns_feed::bind(&config.run_dir.join(api::NAMES_SOCKET))?;
     let (docker, plugins) = match &config.docker_plugins {
         Some(plugins) => {
-            directory(plugins, 0o755)?;
+            ensure_directory(plugins, 0o755)?;
             docker::sockets(plugins, inherited.docker)?
         }
         None => (inherited.docker, Vec::new()),
     };
-    let (public, own) = public.map(|Socket { listener, own }| (listener, own)).unzip();
-    let files = api.own.into_iter().chain(own.flatten()).chain(names.own).chain(plugins);
+    let (public, file) = public.map(|Socket { listener, file }| (listener, file)).unzip();
+    let files = api.file.into_iter().chain(file.flatten()).chain(dns_feed.file).chain(plugins);
     let listeners = Listeners { api: api.listener, public, docker, metrics };
-    let world = World { kernel: Arc::new(kernel), local: Arc::new(local), shared, vtep, gossip };
-    let outcome = serve(config, world, listeners, names.listener);
+    let resources = Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, vtep, gossip };
+    let outcome = serve(config, resources, listeners, dns_feed.listener);
     files.for_each(SocketFile::remove);
     outcome
 }
 
-/// The addresses of this host's name servers, which it needs.
-fn services() -> Vec<(IpAddr, String)> {
-    // systemd-resolved has the servers themselves in a file of its own; the usual one names its stub.
+/// Returns the addresses of the host's non-loopback DNS servers, each with a description for error messages.
+fn host_dns_servers() -> Vec<(IpAddr, String)> {
+    // With systemd-resolved, /etc/resolv.conf lists only the local stub. The second file lists the upstream servers.
     let files = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
     let texts = files.iter().filter_map(|file| std::fs::read_to_string(file).ok()).collect::<Vec<_>>();
     let servers = texts.iter().flat_map(|text| text.lines()).filter_map(|line| {
@@ -79,64 +79,67 @@ fn services() -> Vec<(IpAddr, String)> {
     servers.filter(|address: &IpAddr| !address.is_loopback()).map(named).collect()
 }
 
-/// What the settings stand for.
-struct World {
+/// The kernel handle, stores and addresses that the engine is started with.
+struct Resources {
     kernel: Arc<Rtnl>,
     local: Arc<Redb>,
     shared: Option<Arc<dyn Store>>,
     vtep: Option<IpAddr>,
-    /// Where others are to send gossip to.
+    /// The gossip address advertised to other hosts.
     gossip: Option<SocketAddr>,
 }
 
-fn serve(config: &Config, world: World, listeners: Listeners, names: UnixListener) -> Result<(), Error> {
+fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: UnixListener) -> Result<(), Error> {
     let server = |operation| move |source| Error::Server { operation, source };
-    // For signals; connections have threads of their own.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(server("start the async runtime"))?;
-    // Before the recovery, so that a signal during it is not lost.
+    let runtime = Server::runtime().map_err(server("start the async runtime"))?;
+    // Install the handlers before the engine's recovery, so that a signal during recovery is not lost.
     let signals = {
-        let _inside = runtime.enter();
+        let _guard = runtime.enter();
         Signals::new().map_err(server("install signal handlers"))?
     };
-    raise_descriptors();
+    raise_fd_limit();
     let mut settings = EngineConfig::new(&config.run_dir);
     settings.store_name = config.store.address.to_string();
     settings.host_access.clone_from(&config.host_access);
     settings.egress_pool = config.egress_pool;
-    settings.store_servers = vtep::resolved(&config.store.servers()).collect();
-    settings.host = HostConfig { name: config.host_name.clone(), vtep: world.vtep, gossip: world.gossip };
-    settings.services = services();
+    settings.store_servers = vtep::resolve_servers(&config.store.servers()).collect();
+    settings.host = HostConfig { name: config.host_name.clone(), vtep: resources.vtep, gossip: resources.gossip };
+    settings.services = host_dns_servers();
     settings.serves_docker = !listeners.docker.is_empty();
     let metrics = Arc::new(Metrics::default());
-    let timed = |store| -> Arc<dyn Store> { Arc::new(Timed::new(store, Arc::clone(&metrics.store))) };
-    // Of the two stores the one that attaches wait for.
-    let local = match world.shared {
+    let instrument = |store| -> Arc<dyn Store> { Arc::new(InstrumentedStore::new(store, Arc::clone(&metrics.store))) };
+    // Record metrics for the store that determines attach latency, which is the shared store if there is one.
+    let local = match resources.shared {
         Some(shared) => {
-            settings.shared = Some(timed(shared));
-            world.local
+            settings.shared = Some(instrument(shared));
+            resources.local
         }
-        None => timed(world.local),
+        None => instrument(resources.local),
     };
-    let kernel: Arc<dyn kernel::Kernel> = world.kernel;
+    let kernel: Arc<dyn kernel::Kernel> = resources.kernel;
     let engine = Engine::open(settings, Arc::clone(&kernel), local)?;
     let (stop, stopping) = watch::channel(false);
-    let source =
-        names::Source { engine: Arc::clone(&engine), kernel: Arc::clone(&kernel), own: config.dns_listen.clone() };
-    let names = names::start(names, source, stopping.clone()).map_err(server("start the DNS update thread"));
-    let names = names.inspect_err(|_| engine.stop())?;
+    let source = dns_feed::Source {
+        engine: Arc::clone(&engine),
+        kernel: Arc::clone(&kernel),
+        host_addresses: config.dns_listen.clone(),
+    };
+    let dns_feed =
+        dns_feed::start(&runtime, dns_feed, source, stopping.clone()).map_err(server("start the DNS update thread"));
+    let dns_feed = dns_feed.inspect_err(|_| engine.stop())?;
     let docker = config.docker_socket.clone().map(|socket| docker_names::start(Arc::clone(&engine), socket));
     let docker = docker.transpose().inspect_err(|_| engine.stop())?;
-    let gossip = world.vtep.filter(|_| config.is_shared()).map(|vtep| gossip::start(config, vtep, &engine, kernel));
+    let gossip = resources.vtep.filter(|_| config.is_shared()).map(|vtep| gossip::start(config, vtep, &engine, kernel));
     let gossip = gossip.transpose().inspect_err(|_| engine.stop())?;
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
     let app = App { engine: Arc::clone(&engine), membership, metrics, public: None, stopping };
-    let outcome = runtime.block_on(accept(app, stop, listeners, signals, config));
+    let outcome = runtime.block_on(serve_until_signal(app, stop, listeners, signals, config));
     if let Some(gossip) = gossip {
         gossip.stop();
     }
     engine.stop();
-    for thread in std::iter::once(names).chain(docker) {
+    // These threads hold references to the engine, and the store stays open until the last reference is dropped.
+    for thread in runtime.block_on(dns_feed).into_iter().flatten().chain(docker) {
         if thread.join().is_err() {
             tracing::error!("DNS update thread panicked");
         }
@@ -145,7 +148,7 @@ fn serve(config: &Config, world: World, listeners: Listeners, names: UnixListene
     outcome
 }
 
-/// Where requests come in.
+/// The sockets on which the daemon serves HTTP.
 struct Listeners {
     api: UnixListener,
     public: Option<UnixListener>,
@@ -153,7 +156,7 @@ struct Listeners {
     metrics: Option<TcpListener>,
 }
 
-async fn accept(
+async fn serve_until_signal(
     app: App,
     stop: watch::Sender<bool>,
     listeners: Listeners,
@@ -166,9 +169,11 @@ async fn accept(
     let public = listeners.public.map(|listener| (listener, public::routes(app.clone()), Limits::PUBLIC));
     let api = (listeners.api, app::routes(app.clone()), Limits::API);
     let all = std::iter::once(api).chain(public).chain(plugins).collect();
-    let connections = Server::start(all, app.stopping.clone()).map_err(server("start the API server"))?;
-    let publishing = listeners.metrics.map(|listener| publish::start(listener, app.clone()));
-    let publishing = publishing.transpose().map_err(server("start the metrics server"))?;
+    let mut connections = Server::start(all, app.stopping.clone()).map_err(server("start the API server"))?;
+    if let Some(listener) = listeners.metrics {
+        let router = public::metrics_routes(app.clone());
+        connections.add_tcp(listener, router, Limits::METRICS).map_err(server("start the metrics server"))?;
+    }
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         socket = %config.socket.display(),
@@ -178,19 +183,13 @@ async fn accept(
         "ready"
     );
     notify(NotifyState::Ready);
-    // It ends with the runtime.
-    tokio::spawn(output::keep_ends(config.run_dir.join("log")));
-    let stopped = async move {
-        let name = signals.next().await;
-        tracing::info!(signal = name, "stopping");
-        notify(NotifyState::Stopping);
-        stop.send_replace(true);
-    };
-    tokio::join!(stopped, connections.ended());
-    // It has the engine too, whose store is closed by the last who has it.
-    if publishing.is_some_and(|thread| thread.join().is_err()) {
-        tracing::error!("metrics thread panicked");
-    }
+    // This task is canceled when the runtime is dropped.
+    tokio::spawn(sandbox_logs::trim_periodically(config.run_dir.join("log")));
+    let name = signals.next().await;
+    tracing::info!(signal = name, "stopping");
+    notify(NotifyState::Stopping);
+    stop.send_replace(true);
+    connections.join().await;
     Ok(())
 }
 
@@ -212,16 +211,16 @@ impl Signals {
     }
 }
 
-/// Tells the service manager, if there is one (sd_notify(3)).
+/// Sends a state change to systemd, if the daemon runs under it; see sd_notify(3).
 fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "failed to notify systemd");
     }
 }
 
-/// Each detach has a few sockets for the 20 ms of the kernel's grace period: a hundred at once are more
-/// than the usual soft limit of 1024 descriptors leaves beside the clients' connections.
-fn raise_descriptors() {
+/// Raises the soft limit on open files to the hard limit. Each detach holds several sockets for a kernel grace period
+/// of about 20 ms, so 100 concurrent detaches can exceed the usual limit of 1024.
+fn raise_fd_limit() {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = rustix::process::setrlimit(Resource::Nofile, raised) {
@@ -229,8 +228,8 @@ fn raise_descriptors() {
     }
 }
 
-/// A directory that is there; if it is made, with this mode.
-fn directory(path: &Path, mode: u32) -> Result<(), Error> {
+/// Creates a directory with the given mode. An existing directory is left unchanged.
+fn ensure_directory(path: &Path, mode: u32) -> Result<(), Error> {
     let failed = |operation| move |source| Error::Io { operation, path: path.into(), source };
     if path.is_dir() {
         return Ok(());

@@ -30,6 +30,8 @@ fn event_thread_exits_when_subscriber_disconnects() {
     let (_stop, stopping) = tokio::sync::watch::channel(false);
     let socket = directory.path().join("api.sock");
     let router = trunkline_daemon::router(engine, stopping.clone());
+    let runtime = Server::runtime().unwrap();
+    let _guard = runtime.enter();
     let _server = Server::start(vec![(UnixListener::bind(&socket).unwrap(), router, Limits::API)], stopping).unwrap();
 
     let subscribers = [(); 3].map(|()| {

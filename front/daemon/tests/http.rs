@@ -1,6 +1,6 @@
-//! The API's edge: what is refused, and how, over a real socket; behind it an engine on a fake kernel.
+//! Tests the HTTP API over a real socket, using an engine with a fake kernel.
 
-#![allow(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use api::call::{self, Call};
 use api::{Client, ClientError, ErrorBody};
@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 
 type Server = JoinHandle<()>;
 
-/// A fresh engine's API on the socket `s` in this directory.
+/// Serves a new engine's API on the socket `s` in `directory`.
 fn serve(runtime: &Runtime, directory: &Path) -> (watch::Sender<bool>, Server) {
     let kernel = FakeKernel::new();
     kernel.add_physical("eth0");
@@ -31,23 +31,24 @@ fn serve(runtime: &Runtime, directory: &Path) -> (watch::Sender<bool>, Server) {
     let (stop, stopping) = watch::channel(false);
     let router = trunkline_daemon::router(engine, stopping.clone());
     let listener = UnixListener::bind(directory.join("s")).unwrap();
+    let _guard = runtime.enter();
     let server =
         trunkline_daemon::Server::start(vec![(listener, router, trunkline_daemon::Limits::API)], stopping).unwrap();
-    (stop, runtime.spawn(server.ended()))
+    (stop, runtime.spawn(server.join()))
 }
 
-/// The API on a socket of its own.
-struct Site {
+/// An API server that listens in a temporary directory.
+struct TestServer {
     directory: TempDir,
     runtime: Runtime,
     stop: watch::Sender<bool>,
     server: Server,
 }
 
-impl Site {
+impl TestServer {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let runtime = trunkline_daemon::Server::runtime().unwrap();
         let (stop, server) = serve(&runtime, directory.path());
         Self { directory, runtime, stop, server }
     }
@@ -60,7 +61,7 @@ impl Site {
         Client::connect(&self.socket()).unwrap()
     }
 
-    /// A request as it goes over the wire; status and error line of the answer.
+    /// Sends a raw HTTP request. Returns the status and the error message, which is empty on success.
     fn raw(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> (u16, String) {
         let mut stream = UnixStream::connect(self.socket()).unwrap();
         let head = format!(
@@ -68,11 +69,11 @@ impl Site {
             body.len()
         );
         stream.write_all(head.as_bytes()).unwrap();
-        // A body that is too long may be refused before all of it is read.
+        // The server may reject an oversized body before reading all of it.
         let _ = stream.write_all(body);
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
         let line = serde_json::from_str::<ErrorBody>(body).map(|b| b.code.annotate(&b.message())).unwrap_or_default();
         assert!(!line.contains('\n'), "{line}");
@@ -95,9 +96,9 @@ fn spec(name: &str) -> NetworkSpec {
 }
 
 #[test]
-fn networks_come_and_go() {
-    let site = Site::start();
-    let mut client = site.client();
+fn network_can_be_created_listed_and_pruned() {
+    let fixture = TestServer::start();
+    let mut client = fixture.client();
     let created = client.send(&call::create_network(&spec("mcv"))).unwrap();
     let network: NetworkView = client.send(&call::network("mcv")).unwrap();
     assert_eq!(network.id, created.id);
@@ -113,29 +114,29 @@ fn networks_come_and_go() {
 }
 
 #[test]
-fn errors_have_a_status_and_a_line() {
-    let site = Site::start();
-    let mut client = site.client();
-    let refused = |error: ClientError| (error.status().unwrap(), error.code().annotate(&error.to_string()));
+fn errors_include_status_code_and_message() {
+    let fixture = TestServer::start();
+    let mut client = fixture.client();
+    let status_and_message = |error: ClientError| (error.status().unwrap(), error.code().annotate(&error.to_string()));
     client.send(&call::create_network(&spec("mcv"))).unwrap();
-    let (status, line) = refused(client.send(&call::create_network(&spec("mcv"))).unwrap_err());
+    let (status, line) = status_and_message(client.send(&call::create_network(&spec("mcv"))).unwrap_err());
     assert!(status == 409 && line.contains("mcv") && line.contains("[network_exists]"), "{status} {line}");
-    let (status, line) = refused(client.send(&call::network("no/such?one")).unwrap_err());
+    let (status, line) = status_and_message(client.send(&call::network("no/such?one")).unwrap_err());
     assert!(status == 404 && line.contains("no/such?one"), "{status} {line}");
     assert!(line.contains("[network_not_found]; hint: "), "{line}");
-    let (status, line) = refused(client.send(&call::create_network(&spec("-bad-"))).unwrap_err());
+    let (status, line) = status_and_message(client.send(&call::create_network(&spec("-bad-"))).unwrap_err());
     assert!(status == 400 && line.contains("-bad-"), "{status} {line}");
     let request =
         ConnectRequest { target: Target::Path("/nonexistent".into()), endpoint: EndpointSpec::default(), define: None };
-    let (status, line) = refused(client.send(&call::connect("mcv", &request)).unwrap_err());
+    let (status, line) = status_and_message(client.send(&call::connect("mcv", &request)).unwrap_err());
     assert!(status < 500 && line.contains("/nonexistent"), "{status} {line}");
-    // The connection is as good as before.
+    // The connection remains usable after error responses.
     assert_eq!(client.send(&call::networks()).unwrap().len(), 1);
 }
 
 #[test]
-fn bodies_are_read_with_care() {
-    let site = Site::start();
+fn invalid_body_returns_400_with_cause() {
+    let fixture = TestServer::start();
     for (body, part) in [
         ("", "not valid JSON"),
         ("{", "not valid JSON"),
@@ -147,39 +148,39 @@ fn bodies_are_read_with_care() {
         (r#"{"name":"a","subnets":["10.0.0.0/8",{}]}"#, "field subnets[1]: invalid type: map"),
         (r#"{"name":"a","options":{"parent":1}}"#, "field options.parent: invalid type: integer `1`"),
     ] {
-        let (status, line) = site.post("/v1/networks", body);
+        let (status, line) = fixture.post("/v1/networks", body);
         assert!(status == 400 && line.contains(part), "{body}: {status} {line}");
     }
-    let (status, line) = site.raw("POST", "/v1/networks", "", &[0xff, 0xfe, b'{']);
+    let (status, line) = fixture.raw("POST", "/v1/networks", "", &[0xff, 0xfe, b'{']);
     assert!(status == 400 && line.contains("not valid JSON"), "{status} {line}");
-    assert!(site.client().send(&call::networks()).unwrap().is_empty());
+    assert!(fixture.client().send(&call::networks()).unwrap().is_empty());
 }
 
 #[test]
-fn the_content_type_does_not_matter() {
-    let site = Site::start();
+fn content_type_is_ignored() {
+    let fixture = TestServer::start();
     let body = |name: &str| serde_json::to_vec(&spec(name)).unwrap();
-    assert_eq!(site.raw("POST", "/v1/networks?dry_run", "", &body("a")).0, 200);
-    assert_eq!(site.raw("POST", "/v1/networks", "Content-Type: text/plain\r\n", &body("b")).0, 201);
+    assert_eq!(fixture.raw("POST", "/v1/networks?dry_run", "", &body("a")).0, 200);
+    assert_eq!(fixture.raw("POST", "/v1/networks", "Content-Type: text/plain\r\n", &body("b")).0, 201);
 }
 
 #[test]
-fn a_mebibyte_and_no_more() {
-    let site = Site::start();
+fn request_body_is_limited_to_one_mebibyte() {
+    let fixture = TestServer::start();
     let padded = |length: usize| {
         let mut body = serde_json::to_vec(&spec("mcv")).unwrap();
         body.resize(length, b' ');
         body
     };
-    let (status, line) = site.raw("POST", "/v1/networks", "", &padded(api::MAX_BODY + 1));
+    let (status, line) = fixture.raw("POST", "/v1/networks", "", &padded(api::MAX_BODY + 1));
     assert!(status == 413 && line.contains("1048576"), "{status} {line}");
-    assert!(site.client().send(&call::networks()).unwrap().is_empty());
-    assert_eq!(site.raw("POST", "/v1/networks", "", &padded(api::MAX_BODY)).0, 201);
+    assert!(fixture.client().send(&call::networks()).unwrap().is_empty());
+    assert_eq!(fixture.raw("POST", "/v1/networks", "", &padded(api::MAX_BODY)).0, 201);
 }
 
 #[test]
-fn paths_methods_and_queries() {
-    let site = Site::start();
+fn invalid_path_method_or_query_is_rejected() {
+    let fixture = TestServer::start();
     for (method, path, expected) in [
         ("GET", "/", 404),
         ("GET", "/v2/networks", 404),
@@ -192,48 +193,48 @@ fn paths_methods_and_queries() {
         ("GET", "/v1/events?since=yesterday", 400),
         ("GET", "/v1/networks/%ff", 400),
     ] {
-        let (status, line) = site.raw(method, path, "", b"");
+        let (status, line) = fixture.raw(method, path, "", b"");
         assert!(status == expected && !line.is_empty(), "{method} {path}: {status} {line}");
     }
 }
 
 #[test]
-fn events_of_the_past_and_those_to_come() {
-    let site = Site::start();
-    site.client().send(&call::create_network(&spec("one"))).unwrap();
-    let follower = followed(&site, call::events(Some(Timestamp(0)), true));
-    assert_eq!(follower.recv().unwrap().name, "one");
-    site.client().send(&call::remove_network("one")).unwrap();
-    let event = follower.recv().unwrap();
+fn event_stream_includes_past_and_live_events() {
+    let fixture = TestServer::start();
+    fixture.client().send(&call::create_network(&spec("one"))).unwrap();
+    let subscriber = subscribe(&fixture, call::events(Some(Timestamp(0)), true));
+    assert_eq!(subscriber.recv().unwrap().name, "one");
+    fixture.client().send(&call::remove_network("one")).unwrap();
+    let event = subscriber.recv().unwrap();
     assert_eq!((event.object.as_str(), event.action.as_str()), ("network", "remove"));
-    assert_eq!(followed(&site, call::events(None, false)).iter().count(), 2);
+    assert_eq!(subscribe(&fixture, call::events(None, false)).iter().count(), 2);
 }
 
-/// What a thread of its own reads of a stream, until that ends.
-fn followed(site: &Site, call: Call<Event>) -> mpsc::Receiver<Event> {
-    let (tell, told) = mpsc::channel();
-    let client = site.client();
-    std::thread::spawn(move || client.lines(&call, None, |event| tell.send(event).is_ok()).unwrap());
-    told
+/// Reads an event stream on a background thread and forwards the events to the returned channel.
+fn subscribe(fixture: &TestServer, call: Call<Event>) -> mpsc::Receiver<Event> {
+    let (sender, receiver) = mpsc::channel();
+    let client = fixture.client();
+    std::thread::spawn(move || client.lines(&call, None, |event| sender.send(event).is_ok()).unwrap());
+    receiver
 }
 
 #[test]
 fn prune_rejects_query_parameters_and_removes_nothing() {
-    let site = Site::start();
-    site.client().send(&call::create_network(&spec("mcv"))).unwrap();
-    assert_eq!(site.post("/v1/networks/prune?dry_run=true", "").0, 400);
-    assert_eq!(site.client().send(&call::networks()).unwrap().len(), 1);
+    let fixture = TestServer::start();
+    fixture.client().send(&call::create_network(&spec("mcv"))).unwrap();
+    assert_eq!(fixture.post("/v1/networks/prune?dry_run=true", "").0, 400);
+    assert_eq!(fixture.client().send(&call::networks()).unwrap().len(), 1);
 }
 
-/// More events than are kept and than fit into a socket.
-const MANY: usize = engine::EVENTS_KEPT + ON_THE_WAY;
+/// Enough events to overflow both the engine's event log and the connection's buffers.
+const OVERFLOW_EVENTS: usize = engine::EVENTS_KEPT + MAX_IN_FLIGHT_EVENTS;
 
-/// More events than can be on their way to one who does not read, in his socket and before it.
-const ON_THE_WAY: usize = 2048;
+/// Upper bound for the number of events buffered in the socket and the server for a client that is not reading.
+const MAX_IN_FLIGHT_EVENTS: usize = 2048;
 
-/// As many events, of a network that comes and goes.
-fn happen(site: &Site, count: usize) {
-    let mut client = site.client();
+/// Generates `count` events by alternately creating and removing a network.
+fn generate_events(fixture: &TestServer, count: usize) {
+    let mut client = fixture.client();
     for n in 0..count {
         match n % 2 {
             0 => drop(client.send(&call::create_network(&spec("mcv"))).unwrap()),
@@ -242,36 +243,36 @@ fn happen(site: &Site, count: usize) {
     }
 }
 
-/// A follower that has begun and reads nothing.
-fn silent(site: &Site) -> UnixStream {
-    let mut stream = UnixStream::connect(site.socket()).unwrap();
+/// Subscribes to events and stops reading after the HTTP status code.
+fn stalled_subscriber(fixture: &TestServer) -> UnixStream {
+    let mut stream = UnixStream::connect(fixture.socket()).unwrap();
     stream.write_all(b"GET /v1/events?follow=true HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
     stream.read_exact(&mut [0; 12]).unwrap();
     stream
 }
 
 #[test]
-fn a_follower_that_does_not_read_is_cut_off_and_no_other() {
-    let site = Site::start();
-    happen(&site, 1);
-    let follow = |each: &mut dyn FnMut(usize) -> bool| {
+fn slow_subscriber_is_disconnected_without_affecting_others() {
+    let fixture = TestServer::start();
+    generate_events(&fixture, 1);
+    let follow = |on_event: &mut dyn FnMut(usize) -> bool| {
         let mut events: Vec<Event> = Vec::new();
-        let ended = site.client().lines(&call::events(Some(Timestamp(0)), true), None, |event| {
+        let result = fixture.client().lines(&call::events(Some(Timestamp(0)), true), None, |event| {
             events.push(event);
-            each(events.len())
+            on_event(events.len())
         });
-        (events, ended)
+        (events, result)
     };
-    let stays = silent(&site);
-    let (begun, begins) = std::sync::mpsc::channel();
-    let (go_on, goes_on) = std::sync::mpsc::channel::<()>();
+    let stalled = stalled_subscriber(&fixture);
+    let (started_tx, started_rx) = std::sync::mpsc::channel();
+    let (resume_tx, resume_rx) = std::sync::mpsc::channel::<()>();
     let (slow, quick) = std::thread::scope(|scope| {
-        let its = begun.clone();
+        let slow_started_tx = started_tx.clone();
         let slow = scope.spawn(move || {
             follow(&mut |count| {
                 if count == 1 {
-                    its.send(()).unwrap();
-                    goes_on.recv().unwrap();
+                    slow_started_tx.send(()).unwrap();
+                    resume_rx.recv().unwrap();
                 }
                 true
             })
@@ -279,76 +280,79 @@ fn a_follower_that_does_not_read_is_cut_off_and_no_other() {
         let quick = scope.spawn(move || {
             follow(&mut |count| {
                 if count == 1 {
-                    begun.send(()).unwrap();
+                    started_tx.send(()).unwrap();
                 }
-                count <= MANY
+                count <= OVERFLOW_EVENTS
             })
         });
-        begins.iter().take(2).for_each(drop);
-        site.client().send(&call::remove_network("mcv")).unwrap();
-        happen(&site, MANY - 1);
+        started_rx.iter().take(2).for_each(drop);
+        fixture.client().send(&call::remove_network("mcv")).unwrap();
+        generate_events(&fixture, OVERFLOW_EVENTS - 1);
         let quick = quick.join().unwrap();
-        go_on.send(()).unwrap();
+        resume_tx.send(()).unwrap();
         (slow.join().unwrap(), quick)
     });
-    let (events, ended) = quick;
-    ended.unwrap();
-    assert_eq!(events.len(), MANY + 1);
+    let (events, result) = quick;
+    result.unwrap();
+    assert_eq!(events.len(), OVERFLOW_EVENTS + 1);
     let actions = ["create", "remove"].into_iter().cycle();
-    assert!(events.iter().map(|event| event.action.as_str()).eq(actions.take(MANY + 1)), "all, in their order");
-    let (begin, ended) = slow;
-    assert!(begin.len() < ON_THE_WAY, "{} events waited for it", begin.len());
-    assert_eq!(begin, events[..begin.len()]);
-    let ended = ended.unwrap_err();
-    assert!(matches!(&ended, ClientError::Ended { .. }), "{ended}");
-    assert!(ended.to_string().contains("fell more than 4096 events behind"), "{ended}");
-    // One that never reads again holds no more than the first did, and that until it goes.
-    drop(stays);
+    assert!(
+        events.iter().map(|event| event.action.as_str()).eq(actions.take(OVERFLOW_EVENTS + 1)),
+        "events are missing or out of order"
+    );
+    let (received, result) = slow;
+    assert!(received.len() < MAX_IN_FLIGHT_EVENTS, "{} events were buffered for the slow subscriber", received.len());
+    assert_eq!(received, events[..received.len()]);
+    let result = result.unwrap_err();
+    assert!(matches!(&result, ClientError::Ended { .. }), "{result}");
+    assert!(result.to_string().contains("fell more than 4096 events behind"), "{result}");
+    // The stalled subscriber stayed connected throughout without blocking the others.
+    drop(stalled);
 }
 
 #[test]
-fn a_stop_ends_streams_and_idle_connections() {
-    let site = Site::start();
-    site.client().send(&call::create_network(&spec("one"))).unwrap();
-    let idle = site.client();
-    let follower = followed(&site, call::events(Some(Timestamp(0)), true));
-    // It is there.
-    follower.recv().unwrap();
-    let Site { runtime, stop, server, .. } = site;
+fn shutdown_closes_streams_and_idle_connections() {
+    let fixture = TestServer::start();
+    fixture.client().send(&call::create_network(&spec("one"))).unwrap();
+    let idle = fixture.client();
+    let subscriber = subscribe(&fixture, call::events(Some(Timestamp(0)), true));
+    // Wait until the subscription is active.
+    subscriber.recv().unwrap();
+    let TestServer { runtime, stop, server, .. } = fixture;
     stop.send_replace(true);
-    assert!(follower.recv().is_err());
+    assert!(subscriber.recv().is_err());
     runtime.block_on(server).unwrap();
     drop(idle);
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_follower_that_does_not_read() {
-    let site = Site::start();
-    let silent = silent(&site);
-    happen(&site, ON_THE_WAY);
-    let Site { runtime, stop, server, .. } = site;
+fn shutdown_does_not_hang_on_stalled_subscriber() {
+    let fixture = TestServer::start();
+    let stalled_subscriber = stalled_subscriber(&fixture);
+    generate_events(&fixture, MAX_IN_FLIGHT_EVENTS);
+    let TestServer { runtime, stop, server, .. } = fixture;
     stop.send_replace(true);
     runtime.block_on(server).unwrap();
-    drop(silent);
+    drop(stalled_subscriber);
 }
 
 #[test]
-fn a_client_finds_the_daemon_that_came_back() {
-    let site = Site::start();
-    let mut client = site.client();
+fn client_reconnects_after_daemon_restart() {
+    let fixture = TestServer::start();
+    let mut client = fixture.client();
     client.send(&call::status()).unwrap();
-    let Site { runtime, stop, server, directory } = site;
+    let TestServer { runtime, stop, server, directory } = fixture;
     stop.send_replace(true);
     runtime.block_on(server).unwrap();
     let unreachable = client.send(&call::status()).unwrap_err();
     assert!(unreachable.is_transient(), "{unreachable}");
     std::fs::remove_file(directory.path().join("s")).unwrap();
-    let _again = serve(&runtime, directory.path());
+    let _restarted = serve(&runtime, directory.path());
     client.send(&call::status()).unwrap();
 }
 
 #[test]
-fn nobody_there() {
+fn connect_error_suggests_starting_the_daemon() {
     let error = Client::connect(Path::new("/nonexistent/s")).unwrap_err().to_string();
     assert_eq!(
         error,
@@ -358,34 +362,34 @@ fn nobody_there() {
 }
 
 #[test]
-fn a_host_alone_has_no_others() {
-    let site = Site::start();
-    let mut client = site.client();
+fn single_host_lists_itself_and_rejects_cluster_operations() {
+    let fixture = TestServer::start();
+    let mut client = fixture.client();
     client.send(&call::create_network(&spec("mcv"))).unwrap();
     let hosts = client.send(&call::hosts()).unwrap();
     assert!(hosts.len() == 1 && hosts[0].this);
     let status = client.send(&call::status()).unwrap();
     assert!(matches!(status.store_state, StoreState::Reachable { .. }) && status.members.is_empty());
-    assert_eq!(site.raw("DELETE", &format!("/v1/hosts/{}", hosts[0].name), "", b"").0, 409);
-    assert_eq!(site.raw("DELETE", "/v1/hosts/nobody", "", b"").0, 404);
-    let (status, line) = site.raw("GET", "/v1/networks/mcv/peers", "", b"");
+    assert_eq!(fixture.raw("DELETE", &format!("/v1/hosts/{}", hosts[0].name), "", b"").0, 409);
+    assert_eq!(fixture.raw("DELETE", "/v1/hosts/nobody", "", b"").0, 404);
+    let (status, line) = fixture.raw("GET", "/v1/networks/mcv/peers", "", b"");
     assert!(status == 400 && line.contains("[unsupported]"), "{status} {line}");
-    assert_eq!(site.raw("GET", "/v1/networks/none/peers", "", b"").0, 404);
-    let (status, line) = site.post("/v1/check/peers", "");
+    assert_eq!(fixture.raw("GET", "/v1/networks/none/peers", "", b"").0, 404);
+    let (status, line) = fixture.post("/v1/check/peers", "");
     assert!(status == 503 && line.contains("--store etcd://HOST:PORT"), "{status} {line}");
-    assert_eq!(site.raw("GET", "/v1/check/peers", "", b"").0, 405);
+    assert_eq!(fixture.raw("GET", "/v1/check/peers", "", b"").0, 405);
 }
 
 #[test]
-fn what_is_shared_is_exported_line_by_line() {
-    let site = Site::start();
-    site.client().send(&call::create_network(&spec("mcv"))).unwrap();
+fn export_returns_shared_records_as_json_lines() {
+    let fixture = TestServer::start();
+    fixture.client().send(&call::create_network(&spec("mcv"))).unwrap();
     let mut lines = Vec::new();
     let read = |line: Box<serde_json::value::RawValue>| {
         lines.push(line.get().to_owned());
         true
     };
-    site.client().lines(&call::export(), None, read).unwrap();
+    fixture.client().lines(&call::export(), None, read).unwrap();
     assert_eq!(lines[0], "{\"trunkline_store\":1}");
     assert!(lines.iter().any(|line| line.starts_with("{\"key\":\"network-name/mcv/\"")), "{lines:?}");
     assert!(!lines.iter().any(|line| line.contains("host-id")), "{lines:?}");
@@ -396,12 +400,12 @@ fn what_is_shared_is_exported_line_by_line() {
 }
 
 #[test]
-fn metrics_are_text() {
-    let site = Site::start();
-    let mut stream = UnixStream::connect(site.socket()).unwrap();
+fn metrics_use_openmetrics_format() {
+    let fixture = TestServer::start();
+    let mut stream = UnixStream::connect(fixture.socket()).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains("text/plain; version=0.0.4"), "{answer}");
-    assert!(answer.contains("\ntrunkline_networks 0\n"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 ") && response.contains("application/openmetrics-text"), "{response}");
+    assert!(response.contains("\ntrunkline_networks 0\n") && response.ends_with("# EOF\n"), "{response}");
 }

@@ -1,11 +1,11 @@
-//! The flags of `trunkline dns`.
+//! Configuration of the DNS server.
 
 use names::Domain;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// The port of the name service (RFC 1035 section 4.2).
+/// The standard DNS port (RFC 1035 section 4.2).
 const PORT: u16 = 53;
 
 /// The flags of `trunkline dns`.
@@ -50,12 +50,12 @@ pub struct Flags {
     pub names_socket: PathBuf,
 }
 
-/// A name server, and what it is asked for.
+/// An upstream DNS server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
-    /// The domain; none: everything that no other has.
+    /// The domain to forward to this server, or `None` for a default server.
     pub domain: Option<Domain>,
-    /// Its address.
+    /// The server's IP address and port.
     pub address: SocketAddr,
 }
 
@@ -73,7 +73,7 @@ impl FromStr for Server {
     }
 }
 
-/// The servers that a resolv.conf(5) names.
+/// Parses the `nameserver` lines of a resolv.conf(5) file.
 pub(crate) fn resolv_conf(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
         let address = line.trim().strip_prefix("nameserver")?.split_ascii_whitespace().next()?;
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers() {
+    fn server_parses_optional_domain_and_port() {
         for (text, domain, address) in [
             ("192.168.1.1", None, "192.168.1.1:53"),
             ("fd00::1", None, "[fd00::1]:53"),
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn resolv_confs() {
+    fn resolv_conf_skips_comments_and_invalid_servers() {
         let text = "# x\nnameserver 192.168.1.1\n nameserver\t::1 # own\nsearch lan\nnameserver x\n";
         assert_eq!(resolv_conf(text), ["192.168.1.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
     }

@@ -1,7 +1,8 @@
-//! What the daemon tells: endpoints, and sockets to listen at. It is not asked; when it is away, all stays as it was.
+//! Receives endpoint records and listening sockets from the daemon. The last known state stays in use while the daemon
+//! is unreachable.
 
 use crate::service::Service;
-use crate::{kept, listeners};
+use crate::{fd_store, listeners};
 use model::EndpointId;
 use model::names::{NameListener, NameNews};
 use rustix::net::{
@@ -18,40 +19,39 @@ use std::thread;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Between two tries to reach the daemon.
-const PAUSE: Duration = Duration::from_millis(250);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest message: an endpoint with all its names has some 5 KiB.
-const LONGEST: usize = 64 << 10;
+/// Size of the receive buffer. An endpoint with the maximum number of names needs about 5 KiB.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
-/// What the daemon has told on a connection until it had told everything.
+/// The endpoints and listeners received during a connection's initial sync. All others are removed once it completes.
 #[derive(Default)]
-struct Heard {
+struct InitialSync {
     endpoints: BTreeSet<EndpointId>,
     listeners: BTreeSet<NameListener>,
 }
 
-/// Starts the thread that listens to the daemon, as long as this process lives.
-pub(crate) fn follow(socket: &Path, service: Arc<Service>, runtime: Handle) -> io::Result<()> {
+/// Spawns a thread that receives updates from the daemon and reconnects as needed.
+pub(crate) fn subscribe(socket: &Path, service: Arc<Service>, runtime: Handle) -> io::Result<()> {
     let socket = PathBuf::from(socket);
     let work = move || {
-        let mut is_away = false;
+        let mut outage_logged = false;
         loop {
             match open(&socket) {
                 Ok(daemon) => {
                     tracing::info!("connected to the daemon");
-                    is_away = false;
+                    outage_logged = false;
                     let reason = listen(&daemon, &service, &runtime).err().map(|error| error.to_string());
                     tracing::info!(reason, "disconnected from the daemon; serving cached DNS records");
                 }
-                Err(error) if !is_away => {
-                    is_away = true;
+                Err(error) if !outage_logged => {
+                    outage_logged = true;
                     let socket = socket.display();
                     tracing::warn!(%socket, %error, "failed to connect to the daemon; serving cached DNS records");
                 }
                 Err(_) => {}
             }
-            thread::sleep(PAUSE);
+            thread::sleep(RECONNECT_INTERVAL);
         }
     };
     thread::Builder::new().name("daemon".into()).spawn(work).map(drop)
@@ -63,17 +63,17 @@ fn open(path: &Path) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Takes over what the daemon tells, until it goes.
+/// Applies updates from the daemon until the connection closes.
 fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Result<()> {
-    let (mut buffer, mut heard) = (vec![0; LONGEST], Some(Heard::default()));
+    let (mut buffer, mut initial_sync) = (vec![0; MAX_MESSAGE_BYTES], Some(InitialSync::default()));
     loop {
         let (length, sockets) = receive(daemon, &mut buffer)?;
         if length == 0 {
             return Ok(());
         }
         match serde_json::from_slice(&buffer[..length]) {
-            Ok(news) => take_over(news, sockets, service, runtime, &mut heard),
-            // A later daemon's word.
+            Ok(update) => apply_update(update, sockets, service, runtime, &mut initial_sync),
+            // A newer daemon may send message types that this version does not know.
             Err(error) => tracing::debug!(%error, "ignoring an unknown message from the daemon"),
         }
     }
@@ -81,70 +81,82 @@ fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Res
 
 fn receive(daemon: &OwnedFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-    let mut beside = RecvAncillaryBuffer::new(&mut space);
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let received = loop {
-        match recvmsg(daemon, &mut [IoSliceMut::new(buffer)], &mut beside, RecvFlags::CMSG_CLOEXEC) {
+        match recvmsg(daemon, &mut [IoSliceMut::new(buffer)], &mut ancillary, RecvFlags::CMSG_CLOEXEC) {
             Err(rustix::io::Errno::INTR) => {}
             received => break received?,
         }
     };
-    let sockets = beside.drain().filter_map(|message| match message {
+    let sockets = ancillary.drain().filter_map(|message| match message {
         RecvAncillaryMessage::ScmRights(sockets) => Some(sockets),
         _ => None,
     });
     Ok((received.bytes, sockets.flatten().collect()))
 }
 
-fn take_over(
-    news: NameNews,
+fn apply_update(
+    update: NameNews,
     sockets: Vec<OwnedFd>,
     service: &Arc<Service>,
     runtime: &Handle,
-    heard: &mut Option<Heard>,
+    initial_sync: &mut Option<InitialSync>,
 ) {
-    match news {
+    match update {
         NameNews::Endpoint(endpoint) => {
-            if let Some(heard) = heard {
-                heard.endpoints.insert(endpoint.id.clone());
+            if let Some(initial_sync) = initial_sync {
+                initial_sync.endpoints.insert(endpoint.id.clone());
             }
-            service.change().put(endpoint);
+            service.table_mut().put(endpoint);
         }
-        NameNews::EndpointGone(id) => service.change().remove(&id),
-        NameNews::Listener(at) => {
-            if let Err(error) = open_listener(&at, sockets, service, runtime) {
-                tracing::warn!(address = %at.address, network = at.network, %error, "failed to listen for DNS queries");
+        NameNews::EndpointGone(id) => service.table_mut().remove(&id),
+        NameNews::Listener(listener) => {
+            if let Err(error) = open_listener(&listener, sockets, service, runtime) {
+                tracing::warn!(
+                    address = %listener.address,
+                    network = listener.network,
+                    %error,
+                    "failed to listen for DNS queries"
+                );
             }
-            if let Some(heard) = heard {
-                heard.listeners.insert(at);
+            if let Some(initial_sync) = initial_sync {
+                initial_sync.listeners.insert(listener);
             }
         }
-        NameNews::ListenerGone(at) => service.listeners.close(&at),
+        NameNews::ListenerGone(listener) => service.listeners.close(&listener),
         NameNews::Complete => {
-            let Some(Heard { endpoints, listeners }) = heard.take() else { return };
-            let gone = |id: &&EndpointId| !endpoints.contains(id);
-            let gone: Vec<EndpointId> = service.table().endpoints().map(|e| &e.id).filter(gone).cloned().collect();
-            if !gone.is_empty() {
-                let mut table = service.change();
-                gone.iter().for_each(|id| table.remove(id));
+            let Some(InitialSync { endpoints, listeners }) = initial_sync.take() else { return };
+            let stale = |id: &&EndpointId| !endpoints.contains(id);
+            let stale: Vec<EndpointId> = service.table().endpoints().map(|e| &e.id).filter(stale).cloned().collect();
+            if !stale.is_empty() {
+                let mut table = service.table_mut();
+                stale.iter().for_each(|id| table.remove(id));
             }
             let all = service.listeners.list();
-            all.iter().filter(|at| !listeners.contains(at)).for_each(|at| service.listeners.close(at));
+            all.iter()
+                .filter(|listener| !listeners.contains(listener))
+                .for_each(|listener| service.listeners.close(listener));
             tracing::info!(endpoints = endpoints.len(), listeners = listeners.len(), "DNS records synchronized");
         }
     }
 }
 
-/// Answers at a place that the daemon told of, unless that is done already.
-fn open_listener(at: &NameListener, sockets: Vec<OwnedFd>, service: &Arc<Service>, runtime: &Handle) -> io::Result<()> {
+/// Starts serving on the sockets received from the daemon. If none were sent, the listener must already be open.
+fn open_listener(
+    listener: &NameListener,
+    sockets: Vec<OwnedFd>,
+    service: &Arc<Service>,
+    runtime: &Handle,
+) -> io::Result<()> {
     match <[OwnedFd; 2]>::try_from(sockets) {
         Ok([udp, tcp]) => {
             let (udp, tcp) = (udp.into(), tcp.into());
-            // Those of an earlier time, whose port is free again.
-            service.listeners.close(at);
-            kept::keep(at, &udp, &tcp);
-            listeners::open(service, runtime, at, udp, tcp)
+            // Close any stale sockets for the same listener first.
+            service.listeners.close(listener);
+            fd_store::save(listener, &udp, &tcp);
+            listeners::open(service, runtime, listener, udp, tcp)
         }
-        Err(_) if service.listeners.contains(at) => Ok(()),
+        Err(_) if service.listeners.contains(listener) => Ok(()),
         Err(_) => Err(io::Error::new(ErrorKind::AddrInUse, "address already in use by another process")),
     }
 }

@@ -1,30 +1,30 @@
-//! What keeps the name server from starting, or ends it.
+//! DNS server errors.
 
 use std::{io, path::PathBuf};
 
-/// A name server that cannot run.
+/// A fatal error in the DNS server.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The copy of the names, or its directory.
+    /// Accessing the record cache or its directory failed.
     #[error(
         "failed to {operation} {}: {source}; hint: make the directory writable by this user, or use a different \
          --state-dir",
         path.display()
     )]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On what.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The kernel's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Threads, signals or the event loop.
+    /// Setting up a thread, signal handler, socket or the async runtime failed.
     #[error("failed to {operation}: {source}")]
     Start {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The kernel's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

@@ -1,16 +1,16 @@
-//! The name server of containers: `trunkline dns`.
+//! The DNS server for containers (`trunkline dns`).
 //!
-//! A process of its own, without privileges. The daemon tells it of every endpoint and hands it its sockets in the
-//! networks' namespaces (`daemon`); it keeps both when the daemon is gone. What is none of our names it asks the
-//! host's own servers (`upstream`).
+//! The server is a separate, unprivileged process. The daemon sends it endpoint records and sockets bound inside each
+//! network's namespace, and the server continues to use both while the daemon is down. Queries for other names are
+//! forwarded to upstream servers.
 
 #![forbid(unsafe_code)]
 
+mod cache;
 mod config;
-mod copy;
 mod daemon;
 mod error;
-mod kept;
+mod fd_store;
 mod listeners;
 mod quota;
 mod service;
@@ -19,43 +19,42 @@ mod upstream;
 pub use config::Flags;
 pub use error::Error;
 
-use copy::SavedNames;
+use cache::RecordCache;
 use sd_notify::NotifyState;
 use service::Service;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Answers questions until SIGTERM or SIGINT. `kept`: the sockets that the service manager kept of the process before
-/// this one, with their names.
+/// Serves DNS queries until SIGTERM or SIGINT. `restored` holds the named sockets from systemd's file descriptor store.
 ///
 /// # Errors
-/// The state directory cannot be used, or threads and signals can't be had.
-pub fn run(flags: &Flags, kept: Vec<(String, OwnedFd)>) -> Result<(), Error> {
+/// Fails if the state directory is unusable, or if threads, sockets or signal handlers cannot be set up.
+pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error> {
     let failed = |operation| move |source| Error::Start { operation, source };
-    let copy = Arc::new(SavedNames::open(&flags.state_dir)?);
-    // Every answer takes some microseconds: one thread is enough for tens of thousands in a second.
+    let cache = Arc::new(RecordCache::open(&flags.state_dir)?);
+    // A query takes only microseconds, so one thread can serve tens of thousands per second.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("start the async runtime"))?;
-    let service = Arc::new(Service::new(flags, copy.read()?));
-    for (at, udp, tcp) in kept::listeners(kept) {
-        let opened = listeners::open(&service, runtime.handle(), &at, udp, tcp);
+    let service = Arc::new(Service::new(flags, cache.read()?));
+    for (listener, udp, tcp) in fd_store::listeners(restored) {
+        let opened = listeners::open(&service, runtime.handle(), &listener, udp, tcp);
         opened.map_err(failed("listen on the sockets restored by systemd"))?;
     }
-    daemon::follow(&flags.names_socket, Arc::clone(&service), runtime.handle().clone())
+    daemon::subscribe(&flags.names_socket, Arc::clone(&service), runtime.handle().clone())
         .map_err(failed("subscribe to updates from the daemon"))?;
     runtime.block_on(async {
         let stop = |kind| signal(kind).map_err(failed("install signal handlers"));
         let (mut term, mut int) = (stop(SignalKind::terminate())?, stop(SignalKind::interrupt())?);
-        // Without a service manager there is nobody to tell.
+        // The readiness notification only matters under systemd.
         let _ = sd_notify::notify(&[NotifyState::Ready]);
         tracing::info!(version = env!("CARGO_PKG_VERSION"), domain = %service.domain, "ready");
         tokio::select! {
-            () = Arc::clone(&copy).keep(Arc::clone(&service)) => {}
+            () = Arc::clone(&cache).save_on_change(Arc::clone(&service)) => {}
             _ = term.recv() => {}
             _ = int.recv() => {}
         }
         Ok(())
     })?;
-    copy.write(&service)
+    cache.write(&service)
 }

@@ -1,153 +1,154 @@
-//! The sockets at which questions come in.
+//! UDP and TCP listeners for DNS queries.
 
-use crate::kept;
+use crate::fd_store;
 use crate::service::Service;
 use crate::upstream::{receive, send};
 use model::names::NameListener;
 use names::Reply;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-/// The longest question taken by UDP: none has more than a name and some options.
-const LONGEST: usize = 4096;
+/// Size of the UDP receive buffer. A query holds only one name and a few options.
+const MAX_UDP_QUERY_BYTES: usize = 4096;
 
-/// How long a connection may be idle (RFC 7766 section 6.2.3), and how long an answer may take to be read.
-const IDLE: Duration = Duration::from_secs(10);
+/// Timeout for receiving a query or sending a response over TCP (RFC 7766 section 6.2.3).
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause after a socket failed: what it lacks there may be again soon.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delay before retrying after a socket error, which may be caused by a temporary resource shortage.
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Where it listens, each with the tasks that do. A task has its socket: with the task it is closed.
+/// The active listeners and their UDP and TCP tasks. Aborting a task closes its socket.
 #[derive(Debug, Default)]
 pub(crate) struct Listeners(Mutex<BTreeMap<NameListener, [AbortHandle; 2]>>);
 
 impl Listeners {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<NameListener, [AbortHandle; 2]>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn contains(&self, listener: &NameListener) -> bool {
+        self.0.lock().contains_key(listener)
     }
 
-    pub(crate) fn contains(&self, at: &NameListener) -> bool {
-        self.all().contains_key(at)
-    }
-
-    /// Those that it has.
     pub(crate) fn list(&self) -> Vec<NameListener> {
-        self.all().keys().cloned().collect()
+        self.0.lock().keys().cloned().collect()
     }
 
-    /// Stops listening there, at once.
-    pub(crate) fn close(&self, at: &NameListener) {
-        if let Some(tasks) = self.all().remove(at) {
+    /// Stops a listener and removes its sockets from systemd's file descriptor store.
+    pub(crate) fn close(&self, listener: &NameListener) {
+        if let Some(tasks) = self.0.lock().remove(listener) {
             tasks.iter().for_each(AbortHandle::abort);
-            kept::forget(at);
+            fd_store::remove(listener);
         }
     }
 }
 
-/// Starts to answer at these sockets, on this runtime.
+/// Spawns tasks on `runtime` that serve queries on `udp` and `tcp`.
 pub(crate) fn open(
     service: &Arc<Service>,
     runtime: &Handle,
-    at: &NameListener,
+    listener: &NameListener,
     udp: UdpSocket,
     tcp: TcpListener,
 ) -> io::Result<()> {
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
-    let _inside = runtime.enter();
+    let _guard = runtime.enter();
     let (udp, tcp) = (tokio::net::UdpSocket::from_std(udp)?, tokio::net::TcpListener::from_std(tcp)?);
     let tasks = [
-        runtime.spawn(datagrams(Arc::clone(service), at.clone(), Arc::new(udp))).abort_handle(),
-        runtime.spawn(connections(Arc::clone(service), at.clone(), tcp)).abort_handle(),
+        runtime.spawn(serve_udp(Arc::clone(service), listener.clone(), Arc::new(udp))).abort_handle(),
+        runtime.spawn(serve_tcp(Arc::clone(service), listener.clone(), tcp)).abort_handle(),
     ];
-    service.listeners.all().insert(at.clone(), tasks);
+    service.listeners.0.lock().insert(listener.clone(), tasks);
     Ok(())
 }
 
-async fn datagrams(service: Arc<Service>, at: NameListener, socket: Arc<tokio::net::UdpSocket>) {
-    let mut buffer = [0; LONGEST];
+async fn serve_udp(service: Arc<Service>, listener: NameListener, socket: Arc<tokio::net::UdpSocket>) {
+    let mut buffer = [0; MAX_UDP_QUERY_BYTES];
     loop {
-        let (question, from) = match socket.recv_from(&mut buffer).await {
+        let (query, from) = match socket.recv_from(&mut buffer).await {
             Ok((length, from)) => (&buffer[..length], from),
             Err(error) => {
-                tracing::debug!(address = %at.address, %error, "failed to receive a DNS query");
-                sleep(PAUSE).await;
+                tracing::debug!(address = %listener.address, %error, "failed to receive a DNS query");
+                sleep(ERROR_BACKOFF).await;
                 continue;
             }
         };
-        let answer = match service.reply(question, &at, from.ip(), false) {
-            Reply::Answer(answer) => Some(answer),
+        let response = match service.reply(query, &listener, from.ip(), false) {
+            Reply::Answer(response) => Some(response),
             Reply::Silence => None,
-            Reply::Forward => match service.questions.take(from.ip()) {
-                Some(ticket) => {
-                    let (service, socket, question) = (Arc::clone(&service), Arc::clone(&socket), question.to_vec());
+            Reply::Forward => match service.forwarded_queries.take(from.ip()) {
+                Some(permit) => {
+                    let (service, socket, query) = (Arc::clone(&service), Arc::clone(&socket), query.to_vec());
                     tokio::spawn(async move {
-                        let answer = service.upstream.ask(&question, false).await;
-                        tell(&socket, answer.or_else(|| names::failure(&question)), from).await;
-                        drop(ticket);
+                        let response = service.upstream.forward(&query, false).await;
+                        send_response(&socket, response.or_else(|| names::failure(&query)), from).await;
+                        drop(permit);
                     });
                     None
                 }
-                None => names::failure(question),
+                None => names::failure(query),
             },
         };
-        tell(&socket, answer, from).await;
+        send_response(&socket, response, from).await;
     }
 }
 
-/// Sends an answer. Who is gone, or cannot be reached, asks again or does not.
-async fn tell(socket: &tokio::net::UdpSocket, answer: Option<Vec<u8>>, to: SocketAddr) {
-    if let Some(answer) = answer
-        && let Err(error) = socket.send_to(&answer, to).await
+/// Sends `response`, if there is one. Failures are only logged, because the client can retry.
+async fn send_response(socket: &tokio::net::UdpSocket, response: Option<Vec<u8>>, to: SocketAddr) {
+    if let Some(response) = response
+        && let Err(error) = socket.send_to(&response, to).await
     {
         tracing::debug!(%to, %error, "failed to send a DNS response");
     }
 }
 
-async fn connections(service: Arc<Service>, at: NameListener, listener: tokio::net::TcpListener) {
+async fn serve_tcp(service: Arc<Service>, listener: NameListener, socket: tokio::net::TcpListener) {
     loop {
-        match listener.accept().await {
+        match socket.accept().await {
             Ok((stream, from)) => {
-                // One too many is closed at once.
-                let Some(ticket) = service.connections.take(from.ip()) else { continue };
-                let (service, at) = (Arc::clone(&service), at.clone());
+                // Close the connection immediately if it exceeds the quota.
+                let Some(permit) = service.connections.take(from.ip()) else { continue };
+                let (service, listener) = (Arc::clone(&service), listener.clone());
                 tokio::spawn(async move {
-                    // Late or broken off: it is the asker's loss.
-                    let _ = converse(&service, &at, stream, from.ip()).await;
-                    drop(ticket);
+                    // A timeout or disconnect affects only this client.
+                    let _ = serve_connection(&service, &listener, stream, from.ip()).await;
+                    drop(permit);
                 });
             }
             Err(error) => {
-                tracing::debug!(address = %at.address, %error, "failed to accept a connection");
-                sleep(PAUSE).await;
+                tracing::debug!(address = %listener.address, %error, "failed to accept a connection");
+                sleep(ERROR_BACKOFF).await;
             }
         }
     }
 }
 
-/// Answers the questions of a connection in their order.
-async fn converse(service: &Service, at: &NameListener, mut stream: TcpStream, from: IpAddr) -> io::Result<()> {
+/// Serves the queries on one TCP connection in order.
+async fn serve_connection(
+    service: &Service,
+    listener: &NameListener,
+    mut stream: TcpStream,
+    from: IpAddr,
+) -> io::Result<()> {
     loop {
-        let question = timeout(IDLE, receive(&mut stream)).await??;
-        let answer = match service.reply(&question, at, from, true) {
-            Reply::Answer(answer) => answer,
+        let query = timeout(TCP_TIMEOUT, receive(&mut stream)).await??;
+        let response = match service.reply(&query, listener, from, true) {
+            Reply::Answer(response) => response,
             Reply::Silence => return Ok(()),
             Reply::Forward => {
-                let ticket = service.questions.take(from);
-                let answer = if ticket.is_some() { service.upstream.ask(&question, true).await } else { None };
-                match answer.or_else(|| names::failure(&question)) {
-                    Some(answer) => answer,
+                let permit = service.forwarded_queries.take(from);
+                let response = if permit.is_some() { service.upstream.forward(&query, true).await } else { None };
+                match response.or_else(|| names::failure(&query)) {
+                    Some(response) => response,
                     None => return Ok(()),
                 }
             }
         };
-        timeout(IDLE, send(&mut stream, &answer)).await??;
+        timeout(TCP_TIMEOUT, send(&mut stream, &response)).await??;
     }
 }

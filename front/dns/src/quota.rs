@@ -1,51 +1,49 @@
-//! How much may be under way at once, in all and for each who asks: one container's flood is refused, and the others do
-//! not feel it.
+//! Global and per-client concurrency limits, which stop one container from starving the others.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-/// What is under way.
+/// Counts in-flight operations per client address and enforces limits on them.
 #[derive(Debug)]
 pub(crate) struct Quota {
-    all: usize,
-    each: usize,
-    held: Mutex<HashMap<IpAddr, usize>>,
+    max_total: usize,
+    max_per_client: usize,
+    in_flight: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// The right to have one thing under way, until it is dropped.
+/// A permit for one in-flight operation, released on drop.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct Permit {
     quota: Arc<Quota>,
-    holder: IpAddr,
+    client: IpAddr,
 }
 
 impl Quota {
-    pub(crate) fn new(all: usize, each: usize) -> Arc<Self> {
-        Arc::new(Self { all, each, held: Mutex::default() })
+    pub(crate) fn new(max_total: usize, max_per_client: usize) -> Arc<Self> {
+        Arc::new(Self { max_total, max_per_client, in_flight: Mutex::default() })
     }
 
-    fn held(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// One more for this asker, if he and all together have not too many.
-    pub(crate) fn take(self: &Arc<Self>, holder: IpAddr) -> Option<Ticket> {
-        let mut held = self.held();
-        if held.values().sum::<usize>() >= self.all || held.get(&holder).is_some_and(|own| *own >= self.each) {
+    /// Acquires a permit for `client`. Returns `None` if the global or per-client limit is reached.
+    pub(crate) fn take(self: &Arc<Self>, client: IpAddr) -> Option<Permit> {
+        let mut in_flight = self.in_flight.lock();
+        if in_flight.values().sum::<usize>() >= self.max_total
+            || in_flight.get(&client).is_some_and(|count| *count >= self.max_per_client)
+        {
             return None;
         }
-        *held.entry(holder).or_default() += 1;
-        Some(Ticket { quota: Arc::clone(self), holder })
+        *in_flight.entry(client).or_default() += 1;
+        Some(Permit { quota: Arc::clone(self), client })
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut held = self.quota.held();
-        match held.get_mut(&self.holder) {
-            Some(own) if *own > 1 => *own -= 1,
-            _ => drop(held.remove(&self.holder)),
+        let mut in_flight = self.quota.in_flight.lock();
+        match in_flight.get_mut(&self.client) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(in_flight.remove(&self.client)),
         }
     }
 }
@@ -55,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_and_all() {
+    fn quota_enforces_per_client_and_total_limits() {
         let quota = Quota::new(3, 2);
         let [a, b, c] = [1, 2, 3].map(|n| IpAddr::from([10, 0, 0, n]));
         let first = quota.take(a);
@@ -66,6 +64,6 @@ mod tests {
         drop(first);
         assert!(quota.take(c).is_some());
         drop((second, other));
-        assert!(quota.held().is_empty());
+        assert!(quota.in_flight.lock().is_empty());
     }
 }

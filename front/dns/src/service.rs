@@ -1,4 +1,4 @@
-//! What all who answer share: the table, the domain, and the servers for all else.
+//! State shared by all DNS listeners.
 
 use crate::config::Flags;
 use crate::listeners::Listeners;
@@ -6,30 +6,31 @@ use crate::quota::Quota;
 use crate::upstream::Upstream;
 use model::names::{NameListener, NamedEndpoint};
 use names::{Asker, Domain, Reply, Table};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// How many questions are with other servers at once, in all and of each asker. Each has a buffer of 64 KiB.
-const QUESTIONS: (usize, usize) = (256, 32);
+/// Limits on concurrent upstream queries, as (total, per client). Each query holds a 64 KiB buffer.
+const FORWARD_LIMITS: (usize, usize) = (256, 32);
 
-/// How many TCP connections there are.
-const CONNECTIONS: (usize, usize) = (256, 16);
+/// Limits on open TCP connections, as (total, per client).
+const CONNECTION_LIMITS: (usize, usize) = (256, 16);
 
-/// The name server.
+/// The DNS server's shared state.
 pub(crate) struct Service {
     pub(crate) domain: Domain,
     table: RwLock<Table>,
-    /// Wakes up who writes the copy when the table has changed.
+    /// Wakes the cache writer when the table changes.
     pub(crate) changed: Notify,
     pub(crate) upstream: Upstream,
-    pub(crate) questions: Arc<Quota>,
+    pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
 }
 
 impl Service {
-    /// One that knows these endpoints so far.
+    /// Creates the service with an initial set of endpoints.
     pub(crate) fn new(flags: &Flags, known: Vec<NamedEndpoint>) -> Self {
         let mut table = Table::default();
         known.into_iter().for_each(|endpoint| table.put(endpoint));
@@ -38,28 +39,28 @@ impl Service {
             table: RwLock::new(table),
             changed: Notify::new(),
             upstream: Upstream::new(&flags.server),
-            questions: Quota::new(QUESTIONS.0, QUESTIONS.1),
-            connections: Quota::new(CONNECTIONS.0, CONNECTIONS.1),
+            forwarded_queries: Quota::new(FORWARD_LIMITS.0, FORWARD_LIMITS.1),
+            connections: Quota::new(CONNECTION_LIMITS.0, CONNECTION_LIMITS.1),
             listeners: Listeners::default(),
         }
     }
 
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Table> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+        self.table.read()
     }
 
-    /// The table, to be changed.
-    pub(crate) fn change(&self) -> RwLockWriteGuard<'_, Table> {
+    /// Locks the table for writing and schedules a cache update.
+    pub(crate) fn table_mut(&self) -> RwLockWriteGuard<'_, Table> {
         self.changed.notify_one();
-        self.table.write().unwrap_or_else(PoisonError::into_inner)
+        self.table.write()
     }
 
-    /// What to do about a message that came to a listener.
-    pub(crate) fn reply(&self, question: &[u8], at: &NameListener, from: IpAddr, stream: bool) -> Reply {
-        let asker = match &at.network {
-            Some(network) => Asker::Endpoint { network, address: from.to_canonical(), internal: at.internal },
+    /// Decides how to respond to a query received on `listener`.
+    pub(crate) fn reply(&self, query: &[u8], listener: &NameListener, from: IpAddr, tcp: bool) -> Reply {
+        let client = match &listener.network {
+            Some(network) => Asker::Endpoint { network, address: from.to_canonical(), internal: listener.internal },
             None => Asker::Outside,
         };
-        names::reply(&self.table(), &self.domain, question, asker, stream)
+        names::reply(&self.table(), &self.domain, query, client, tcp)
     }
 }

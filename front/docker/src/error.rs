@@ -1,39 +1,39 @@
-//! What Docker is told when something fails.
+//! Errors returned to Docker.
 
 use model::ErrorCode;
 
-/// A request that was not carried out.
+/// An error from a Docker plugin request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It is no request.
+    /// The request body could not be parsed.
     #[error("failed to parse the request from Docker: {reason}")]
     Body {
-        /// The parser's reason.
+        /// The parser's error message.
         reason: String,
     },
-    /// Docker repeats a request whose connection was cut off, but without what it asked for (moby, pkg/plugins).
+    /// The body is empty. Docker omits it when retrying after a lost connection (`pkg/plugins` in moby).
     #[error(
         "Docker retried the request with an empty body after losing its connection to the Trunkline daemon; hint: \
          run the command again"
     )]
     NoBody,
-    /// A value in it is none.
+    /// A request field has an invalid value.
     #[error("{field}: {value:?} is not a valid {expected}")]
     Value {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// As given.
+        /// The rejected value.
         value: String,
-        /// What it should be.
+        /// The expected kind of value.
         expected: &'static str,
     },
-    /// An option that has no text.
+    /// A driver option cannot be converted to a string.
     #[error("option {option} must be a string")]
     Option {
-        /// The option.
+        /// The option name.
         option: String,
     },
-    /// The engine's reason.
+    /// The engine rejected the request or failed to apply it.
     #[error(transparent)]
     Engine(Box<engine::Error>),
 }

@@ -1,26 +1,30 @@
-//! The address plan: Docker's pools and addresses are those of our networks.
+//! Docker's remote IPAM driver, backed by Trunkline's address pools.
 
-use crate::wire::{AddressAnswer, AddressOf, AddressSpaces, Done, IpamCapabilities, PoolAnswer, RequestPool};
-use crate::{Answer, Error, answer, read};
+use crate::wire::{
+    AddressRequest, AddressResponse, AddressSpaces, EmptyResponse, IpamCapabilities, PoolResponse, RequestPool,
+};
+use crate::{Answer, Error, read, response};
 use engine::{Engine, PoolId, PoolRequest};
 use model::EngineKind;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Before a pool in its identifier: others' pools have other spaces.
-pub(crate) const SPACE: &str = "trunkline";
-/// libnetwork's netlabel.Gateway.
+/// Name of Trunkline's address space, also used as the prefix of its pool IDs.
+pub(crate) const ADDRESS_SPACE: &str = "trunkline";
+/// The `netlabel.Gateway` key from libnetwork.
 const GATEWAY: &str = "com.docker.network.gateway";
 
 pub(crate) fn call(engine: &Engine, method: &str, body: &[u8]) -> Option<Result<Answer, Error>> {
     Some(match method {
-        // Docker would make MAC addresses up, where ours follow from the address, and ipvlan has none.
+        // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
+        // parent's.
         "GetCapabilities" => {
-            Ok(answer(&IpamCapabilities { requires_mac_address: false, requires_request_replay: false }))
+            Ok(response(&IpamCapabilities { requires_mac_address: false, requires_request_replay: false }))
         }
-        "GetDefaultAddressSpaces" => {
-            Ok(answer(&AddressSpaces { local_default_address_space: SPACE, global_default_address_space: SPACE }))
-        }
+        "GetDefaultAddressSpaces" => Ok(response(&AddressSpaces {
+            local_default_address_space: ADDRESS_SPACE,
+            global_default_address_space: ADDRESS_SPACE,
+        })),
         "RequestPool" => request_pool(engine, body),
         "ReleasePool" => release_pool(engine, body),
         "RequestAddress" => request_address(engine, body),
@@ -29,69 +33,71 @@ pub(crate) fn call(engine: &Engine, method: &str, body: &[u8]) -> Option<Result<
     })
 }
 
-/// What the container is called that an address is for; Docker says it since moby#50586.
+/// Option in which Docker passes the container name (since moby#50586).
 const NAME: &str = "com.docker.network.endpoint.name";
 
-/// The pool of Docker's own null driver, for both families.
-pub(crate) const ANY: &str = "0.0.0.0/0";
+/// The pool that Docker's `null` IPAM driver returns, used here for both address families.
+pub(crate) const NULL_POOL: &str = "0.0.0.0/0";
 
-/// Docker (`requestPoolHelper`) refuses a pool that it did not name itself if a route or a name server of its host lies
-/// in it, and asks again until it gets another one. A network that exists has no other one, and the host is usually
-/// on that LAN: Docker would ask for ever. [`ANY`] is the only pool that it takes unseen.
+/// Handles `RequestPool`. Reports [`NULL_POOL`] for an existing network that is selected only by name.
+///
+/// If a driver-chosen pool overlaps a host route or DNS server, Docker retries until it gets a different one
+/// (`requestPoolHelper`). The host is usually on the network's LAN, so Docker would retry forever. Only the null pool
+/// is exempt from that check.
 fn request_pool(engine: &Engine, body: &[u8]) -> Result<Answer, Error> {
-    let wanted = wanted(read(body)?);
-    let pool = engine.request_pool(&wanted)?;
+    let pool_request = pool_request(read(body)?);
+    let pool = engine.request_pool(&pool_request)?;
     let data = pool.gateway.map(|gateway| (GATEWAY, gateway.to_string()));
-    let by_name_only = wanted.network.is_some() && wanted.subnet.is_none();
-    Ok(answer(&PoolAnswer {
-        id: format!("{SPACE}/{}", pool.id),
-        pool: if by_name_only { ANY.to_owned() } else { pool.id.subnet.to_string() },
+    let by_name_only = pool_request.network.is_some() && pool_request.subnet.is_none();
+    Ok(response(&PoolResponse {
+        id: format!("{ADDRESS_SPACE}/{}", pool.id),
+        pool: if by_name_only { NULL_POOL.to_owned() } else { pool.id.subnet.to_string() },
         data: data.into_iter().collect(),
     }))
 }
 
-/// What Docker asks for, in our words.
-pub(crate) fn wanted(asked: RequestPool) -> PoolRequest {
-    let RequestPool { pool, sub_pool, options, ipv6 } = asked;
-    let given = |text: String| (!text.is_empty()).then_some(text);
-    let network = options.get("network").cloned().and_then(given);
-    PoolRequest { network, subnet: given(pool), range: given(sub_pool), ipv6 }
+/// Converts Docker's pool request to the engine's type.
+pub(crate) fn pool_request(request: RequestPool) -> PoolRequest {
+    let RequestPool { pool, sub_pool, options, ipv6 } = request;
+    let non_empty = |text: String| (!text.is_empty()).then_some(text);
+    let network = options.get("network").cloned().and_then(non_empty);
+    PoolRequest { network, subnet: non_empty(pool), range: non_empty(sub_pool), ipv6 }
 }
 
 pub(crate) fn pool(text: &str) -> Result<PoolId, Error> {
-    let none = || Error::Value { field: "PoolID", value: text.into(), expected: "Trunkline pool ID" };
-    let id = text.strip_prefix(SPACE).and_then(|rest| rest.strip_prefix('/')).ok_or_else(none)?;
-    id.parse().map_err(|_| none())
+    let invalid = || Error::Value { field: "PoolID", value: text.into(), expected: "Trunkline pool ID" };
+    let id = text.strip_prefix(ADDRESS_SPACE).and_then(|rest| rest.strip_prefix('/')).ok_or_else(invalid)?;
+    id.parse().map_err(|_| invalid())
 }
 
 pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, Error> {
-    // Docker writes an address alone; others its prefix length, too.
+    // Docker sends a bare address, but other clients include a prefix length.
     let bare = text.split_once('/').map_or(text, |(address, _)| address);
-    let none = |_| Error::Value { field: "Address", value: text.into(), expected: "address" };
-    if bare.is_empty() { Ok(None) } else { bare.parse().map(Some).map_err(none) }
+    let invalid = |_| Error::Value { field: "Address", value: text.into(), expected: "address" };
+    if bare.is_empty() { Ok(None) } else { bare.parse().map(Some).map_err(invalid) }
 }
 
 fn release_pool(engine: &Engine, body: &[u8]) -> Result<Answer, Error> {
-    let asked: AddressOf = read(body)?;
-    engine.release_pool(&pool(&asked.pool)?)?;
-    Ok(answer(&Done {}))
+    let request: AddressRequest = read(body)?;
+    engine.release_pool(&pool(&request.pool)?)?;
+    Ok(response(&EmptyResponse {}))
 }
 
 fn request_address(engine: &Engine, body: &[u8]) -> Result<Answer, Error> {
-    let asked: AddressOf = read(body)?;
-    let gateway = asked.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
-    let (pool, address) = (pool(&asked.pool)?, address(&asked.address)?);
+    let request: AddressRequest = read(body)?;
+    let gateway = request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
+    let (pool, address) = (pool(&request.pool)?, address(&request.address)?);
     let found = engine.request_address(EngineKind::Docker, &pool, address, gateway)?;
-    if let Some(name) = asked.options.get(NAME) {
+    if let Some(name) = request.options.get(NAME) {
         engine.name_address(&pool, found.addr(), name);
     }
-    Ok(answer(&AddressAnswer { address: found.to_string(), data: BTreeMap::new() }))
+    Ok(response(&AddressResponse { address: found.to_string(), data: BTreeMap::new() }))
 }
 
 fn release_address(engine: &Engine, body: &[u8]) -> Result<Answer, Error> {
-    let asked: AddressOf = read(body)?;
-    if let Some(address) = address(&asked.address)? {
-        engine.release_address(&pool(&asked.pool)?, address)?;
+    let request: AddressRequest = read(body)?;
+    if let Some(address) = address(&request.address)? {
+        engine.release_address(&pool(&request.pool)?, address)?;
     }
-    Ok(answer(&Done {}))
+    Ok(response(&EmptyResponse {}))
 }

@@ -1,17 +1,15 @@
-//! Docker's plugin protocol (docker/docs/extend/plugins_network.md; libnetwork's drivers/remote and ipams/remote): a
-//! network driver for each of ours, and an address plan.
+//! Docker's remote network and IPAM driver protocols (`drivers/remote` and `ipams/remote` in libnetwork).
 //!
-//! Docker asks in the order pool, gateway, network; address, endpoint, join. It repeats a question whose answer it
-//! lost, for half a minute, so each handler may come twice. None of them asks Docker anything: the engine holds locks
-//! while it waits for us.
+//! To create a network, Docker requests a pool, a gateway and then the network. To attach a container, it requests an
+//! address, an endpoint and then a join.
 //!
-//! - [`call`]: a method by name, JSON in, JSON out.
-//! - `wire`: the bodies. `network`: the driver. `ipam`: the address plan.
+//! Handlers must be idempotent, because Docker retries for 30 seconds if a response is lost. They must never call
+//! Docker, which holds locks while it waits for the response. [`call`] is the entry point.
 
 #![forbid(unsafe_code)]
 
 mod error;
-#[doc(hidden)]
+#[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod ipam;
 mod network;
@@ -23,20 +21,20 @@ use ::engine::Engine;
 use model::DriverKind;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The type of what is asked and answered.
+/// The media type of plugin requests and responses.
 pub const CONTENT_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 
-/// One of the plugins, each on a socket of its own: Docker knows it by the socket's name.
+/// A Docker plugin. Each has its own socket, and Docker identifies it by the socket's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Plugin {
-    /// The network driver of this name.
+    /// A network driver.
     Network(DriverKind),
-    /// The address plan.
+    /// The IPAM driver.
     Ipam,
 }
 
 impl Plugin {
-    /// All of them.
+    /// All plugins that the daemon serves.
     pub const ALL: [Self; 4] = [
         Self::Network(DriverKind::Macvlan),
         Self::Network(DriverKind::Ipvlan),
@@ -44,7 +42,7 @@ impl Plugin {
         Self::Ipam,
     ];
 
-    /// What Docker calls it: `docker network create -d NAME --ipam-driver NAME`.
+    /// Returns the name used with `docker network create --driver` or `--ipam-driver`.
     pub fn name(self) -> String {
         match self {
             Self::Network(kind) => format!("trunkline-{kind}"),
@@ -52,7 +50,7 @@ impl Plugin {
         }
     }
 
-    /// What its socket is called when a service manager passes it (FileDescriptorName=).
+    /// Returns the socket's `FileDescriptorName=` for systemd socket activation.
     pub fn descriptor(self) -> String {
         match self {
             Self::Network(kind) => format!("docker-{kind}"),
@@ -61,23 +59,23 @@ impl Plugin {
     }
 }
 
-/// An answer.
+/// The response to a plugin request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The method's JSON; of a request that failed, its error.
+    /// A JSON body that contains either the result or an error.
     Body(Vec<u8>),
-    /// There is no such method.
+    /// The plugin does not implement the method.
     Unknown,
 }
 
-/// Carries out a method, such as `/NetworkDriver.Join`.
+/// Handles a call to a plugin method, such as `/NetworkDriver.Join`.
 pub fn call(engine: &Engine, plugin: Plugin, method: &str, body: &[u8]) -> Answer {
     if method == "/Plugin.Activate" {
         let implements = match plugin {
             Plugin::Network(_) => "NetworkDriver",
             Plugin::Ipam => "IpamDriver",
         };
-        return answer(&wire::Activate { implements: vec![implements] });
+        return response(&wire::Activate { implements: vec![implements] });
     }
     let outcome = match (plugin, method.strip_prefix("/NetworkDriver."), method.strip_prefix("/IpamDriver.")) {
         (Plugin::Network(kind), Some(method), _) => network::call(engine, kind, method, body),
@@ -90,8 +88,8 @@ pub fn call(engine: &Engine, plugin: Plugin, method: &str, body: &[u8]) -> Answe
         let error = error.code().annotate(&error.to_string()).replace(char::is_control, " ");
         tracing::warn!(plugin = plugin.name(), method, error, "Docker request failed");
         match plugin {
-            Plugin::Network(_) => answer(&wire::NetworkError { err: error }),
-            Plugin::Ipam => answer(&wire::IpamError { error }),
+            Plugin::Network(_) => response(&wire::NetworkError { err: error }),
+            Plugin::Ipam => response(&wire::IpamError { error }),
         }
     })
 }
@@ -103,8 +101,8 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|error| Error::Body { reason: error.to_string() })
 }
 
-fn answer<T: Serialize>(value: &T) -> Answer {
-    // Answers are structs and maps with text keys: this cannot fail.
+fn response<T: Serialize>(value: &T) -> Answer {
+    // Responses are structs and string-keyed maps, so serialization cannot fail.
     Answer::Body(serde_json::to_vec(value).unwrap_or_default())
 }
 
@@ -113,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_that_docker_repeats_is_told_from_one_for_nothing() {
+    fn read_distinguishes_empty_body_from_empty_object() {
         assert!(matches!(read::<wire::Reference>(b""), Err(Error::NoBody)));
         assert!(read::<wire::Reference>(b"{}").is_ok());
     }

@@ -1,10 +1,10 @@
-//! The bodies of requests and answers. Go writes `null` for what is empty, and newer engines more than is read here.
+//! Request and response bodies. Parsing accepts `null` for empty values, as Go writes them, and ignores unknown fields.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// What is `null` or missing is empty.
+/// Deserializes `null` as the default value.
 fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
@@ -25,7 +25,7 @@ pub(crate) struct Activate {
     pub(crate) implements: Vec<&'static str>,
 }
 
-/// The driver's errors have another name than the address plan's.
+/// A network driver error. Its field is named `Err`, whereas IPAM errors use `Error`.
 #[derive(Debug, Serialize)]
 pub(crate) struct NetworkError {
     #[serde(rename = "Err")]
@@ -38,9 +38,9 @@ pub(crate) struct IpamError {
     pub(crate) error: String,
 }
 
-/// Nothing to say.
+/// A successful response with no data.
 #[derive(Debug, Serialize)]
-pub(crate) struct Done {}
+pub(crate) struct EmptyResponse {}
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -51,12 +51,12 @@ pub(crate) struct DriverCapabilities {
 }
 
 request! {
-    /// Whether networks of these options want no gateway of Docker's choice.
+    /// Docker's query about whether to allocate a gateway for a network with these options.
     GwAllocCheck { options as "Options": Map<String, Value> }
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct GwAllocAnswer {
+pub(crate) struct GwAllocResponse {
     #[serde(rename = "SkipIPv4")]
     pub(crate) skip_ipv4: bool,
     #[serde(rename = "SkipIPv6")]
@@ -64,7 +64,7 @@ pub(crate) struct GwAllocAnswer {
 }
 
 request! {
-    /// A subnet of a network. All addresses have their prefix length.
+    /// One subnet of a network. All addresses are in CIDR notation.
     IpamData {
         space as "AddressSpace": String,
         pool as "Pool": String,
@@ -83,7 +83,7 @@ request! {
 }
 
 request! {
-    /// Of DeleteNetwork, DeleteEndpoint and Leave.
+    /// The request body of `DeleteNetwork`, `DeleteEndpoint` and `Leave`.
     Reference { network as "NetworkID": String, endpoint as "EndpointID": String }
 }
 
@@ -104,9 +104,10 @@ request! {
     }
 }
 
-/// What Docker did not give itself, and nothing else: it takes anything else for a modification.
+/// Addresses assigned by the driver. Fields that Docker supplied must be omitted, because Docker treats them as
+/// modifications.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct InterfaceAnswer {
+pub(crate) struct InterfaceResponse {
     #[serde(rename = "Address", skip_serializing_if = "String::is_empty")]
     pub(crate) address: String,
     #[serde(rename = "AddressIPv6", skip_serializing_if = "String::is_empty")]
@@ -117,8 +118,8 @@ pub(crate) struct InterfaceAnswer {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct EndpointAnswer {
-    pub(crate) interface: InterfaceAnswer,
+pub(crate) struct EndpointResponse {
+    pub(crate) interface: InterfaceResponse,
 }
 
 #[derive(Debug, Serialize)]
@@ -147,7 +148,7 @@ pub(crate) struct InterfaceName {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct StaticRoute {
     pub(crate) destination: String,
-    /// 0: by a next hop; 1: on the link.
+    /// The route type: 0 for a route through a next hop, or 1 for an on-link route.
     pub(crate) route_type: u8,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) next_hop: String,
@@ -155,7 +156,7 @@ pub(crate) struct StaticRoute {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct JoinAnswer {
+pub(crate) struct JoinResponse {
     pub(crate) interface_name: InterfaceName,
     pub(crate) gateway: String,
     #[serde(rename = "GatewayIPv6")]
@@ -189,7 +190,7 @@ request! {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct PoolAnswer {
+pub(crate) struct PoolResponse {
     #[serde(rename = "PoolID")]
     pub(crate) id: String,
     #[serde(rename = "Pool")]
@@ -199,8 +200,8 @@ pub(crate) struct PoolAnswer {
 }
 
 request! {
-    /// Of ReleasePool, RequestAddress and ReleaseAddress.
-    AddressOf {
+    /// The request body of `ReleasePool`, `RequestAddress` and `ReleaseAddress`.
+    AddressRequest {
         pool as "PoolID": String,
         address as "Address": String,
         options as "Options": BTreeMap<String, String>,
@@ -208,7 +209,7 @@ request! {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct AddressAnswer {
+pub(crate) struct AddressResponse {
     #[serde(rename = "Address")]
     pub(crate) address: String,
     #[serde(rename = "Data")]

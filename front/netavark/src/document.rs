@@ -1,150 +1,149 @@
-//! The documents that netavark and a plugin exchange (netavark, src/network/types.rs). Every key that may be left out
-//! may be `null`, too.
+//! JSON types of the netavark plugin API (`src/network/types.rs` in netavark). Optional fields may also be `null`.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// A network as Podman keeps it. What a plugin has no use for is not read; `create` answers with the document itself.
+/// The fields of a Podman network definition that this plugin uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Its name.
+    /// The network name.
     pub name: String,
-    /// Podman's identifier of it.
+    /// Podman's network ID.
     #[serde(default)]
     pub id: String,
-    /// The driver: the name of the plugin's file.
+    /// The driver name, which is also the plugin's file name.
     pub driver: String,
-    /// No way out.
+    /// Whether the network is internal (has no egress).
     pub internal: Option<bool>,
-    /// Whether IPv6 is wanted.
+    /// Whether IPv6 is enabled.
     pub ipv6_enabled: Option<bool>,
-    /// Podman's word for the parent (`--interface-name`).
+    /// The parent interface, from `--interface-name`.
     pub network_interface: Option<String>,
     /// Driver options.
     pub options: Option<BTreeMap<String, String>>,
-    /// Who gives out addresses, under `driver`.
+    /// IPAM options. The `driver` key selects the IPAM driver.
     pub ipam_options: Option<BTreeMap<String, String>>,
-    /// The subnets.
+    /// The network's subnets.
     pub subnets: Option<Vec<Subnet>>,
-    /// Routes of the containers beside the default one.
+    /// Static routes to add in addition to the default route.
     pub routes: Option<Vec<Route>>,
-    /// Name servers.
+    /// DNS servers configured for the network.
     pub network_dns_servers: Option<Vec<IpAddr>>,
-    /// Labels.
+    /// User-defined labels.
     pub labels: Option<BTreeMap<String, String>>,
 }
 
 /// A subnet of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subnet {
-    /// The prefix.
+    /// The subnet prefix.
     pub subnet: IpNet,
-    /// The gateway.
+    /// The subnet's gateway address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
-    /// Where dynamic addresses come from.
+    /// The range for dynamically allocated addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_range: Option<LeaseRange>,
 }
 
-/// The dynamic addresses of a subnet; a bound that is left out is the subnet's.
+/// A range for dynamic allocation. A missing bound defaults to the start or end of the subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRange {
-    /// The first.
+    /// The first allocatable address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_ip: Option<IpAddr>,
-    /// The last.
+    /// The last allocatable address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_ip: Option<IpAddr>,
 }
 
-/// A route.
+/// A static route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// Where to.
+    /// The destination prefix.
     pub destination: IpNet,
     /// The next hop.
     pub gateway: Option<IpAddr>,
-    /// Its metric.
+    /// The route metric.
     pub metric: Option<u32>,
-    /// `unicast`, `blackhole` …; none: the first.
+    /// The route type, such as `unicast` (the default) or `blackhole`.
     pub route_type: Option<String>,
 }
 
-/// A container's attachment: what `setup` and `teardown` are given.
+/// The input to `setup` and `teardown`, which describes one container on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The container's identifier.
+    /// The container ID.
     pub container_id: String,
-    /// Its name.
+    /// The container name.
     #[serde(default)]
     pub container_name: String,
     /// Ports to be published.
     pub port_mappings: Option<Vec<PortMapping>>,
-    /// The network.
+    /// The network to attach to or detach from.
     pub network: Network,
-    /// What the container wants of it.
-    pub network_options: Wishes,
+    /// The container's settings for this network.
+    pub network_options: PerNetworkOptions,
 }
 
-/// Ports in a row that are to be published.
+/// A contiguous range of ports to publish.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
     /// The first port in the container.
     pub container_port: u16,
-    /// The host's address; empty: all of them.
+    /// The host address to publish on, or an empty string for all addresses.
     #[serde(default)]
     pub host_ip: String,
     /// The first port on the host.
     pub host_port: u16,
-    /// `tcp`, `udp` or `sctp`, several with commas between them; empty: the first.
+    /// A comma-separated list of `tcp`, `udp` and `sctp`. An empty string means `tcp`.
     #[serde(default)]
     pub protocol: String,
-    /// How many there are; 0 means one.
+    /// The number of ports in the range. Zero is treated as one.
     #[serde(default)]
     pub range: u16,
 }
 
-/// What a container wants of a network.
+/// A container's settings for one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wishes {
-    /// The container's other names on the network.
+pub struct PerNetworkOptions {
+    /// Additional DNS names for the container.
     pub aliases: Option<Vec<String>>,
-    /// The link's name.
+    /// The interface name inside the container.
     pub interface_name: String,
-    /// Addresses.
+    /// Requested static IP addresses.
     pub static_ips: Option<Vec<IpAddr>>,
-    /// The MAC address.
+    /// The requested MAC address.
     pub static_mac: Option<String>,
-    /// Options of this attachment.
+    /// Driver options specific to this attachment.
     pub options: Option<BTreeMap<String, String>>,
 }
 
-/// The answer to `setup`.
+/// The response to `setup`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Name servers.
+    /// DNS servers for the container to use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns_server_ips: Option<Vec<IpAddr>>,
-    /// The links by their names.
+    /// The container's interfaces, keyed by name.
     pub interfaces: BTreeMap<String, Interface>,
 }
 
-/// A link in a container.
+/// A network interface in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
-    /// Its MAC address.
+    /// The interface's MAC address.
     pub mac_address: String,
-    /// Its addresses.
+    /// The IP addresses assigned to the interface.
     pub subnets: Vec<Address>,
 }
 
-/// An address of a link.
+/// An IP address assigned to an interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address {
-    /// With its subnet's prefix length.
+    /// The IP address and its prefix length.
     pub ipnet: IpNet,
     /// The subnet's gateway.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,62 +1,62 @@
-//! What a plugin refuses, in one line.
+//! Errors returned to netavark.
 
 use model::ErrorCode;
 use std::path::PathBuf;
 
-/// A verb that failed.
+/// An error from a plugin command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The program's file has none of the drivers' names.
+    /// The executable's file name does not match any driver.
     #[error(
         "failed to determine the driver from the executable name {}; hint: run `trunkline install --podman` to \
          install the plugin as trunkline-macvlan, trunkline-ipvlan and trunkline-overlay",
         program.display()
     )]
     Program {
-        /// Its name.
+        /// The path that the plugin was invoked with.
         program: PathBuf,
     },
-    /// Not a verb of the plugin API, or without the namespace that it needs.
+    /// The command is unknown or lacks its namespace argument.
     #[error("unknown command {given:?}: expected create, setup PATH, teardown PATH or info")]
     Verb {
-        /// The arguments.
+        /// The command-line arguments.
         given: String,
     },
-    /// The document on standard input.
+    /// The request on standard input could not be read or parsed.
     #[error("failed to parse the {verb} request from netavark: {reason}")]
     Input {
-        /// For which verb.
+        /// The plugin command.
         verb: &'static str,
-        /// The parser's or the kernel's reason.
+        /// The I/O or parser error message.
         reason: String,
     },
-    /// A network that another driver is to make.
+    /// The network belongs to a different driver.
     #[error("network {name} uses driver {given:?}, but this plugin is {driver}")]
     Driver {
-        /// The network.
+        /// The network name.
         name: String,
-        /// Its driver.
+        /// The driver named in the request.
         given: String,
-        /// This one.
+        /// The driver that this plugin implements.
         driver: &'static str,
     },
-    /// Something that Podman can ask for and Trunkline does not do.
+    /// The request uses a setting that Trunkline does not support.
     #[error("network {name}: {reason}")]
     Unsupported {
-        /// The network.
+        /// The network name.
         name: String,
-        /// What, and what to do.
+        /// A description of the problem, with an optional hint.
         reason: String,
     },
-    /// The daemon refused, or is away.
+    /// The daemon rejected the request or is unreachable.
     #[error(transparent)]
     Daemon(#[from] api::ClientError),
-    /// The handlers of signals, or standard output.
+    /// Installing signal handlers or writing the response failed.
     #[error("failed to {operation}: {source}")]
     Process {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The kernel's reason.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }

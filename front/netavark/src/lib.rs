@@ -1,12 +1,12 @@
-//! Podman's networks: a plugin of netavark, by its plugin API 1.0.0 (netavark, plugin-API.md).
+//! The netavark plugin for Podman (`plugin-API.md` in netavark).
 //!
-//! One program under three names, for netavark finds a driver by its file's name: `trunkline-macvlan`,
-//! `trunkline-ipvlan`, `trunkline-overlay`. It translates ([`spec`]) between netavark's documents ([`document`]) and
-//! the daemon's API ([`verb`]), and keeps nothing.
+//! Netavark finds drivers by file name, so one binary is installed as `trunkline-macvlan`, `trunkline-ipvlan` and
+//! `trunkline-overlay`. The plugin is stateless: [`spec`] translates the types in [`document`] into API requests, and
+//! [`verb`] sends them to the daemon.
 //!
-//! Podman tells a driver when a network is made, and never when it is removed. So a network of Trunkline is made
-//! with Podman's, found there again by its name, and made anew at a container's start if it is not there. What Podman
-//! no longer has goes by hand: `trunkline network rm`, or `network prune`.
+//! A Trunkline network is created along with the Podman network of the same name, and is recreated if it is missing
+//! when a container starts. Podman does not notify drivers when it removes a network, so the user must run `trunkline
+//! network rm` or `trunkline network prune`.
 
 #![forbid(unsafe_code)]
 
@@ -17,5 +17,5 @@ pub mod verb;
 
 pub use error::Error;
 
-/// The version of the plugin API that is spoken.
+/// The netavark plugin API version that this crate implements.
 pub const API_VERSION: &str = "1.0.0";

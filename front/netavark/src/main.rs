@@ -1,4 +1,4 @@
-//! The plugin's program: which driver it is says its file's name, what to do its first argument.
+//! The netavark plugin binary. Its file name selects the driver, and its first argument selects the command.
 
 #![forbid(unsafe_code)]
 
@@ -12,37 +12,37 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use trunkline_netavark::{Error, spec, verb};
 
-/// By this variable the daemon's socket is found where it is not in its usual place, as by the other commands.
-const SOCKET: &str = "TRUNKLINE_SOCKET";
+/// Environment variable that overrides the path of the daemon's socket.
+const SOCKET_ENV: &str = "TRUNKLINE_SOCKET";
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
-    let (answer, code) = match run(&arguments) {
-        Ok(answer) => (answer, ExitCode::SUCCESS),
+    let (response, code) = match run(&arguments) {
+        Ok(response) => (response, ExitCode::SUCCESS),
         Err(error) => (verb::failure(&error).to_string(), ExitCode::FAILURE),
     };
     let mut out = std::io::stdout().lock();
-    // Of a teardown netavark reads nothing.
-    let told = if answer.is_empty() { Ok(()) } else { writeln!(out, "{answer}") };
-    match told {
+    // `teardown` has no response body.
+    let written = if response.is_empty() { Ok(()) } else { writeln!(out, "{response}") };
+    match written {
         Ok(()) => code,
-        // Nobody is left to be told.
+        // Standard output is broken, so only the exit code can report the failure.
         Err(_) => ExitCode::FAILURE,
     }
 }
 
-/// Carries out what the arguments say; what to print.
+/// Runs the command in `arguments` and returns the text to print.
 fn run(arguments: &[OsString]) -> Result<String, Error> {
-    let words: Vec<&str> = arguments.iter().skip(1).map(|a| a.to_str().unwrap_or_default()).collect();
-    let given = || Error::Verb { given: words.join(" ") };
-    match (words.as_slice(), arguments.get(2)) {
+    let args: Vec<&str> = arguments.iter().skip(1).map(|a| a.to_str().unwrap_or_default()).collect();
+    let given = || Error::Verb { given: args.join(" ") };
+    match (args.as_slice(), arguments.get(2)) {
         ([] | ["info"], _) => verb::write(&verb::info()),
         (["create"], _) => with_plugin(arguments, |plugin| verb::write(&plugin.create(&input("create")?)?)),
         (["setup", _], Some(path)) => {
             with_plugin(arguments, |plugin| verb::write(&plugin.setup(Path::new(path), &input("setup")?)?))
         }
         (["teardown", _], _) => with_plugin(arguments, |plugin| {
-            outlive_signals()?;
+            ignore_termination_signals()?;
             plugin.teardown(&input("teardown")?).map(|()| String::new())
         }),
         _ => Err(given()),
@@ -55,7 +55,7 @@ fn with_plugin(
 ) -> Result<String, Error> {
     let program = PathBuf::from(arguments.first().cloned().unwrap_or_default());
     let driver = program.file_name().and_then(|name| spec::driver(name.to_str()?));
-    let socket = env::var_os(SOCKET).filter(|path| !path.is_empty());
+    let socket = env::var_os(SOCKET_ENV).filter(|path| !path.is_empty());
     let socket = socket.map_or_else(|| PathBuf::from(api::DEFAULT_SOCKET), PathBuf::from);
     match driver {
         Some(driver) => act(verb::Plugin { driver, socket: &socket }),
@@ -69,8 +69,8 @@ fn input(verb: &'static str) -> Result<Vec<u8>, Error> {
     read.map(|_| bytes).map_err(|error| Error::Input { verb, reason: error.to_string() })
 }
 
-/// As netavark itself does meanwhile: what is half taken away stays so, when Podman is told to stop.
-fn outlive_signals() -> Result<(), Error> {
+/// Ignores SIGINT and SIGTERM, as netavark does, so that stopping Podman cannot interrupt a teardown.
+fn ignore_termination_signals() -> Result<(), Error> {
     let flag = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         let handled = signal_hook::flag::register(signal, Arc::clone(&flag));

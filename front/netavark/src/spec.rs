@@ -1,4 +1,4 @@
-//! From netavark's documents to the API's requests, and from its answers back. No input, no output.
+//! Pure conversions between netavark's types and the daemon's API types.
 
 use crate::Error;
 use crate::document::{Address, Attachment, Interface, LeaseRange, Network, Status, Subnet};
@@ -9,18 +9,18 @@ use model::{AddressRange, DriverKind, EndpointRoute, EngineKind, NetworkSpec, Ow
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The value of `ipam_options.driver` that keeps Podman from giving out addresses itself: any but its own
-/// `host-local`, `dhcp` and `none`, of which the last would tell people that there are no addresses.
+/// The `ipam_options.driver` value that stops Podman from allocating addresses itself. `none` would also work, but
+/// would wrongly suggest that containers have no addresses.
 pub const IPAM_DRIVER: &str = "trunkline";
 
-/// What Podman's own drivers have for default routes.
+/// Default-route options that are also supported by Podman's built-in drivers.
 const METRIC: &str = "metric";
 const NO_DEFAULT_ROUTE: &str = "no_default_route";
 
-/// A gateway outside of its subnet, such as a router's link-local address: Podman takes none of these for `--gateway`.
+/// Option for a gateway outside the subnet, such as a link-local router address, which Podman's `--gateway` rejects.
 pub const GATEWAY: &str = "gateway";
 
-/// The names that a driver's program has.
+/// Returns the plugin's file name for `driver`.
 pub fn file_name(driver: DriverKind) -> &'static str {
     match driver {
         DriverKind::Macvlan => "trunkline-macvlan",
@@ -29,23 +29,23 @@ pub fn file_name(driver: DriverKind) -> &'static str {
     }
 }
 
-/// The driver of this name.
+/// Returns the driver for a plugin file name, or `None` if the name is unknown.
 pub fn driver(file: &str) -> Option<DriverKind> {
     [DriverKind::Macvlan, DriverKind::Ipvlan, DriverKind::Overlay].into_iter().find(|d| file_name(*d) == file)
 }
 
-/// Podman's word for links without addresses.
+/// Podman's IPAM driver name for interfaces without IP addresses.
 pub const NO_IPAM: &str = "none";
 
-/// Podman's word for addresses from the LAN's DHCP server.
+/// Podman's IPAM driver name for addresses leased through DHCP.
 pub const DHCP: &str = "dhcp";
 
 fn ipam_driver(network: &Network) -> &str {
     network.ipam_options.as_ref().and_then(|options| options.get("driver")).map_or("", String::as_str)
 }
 
-/// What of `--ipam-driver` is not done.
-fn refuse_ipam(network: &Network, has_parent: bool) -> Result<(), String> {
+/// Checks that `--ipam-driver` is supported and consistent with the other settings.
+fn validate_ipam(network: &Network, has_parent: bool) -> Result<(), String> {
     match ipam_driver(network) {
         "" | "host-local" | IPAM_DRIVER | DHCP => Ok(()),
         NO_IPAM if !has_parent || driver(&network.driver) == Some(DriverKind::Overlay) => {
@@ -63,22 +63,22 @@ fn refuse_ipam(network: &Network, has_parent: bool) -> Result<(), String> {
     }
 }
 
-/// The network of Trunkline that one of Podman's stands for.
+/// The Trunkline network that a Podman network maps to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
-    /// One of the same name: made with Podman's, or there and the same.
+    /// A network defined by Podman. It is created if missing, and must match the definition otherwise.
     Defined(NetworkSpec),
-    /// One that is there, by the name in `-o network=NAME`, as it is.
+    /// An existing network selected with `-o network=NAME`.
     Bound {
-        /// Its name.
+        /// The name of the Trunkline network.
         name: String,
-        /// Whether it must have no way out.
+        /// Whether the network is required to be internal.
         internal: bool,
     },
 }
 
 impl Wanted {
-    /// Its name in Trunkline.
+    /// Returns the name of the Trunkline network.
     pub fn name(&self) -> &str {
         match self {
             Self::Defined(spec) => &spec.name,
@@ -86,7 +86,7 @@ impl Wanted {
         }
     }
 
-    /// What it must be, if that is Podman's to say.
+    /// Returns Podman's definition of the network, or `None` if it selects an existing network.
     pub fn definition(&self) -> Option<&NetworkSpec> {
         match self {
             Self::Defined(spec) => Some(spec),
@@ -95,10 +95,10 @@ impl Wanted {
     }
 }
 
-/// What Podman asks for.
+/// Translates a Podman network into the Trunkline network that it maps to.
 ///
 /// # Errors
-/// Another driver's network, and what Trunkline does not do.
+/// Fails if the network belongs to another driver or uses unsupported settings.
 pub fn network(kind: DriverKind, network: &Network) -> Result<Wanted, Error> {
     let unsupported = |reason: String| Error::Unsupported { name: network.name.clone(), reason };
     if driver(&network.driver) != Some(kind) {
@@ -106,15 +106,15 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<Wanted, Error> {
         return Err(Error::Driver { name, given, driver: file_name(kind) });
     }
     let mut options = network.options.clone().unwrap_or_default();
-    // Each endpoint's: see `endpoint`.
+    // These options apply per endpoint and are handled by `endpoint`.
     [METRIC, NO_DEFAULT_ROUTE].iter().for_each(|key| drop(options.remove(*key)));
     let bound = options.remove("network").filter(|name| !name.is_empty());
-    // As Podman's own drivers call it.
+    // Accept `mode`, the option name used by Podman's built-in drivers.
     if let Some(mode) = options.remove("mode") {
-        rename(&mut options, &format!("{kind}_mode"), mode).map_err(unsupported)?;
+        set_option(&mut options, &format!("{kind}_mode"), mode).map_err(unsupported)?;
     }
     if let Some(link) = network.network_interface.clone().filter(|link| !link.is_empty()) {
-        rename(&mut options, "parent", link).map_err(unsupported)?;
+        set_option(&mut options, "parent", link).map_err(unsupported)?;
     }
     if let Some(name) = bound {
         return match options.keys().next() {
@@ -124,10 +124,10 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<Wanted, Error> {
             ))),
         };
     }
-    let outside = options.remove(GATEWAY).map(|gateway| outside(&gateway)).transpose().map_err(unsupported)?;
-    refuse_ipam(network, options.contains_key("parent")).map_err(unsupported)?;
+    let off_subnet = options.remove(GATEWAY).map(|gateway| parse_gateway(&gateway)).transpose().map_err(unsupported)?;
+    validate_ipam(network, options.contains_key("parent")).map_err(unsupported)?;
     if ipam_driver(network) == DHCP {
-        rename(&mut options, "dhcp", "true".into()).map_err(unsupported)?;
+        set_option(&mut options, "dhcp", "true".into()).map_err(unsupported)?;
     }
     let subnets = network.subnets.as_deref().unwrap_or_default();
     let ranges = subnets.iter().filter_map(|s| Some(range(s.subnet, s.lease_range?)));
@@ -136,7 +136,7 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<Wanted, Error> {
         name: network.name.clone(),
         driver: kind.to_string(),
         subnets: subnets.iter().map(|s| s.subnet.trunc().to_string()).collect(),
-        gateways: gateways(subnets, outside).map(|gateway| gateway.to_string()).collect(),
+        gateways: gateways(subnets, off_subnet).map(|gateway| gateway.to_string()).collect(),
         ip_ranges: ranges.into_iter().map(|r| r.to_string()).collect(),
         ipv6: network.ipv6_enabled == Some(true),
         internal: network.internal == Some(true),
@@ -146,8 +146,10 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<Wanted, Error> {
     }))
 }
 
-/// The definition with the subnets that Trunkline would take, each with a gateway. Podman gives every subnet one by
-/// itself, after it has asked: the first address (containers/common, `ValidateSubnet`). So nobody else may have that.
+/// Returns `definition` with the `planned` subnets and a gateway for each, unless the network is internal.
+///
+/// After `create`, Podman defaults each missing gateway to the first host address (`ValidateSubnet` in
+/// containers/common), so that address must be reserved.
 pub fn with_gateways(definition: &NetworkSpec, planned: &[model::Subnet]) -> NetworkSpec {
     if definition.internal {
         return definition.clone();
@@ -160,17 +162,17 @@ pub fn with_gateways(definition: &NetworkSpec, planned: &[model::Subnet]) -> Net
     }
 }
 
-fn outside(gateway: &str) -> Result<IpAddr, String> {
+fn parse_gateway(gateway: &str) -> Result<IpAddr, String> {
     gateway.parse().map_err(|_| format!("option {GATEWAY}: {gateway:?} is not a valid IP address"))
 }
 
-/// The subnets' gateways; one outside of them is that of its family.
-fn gateways(subnets: &[Subnet], outside: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
+/// Returns the subnets' gateways. An `off_subnet` gateway replaces all others of its address family.
+fn gateways(subnets: &[Subnet], off_subnet: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
     let own = subnets.iter().filter_map(|subnet| subnet.gateway);
-    own.filter(move |own| outside.is_none_or(|outside| outside.is_ipv4() != own.is_ipv4())).chain(outside)
+    own.filter(move |own| off_subnet.is_none_or(|off_subnet| off_subnet.is_ipv4() != own.is_ipv4())).chain(off_subnet)
 }
 
-fn rename(options: &mut BTreeMap<String, String>, key: &str, value: String) -> Result<(), String> {
+fn set_option(options: &mut BTreeMap<String, String>, key: &str, value: String) -> Result<(), String> {
     match options.insert(key.to_owned(), value.clone()) {
         Some(other) if other != value => Err(format!("conflicting values for {key}: {other:?} and {value:?}")),
         _ => Ok(()),
@@ -184,7 +186,7 @@ fn range(subnet: IpNet, range: LeaseRange) -> Result<AddressRange, String> {
     found.ok_or_else(|| format!("{first} to {last} is not a valid IP range in {subnet}"))
 }
 
-/// The subnets of a network, as Podman keeps them.
+/// Converts a network's subnets to Podman's format.
 pub fn subnets(network: &NetworkView) -> Vec<Subnet> {
     let one = |used: &model::view::SubnetUse| {
         let model::Subnet { prefix, gateway, range, .. } = &used.subnet;
@@ -195,7 +197,7 @@ pub fn subnets(network: &NetworkView) -> Vec<Subnet> {
     network.subnets.iter().map(one).collect()
 }
 
-/// Whose an endpoint is.
+/// Returns the owner key that identifies a Podman attachment.
 pub fn owner(attachment: &Attachment) -> Owner {
     Owner {
         engine: EngineKind::Podman,
@@ -204,34 +206,34 @@ pub fn owner(attachment: &Attachment) -> Owner {
     }
 }
 
-/// The endpoint that a container wants.
+/// Builds the endpoint specification for an attachment.
 ///
 /// # Errors
-/// What Trunkline does not do.
+/// Returns [`Error::Unsupported`] for invalid or unsupported settings.
 pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let unsupported = |reason: String| Error::Unsupported { name: attachment.network.name.clone(), reason };
-    let wishes = &attachment.network_options;
-    if let Some(key) = wishes.options.iter().flatten().map(|(key, _)| key).next() {
+    let options = &attachment.network_options;
+    if let Some(key) = options.options.iter().flatten().map(|(key, _)| key).next() {
         return Err(unsupported(format!("unsupported per-container network option {key:?}")));
     }
     let (mut ip, mut ip6) = (None, None);
-    for address in wishes.static_ips.iter().flatten() {
-        let place = if address.is_ipv4() { &mut ip } else { &mut ip6 };
-        if let Some(first) = place.replace(address.to_string()) {
+    for address in options.static_ips.iter().flatten() {
+        let slot = if address.is_ipv4() { &mut ip } else { &mut ip6 };
+        if let Some(first) = slot.replace(address.to_string()) {
             return Err(unsupported(format!(
                 "cannot assign both {first} and {address}; hint: request at most one IPv4 and one IPv6 address"
             )));
         }
     }
     let own = Some(&attachment.container_name).filter(|name| !name.is_empty());
-    // Podman adds the beginning of the identifier, which nobody types.
+    // Skip the short container ID, which Podman adds as an alias.
     let is_name = |alias: &&String| !attachment.container_id.starts_with(alias.as_str());
     Ok(EndpointSpec {
-        aliases: own.into_iter().chain(wishes.aliases.iter().flatten().filter(is_name)).cloned().collect(),
+        aliases: own.into_iter().chain(options.aliases.iter().flatten().filter(is_name)).cloned().collect(),
         ip,
         ip6,
-        mac_address: wishes.static_mac.clone().filter(|mac| !mac.is_empty()),
-        ifname: Some(wishes.interface_name.clone()),
+        mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),
+        ifname: Some(options.interface_name.clone()),
         owner: Some(owner(attachment)),
         routes: routes(&attachment.network).map_err(unsupported)?,
         metric: metric(attachment).map_err(unsupported)?,
@@ -240,7 +242,8 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     })
 }
 
-/// Whether a network's containers have ports of their host. Podman asks all networks of a container for the same ones.
+/// Returns whether the network supports published ports. Podman sends the same port mappings to all of a container's
+/// networks.
 pub fn publishes(network: &Network) -> bool {
     driver(&network.driver) == Some(DriverKind::Overlay) && network.internal != Some(true)
 }
@@ -248,34 +251,35 @@ pub fn publishes(network: &Network) -> bool {
 fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
     let mut published = Vec::new();
     for mapping in attachment.port_mappings.iter().flatten() {
-        let refuse = || format!("failed to publish port {}: invalid mapping {:?}", mapping.host_port, mapping);
+        let invalid = || format!("failed to publish port {}: invalid mapping {:?}", mapping.host_port, mapping);
         let address = match mapping.host_ip.as_str() {
             "" => None,
-            text => Some(text.parse::<IpAddr>().map_err(|_| refuse())?).filter(|address| !address.is_unspecified()),
+            text => Some(text.parse::<IpAddr>().map_err(|_| invalid())?).filter(|address| !address.is_unspecified()),
         };
         let protocols = if mapping.protocol.is_empty() { "tcp" } else { &mapping.protocol };
         for protocol in protocols.split(',') {
-            let protocol = protocol.parse().map_err(|()| refuse())?;
+            let protocol = protocol.parse().map_err(|()| invalid())?;
             let (host, inner, count) = (mapping.host_port, mapping.container_port, mapping.range.max(1));
-            published.push(PublishedPorts::new(address, host, inner, count, protocol).ok_or_else(refuse)?);
+            published.push(PublishedPorts::new(address, host, inner, count, protocol).ok_or_else(invalid)?);
         }
     }
     Ok(published)
 }
 
-/// The metric of a default route. Netavark sets a container's networks up in no fixed order, and the one that leads is
-/// to be the same at every start: the one whose link has the lowest number. All come before those of Podman's own
-/// networks, which have 100.
+/// Returns the default route's metric: the `metric` option if set, or N + 1 for interface `ethN`.
+///
+/// Netavark sets up networks in arbitrary order, so this keeps the preferred route stable across restarts. Podman's
+/// built-in networks use metric 100 and therefore have lower priority.
 fn metric(attachment: &Attachment) -> Result<Option<u32>, String> {
-    let asked = attachment.network.options.as_ref().and_then(|options| options.get(METRIC));
-    if let Some(text) = asked {
+    let requested = attachment.network.options.as_ref().and_then(|options| options.get(METRIC));
+    if let Some(text) = requested {
         return text.parse().map(Some).map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"));
     }
     let number = attachment.network_options.interface_name.strip_prefix("eth").and_then(|n| n.parse::<u32>().ok());
     Ok(number.map(|number| number.saturating_add(1)))
 }
 
-/// Whether the containers of a network are to have no default route by it.
+/// Parses the `no_default_route` option.
 fn is_without_default_route(network: &Network) -> Result<bool, String> {
     match network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)).map(String::as_str) {
         None | Some("" | "0" | "false") => Ok(false),
@@ -287,11 +291,12 @@ fn is_without_default_route(network: &Network) -> Result<bool, String> {
     }
 }
 
-/// The routes of a network that has some beside the default one, with that, for they come in place of Trunkline's own.
+/// Returns the endpoint's routes, or `None` to use Trunkline's defaults. An explicit list replaces those defaults, so
+/// it includes the default routes as well.
 fn routes(network: &Network) -> Result<Option<Vec<EndpointRoute>>, String> {
-    let asked = network.routes.as_deref().unwrap_or_default();
+    let requested = network.routes.as_deref().unwrap_or_default();
     let without_default = is_without_default_route(network)?;
-    let Some(first) = asked.first() else { return Ok(without_default.then(Vec::new)) };
+    let Some(first) = requested.first() else { return Ok(without_default.then(Vec::new)) };
     let routed = network.options.iter().flatten().any(|(key, value)| key.ends_with("mode") && value.starts_with("l3"));
     if network.driver != file_name(DriverKind::Macvlan) && (routed || network.driver != file_name(DriverKind::Ipvlan)) {
         return Err(format!(
@@ -299,11 +304,11 @@ fn routes(network: &Network) -> Result<Option<Vec<EndpointRoute>>, String> {
             first.destination
         ));
     }
-    if let Some(route) = asked.iter().find(|r| r.route_type.as_deref().is_some_and(|kind| kind != "unicast")) {
+    if let Some(route) = requested.iter().find(|r| r.route_type.as_deref().is_some_and(|kind| kind != "unicast")) {
         let kind = route.route_type.as_deref().unwrap_or_default();
         return Err(format!("route to {} has unsupported type {kind:?}: expected unicast", route.destination));
     }
-    let asked = asked.iter().map(|r| EndpointRoute {
+    let requested = requested.iter().map(|r| EndpointRoute {
         destination: r.destination.trunc(),
         gateway: r.gateway,
         metric: r.metric,
@@ -315,37 +320,37 @@ fn routes(network: &Network) -> Result<Option<Vec<EndpointRoute>>, String> {
         let destination = if gateway.is_ipv6() { IpNet::V6(Default::default()) } else { IpNet::V4(Default::default()) };
         Some(EndpointRoute { destination, gateway: Some(gateway), metric: None })
     };
-    Ok(Some(default(|g| g.is_ipv4()).into_iter().chain(default(|g| g.is_ipv6())).chain(asked).collect()))
+    Ok(Some(default(|g| g.is_ipv4()).into_iter().chain(default(|g| g.is_ipv6())).chain(requested).collect()))
 }
 
-/// What the first try of a setup got, where nothing else was asked for: a second one gives the same.
-pub fn keep(spec: &mut EndpointSpec, earlier: &EndpointView) {
+/// Fills the unset IP and MAC addresses in `spec` from `previous`, so that a repeated setup returns the same result.
+pub fn reuse_addresses(spec: &mut EndpointSpec, previous: &EndpointView) {
     let v4 = |a: &IpNet| matches!(a, IpNet::V4(_));
     let text = |found: Option<&IpNet>| found.map(|a| a.addr().to_string());
     if spec.ip.is_none() {
-        spec.ip = text(earlier.addresses.iter().find(|a| v4(a)));
+        spec.ip = text(previous.addresses.iter().find(|a| v4(a)));
     }
     if spec.ip6.is_none() {
-        spec.ip6 = text(earlier.addresses.iter().find(|a| !v4(a)));
+        spec.ip6 = text(previous.addresses.iter().find(|a| !v4(a)));
     }
     if spec.mac_address.is_none() {
-        spec.mac_address = earlier.mac.map(|mac| mac.to_string());
+        spec.mac_address = previous.mac.map(|mac| mac.to_string());
     }
 }
 
-/// What Podman is told of an endpoint.
+/// Builds the `setup` response for an endpoint.
 pub fn status(attachment: &Attachment, endpoint: &EndpointView) -> Status {
     let gateway = |address: &IpNet| endpoint.gateways.iter().copied().find(|gateway| address.contains(gateway));
     let address = |a: &IpNet| Address { ipnet: *a, gateway: gateway(a) };
     let given = attachment.network.network_dns_servers.clone().filter(|servers| !servers.is_empty());
-    // Of a link that has none of its own, its parent's.
+    // An ipvlan interface has no MAC address of its own, so report the one it shares with its parent.
     let mac = endpoint.mac.or(endpoint.link_mac);
     let interface = Interface {
         mac_address: mac.map_or_else(|| "00:00:00:00:00:00".to_owned(), |mac| mac.to_string()),
         subnets: endpoint.addresses.iter().map(address).collect(),
     };
     Status {
-        dns_server_ips: given.or_else(|| Some(endpoint.name_servers.clone()).filter(|ours| !ours.is_empty())),
+        dns_server_ips: given.or_else(|| Some(endpoint.name_servers.clone()).filter(|servers| !servers.is_empty())),
         interfaces: [(attachment.network_options.interface_name.clone(), interface)].into(),
     }
 }

@@ -1,4 +1,4 @@
-//! What netavark asks of a plugin. Each verb may come again after a crash, and then has the same outcome.
+//! The netavark plugin commands. Each is idempotent, because it may be repeated after a crash.
 
 use crate::document::{Attachment, Network, Status};
 use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_IPAM, Wanted};
@@ -15,24 +15,24 @@ use std::path::Path;
 const NOT_FOUND: Option<u16> = Some(404);
 const CONFLICT: Option<u16> = Some(409);
 
-/// A driver, and where its daemon is.
+/// A plugin instance for one network driver.
 #[derive(Debug, Clone, Copy)]
 pub struct Plugin<'a> {
-    /// The driver.
+    /// The driver that this instance implements.
     pub driver: DriverKind,
     /// The daemon's socket.
     pub socket: &'a Path,
 }
 
-/// The version of the program and of the API that it speaks.
+/// Returns the `info` response, which contains the plugin and API versions.
 pub fn info() -> Value {
     json!({ "version": env!("CARGO_PKG_VERSION"), "api_version": API_VERSION })
 }
 
-/// Reads a verb's document.
+/// Parses the JSON input of the command `verb`.
 ///
 /// # Errors
-/// What the parser says of it.
+/// Returns [`Error::Input`] if the input is malformed.
 pub fn read<T: DeserializeOwned>(verb: &'static str, input: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(input).map_err(|error| Error::Input { verb, reason: error.to_string() })
 }
@@ -42,36 +42,36 @@ impl Plugin<'_> {
         Ok(Client::connect(self.socket)?)
     }
 
-    /// Makes a network, or finds the one that is meant; the document as Podman is to keep it.
+    /// Creates or looks up the Trunkline network and returns the definition for Podman to store.
     ///
     /// # Errors
-    /// A network that cannot be made, or that is there and another one.
+    /// Fails if the network cannot be created, or if it exists with different settings.
     pub fn create(&self, input: &[u8]) -> Result<Value, Error> {
         let document: Map<String, Value> = read("create", input)?;
         let network: Network = read("create", input)?;
-        let wanted = spec::network(self.driver, &network)?;
+        let target = spec::network(self.driver, &network)?;
         let mut daemon = self.connect()?;
-        let found = match &wanted {
+        let found = match &target {
             Wanted::Defined(definition) => {
                 let planned = daemon.send(&call::plan_network(definition));
-                // A name that is taken, say: the reason is the creation's to tell.
+                // Ignore planning errors such as a name conflict; the create request will report them.
                 let planned = planned.map(|planned| spec::with_gateways(definition, &planned.subnets));
-                make(&mut daemon, planned.as_ref().unwrap_or(definition), definition)?
+                ensure_network(&mut daemon, planned.as_ref().unwrap_or(definition), definition)?
             }
             Wanted::Bound { name, internal } => {
                 let found = daemon.send(&call::network(name))?;
-                if let Some(other) = self.is_other(&network, *internal, &found) {
+                if let Some(other) = self.mismatch_hint(&network, *internal, &found) {
                     let reason = format!("cannot change the settings of existing network {name}; hint: {other}");
                     return Err(Error::Unsupported { name: network.name, reason });
                 }
                 found
             }
         };
-        Ok(kept(document, &found))
+        Ok(resolved_document(document, &found))
     }
 
-    /// What of a network that is to be bound is not as Podman has it, in words that tell what to do.
-    fn is_other(&self, network: &Network, internal: bool, found: &NetworkView) -> Option<String> {
+    /// Compares Podman's settings with an existing network and returns a hint for fixing the first mismatch.
+    fn mismatch_hint(&self, network: &Network, internal: bool, found: &NetworkView) -> Option<String> {
         if found.driver != self.driver {
             return Some(format!("use -d {}", spec::file_name(found.driver)));
         }
@@ -83,19 +83,19 @@ impl Plugin<'_> {
         other.map(|prefix| format!("remove --subnet {prefix}"))
     }
 
-    /// Attaches the namespace at `path`. A network of Podman's that Trunkline no longer has is made again.
+    /// Attaches the network namespace at `path`. Recreates a network defined by Podman if it is missing.
     ///
     /// # Errors
-    /// The daemon's.
+    /// Fails if the input is invalid or the request to the daemon fails.
     pub fn setup(&self, path: &Path, input: &[u8]) -> Result<Status, Error> {
         let attachment: Attachment = read("setup", input)?;
-        let wanted = spec::network(self.driver, &attachment.network)?;
+        let target = spec::network(self.driver, &attachment.network)?;
         let request = ConnectRequest {
             target: Target::Path(path.to_owned()),
             endpoint: spec::endpoint(&attachment)?,
-            define: wanted.definition().cloned(),
+            define: target.definition().cloned(),
         };
-        let endpoint = attach(&mut self.connect()?, wanted.name(), request)?;
+        let endpoint = attach(&mut self.connect()?, target.name(), request)?;
         if attachment.port_mappings.iter().flatten().next().is_some() && !spec::publishes(&attachment.network) {
             let why = match self.driver {
                 DriverKind::Overlay => "the network is internal",
@@ -106,58 +106,64 @@ impl Plugin<'_> {
         Ok(spec::status(&attachment, &endpoint))
     }
 
-    /// Detaches what `setup` attached; whatever is gone already, its namespace or the network, is as it should be.
+    /// Detaches a container. Succeeds if the endpoint, its namespace or the network no longer exists.
     ///
     /// # Errors
-    /// The daemon's: the endpoint may be there still. A namespace that goes without it is seen by the daemon.
+    /// Fails if the input is invalid or the request to the daemon fails. The endpoint may then remain until the daemon
+    /// detects that its namespace was deleted.
     pub fn teardown(&self, input: &[u8]) -> Result<(), Error> {
         let attachment: Attachment = read("teardown", input)?;
-        let wanted = spec::network(self.driver, &attachment.network)?;
-        Ok(detach(&mut self.connect()?, wanted.name(), spec::owner(&attachment))?)
+        let target = spec::network(self.driver, &attachment.network)?;
+        Ok(detach(&mut self.connect()?, target.name(), spec::owner(&attachment))?)
     }
 }
 
-/// Makes a network by its definition with gateways, or finds one that is as defined.
-fn make(daemon: &mut Client, whole: &NetworkSpec, definition: &NetworkSpec) -> Result<NetworkView, Error> {
+/// Creates a network from `completed`, or returns the existing network of that name if it matches `definition`.
+fn ensure_network(
+    daemon: &mut Client,
+    completed: &NetworkSpec,
+    definition: &NetworkSpec,
+) -> Result<NetworkView, Error> {
     let name = definition.name.as_str();
-    match daemon.send(&call::create_network(whole)) {
+    match daemon.send(&call::create_network(completed)) {
         Ok(created) => {
             created.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
             Ok(daemon.send(&call::network(created.id.as_str()))?)
         }
-        Err(refused) if refused.status() == CONFLICT => {
-            // What has its name is compared with it; if nothing has, something else was in the way.
+        Err(conflict) if conflict.status() == CONFLICT => {
+            // Compare with the network of the same name. If there is none, the conflict has another cause.
             let found = daemon.send(&call::network(name)).ok().filter(|found| found.name == name);
             let define = Some(definition.clone());
             daemon.send(&call::check_network(name, &CheckRequest { target: None, define }))?;
-            found.ok_or(refused.into())
+            found.ok_or(conflict.into())
         }
         Err(error) => Err(error.into()),
     }
 }
 
 fn attach(daemon: &mut Client, name: &str, mut request: ConnectRequest) -> Result<EndpointView, Error> {
-    let refused = match daemon.send(&call::connect(name, &request)) {
+    let conflict = match daemon.send(&call::connect(name, &request)) {
         Err(error) if error.status() == CONFLICT => error,
         done => return Ok(done?),
     };
-    // An earlier setup whose end Podman did not see: its namespace may be another one, of the same path even.
-    let Some(owner) = request.endpoint.owner.clone() else { return Err(refused.into()) };
+    // An interrupted setup may have left an endpoint behind. Replace it, because the same path may now refer to a
+    // different namespace.
+    let Some(owner) = request.endpoint.owner.clone() else { return Err(conflict.into()) };
     let endpoints = daemon.send(&call::network(name)).map(|network| network.endpoints).unwrap_or_default();
-    let Some(earlier) = endpoints.into_iter().find(|e| e.owner.as_ref() == Some(&owner)) else {
-        return Err(refused.into());
+    let Some(previous) = endpoints.into_iter().find(|e| e.owner.as_ref() == Some(&owner)) else {
+        return Err(conflict.into());
     };
     detach(daemon, name, owner)?;
-    let asked = request.clone();
-    spec::keep(&mut request.endpoint, &earlier);
+    let requested = request.clone();
+    spec::reuse_addresses(&mut request.endpoint, &previous);
     match daemon.send(&call::connect(name, &request)) {
-        // Another may have taken the address meanwhile.
-        Err(_) => Ok(daemon.send(&call::connect(name, &asked))?),
+        // Another container may have taken the previous address, so retry with the original request.
+        Err(_) => Ok(daemon.send(&call::connect(name, &requested))?),
         done => Ok(done?),
     }
 }
 
-/// Detaches, unless that is done.
+/// Detaches an endpoint, succeeding if it does not exist.
 fn detach(daemon: &mut Client, network: &str, owner: Owner) -> Result<(), ClientError> {
     match daemon.send(&call::disconnect(network, &DisconnectRequest { target: Target::Owner(owner) })) {
         Err(error) if error.status() == NOT_FOUND => Ok(()),
@@ -165,9 +171,8 @@ fn detach(daemon: &mut Client, network: &str, owner: Owner) -> Result<(), Client
     }
 }
 
-/// The document of a network with what was decided on: addresses are Trunkline's, and so Podman's containers start
-/// without any. There is no name server for it.
-fn kept(mut document: Map<String, Value>, network: &NetworkView) -> Value {
+/// Updates Podman's network definition with the resolved settings, and disables Podman's own IPAM and DNS server.
+fn resolved_document(mut document: Map<String, Value>, network: &NetworkView) -> Value {
     document.retain(|_, value| !value.is_null());
     let subnets = serde_json::to_value(spec::subnets(network)).unwrap_or_default();
     document.insert("subnets".into(), subnets);
@@ -192,15 +197,15 @@ fn kept(mut document: Map<String, Value>, network: &NetworkView) -> Value {
     Value::Object(document)
 }
 
-/// A failure as netavark reads it: one line, and no escape sequence that came with a document's text.
+/// Builds netavark's error object, replacing any control characters that came from the input.
 pub fn failure(error: &Error) -> Value {
     json!({ "error": error.code().annotate(&error.to_string()).replace(char::is_control, " ") })
 }
 
-/// A document as netavark reads it.
+/// Serializes a response as JSON.
 ///
 /// # Errors
-/// None: these documents have texts for keys. serde's type says that there may be some.
+/// Fails if serialization fails, which is not expected for the plugin's response types.
 pub fn write(document: &impl Serialize) -> Result<String, Error> {
     serde_json::to_string(document)
         .map_err(|error| Error::Process { operation: "write the response", source: error.into() })

@@ -1,6 +1,6 @@
-//! Netavark's documents, whatever is in them: what is read becomes a request that says the same, and nothing panics.
+//! Tests the conversions between netavark's types and the daemon's API types.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected results")]
 
 use model::view::EndpointView;
 use model::{DriverKind, EngineKind, NetworkSpec};
@@ -23,9 +23,9 @@ fn defined(value: Value) -> NetworkSpec {
     }
 }
 
-/// The example of netavark's own documentation, as far as a plugin of these drivers may be sent it.
+/// The input is adapted from the example in netavark's documentation.
 #[test]
-fn a_documents_words() {
+fn podman_network_converts_to_spec() {
     let spec = defined(json!({
         "dns_enabled": false, "driver": "trunkline-macvlan", "internal": true, "ipv6_enabled": true, "name": "example1",
         "id": "2f259bab93aaaaa2542ba43ef33eb990d0999ee1b9924b557b7be53c0b7a1bb9", "created": "2022-01-01T00:00:00Z",
@@ -35,7 +35,7 @@ fn a_documents_words() {
             {"subnet": "192.168.1.0/24", "gateway": "192.168.1.1", "lease_range": {"start_ip": "192.168.1.10"}},
             {"subnet": "fd00:1::/64", "gateway": null, "lease_range": null},
         ],
-        "network_dns_servers": ["9.9.9.9"], "labels": {"a": "b"}, "a_key_of_tomorrow": {},
+        "network_dns_servers": ["9.9.9.9"], "labels": {"a": "b"}, "unknown_field": {},
     }));
     let options = [("macvlan_mode", "vepa"), ("mtu", "1400"), ("parent", "eth0.215")];
     assert_eq!(
@@ -56,22 +56,21 @@ fn a_documents_words() {
     spec.resolve().unwrap();
 }
 
-/// What Podman's own drivers do with default routes, and who gives out addresses.
 #[test]
-fn default_routes_and_ipam_drivers() {
-    let asked = |driver: &str, options: Value, ifname: &str| {
+fn route_and_ipam_options_are_translated_or_rejected() {
+    let requested = |driver: &str, options: Value, ifname: &str| {
         let network = json!({ "name": "n", "driver": driver, "options": options });
         let document =
             json!({ "container_id": "c", "network": network, "network_options": { "interface_name": ifname } });
         spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| (e.metric, e.routes))
     };
-    assert_eq!(asked("trunkline-macvlan", json!({}), "eth0").unwrap(), (Some(1), None));
-    assert_eq!(asked("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(2), None));
-    assert_eq!(asked("trunkline-overlay", json!({}), "lan").unwrap(), (None, None));
-    assert_eq!(asked("trunkline-macvlan", json!({ "metric": "70" }), "eth1").unwrap(), (Some(70), None));
-    assert_eq!(asked("trunkline-macvlan", json!({ "no_default_route": "1" }), "eth0").unwrap().1, Some(Vec::new()));
-    assert!(asked("trunkline-overlay", json!({ "no_default_route": "1" }), "eth0").is_err());
-    assert!(asked("trunkline-macvlan", json!({ "metric": "low" }), "eth0").is_err());
+    assert_eq!(requested("trunkline-macvlan", json!({}), "eth0").unwrap(), (Some(1), None));
+    assert_eq!(requested("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(2), None));
+    assert_eq!(requested("trunkline-overlay", json!({}), "lan").unwrap(), (None, None));
+    assert_eq!(requested("trunkline-macvlan", json!({ "metric": "70" }), "eth1").unwrap(), (Some(70), None));
+    assert_eq!(requested("trunkline-macvlan", json!({ "no_default_route": "1" }), "eth0").unwrap().1, Some(Vec::new()));
+    assert!(requested("trunkline-overlay", json!({ "no_default_route": "1" }), "eth0").is_err());
+    assert!(requested("trunkline-macvlan", json!({ "metric": "low" }), "eth0").is_err());
     let driver = |driver: &str, subnets: Value| {
         let document = json!({ "name": "n", "driver": "trunkline-macvlan", "options": { "parent": "eth0" },
             "ipam_options": { "driver": driver }, "subnets": subnets });
@@ -84,7 +83,7 @@ fn default_routes_and_ipam_drivers() {
 }
 
 #[test]
-fn drivers_by_their_files() {
+fn driver_is_selected_by_file_name() {
     for kind in [DriverKind::Macvlan, DriverKind::Ipvlan, DriverKind::Overlay] {
         assert_eq!(spec::driver(spec::file_name(kind)), Some(kind));
     }
@@ -92,42 +91,50 @@ fn drivers_by_their_files() {
     assert_eq!(spec::driver("macvlan"), None);
 }
 
-/// An address of 10.0.0.0/8.
+/// Generates an address in 10.0.0.0/8.
 fn address() -> impl Strategy<Value = IpAddr> {
     any::<[u8; 3]>().prop_map(|[a, b, c]| IpAddr::V4(Ipv4Addr::new(10, a, b, c)))
 }
 
 proptest! {
-    /// Ranges are as they were given, or refused; never others.
     #[test]
-    fn ranges(length in 8u8..=32, base in address(), start in of(address()), end in of(address())) {
+    fn lease_range_is_preserved_or_rejected(
+        length in 8u8..=32,
+        base in address(),
+        start in of(address()),
+        end in of(address())
+    ) {
         let subnet = ipnet::IpNet::new(base, length).unwrap().trunc();
         let document = json!({"name": "n", "driver": "trunkline-macvlan",
             "subnets": [{"subnet": subnet, "lease_range": {"start_ip": start, "end_ip": end}}]});
         let (first, last) = (start.unwrap_or(subnet.network()), end.unwrap_or(subnet.broadcast()));
-        let sound = first <= last && subnet.contains(&first) && subnet.contains(&last);
+        let valid = first <= last && subnet.contains(&first) && subnet.contains(&last);
         match spec::network(DriverKind::Macvlan, &network(document)) {
             Ok(Wanted::Defined(spec)) => {
                 let range: model::AddressRange = spec.ip_ranges[0].parse().unwrap();
-                prop_assert!(sound && range.first() == first && range.last() == last);
+                prop_assert!(valid && range.first() == first && range.last() == last);
             }
-            other => prop_assert!(!sound && other.is_err()),
+            other => prop_assert!(!valid && other.is_err()),
         }
     }
 
-    /// Every subnet gets a gateway in it that is not its own first address, and those that were given stay.
     #[test]
-    fn gateways(length in 8u8..=32, base in address(), given in any::<bool>(), internal in any::<bool>()) {
+    fn with_gateways_fills_only_missing_gateways(
+        length in 8u8..=32,
+        base in address(),
+        given in any::<bool>(),
+        internal in any::<bool>()
+    ) {
         let prefix = ipnet::IpNet::new(base, length).unwrap().trunc();
         let gateway = given.then(|| prefix.broadcast());
         let planned = [model::Subnet { gateway, ..model::Subnet::bare(prefix) }];
-        let asked = NetworkSpec { name: "n".into(), internal, ..NetworkSpec::default() };
-        let whole = spec::with_gateways(&asked, &planned);
+        let requested = NetworkSpec { name: "n".into(), internal, ..NetworkSpec::default() };
+        let completed = spec::with_gateways(&requested, &planned);
         if internal {
-            prop_assert_eq!(whole, asked);
+            prop_assert_eq!(completed, requested);
         } else {
-            prop_assert_eq!(&whole.subnets, &[prefix.to_string()]);
-            match whole.gateways.as_slice() {
+            prop_assert_eq!(&completed.subnets, &[prefix.to_string()]);
+            match completed.gateways.as_slice() {
                 [] => prop_assert!(length == 32 && !given),
                 [one] => {
                     let one: IpAddr = one.parse().unwrap();
@@ -139,9 +146,12 @@ proptest! {
         }
     }
 
-    /// An attachment's wishes are all in the request, or it is refused.
     #[test]
-    fn wishes(ips in vec(prop_oneof![address(), any::<[u8; 16]>().prop_map(IpAddr::from)], 0..4),
+    fn attachment_options_are_preserved_or_rejected(
+        ips in vec(prop_oneof![address(),
+        any::<[u8; 16]>().prop_map(IpAddr::from)],
+        0..4
+    ),
               mac in of("[0-9a-f:]{0,17}"), ifname in "[a-z0-9/]{0,20}", container in "[a-f0-9]{1,64}") {
         let document = json!({"container_id": container, "network": {"name": "n", "driver": "trunkline-macvlan"},
             "network_options": {"interface_name": ifname, "static_ips": ips, "static_mac": mac}});
@@ -150,11 +160,11 @@ proptest! {
         match spec::endpoint(&attachment) {
             Err(_) => prop_assert!(count(false) > 1 || count(true) > 1),
             Ok(spec) => {
-                let mut asked: Vec<String> = spec.ip.iter().chain(&spec.ip6).cloned().collect();
+                let mut requested: Vec<String> = spec.ip.iter().chain(&spec.ip6).cloned().collect();
                 let mut given: Vec<String> = ips.iter().map(ToString::to_string).collect();
-                asked.sort();
+                requested.sort();
                 given.sort();
-                prop_assert_eq!(asked, given);
+                prop_assert_eq!(requested, given);
                 prop_assert_eq!(spec.mac_address, mac.filter(|mac| !mac.is_empty()));
                 prop_assert_eq!(spec.ifname, Some(ifname.clone()));
                 let owner = spec.owner.unwrap();
@@ -175,7 +185,7 @@ fn endpoint(addresses: &[&str], gateways: &[&str], mac: Option<&str>, link_mac: 
 }
 
 #[test]
-fn a_status_and_a_second_try() {
+fn status_reports_addresses_and_retry_reuses_them() {
     let attachment: Attachment = serde_json::from_value(json!({
         "container_id": "c", "network": {"name": "n", "driver": "trunkline-ipvlan", "network_dns_servers": ["9.9.9.9"]},
         "network_options": {"interface_name": "lan0"},
@@ -187,15 +197,15 @@ fn a_status_and_a_second_try() {
         json!({"dns_server_ips": ["9.9.9.9"], "interfaces": {"lan0": {"mac_address": "02:00:00:00:00:01",
             "subnets": [{"ipnet": "10.0.0.2/24"}, {"ipnet": "fd00::2/64", "gateway": "fd00::1"}]}}})
     );
-    let mut again = spec::endpoint(&attachment).unwrap();
-    again.ip = Some("10.0.0.77".into());
-    spec::keep(&mut again, &dual);
+    let mut retry = spec::endpoint(&attachment).unwrap();
+    retry.ip = Some("10.0.0.77".into());
+    spec::reuse_addresses(&mut retry, &dual);
     assert_eq!(
-        (again.ip.as_deref(), again.ip6.as_deref(), again.mac_address),
+        (retry.ip.as_deref(), retry.ip6.as_deref(), retry.mac_address),
         (Some("10.0.0.77"), Some("fd00::2"), None)
     );
     let own = endpoint(&["10.0.0.2/24"], &[], Some("02:00:00:00:00:02"), Some("02:00:00:00:00:02"));
-    let mut again = spec::endpoint(&attachment).unwrap();
-    spec::keep(&mut again, &own);
-    assert_eq!(again.mac_address.as_deref(), Some("02:00:00:00:00:02"));
+    let mut retry = spec::endpoint(&attachment).unwrap();
+    spec::reuse_addresses(&mut retry, &own);
+    assert_eq!(retry.mac_address.as_deref(), Some("02:00:00:00:00:02"));
 }

@@ -1,70 +1,73 @@
-//! The daemon's answer (RFC 9112).
+//! Parses the daemon's HTTP/1.1 response (RFC 9112).
 
 use crate::Error;
 use alloc::format;
 use alloc::string::String;
 use core::ops::Range;
 
-/// The most header lines taken.
-const HEADERS: usize = 32;
+const MAX_HEADERS: usize = 32;
 
-/// The largest answer taken, in bytes: results repeat what a configuration of 1 MiB may have.
-pub const LARGEST: usize = 4 << 20;
+/// Maximum response size. A result can repeat much of a configuration, which may be up to 1 MiB.
+pub const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// An answer that is here, whole.
+/// A complete response from the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether the call went well.
+    /// Whether the CNI command succeeded.
     pub success: bool,
-    /// Where among what was received is what is to be printed.
+    /// The byte range of the body within the receive buffer.
     pub body: Range<usize>,
 }
 
 impl Answer {
-    /// Reads what was received so far; none: there is more to come.
+    /// Parses the bytes received so far. Returns `None` if the response is incomplete.
     ///
     /// # Errors
-    /// [`Error::Answer`].
+    /// Fails if the response is malformed or too large, or if its status is neither 200 nor 422.
     pub fn read(received: &[u8]) -> Result<Option<Self>, Error> {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS];
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut head = httparse::Response::new(&mut headers);
         let start = match head.parse(received) {
             Ok(httparse::Status::Complete(start)) => start,
-            Ok(httparse::Status::Partial) if received.len() > LARGEST => return Err(misread("headers are too large")),
+            Ok(httparse::Status::Partial) if received.len() > MAX_RESPONSE_BYTES => {
+                return Err(malformed("headers are too large"));
+            }
             Ok(httparse::Status::Partial) => return Ok(None),
-            Err(error) => return Err(misread(format!("{error}"))),
+            Err(error) => return Err(malformed(format!("{error}"))),
         };
         let success = match head.code {
             Some(200) => true,
             Some(422) => false,
             Some(503) => return Err(Error::NotStarted),
-            Some(404) => return Err(Error::Older),
-            status => return Err(misread(format!("HTTP status {}", status.unwrap_or_default()))),
+            Some(404) => return Err(Error::DaemonTooOld),
+            status => return Err(malformed(format!("HTTP status {}", status.unwrap_or_default()))),
         };
         let body = start..start + length(head.headers)?;
         Ok((body.end <= received.len()).then_some(Self { success, body }))
     }
 }
 
-/// The body's length in bytes. The daemon says it with every answer that is one of these.
+/// Returns the `Content-Length`, which the daemon always sets on CNI responses.
 fn length(headers: &[httparse::Header<'_>]) -> Result<usize, Error> {
-    let mut told = None;
+    let mut declared = None;
     for header in headers {
         if header.name.eq_ignore_ascii_case("transfer-encoding") {
-            return Err(misread("unsupported Transfer-Encoding"));
+            return Err(malformed("unsupported Transfer-Encoding"));
         }
         if header.name.eq_ignore_ascii_case("content-length") {
             let digits = core::str::from_utf8(header.value).ok().and_then(|text| text.parse().ok());
-            let length = digits.filter(|length| *length <= LARGEST).ok_or_else(|| misread("invalid Content-Length"))?;
-            if told.replace(length).is_some() {
-                return Err(misread("duplicate Content-Length"));
+            let length = digits
+                .filter(|length| *length <= MAX_RESPONSE_BYTES)
+                .ok_or_else(|| malformed("invalid Content-Length"))?;
+            if declared.replace(length).is_some() {
+                return Err(malformed("duplicate Content-Length"));
             }
         }
     }
-    told.ok_or_else(|| misread("missing Content-Length"))
+    declared.ok_or_else(|| malformed("missing Content-Length"))
 }
 
-fn misread(reason: impl Into<String>) -> Error {
+fn malformed(reason: impl Into<String>) -> Error {
     Error::Answer(reason.into())
 }
 
@@ -74,14 +77,14 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn whole_answers() {
+    fn read_returns_response_only_when_complete() {
         for (text, success, body) in [
             ("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}", true, "{}"),
             ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nconnection: close\r\n\r\n", true, ""),
             ("HTTP/1.1 422 Unprocessable Content\r\nContent-Length: 3\r\n\r\nabcdef", false, "abc"),
         ] {
-            let answer = Answer::read(text.as_bytes()).unwrap().unwrap();
-            assert_eq!((answer.success, &text[answer.body]), (success, body));
+            let response = Answer::read(text.as_bytes()).unwrap().unwrap();
+            assert_eq!((response.success, &text[response.body]), (success, body));
         }
         let whole = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc";
         for cut in 0..whole.len() {
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer() {
+    fn read_rejects_invalid_responses() {
         for (text, reason) in [
             ("SSH-2.0-x\r\n", "invalid HTTP version"),
             ("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", "older"),

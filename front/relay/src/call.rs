@@ -1,33 +1,33 @@
-//! The request to the daemon: variables and configuration as they came, in one body.
+//! Builds the HTTP request that forwards the CNI environment and configuration to the daemon.
 
-use crate::{Error, Standard};
+use crate::{Error, Stdio};
 use alloc::format;
 use alloc::vec::Vec;
 
-/// The call's path, and what the daemon takes of it in bytes.
+/// The daemon's API path for CNI requests.
 const PATH: &str = "/v1/plugin/cni";
-const LARGEST: usize = 1 << 20;
+const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// Before the body there is room for the request's head.
-const HEAD: usize = 192;
+/// Space reserved before the body for the HTTP request line and headers.
+const HEADER_BYTES: usize = 192;
 
-/// What an ordinary call fits into, head included, in bytes.
-const USUAL: usize = 16 << 10;
+/// Initial buffer size in bytes, which is enough for a typical request.
+const INITIAL_CAPACITY: usize = 16 << 10;
 
-/// A call: what its variables say, and the configuration once it was read.
+/// A CNI request under construction.
 #[derive(Debug)]
 pub struct Call {
-    /// The head's room; variables with a NUL after each; an empty one; the configuration.
+    /// The request buffer: reserved header space, NUL-terminated variables, one more NUL and the configuration.
     bytes: Vec<u8>,
-    /// Where the configuration begins; 0 until then.
+    /// Offset of the configuration in `bytes`, or 0 if it has not been read yet.
     configuration: usize,
 }
 
 impl Call {
-    /// The variables that concern plugins, of all of them as `NAME=value`.
+    /// Creates a request from the `CNI_*` entries in `variables`, each of which is `NAME=value`.
     pub fn new<'a>(variables: impl Iterator<Item = &'a [u8]>) -> Self {
-        let mut bytes = Vec::with_capacity(USUAL);
-        bytes.resize(HEAD, 0);
+        let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
+        bytes.resize(HEADER_BYTES, 0);
         for variable in variables.filter(|variable| variable.starts_with(b"CNI_")) {
             bytes.extend_from_slice(variable);
             bytes.push(0);
@@ -35,37 +35,37 @@ impl Call {
         Self { bytes, configuration: 0 }
     }
 
-    /// A variable's value; empty if there is none. Of several of one name the first counts.
+    /// Returns a variable's value, or an empty slice if it is unset. The first duplicate wins.
     pub fn variable(&self, name: &str) -> &[u8] {
         let of = |variable: &'_ [u8]| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"=").map(<[u8]>::len);
         let end = if self.configuration == 0 { self.bytes.len() } else { self.configuration };
-        let mut all = self.bytes[HEAD..end].split(|byte| *byte == 0);
+        let mut all = self.bytes[HEADER_BYTES..end].split(|byte| *byte == 0);
         all.find_map(|variable| of(variable).map(|length| &variable[variable.len() - length..])).unwrap_or_default()
     }
 
     /// Reads the configuration from standard input.
     ///
     /// # Errors
-    /// [`Error::Input`], [`Error::TooLarge`].
-    pub fn read_configuration(&mut self, standard: Standard<'_>) -> Result<&[u8], Error> {
+    /// Returns [`Error::Input`] if the read fails, or [`Error::TooLarge`] if the body exceeds the daemon's limit.
+    pub fn read_configuration(&mut self, streams: Stdio<'_>) -> Result<&[u8], Error> {
         self.bytes.push(0);
         self.configuration = self.bytes.len();
-        if !standard.read(&mut self.bytes, HEAD + LARGEST).map_err(Error::Input)? {
-            return Err(Error::TooLarge { largest: LARGEST });
+        if !streams.read(&mut self.bytes, HEADER_BYTES + MAX_BODY_BYTES).map_err(Error::Input)? {
+            return Err(Error::TooLarge { max_bytes: MAX_BODY_BYTES });
         }
         Ok(&self.bytes[self.configuration..])
     }
 
-    /// The request as it is sent.
+    /// Writes the HTTP headers and returns the complete request.
     pub fn request(&mut self) -> &[u8] {
-        let length = self.bytes.len() - HEAD;
+        let length = self.bytes.len() - HEADER_BYTES;
         let head = format!(
             "POST {PATH} HTTP/1.1\r\nHost: trunkline\r\nConnection: close\r\n\
              Content-Type: application/octet-stream\r\nContent-Length: {length}\r\n\r\n"
         );
-        // It has room: the length is of seven digits at most.
-        let start = HEAD - head.len();
-        self.bytes[start..HEAD].copy_from_slice(head.as_bytes());
+        // The headers always fit, because the content length has at most seven digits.
+        let start = HEADER_BYTES - head.len();
+        self.bytes[start..HEADER_BYTES].copy_from_slice(head.as_bytes());
         &self.bytes[start..]
     }
 }
@@ -75,8 +75,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_request() {
-        assert_eq!((PATH, LARGEST), (api::path::CNI, api::MAX_BODY));
+    fn request_contains_cni_variables_and_configuration() {
+        assert_eq!((PATH, MAX_BODY_BYTES), (api::path::CNI, api::MAX_BODY));
         let all = [&b"PATH=/bin"[..], b"CNI_COMMAND=ADD", b"CNI_ARGS=a=b", b"CNI_COMMAND=DEL"];
         let mut call = Call::new(all.into_iter());
         assert_eq!(call.variable("CNI_COMMAND"), b"ADD");
@@ -87,7 +87,7 @@ mod tests {
         assert!(head.starts_with("POST /v1/plugin/cni HTTP/1.1\r\n"), "{head}");
         assert_eq!(body, "CNI_COMMAND=ADD\0CNI_ARGS=a=b\0CNI_COMMAND=DEL\0\0{}");
         assert!(head.ends_with(&format!("Content-Length: {}", body.len())), "{head}");
-        call.bytes.resize(HEAD + LARGEST, b' ');
+        call.bytes.resize(HEADER_BYTES + MAX_BODY_BYTES, b' ');
         assert!(call.request().starts_with(b"POST"));
     }
 }

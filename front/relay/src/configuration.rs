@@ -1,29 +1,29 @@
-//! The network's configuration, as far as it concerns the way to the daemon.
+//! Parses the two configuration fields that the plugin binary needs: `cniVersion` and `socket`.
 
 use crate::Error;
 use alloc::string::String;
 use core::fmt;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 
-/// The versions of the CNI specification that the daemon speaks, the oldest first.
+/// The CNI versions that the daemon supports, oldest first.
 pub const VERSIONS: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 
-/// The newest.
+/// The latest supported CNI version.
 pub const NEWEST: &str = "1.1.0";
 
-/// Where the daemon listens unless a configuration says otherwise.
+/// The default path of the daemon's socket.
 pub const SOCKET: &str = "/run/trunkline/trunkline.sock";
 
-/// A configuration. All other keys are the daemon's to read.
+/// The configuration fields that this binary uses. The daemon parses all others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// The version of the specification that answers are to have, as written.
+    /// The `cniVersion` field, not validated.
     pub version: Option<String>,
-    /// The daemon's socket.
+    /// Overrides the path of the daemon's socket.
     pub socket: Option<String>,
 }
 
-/// Keys are read in any case, as the reference plugins read them, and as the daemon does.
+/// Matches field names case-insensitively, like the reference plugins and the daemon.
 impl<'de> Deserialize<'de> for Configuration {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Keys;
@@ -38,7 +38,7 @@ impl<'de> Deserialize<'de> for Configuration {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Configuration, A::Error> {
                 let mut read = Configuration::default();
                 while let Some(key) = map.next_key::<String>()? {
-                    let place = match () {
+                    let field = match () {
                         () if key.eq_ignore_ascii_case("cniVersion") => &mut read.version,
                         () if key.eq_ignore_ascii_case("socket") => &mut read.socket,
                         () => {
@@ -46,8 +46,8 @@ impl<'de> Deserialize<'de> for Configuration {
                             continue;
                         }
                     };
-                    // Of a key that is there twice the last one counts, unless the daemon refuses it.
-                    *place = map.next_value()?;
+                    // The last duplicate wins here. The daemon rejects conflicting duplicates.
+                    *field = map.next_value()?;
                 }
                 Ok(read)
             }
@@ -58,24 +58,24 @@ impl<'de> Deserialize<'de> for Configuration {
 }
 
 impl Configuration {
-    /// Reads a configuration.
+    /// Parses a CNI network configuration.
     ///
     /// # Errors
-    /// [`Error::Configuration`].
+    /// Returns [`Error::Configuration`] if `text` is not a JSON object or a field has the wrong type.
     pub fn read(text: &[u8]) -> Result<Self, Error> {
-        // serde would take an array for a struct, its items for the fields in order.
+        // Accept only a JSON object at the top level.
         if text.trim_ascii_start().first() != Some(&b'{') {
             return Err(Error::Configuration("expected a JSON object".into()));
         }
         serde_json::from_slice(text).map_err(|error| Error::Configuration(alloc::format!("{error}")))
     }
 
-    /// The version of answers.
+    /// Returns the CNI version to use in responses, defaulting to the latest.
     pub fn version(&self) -> &str {
         self.version.as_deref().unwrap_or(NEWEST)
     }
 
-    /// The daemon's socket.
+    /// Returns the configured socket path, or the default path.
     pub fn socket(&self) -> &str {
         self.socket.as_deref().unwrap_or(SOCKET)
     }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_keys_among_many() {
+    fn read_extracts_only_version_and_socket() {
         let text = br#" {"name": {"socket": "/no"}, "socket": "\/run\/x\u00e4", "plugins": [1.5e3, null, {}]}"#;
         let read = Configuration::read(text).unwrap();
         assert_eq!((read.socket(), read.version()), ("/run/xä", NEWEST));
@@ -94,10 +94,10 @@ mod tests {
         assert_eq!((read.socket(), read.version()), (api::DEFAULT_SOCKET, "0.4.0"));
         let read = Configuration::read(br#"{"CniVersion": "0.4.0", "SOCKET": "/x"}"#).unwrap();
         assert_eq!((read.socket(), read.version()), ("/x", "0.4.0"));
-        // Of two the last one counts; the daemon, which reads the whole, refuses them.
+        // The last duplicate wins. Rejecting the conflict is left to the daemon.
         assert_eq!(Configuration::read(br#"{"socket": "a", "Socket": "b"}"#).unwrap().socket(), "b");
-        for wrong in ["", "[\"1.1.0\", \"/x\"]", "{\"socket\": 5}", "{\"a\": }", "{} x"] {
-            assert!(Configuration::read(wrong.as_bytes()).is_err(), "{wrong}");
+        for invalid in ["", "[\"1.1.0\", \"/x\"]", "{\"socket\": 5}", "{\"a\": }", "{} x"] {
+            assert!(Configuration::read(invalid.as_bytes()).is_err(), "{invalid}");
         }
         assert_eq!(VERSIONS.last(), Some(&NEWEST));
     }

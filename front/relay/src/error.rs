@@ -1,59 +1,59 @@
-//! Failures of the way to the daemon, with the codes of the CNI specification.
+//! Errors in forwarding a request to the daemon, and their CNI error codes.
 
 use alloc::string::String;
 use rustix::io::Errno;
 use serde::Serialize;
 
-/// What went wrong.
+/// A failure to forward a CNI request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Standard input.
+    /// Reading standard input failed.
     #[error("failed to read the network configuration: {}", reason(*.0))]
     Input(Errno),
-    /// More than the daemon takes.
-    #[error("invalid network configuration: the configuration and CNI variables exceed {largest} bytes")]
+    /// The request exceeds the daemon's size limit.
+    #[error("invalid network configuration: the configuration and CNI variables exceed {max_bytes} bytes")]
     TooLarge {
-        /// What it takes.
-        largest: usize,
+        /// The size limit in bytes.
+        max_bytes: usize,
     },
-    /// Of the configuration not even the way to the daemon can be read.
+    /// The network configuration could not be parsed.
     #[error("failed to parse the network configuration: {0}")]
     Configuration(String),
-    /// Nobody listens on the socket, or not to us.
-    #[error("failed to connect to the daemon at {socket}: {}; hint: {}", reason(*errno), remedy(*errno))]
+    /// Connecting to the daemon's socket failed.
+    #[error("failed to connect to the daemon at {socket}: {}; hint: {}", reason(*errno), hint(*errno))]
     Unreachable {
-        /// The socket.
+        /// The socket path.
         socket: String,
-        /// The kernel's reason.
+        /// The system call's error.
         errno: Errno,
     },
-    /// The connection ended before the answer did.
+    /// The connection ended before the response was complete.
     #[error(
         "lost the connection to the daemon at {socket}: {}; hint: check the daemon log",
         errno.map_or("incomplete response", reason)
     )]
-    Broken {
-        /// The socket.
+    ConnectionLost {
+        /// The socket path.
         socket: String,
-        /// The kernel's reason; none: it was closed.
+        /// The system call's error, or `None` if the daemon closed the connection.
         errno: Option<Errno>,
     },
     /// The daemon rejects all requests because its startup failed.
     #[error("the daemon failed to start; hint: run `trunkline status` to see why")]
     NotStarted,
-    /// The daemon does not know of such calls.
+    /// The daemon is too old to have the CNI API route.
     #[error("the running daemon is older than this plugin; hint: restart the daemon")]
-    Older,
-    /// The answer is none that this program knows.
+    DaemonTooOld,
+    /// The daemon's response could not be parsed.
     #[error(
         "failed to parse the daemon's response: {0}; hint: check that the plugin and the daemon are the same version"
     )]
     Answer(String),
 }
 
-/// The specification's error.
+/// The error object defined by the CNI specification.
 #[derive(Serialize)]
-struct Told<'a> {
+struct ErrorResponse<'a> {
     #[serde(rename = "cniVersion")]
     version: &'a str,
     code: u32,
@@ -70,31 +70,36 @@ impl Error {
             Self::TooLarge { .. } => "request_too_large",
             Self::Configuration(_) => "invalid_config",
             Self::Unreachable { errno: Errno::ACCESS | Errno::PERM, .. } => "permission_denied",
-            Self::Unreachable { .. } | Self::Broken { .. } => "daemon_unreachable",
+            Self::Unreachable { .. } | Self::ConnectionLost { .. } => "daemon_unreachable",
             Self::NotStarted => "daemon_failed",
-            Self::Older => "unknown_route",
+            Self::DaemonTooOld => "unknown_route",
             Self::Answer(_) => "invalid_response",
         }
     }
 
-    /// Whether the daemon is away: nothing is known of the call.
-    pub fn is_away(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::Broken { .. })
+    /// Returns whether the connection to the daemon failed or was lost.
+    pub fn is_connection_error(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::ConnectionLost { .. })
     }
 
-    /// The specification's code. 50 is STATUS's word for what others are to try again.
+    /// Returns the numeric CNI error code. An unavailable daemon maps to 50 for STATUS, and to 11 (try again)
+    /// otherwise.
     fn code(&self, verb: &[u8]) -> u32 {
         match self {
             Self::Input(_) => 5,
             Self::Configuration(_) | Self::Answer(_) => 6,
             Self::TooLarge { .. } => 7,
-            Self::Unreachable { .. } | Self::Broken { .. } | Self::Older | Self::NotStarted if verb == b"STATUS" => 50,
-            Self::Unreachable { .. } | Self::Broken { .. } | Self::Older | Self::NotStarted => 11,
+            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted
+                if verb == b"STATUS" =>
+            {
+                50
+            }
+            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted => 11,
         }
     }
 
-    /// As the runtime reads it, one line without escape sequences that a configuration smuggled in. `version` is the
-    /// configuration's, as it was given.
+    /// Serializes the error as a CNI error object for `version`, replacing any control characters that came from the
+    /// input.
     pub fn json(&self, verb: &[u8], version: &str) -> String {
         let line = alloc::format!("{self}").replace(char::is_control, " ");
         let (problem, details) = match line.split_once("; hint: ") {
@@ -102,12 +107,13 @@ impl Error {
             None => (line.as_str(), None),
         };
         let message = alloc::format!("{problem} [{}]", self.error_code());
-        // A struct of texts and a number can always be expressed.
-        serde_json::to_string(&Told { version, code: self.code(verb), msg: &message, details }).unwrap_or_default()
+        // Serializing strings and an integer cannot fail.
+        serde_json::to_string(&ErrorResponse { version, code: self.code(verb), msg: &message, details })
+            .unwrap_or_default()
     }
 }
 
-/// The kernel's words for what may happen to a socket or a stream; without libc nobody else knows them.
+/// Describes common socket and stream errors, because strerror(3) is unavailable without libc.
 fn reason(errno: Errno) -> &'static str {
     match errno {
         Errno::NOENT => "No such file or directory",
@@ -127,7 +133,7 @@ fn reason(errno: Errno) -> &'static str {
     }
 }
 
-fn remedy(errno: Errno) -> &'static str {
+fn hint(errno: Errno) -> &'static str {
     match errno {
         Errno::ACCESS | Errno::PERM => "run the plugin as root",
         _ => "start the daemon with `systemctl start trunkline` or `trunkline daemon`",

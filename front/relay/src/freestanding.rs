@@ -1,8 +1,9 @@
-//! What libc and std's runtime do for other programs, as far as this one needs it: the first instructions, memory, and
-//! the end. glibc's start costs more than all that the program does (CPUID, which a hypervisor has to answer, 43 times;
-//! relocations; tables of its own), std's reads `/proc/self/maps` besides.
+//! A minimal runtime for the build without libc: entry point, allocator, memory functions and exit.
 //!
-//! There is one thread, and it ends with the call: nothing is given back.
+//! glibc's startup takes longer than the plugin's actual work. It processes relocations and executes CPUID 43 times,
+//! each of which traps to the hypervisor in a VM. The standard library also reads `/proc/self/maps`.
+//!
+//! The process is single-threaded and short-lived, so memory is never freed.
 
 use core::alloc::{GlobalAlloc, Layout};
 use core::arch::{asm, naked_asm};
@@ -13,44 +14,45 @@ use core::panic::PanicInfo;
 use core::ptr;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use rustix::stdio;
-use trunkline_relay::Standard;
+use trunkline_relay::Stdio;
 
 #[cfg(not(panic = "abort"))]
 compile_error!("build the no_std binary with: -p trunkline-relay --no-default-features --profile plugin");
 
-/// Where the kernel begins (fs/binfmt_elf.c, `create_elf_tables`): nothing is set but the stack, which the ABI's
-/// functions want aligned to 16 bytes, and without a frame above it.
+/// The x86-64 entry point. The kernel sets up only the stack (`create_elf_tables` in fs/binfmt_elf.c), so this clears
+/// the frame pointer and aligns the stack to 16 bytes as the ABI requires.
 #[cfg(target_arch = "x86_64")]
 #[unsafe(naked)]
 #[unsafe(no_mangle)]
 extern "C" fn _start() -> ! {
-    naked_asm!("xor ebp, ebp", "mov rdi, rsp", "and rsp, -16", "call {begin}", "ud2", begin = sym begin)
+    naked_asm!("xor ebp, ebp", "mov rdi, rsp", "and rsp, -16", "call {entry}", "ud2", entry = sym entry)
 }
 
-/// The same: there the stack is aligned.
+/// The AArch64 entry point. The stack is already aligned.
 #[cfg(target_arch = "aarch64")]
 #[unsafe(naked)]
 #[unsafe(no_mangle)]
 extern "C" fn _start() -> ! {
-    naked_asm!("mov x29, xzr", "mov x30, xzr", "mov x0, sp", "bl {begin}", "brk #1", begin = sym begin)
+    naked_asm!("mov x29, xzr", "mov x30, xzr", "mov x0, sp", "bl {entry}", "brk #1", entry = sym entry)
 }
 
-/// `stack`: the number of arguments; a pointer to each, and null; a pointer to each variable, and null.
-unsafe extern "C" fn begin(stack: *const usize) -> ! {
-    // SAFETY: the kernel has laid it out so, with texts that end in NUL and stay for good.
+/// Runs the plugin. `stack` must point to `argc`, followed by the null-terminated `argv` and `envp` arrays.
+unsafe extern "C" fn entry(stack: *const usize) -> ! {
+    // SAFETY: the kernel guarantees this stack layout, and the NUL-terminated strings live until the process exits.
     let (program, variables) = unsafe {
         let arguments = stack.add(1).cast::<*const c_char>();
-        let mut texts = Texts(arguments);
-        (texts.next().unwrap_or_default(), Texts(arguments.add(*stack + 1)))
+        let mut strings = CStrings(arguments);
+        (strings.next().unwrap_or_default(), CStrings(arguments.add(*stack + 1)))
     };
-    // SAFETY: nothing here closes them, and one that is closed is no other file before it is used: see `stream::open`.
-    let standard = unsafe { Standard { input: stdio::stdin(), output: stdio::stdout(), error: stdio::stderr() } };
-    exit(trunkline_relay::run(program, variables, standard))
+    // SAFETY: the standard descriptors are never closed here. If one was closed at startup, `stream::open` prevents the
+    // socket from being used in its place.
+    let streams = unsafe { Stdio { input: stdio::stdin(), output: stdio::stdout(), error: stdio::stderr() } };
+    exit(trunkline_relay::run(program, variables, streams))
 }
 
-/// exit_group(2).
+/// Terminates the process with exit_group(2).
 fn exit(status: u8) -> ! {
-    // SAFETY: it is the end.
+    // SAFETY: `exit_group` takes no pointers and never returns.
     unsafe {
         #[cfg(target_arch = "x86_64")]
         asm!("syscall", in("rax") 231, in("edi") i32::from(status), options(noreturn));
@@ -59,14 +61,14 @@ fn exit(status: u8) -> ! {
     }
 }
 
-/// Pointers to texts, up to null; the kernel's own.
-struct Texts(*const *const c_char);
+/// An iterator over a null-terminated array of C strings from the kernel, such as `argv`.
+struct CStrings(*const *const c_char);
 
-impl Iterator for Texts {
+impl Iterator for CStrings {
     type Item = &'static [u8];
 
     fn next(&mut self) -> Option<&'static [u8]> {
-        // SAFETY: null, behind which nobody goes, or a text that ends in NUL and stays for good.
+        // SAFETY: the iterator never advances past the null entry, and all other entries are static C strings.
         unsafe {
             let text = *self.0;
             if text.is_null() {
@@ -80,12 +82,12 @@ impl Iterator for Texts {
 
 #[panic_handler]
 fn panic(_: &PanicInfo<'_>) -> ! {
-    // SAFETY: as above.
+    // SAFETY: this process never closes standard error.
     let _ = rustix::io::write(unsafe { stdio::stderr() }, b"trunkline-cni: internal error\n");
     exit(1)
 }
 
-/// What an ordinary call needs, in pages that cost nothing until they are touched. More comes from the kernel.
+/// A bump allocator sized for a typical request. Allocations that do not fit fall back to mmap(2).
 struct Arena {
     used: Cell<usize>,
     space: UnsafeCell<MaybeUninit<[u8; Self::SIZE]>>,
@@ -98,11 +100,11 @@ impl Arena {
 #[global_allocator]
 static ARENA: Arena = Arena { used: Cell::new(0), space: UnsafeCell::new(MaybeUninit::uninit()) };
 
-// SAFETY: there is one thread.
+// SAFETY: the process is single-threaded.
 unsafe impl Sync for Arena {}
 
-// SAFETY: no two allocations share a byte: in the arena each begins where the one before it ended, others are mappings
-// of their own, which are aligned to a page at least. None is ever given back.
+// SAFETY: allocations never overlap, because the arena offset only grows and memory is never reused. Arena allocations
+// are explicitly aligned, and mappings are page-aligned.
 unsafe impl GlobalAlloc for Arena {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let space = self.space.get().cast::<u8>();
@@ -115,7 +117,7 @@ unsafe impl GlobalAlloc for Arena {
             _ if layout.align() > 4096 => ptr::null_mut(),
             _ => {
                 let (prot, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
-                // SAFETY: a new mapping, where the kernel has room.
+                // SAFETY: with a null address, the kernel chooses an unused region.
                 let mapped = unsafe { mmap_anonymous(ptr::null_mut(), layout.size(), prot, flags) };
                 mapped.map_or(ptr::null_mut(), |mapped| mapped.cast())
             }
@@ -125,14 +127,13 @@ unsafe impl GlobalAlloc for Arena {
     unsafe fn dealloc(&self, _: *mut u8, _: Layout) {}
 }
 
-// The functions that compilers call for what a program does not say: core expects them of libc. Bytes go one by one
-// where the processor has no instruction for all of them, by volatile access: of other loops the compiler would make
-// calls of the functions that they are in.
+// `core` and compiler-generated code expect libc to provide the following functions. The loops use volatile accesses so
+// that the optimizer cannot turn them into recursive calls.
 
-/// Copies what does not overlap.
+/// Copies `count` bytes between non-overlapping buffers.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut u8 {
-    // SAFETY: the caller's promise, that both are of `count` bytes; and the direction flag is clear, says the ABI.
+    // SAFETY: the caller guarantees that both buffers hold `count` bytes. The ABI guarantees a clear direction flag.
     unsafe {
         #[cfg(target_arch = "x86_64")]
         asm!("rep movsb", inout("rcx") count => _, inout("rdi") to => _, inout("rsi") from => _,
@@ -145,11 +146,11 @@ unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut 
     to
 }
 
-/// Copies what may overlap.
+/// Copies `count` bytes between buffers that may overlap.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn memmove(to: *mut u8, from: *const u8, count: usize) -> *mut u8 {
-    // SAFETY: the caller's promise, that both are of `count` bytes. Forwards nothing is overwritten before it was read
-    // unless the target begins within the source.
+    // SAFETY: the caller guarantees that both buffers hold `count` bytes. This module's `memcpy` copies forward, which
+    // is correct unless the destination starts inside the source.
     unsafe {
         if to.addr().wrapping_sub(from.addr()) >= count {
             return memcpy(to, from, count);
@@ -161,10 +162,10 @@ unsafe extern "C" fn memmove(to: *mut u8, from: *const u8, count: usize) -> *mut
     to
 }
 
-/// Fills with the lowest byte of `value`.
+/// Fills `count` bytes with the low byte of `value`.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn memset(to: *mut u8, value: c_int, count: usize) -> *mut u8 {
-    // SAFETY: the caller's promise, that it is of `count` bytes; and the direction flag is clear, says the ABI.
+    // SAFETY: the caller guarantees that the buffer holds `count` bytes. The ABI guarantees a clear direction flag.
     unsafe {
         #[cfg(target_arch = "x86_64")]
         asm!("rep stosb", inout("rcx") count => _, inout("rdi") to => _, in("al") value as u8,
@@ -177,11 +178,11 @@ unsafe extern "C" fn memset(to: *mut u8, value: c_int, count: usize) -> *mut u8 
     to
 }
 
-/// Compares as unsigned bytes.
+/// Compares two buffers lexicographically as unsigned bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, count: usize) -> c_int {
     for n in 0..count {
-        // SAFETY: the caller's promise, that both are of `count` bytes.
+        // SAFETY: the caller guarantees that both buffers hold `count` bytes.
         let (one, other) = unsafe { (one.add(n).read_volatile(), other.add(n).read_volatile()) };
         if one != other {
             return c_int::from(one) - c_int::from(other);
@@ -190,18 +191,18 @@ unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, count: usize) -> c
     0
 }
 
-/// Whether bytes differ.
+/// Returns zero if the buffers are equal, and a nonzero value otherwise.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn bcmp(one: *const u8, other: *const u8, count: usize) -> c_int {
-    // SAFETY: the caller's promise is the same.
+    // SAFETY: `bcmp` has the same preconditions as `memcmp`.
     unsafe { memcmp(one, other, count) }
 }
 
-/// The length of a text that ends in NUL.
+/// Returns the length of a NUL-terminated string.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn strlen(text: *const c_char) -> usize {
     let mut length = 0;
-    // SAFETY: the caller's promise, that there is a NUL.
+    // SAFETY: the caller guarantees that the string is NUL-terminated.
     while unsafe { text.add(length).read_volatile() } != 0 {
         length += 1;
     }

@@ -1,11 +1,8 @@
-//! What engines start for one call. All that a call means is the daemon's: this hands on what the engine says, prints
-//! what the daemon answers, and knows by itself only what must be known without a daemon.
+//! The CNI plugin binary that container runtimes execute. It forwards each request to the daemon and prints the
+//! response.
 //!
-//! It starts as quickly as a program can (docs/decisions/engines.md), so there is no std, and as it is
-//! shipped no libc: `main.rs` is where it begins, with or without them.
-//!
-//! - [`call`]: the request. [`configuration`]: what is read of the runtime's configuration. [`answer`]: the daemon's.
-//! - `verb`: from the first to the last of them. `stream`: sockets and standard streams. [`error`]: failures.
+//! The binary starts once per request, so startup time matters (docs/decisions/engines.md). This crate is therefore
+//! `no_std`, and the shipped binary does not link libc. [`run`] is the entry point.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -20,5 +17,5 @@ mod stream;
 mod verb;
 
 pub use error::Error;
-pub use stream::Standard;
+pub use stream::Stdio;
 pub use verb::run;

@@ -1,4 +1,4 @@
-//! The program: as it is shipped without libc, else as any other.
+//! Entry point of `trunkline-cni`. Builds without the `std` feature start in the `freestanding` module instead.
 
 #![cfg_attr(not(feature = "std"), no_std, no_main)]
 
@@ -13,6 +13,6 @@ fn main() -> std::process::ExitCode {
     let variables: Vec<Vec<u8>> =
         std::env::vars_os().map(|(name, value)| [name.into_vec(), value.into_vec()].join(&b'=')).collect();
     let (input, output, error) = (std::io::stdin(), std::io::stdout(), std::io::stderr());
-    let standard = trunkline_relay::Standard { input: input.as_fd(), output: output.as_fd(), error: error.as_fd() };
-    trunkline_relay::run(&program, variables.iter().map(Vec::as_slice), standard).into()
+    let streams = trunkline_relay::Stdio { input: input.as_fd(), output: output.as_fd(), error: error.as_fd() };
+    trunkline_relay::run(&program, variables.iter().map(Vec::as_slice), streams).into()
 }

@@ -13,25 +13,25 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, recv, send, socket_with,
 };
 
-/// The room for one read, in bytes.
-const ROOM: usize = 8 << 10;
+/// Buffer space reserved for each read.
+const READ_CHUNK_BYTES: usize = 8 << 10;
 
 /// The standard streams.
 #[derive(Debug, Clone, Copy)]
-pub struct Standard<'a> {
-    /// What the runtime says.
+pub struct Stdio<'a> {
+    /// Standard input, which carries the network configuration.
     pub input: BorrowedFd<'a>,
-    /// What it reads.
+    /// Standard output, from which the container runtime reads the result.
     pub output: BorrowedFd<'a>,
-    /// What people read.
+    /// Standard error, for human-readable diagnostics.
     pub error: BorrowedFd<'a>,
 }
 
-impl Standard<'_> {
-    /// Reads the input to its end; false: there is more of it than `most` bytes in all.
-    pub(crate) fn read(&self, into: &mut Vec<u8>, most: usize) -> Result<bool, Errno> {
-        while into.len() <= most {
-            into.reserve(ROOM);
+impl Stdio<'_> {
+    /// Appends standard input to `into` until EOF. Returns `false` if the buffer grows beyond `limit` bytes.
+    pub(crate) fn read(&self, into: &mut Vec<u8>, limit: usize) -> Result<bool, Errno> {
+        while into.len() <= limit {
+            into.reserve(READ_CHUNK_BYTES);
             if retry_on_intr(|| read(self.input, spare_capacity(into)))? == 0 {
                 return Ok(true);
             }
@@ -39,14 +39,14 @@ impl Standard<'_> {
         Ok(false)
     }
 
-    /// Prints; false: nobody reads it. Where SIGPIPE is not ignored, it ends the program here: to who waits for that
-    /// either is a failure.
+    /// Writes to standard output and returns whether the write succeeded. Unless SIGPIPE is ignored, a closed pipe
+    /// kills the process, which the container runtime also treats as a failure.
     pub(crate) fn print(&self, bytes: &[u8]) -> bool {
         write_all(self.output, bytes)
     }
 
-    /// A line for people. It is said beside the answer: whether it is heard changes nothing.
-    pub(crate) fn tell(&self, line: &str) {
+    /// Writes to standard error, ignoring failures.
+    pub(crate) fn print_diagnostic(&self, line: &str) {
         write_all(self.error, line.as_bytes());
     }
 }
@@ -61,27 +61,27 @@ fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8]) -> bool {
     true
 }
 
-/// The daemon's answer to a request, among what was received with it.
-pub(crate) fn ask(path: &str, request: &[u8]) -> Result<(Answer, Vec<u8>), Error> {
+/// Sends `request` to the daemon's socket at `path`. Returns the parsed response and the buffer that holds its body.
+pub(crate) fn send_request(path: &str, request: &[u8]) -> Result<(Answer, Vec<u8>), Error> {
     let daemon = open(path).map_err(|errno| Error::Unreachable { socket: path.to_string(), errno })?;
-    let broken = |errno| Error::Broken { socket: path.to_string(), errno };
+    let broken = |errno| Error::ConnectionLost { socket: path.to_string(), errno };
     let mut unsent = request;
     while !unsent.is_empty() {
         let sent = retry_on_intr(|| send(&daemon, unsent, SendFlags::NOSIGNAL)).map_err(|e| broken(Some(e)))?;
         unsent = &unsent[sent..];
     }
-    let mut received = Vec::with_capacity(ROOM);
+    let mut received = Vec::with_capacity(READ_CHUNK_BYTES);
     loop {
-        if received.len() > 2 * answer::LARGEST {
+        if received.len() > 2 * answer::MAX_RESPONSE_BYTES {
             return Err(Error::Answer("response is too large".into()));
         }
-        received.reserve(ROOM);
-        // Who waits in recv is woken up for nothing when the daemon has read the request (net/unix/af_unix.c,
-        // `unix_write_space`); poll is told apart.
-        let mut answered = [PollFd::new(&daemon, PollFlags::IN)];
-        retry_on_intr(|| poll(&mut answered, None)).map_err(|e| broken(Some(e)))?;
-        let room = || recv(&daemon, spare_capacity(&mut received), RecvFlags::empty());
-        match retry_on_intr(room).map_err(|e| broken(Some(e)))?.1 {
+        received.reserve(READ_CHUNK_BYTES);
+        // Wait in `poll`, because a blocking `recv` wakes spuriously when the daemon reads the request
+        // (`unix_write_space` in net/unix/af_unix.c).
+        let mut poll_fds = [PollFd::new(&daemon, PollFlags::IN)];
+        retry_on_intr(|| poll(&mut poll_fds, None)).map_err(|e| broken(Some(e)))?;
+        let receive = || recv(&daemon, spare_capacity(&mut received), RecvFlags::empty());
+        match retry_on_intr(receive).map_err(|e| broken(Some(e)))?.1 {
             0 => return Err(broken(None)),
             _ => {
                 if let Some(answer) = Answer::read(&received)? {
@@ -95,7 +95,7 @@ pub(crate) fn ask(path: &str, request: &[u8]) -> Result<(Answer, Vec<u8>), Error
 fn open(path: &str) -> Result<OwnedFd, Errno> {
     let address = SocketAddrUnix::new(path)?;
     let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    // In place of a standard stream that is closed: what is printed would go to the daemon.
+    // If the socket took the descriptor of a closed standard stream, output would be sent to the daemon.
     if socket.as_raw_fd() < 3 {
         return Err(Errno::BADF);
     }
@@ -103,11 +103,11 @@ fn open(path: &str) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
-/// Whether a file is a namespace: after its last process and mount a plain file may be left.
+/// Returns whether `path` refers to a namespace, rather than to a regular file left behind after an unmount.
 pub(crate) fn is_namespace(path: &[u8]) -> bool {
     match (stat(path), stat("/proc/self/ns/net")) {
-        (Ok(there), Ok(nsfs)) => there.st_dev == nsfs.st_dev,
-        // It is to be found out by the one who can.
+        (Ok(file), Ok(nsfs)) => file.st_dev == nsfs.st_dev,
+        // Without /proc there is no way to check, so assume that the namespace exists.
         (Ok(_), Err(_)) => true,
         (Err(_), _) => false,
     }

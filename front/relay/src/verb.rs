@@ -1,82 +1,83 @@
-//! From what the runtime says to what it is answered.
+//! Handles one invocation of the CNI plugin.
 
 use crate::configuration::{NEWEST, VERSIONS};
-use crate::{Error, Standard, call::Call, configuration::Configuration, stream};
+use crate::{Error, Stdio, call::Call, configuration::Configuration, stream};
 use alloc::format;
 use alloc::string::String;
 use serde::Serialize;
 
-/// Carries out the call that a program of this name was started for, with these variables (`NAME=value`) in its
-/// environment; the exit status.
-pub fn run<'a>(program: &[u8], variables: impl Iterator<Item = &'a [u8]>, standard: Standard<'_>) -> u8 {
+/// Runs the plugin and returns its exit status. `program` is `argv[0]`, and `variables` yields `NAME=value` entries.
+pub fn run<'a>(program: &[u8], variables: impl Iterator<Item = &'a [u8]>, streams: Stdio<'_>) -> u8 {
     let mut call = Call::new(variables);
     if call.variable("CNI_COMMAND").is_empty() {
-        standard.tell(&about(program));
+        streams.print_diagnostic(&about(program));
         return 0;
     }
     let mut version = String::from(NEWEST);
-    match carry_out(&mut call, &mut version, standard) {
+    match execute(&mut call, &mut version, streams) {
         Ok(success) => u8::from(!success),
         Err(error) => {
             let text = error.json(call.variable("CNI_COMMAND"), &version);
-            standard.print(format!("{text}\n").as_bytes());
+            streams.print(format!("{text}\n").as_bytes());
             1
         }
     }
 }
 
-/// Whether the call went well, and the answer was printed. `version` becomes the configuration's, for errors.
-fn carry_out(call: &mut Call, version: &mut String, standard: Standard<'_>) -> Result<bool, Error> {
+/// Executes the request and returns whether it succeeded and its response was printed. Stores the configuration's CNI
+/// version in `version` for error reporting.
+fn execute(call: &mut Call, version: &mut String, streams: Stdio<'_>) -> Result<bool, Error> {
     let is_version = call.variable("CNI_COMMAND") == b"VERSION";
-    let text = call.read_configuration(standard)?;
+    let text = call.read_configuration(streams)?;
     let configuration =
         if is_version && text.trim_ascii().is_empty() { Configuration::default() } else { Configuration::read(text)? };
     version.clear();
     version.push_str(configuration.version());
     if is_version {
-        return Ok(standard.print(versions(version).as_bytes()));
+        return Ok(streams.print(versions(version).as_bytes()));
     }
-    match stream::ask(configuration.socket(), call.request()) {
-        Ok((answer, mut received)) => {
-            received.truncate(answer.body.end);
+    match stream::send_request(configuration.socket(), call.request()) {
+        Ok((response, mut received)) => {
+            received.truncate(response.body.end);
             received.push(b'\n');
-            let printed = answer.body.is_empty() || standard.print(&received[answer.body.start..]);
-            Ok(answer.success && printed)
+            let printed = response.body.is_empty() || streams.print(&received[response.body.start..]);
+            Ok(response.success && printed)
         }
-        Err(error) if error.is_away() && is_gone(call) => {
+        Err(error) if error.is_connection_error() && can_defer_delete(call) => {
             let container = String::from_utf8_lossy(call.variable("CNI_CONTAINERID"));
             let line =
                 format!("trunkline-cni: deferred the cleanup of {container} until the daemon is running: {error}");
-            standard.tell(&(line.replace(char::is_control, " ") + "\n"));
+            streams.print_diagnostic(&(line.replace(char::is_control, " ") + "\n"));
             Ok(true)
         }
         Err(error) => Err(error),
     }
 }
 
-/// Whether a daemon that is away is no reason to keep a container: its namespace is gone, and the daemon releases such
-/// endpoints by itself when it returns. While the namespace is there, so are link and address, and the runtime is to
-/// ask again.
-fn is_gone(call: &Call) -> bool {
+/// Returns whether this is a DEL that can succeed without the daemon, because the namespace no longer exists.
+///
+/// The daemon releases such endpoints when it restarts. While the namespace exists, its address is still in use, so the
+/// container runtime must retry.
+fn can_defer_delete(call: &Call) -> bool {
     let netns = call.variable("CNI_NETNS");
     let named = ["CNI_CONTAINERID", "CNI_IFNAME"].iter().all(|name| !call.variable(name).is_empty());
     named && call.variable("CNI_COMMAND") == b"DEL" && (netns.is_empty() || !stream::is_namespace(netns))
 }
 
-/// The answer to VERSION.
+/// Builds the response to VERSION.
 fn versions(version: &str) -> String {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Spoken<'a> {
+    struct VersionResponse<'a> {
         cni_version: &'a str,
         supported_versions: [&'static str; VERSIONS.len()],
     }
-    let spoken = Spoken { cni_version: version, supported_versions: VERSIONS };
-    // A struct of texts can always be expressed.
-    serde_json::to_string(&spoken).unwrap_or_default() + "\n"
+    let response = VersionResponse { cni_version: version, supported_versions: VERSIONS };
+    // Serializing strings cannot fail.
+    serde_json::to_string(&response).unwrap_or_default() + "\n"
 }
 
-/// The line for somebody who starts the program by hand.
+/// Returns the description printed when the plugin is run without `CNI_COMMAND`.
 fn about(program: &[u8]) -> String {
     let name = program.rsplit(|byte| *byte == b'/').next().filter(|name| !name.is_empty());
     format!(

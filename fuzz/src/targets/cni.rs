@@ -1,6 +1,6 @@
-//! What a container runtime tells a CNI plugin.
+//! Fuzzes the inputs of the CNI plugin.
 
-use crate::message::one_line;
+use crate::message::assert_one_line;
 use ::cni::config::Config;
 use ::cni::environment::Arguments;
 use ::cni::result::{Output, output};
@@ -10,20 +10,20 @@ use model::view::{EndpointView, Health};
 use model::{EndpointId, HostId, NamespaceId, NetworkId, Timestamp};
 use relay::configuration::Configuration;
 
-fn refused(error: &Error) {
-    let told: serde_json::Value = serde_json::from_str(&error.json("1.1.0")).unwrap_or_default();
-    let text = told["msg"].as_str().unwrap_or_default();
-    one_line(text);
+fn check_message(error: &Error) {
+    let json: serde_json::Value = serde_json::from_str(&error.json("1.1.0")).unwrap_or_default();
+    let text = json["msg"].as_str().unwrap_or_default();
+    assert_one_line(text);
 }
 
-fn told<T>(result: Result<T, Error>) -> Option<T> {
-    result.inspect_err(refused).ok()
+fn checked<T>(result: Result<T, Error>) -> Option<T> {
+    result.inspect_err(check_message).ok()
 }
 
-/// A configuration: the network, the endpoint, and the result after an earlier one.
+/// Fuzzes the translation of a CNI configuration into a network, an endpoint request and a result.
 pub(super) fn config(input: &[u8]) {
-    let Some(config) = told(Config::read(input)) else { return };
-    let version = told(config.version());
+    let Some(config) = checked(Config::read(input)) else { return };
+    let version = checked(config.version());
     let request = Environment {
         verb: Verb::Add,
         container: "c".into(),
@@ -31,10 +31,10 @@ pub(super) fn config(input: &[u8]) {
         ifname: "eth0".into(),
         arguments: config.args.as_ref().map(|_| "IP=10.0.0.9;MAC=02:00:00:00:00:09".into()).unwrap_or_default(),
     };
-    let (Some(name), Some(asked)) = (told(config.network_name()), told(address::asked(&request, &config))) else {
+    let (Some(name), Some(asked)) = (checked(config.network_name()), checked(address::asked(&request, &config))) else {
         return;
     };
-    let Some(defined) = told(definition::definition(&config, &asked)) else { return };
+    let Some(defined) = checked(definition::definition(&config, &asked)) else { return };
     assert!(!name.is_empty(), "network name is empty");
     if let Some(definition) = &defined {
         assert_eq!(definition.name, name);
@@ -44,22 +44,22 @@ pub(super) fn config(input: &[u8]) {
             assert_eq!(resolved.subnets.len(), definition.subnets.len());
         }
     }
-    let _ = told(wish::wish(&request, &config, &asked, defined.is_some()));
-    let _ = told(config.attached());
-    if let (Some(version), Some(earlier)) = (version, told(config.earlier())) {
-        follow(&config, version, earlier);
+    let _ = checked(wish::wish(&request, &config, &asked, defined.is_some()));
+    let _ = checked(config.attached());
+    if let (Some(version), Some(earlier)) = (version, checked(config.earlier())) {
+        check_chained_result(&config, version, earlier);
     }
 }
 
-/// The result after an earlier one keeps what was there, and reads as it was written.
-fn follow(config: &Config, version: Version, earlier: Option<Output>) {
-    let (before, seen) = (earlier.clone().unwrap_or_default(), endpoint());
-    let made = output(version, earlier, &seen, "eth0", "/n", resolv::dns(config, Some("nameserver 10.0.0.1")));
-    assert_eq!(made.interfaces.len(), before.interfaces.len() + 1);
-    assert_eq!(made.ips.len(), before.ips.len() + seen.addresses.len());
-    let written = serde_json::to_vec(&made).unwrap_or_default();
-    assert_eq!(serde_json::from_slice::<Output>(&written).ok().as_ref(), Some(&made));
-    comparison::differences(&made, "eth0", "/n", &seen, &[]);
+/// Checks that a chained result keeps the entries of `prevResult` and round-trips through JSON.
+fn check_chained_result(config: &Config, version: Version, earlier: Option<Output>) {
+    let (before, view) = (earlier.clone().unwrap_or_default(), endpoint());
+    let result = output(version, earlier, &view, "eth0", "/n", resolv::dns(config, Some("nameserver 10.0.0.1")));
+    assert_eq!(result.interfaces.len(), before.interfaces.len() + 1);
+    assert_eq!(result.ips.len(), before.ips.len() + view.addresses.len());
+    let written = serde_json::to_vec(&result).unwrap_or_default();
+    assert_eq!(serde_json::from_slice::<Output>(&written).ok().as_ref(), Some(&result));
+    comparison::differences(&result, "eth0", "/n", &view, &[]);
 }
 
 fn endpoint() -> EndpointView {
@@ -94,28 +94,28 @@ fn endpoint() -> EndpointView {
     }
 }
 
-/// A call, as `trunkline-cni` hands it on; a line's end stands for a NUL.
+/// Fuzzes a call as `trunkline-cni` forwards it. Newlines in the input represent NUL separators.
 pub(super) fn environment(input: &[u8]) {
     let body: Vec<u8> = input.iter().map(|byte| if *byte == b'\n' { 0 } else { *byte }).collect();
-    let Some(call) = told(Call::read(&body)) else { return };
+    let Some(call) = checked(Call::read(&body)) else { return };
     assert!(body.ends_with(call.config), "parsed configuration is not part of the input");
-    let Some(request) = told(Environment::read(|name| call.variable(name))) else { return };
-    let _ = told(Arguments::read(&request.arguments));
+    let Some(request) = checked(Environment::read(|name| call.variable(name))) else { return };
+    let _ = checked(Arguments::read(&request.arguments));
     if matches!(request.verb, Verb::Add | Verb::Check | Verb::Del) {
         let config = Config { name: Some("n".into()), network: Some("n".into()), ..Config::default() };
-        if let Some(wish) = told(wish::wish(&request, &config, &[], false)) {
-            assert!(model::Name::new(model::NameKind::Endpoint, &wish.name).is_ok(), "{}", wish.name);
+        if let Some(spec) = checked(wish::wish(&request, &config, &[], false)) {
+            assert!(model::Name::new(model::NameKind::Endpoint, &spec.name).is_ok(), "{}", spec.name);
         }
     }
 }
 
-/// What the program that runtimes start reads of a configuration: nothing that the daemon would read otherwise.
-pub(super) fn way(input: &[u8]) {
-    let (way, config) = (Configuration::read(input), Config::read(input));
-    match (way, config) {
-        (Ok(way), Ok(config)) => {
-            assert_eq!(way.version, config.cni_version);
-            assert_eq!(way.socket.map(Into::into), config.socket);
+/// Checks that the CNI shim and the daemon parse a configuration consistently.
+pub(super) fn shim_config(input: &[u8]) {
+    let (shim_config, config) = (Configuration::read(input), Config::read(input));
+    match (shim_config, config) {
+        (Ok(shim_config), Ok(config)) => {
+            assert_eq!(shim_config.version, config.cni_version);
+            assert_eq!(shim_config.socket.map(Into::into), config.socket);
         }
         (Err(error), config) => {
             assert!(config.is_err(), "the CNI shim rejected a valid configuration: {error}");
@@ -124,19 +124,22 @@ pub(super) fn way(input: &[u8]) {
     }
 }
 
-/// The daemon's answer, however much of it is here.
-pub(super) fn answer(input: &[u8]) {
+/// Fuzzes the shim's parser with complete and truncated HTTP responses.
+pub(super) fn response(input: &[u8]) {
     match relay::answer::Answer::read(input) {
         Ok(None) => {}
         Ok(Some(answer)) => {
             assert!(answer.body.end <= input.len() && answer.body.start <= answer.body.end, "{answer:?}");
-            let less = relay::answer::Answer::read(&input[..answer.body.end - 1]);
-            assert!(matches!(less, Ok(None)), "truncated response parsed as {less:?}; full response: {answer:?}");
+            let truncated = relay::answer::Answer::read(&input[..answer.body.end - 1]);
+            assert!(
+                matches!(truncated, Ok(None)),
+                "truncated response parsed as {truncated:?}; full response: {answer:?}"
+            );
             assert_eq!(relay::answer::Answer::read(&input[..answer.body.end]).ok().flatten(), Some(answer));
         }
         Err(error) => {
             let text = error.json(b"ADD", "1.1.0");
-            one_line(&text);
+            assert_one_line(&text);
         }
     }
 }

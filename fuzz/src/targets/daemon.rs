@@ -1,7 +1,7 @@
-//! The daemon's settings, and the requests that it is sent.
+//! Fuzzes the daemon's configuration and request parsers.
 
-use super::temporary;
-use crate::message::{one_line, refused};
+use super::temp_dir;
+use crate::message::{assert_one_line, check_message};
 use ::daemon::config::{Bind, names_a_host, read_advertise, read_bind, read_listener};
 use ::daemon::{Config, Error, Flags, StoreFlags, fuzzing};
 use model::NetworkSpec;
@@ -13,18 +13,18 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 thread_local! {
-    static PLACE: Option<TempDir> = temporary();
+    static TEMP_DIR: Option<TempDir> = temp_dir();
 }
 
-/// A TOML file; and the same text as a flag's and a variable's value.
+/// Parses the input as a TOML configuration file, as flag values and as environment variables.
 pub(super) fn config(input: &[u8]) {
-    PLACE.with(|place| {
-        let path = place.as_ref().map(|place| place.path().join("trunkline.toml"));
+    TEMP_DIR.with(|directory| {
+        let path = directory.as_ref().map(|directory| directory.path().join("trunkline.toml"));
         assert!(
             path.as_ref().is_some_and(|path| std::fs::write(path, input).is_ok()),
             "failed to write a temporary file"
         );
-        tell(Config::load(&Flags { config: path, ..Flags::default() }, None, |_| None));
+        check_config(Config::load(&Flags { config: path, ..Flags::default() }, None, |_| None));
     });
     let text = String::from_utf8_lossy(input).into_owned();
     let flags = Flags {
@@ -33,15 +33,15 @@ pub(super) fn config(input: &[u8]) {
         log_format: Some("json".to_owned()),
         ..Flags::default()
     };
-    tell(Config::load(&flags, None, |_| None));
-    tell(Config::load(&Flags::default(), None, |name| (name != "TRUNKLINE_CONFIG").then(|| text.clone())));
+    check_config(Config::load(&flags, None, |_| None));
+    check_config(Config::load(&Flags::default(), None, |name| (name != "TRUNKLINE_CONFIG").then(|| text.clone())));
 }
 
-fn tell(result: Result<Config, Error>) {
+fn check_config(result: Result<Config, Error>) {
     match result {
         Err(error) => {
             let text = error.to_string();
-            one_line(&text);
+            assert_one_line(&text);
         }
         Ok(config) => {
             assert!(!config.local.as_os_str().is_empty(), "store path is empty");
@@ -50,14 +50,14 @@ fn tell(result: Result<Config, Error>) {
     }
 }
 
-/// `--advertise`, `--bind`, `--metrics`, `--join`.
+/// Fuzzes the address parsers of `--advertise`, `--bind`, `--metrics` and `--join`.
 pub(super) fn address(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let bind = read_bind(&text);
-    let refusals = [read_advertise(&text).err(), read_listener(&text).err(), bind.as_ref().err().cloned()];
-    refusals.iter().flatten().for_each(|reason| one_line(reason));
+    let errors = [read_advertise(&text).err(), read_listener(&text).err(), bind.as_ref().err().cloned()];
+    errors.iter().flatten().for_each(|reason| assert_one_line(reason));
     if let Ok(Bind { address, port: Some(port) }) = bind {
-        // An address with its port is one to listen on, too.
+        // A bind address with a port must also be a valid listen address.
         assert_eq!(read_listener(&text), Ok((address, port).into()), "{text:?}");
     }
     if names_a_host(&text) {
@@ -65,14 +65,14 @@ pub(super) fn address(input: &[u8]) {
     }
 }
 
-/// A request's body, taken for each kind of request.
+/// Parses the input as the body of several API request types.
 pub(super) fn body(input: &[u8]) {
     request::<NetworkSpec>(input);
     request::<ConnectRequest>(input);
     request::<SandboxRequest>(input);
 }
 
-/// A body is a request if serde says so, and it is an object; the answer to any other is one line.
+/// Checks that a body is accepted if it is a JSON object that serde accepts, and that errors are one line.
 fn request<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) {
     let kind = std::any::type_name::<T>();
     match fuzzing::body::<T>(input) {
@@ -80,19 +80,19 @@ fn request<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) {
             assert_eq!(serde_json::from_slice::<T>(input).ok(), Some(request));
         }
         Err(line) => {
-            one_line(&line);
-            // Behind the path of the field, whose names are the input's own.
+            assert_one_line(&line);
+            // The daemon is stricter than serde only in requiring a JSON object.
             let object = input.trim_ascii_start().starts_with(b"{");
             assert!(!object || serde_json::from_slice::<T>(input).is_err(), "valid {kind} was rejected: {line}");
         }
     }
 }
 
-/// A query string with the switches of the API.
+/// Fuzzes the parser for the API's boolean query parameters.
 pub(super) fn query(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     match fuzzing::query(&text, &["dry_run", "follow"]) {
-        Err(line) => refused(line),
+        Err(line) => check_message(line),
         Ok(on) => {
             assert!(on.iter().all(|key| text.contains(key)));
         }

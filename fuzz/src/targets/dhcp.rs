@@ -1,15 +1,15 @@
-//! What a DHCP server may say.
+//! Fuzzes the DHCP clients with server replies.
 
-use crate::message::refused;
+use crate::message::check_message;
 use ::dhcp::{Conversation, Exchange, Goal, Reply, Turn, v6};
 use model::{LeaseClient, MacAddr, Timestamp};
 use std::time::Duration;
 
-/// The client whom the corpus' answers are for, and its question.
+/// The client MAC address that the replies in the corpus are addressed to.
 const CLIENT: MacAddr = MacAddr([2, 0, 0, 0, 1, 1]);
-const QUESTION: u32 = 0x0102_0304;
+const TRANSACTION_ID: u32 = 0x0102_0304;
 
-/// A message as it comes to the client's port.
+/// Feeds a UDP payload to the DHCPv4 client and validates any resulting lease.
 pub(super) fn reply(input: &[u8]) {
     if input.len() > 1472 {
         return;
@@ -17,8 +17,8 @@ pub(super) fn reply(input: &[u8]) {
     let frame = packet::udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), [10, 0, 0, 1].into(), [67, 68], input);
     let client = LeaseClient { mac: CLIENT, id: CLIENT, hostname: None };
     let mut exchange =
-        Exchange::new(client.clone(), Goal::Obtain(None), QUESTION, Timestamp(0), Duration::from_secs(9));
-    // Whatever it hears, it asks or ends.
+        Exchange::new(client.clone(), Goal::Obtain(None), TRANSACTION_ID, Timestamp(0), Duration::from_secs(9));
+    // No reply may make the client busy-wait or run past its deadline.
     for _ in 0..2 {
         assert!(!matches!(exchange.turn(Duration::ZERO), Turn::Wait(until) if until.is_zero()));
         exchange.hear(Duration::ZERO, &frame);
@@ -30,11 +30,11 @@ pub(super) fn reply(input: &[u8]) {
             assert!(lease.seconds > 0 && lease.renew_after <= lease.seconds);
             assert!(lease.search.iter().all(|domain| !domain.contains(|c: char| c.is_control() || c == ' ')));
         }
-        Err(unusable) => refused(&unusable),
+        Err(unusable) => check_message(&unusable),
     }
 }
 
-/// The same for IPv6.
+/// Feeds a UDP payload to the DHCPv6 client.
 pub(super) fn reply6(input: &[u8]) {
     if input.len() > 1452 {
         return;

@@ -1,13 +1,13 @@
-//! What Docker asks its plugins.
+//! Fuzzes the Docker plugin's request parsers.
 
-use crate::message::one_line;
+use crate::message::assert_one_line;
 
-/// A body, read as every question.
-pub(super) fn question(input: &[u8]) {
+/// Parses the input as every type of plugin request.
+pub(super) fn request(input: &[u8]) {
     match ::docker::fuzzing::questions(input) {
         Err(error) => {
             let text = error.to_string().replace(char::is_control, " ");
-            one_line(&text);
+            assert_one_line(&text);
         }
         Ok((network, pool)) => {
             assert!(!network.spec.options.contains_key("network") && !network.spec.options.contains_key("name"));

@@ -1,8 +1,7 @@
-//! What the engine finds at its start: intents that a crash cut short, and records that were damaged. It
-//! starts or says why not.
+//! Fuzzes engine startup with truncated intent files and corrupt store records.
 
-use super::temporary;
-use crate::message::refused;
+use super::temp_dir;
+use crate::message::check_message;
 use ::engine::{Engine, EngineConfig, Error};
 use ::kernel::fake::FakeKernel;
 use serde_json::Value;
@@ -15,10 +14,10 @@ use store::{Redb, Store, Txn};
 use tempfile::TempDir;
 
 thread_local! {
-    static PLACE: Option<TempDir> = temporary();
+    static TEMP_DIR: Option<TempDir> = temp_dir();
 }
 
-/// The bytes of an intent's file.
+/// Starts an engine with the input as an intent file.
 pub(super) fn intent(input: &[u8]) {
     let opened = with_run_dir(|run_dir| {
         let intents = run_dir.join("intents");
@@ -27,23 +26,23 @@ pub(super) fn intent(input: &[u8]) {
         assert!(written.is_ok(), "{written:?}");
         start(run_dir, &[])
     });
-    // Nobody else's objects are in danger from a file that cannot be read: the daemon starts.
+    // An unreadable intent must not prevent startup.
     assert!(opened.is_ok(), "{opened:?}");
 }
 
-/// A store's keys with their values: a JSON object.
+/// Starts an engine on a store filled from the input, which is a JSON object of keys and values.
 pub(super) fn records(input: &[u8]) {
     let Ok(entries) = serde_json::from_slice::<BTreeMap<String, Value>>(input) else { return };
     let entries: Vec<(String, String)> = entries.into_iter().map(|(key, value)| (key, value.to_string())).collect();
-    // Records of which nothing can be made keep the daemon from starting: that is no fault.
+    // Startup is allowed to fail on corrupt records.
     let _ = with_run_dir(|run_dir| start(run_dir, &entries));
 }
 
 fn with_run_dir<T>(body: impl FnOnce(&Path) -> T) -> T {
-    PLACE.with(|place| {
-        let path = place.as_ref().map(TempDir::path).unwrap_or(Path::new(""));
+    TEMP_DIR.with(|directory| {
+        let path = directory.as_ref().map(TempDir::path).unwrap_or(Path::new(""));
         assert!(path.is_dir(), "failed to create a temporary directory");
-        // What the last input left; nothing is there the first time.
+        // Remove any intents left by the previous input.
         for file in fs::read_dir(path.join("intents")).into_iter().flatten().flatten() {
             let _ = fs::remove_file(file.path());
         }
@@ -51,17 +50,17 @@ fn with_run_dir<T>(body: impl FnOnce(&Path) -> T) -> T {
     })
 }
 
-/// Starts an engine on these entries and looks at all that it shows.
+/// Starts an engine on `entries`, lists its objects, and runs a check and garbage collection.
 fn start(run_dir: &Path, entries: &[(String, String)]) -> Result<(), Error> {
     let kernel = Arc::new(FakeKernel::new());
-    // The host itself, as the engine asks for it.
+    // The engine looks up the host namespace by this path.
     kernel.add_namespace(Path::new("/proc/thread-self/ns/net"));
     kernel.add_physical("eth0");
     let store = Redb::in_memory();
     assert!(store.is_ok(), "{store:?}");
     let Ok(store) = store else { return Ok(()) };
     for (key, value) in entries {
-        // A key that the store does not take was never in one.
+        // Skip keys that the store rejects, because they cannot occur in a real store.
         let _ = store.commit(Txn::new().put(key.clone(), value.clone()));
     }
     let config = EngineConfig { audit_every: Duration::from_secs(3600), ..EngineConfig::new(run_dir) };
@@ -69,9 +68,9 @@ fn start(run_dir: &Path, entries: &[(String, String)]) -> Result<(), Error> {
     let _ = (engine.networks(), engine.endpoints(), engine.sandboxes(), engine.status());
     for result in [engine.check(), engine.gc(true), engine.gc(false)] {
         if let Err(error) = result {
-            refused(error);
+            check_message(error);
         }
     }
-    // Dropped, not stopped: its watcher ends by itself, and nobody waits for the tick at which it looks.
+    // Drop the engine without stopping it, to avoid waiting for the watcher thread's next tick.
     Ok(())
 }

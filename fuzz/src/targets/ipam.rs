@@ -1,6 +1,6 @@
-//! Sequences of calls of the address plan.
+//! Fuzzes sequences of IPAM operations.
 
-use crate::message::refused;
+use crate::message::check_message;
 use ::ipam::{AddressSpace, Error, Family, PoolSpec};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::collections::BTreeSet;
@@ -8,11 +8,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 type Space = AddressSpace<u8>;
 
-/// The most networks, and the most calls of one input.
+/// The number of distinct networks that one input can refer to.
 const NETWORKS: u8 = 5;
-const CALLS: usize = 200;
+const MAX_CALLS: usize = 200;
 
-/// Bytes as a supply of choices; zeroes at the end.
+/// Generates operations and arguments from the input bytes. Yields zeros once they run out.
 struct Choices<'a>(&'a [u8]);
 
 impl Choices<'_> {
@@ -26,10 +26,10 @@ impl Choices<'_> {
         self.byte() % end
     }
 
-    /// Near each other, so that they meet; at the ends of both families, where sums overflow.
+    /// Picks an address from a few small ranges, to provoke collisions and overflow at the ends of the address space.
     fn address(&mut self) -> IpAddr {
-        let (place, low) = (self.below(8), self.byte());
-        match place {
+        let (region, low) = (self.below(8), self.byte());
+        match region {
             0 => Ipv4Addr::new(255, 255, 255, low).into(),
             1 => Ipv4Addr::new(0, 0, 0, low).into(),
             2 | 3 => Ipv4Addr::new(10, 0, self.below(4), low).into(),
@@ -42,17 +42,17 @@ impl Choices<'_> {
 
     fn net(&mut self) -> IpNet {
         let (address, choice) = (self.address(), self.byte());
-        // Mostly small; any length now and then, 0 too.
+        // Prefer small subnets, but occasionally produce very large ones, including /0.
         let host = if choice < 200 { choice % 9 } else { choice };
         let net = match address {
             IpAddr::V4(a) => Ipv4Net::new(a, 32 - host.min(32)).map(IpNet::from),
             IpAddr::V6(a) => Ipv6Net::new(a, 128 - host.min(128)).map(IpNet::from),
         };
-        // Host bits now and then.
+        // Occasionally leave host bits set.
         net.map_or_else(|_| IpNet::from(address), |net| if self.below(16) == 0 { net } else { net.trunc() })
     }
 
-    /// An address, mostly of this prefix.
+    /// Picks an address, usually near the start of `net`.
     fn address_in(&mut self, net: IpNet) -> IpAddr {
         let low = self.byte();
         match net {
@@ -85,13 +85,13 @@ impl Choices<'_> {
 
 pub(super) fn space(input: &[u8]) {
     let (mut choices, mut space) = (Choices(input), Space::new());
-    for _ in 0..CALLS {
+    for _ in 0..MAX_CALLS {
         if choices.0.is_empty() {
             break;
         }
         let before = space.clone();
         if let Err(error) = call(&mut choices, &mut space) {
-            refused(error);
+            check_message(error);
             assert_eq!(space, before, "a failed call modified the address space");
         }
     }
@@ -110,16 +110,16 @@ fn call(choices: &mut Choices<'_>, space: &mut Space) -> Result<(), Error> {
         2 => space.remove_network(&network)?,
         3..=6 => {
             let family = if choices.below(2) == 0 { Family::V4 } else { Family::V6 };
-            given(space, network, |space| space.claim_dynamic(&network, family))?;
+            check_claim(space, network, |space| space.claim_dynamic(&network, family))?;
         }
         7 => {
             let subnets = space.subnets(&network)?.to_vec();
             let subnet = subnets.get(usize::from(choices.below(4))).copied().unwrap_or(choices.net());
-            given(space, network, |space| space.claim_dynamic_in(&network, &subnet))?;
+            check_claim(space, network, |space| space.claim_dynamic_in(&network, &subnet))?;
         }
         8 => {
             let address = near(choices, space, network);
-            given(space, network, |space| space.claim(&network, address))?;
+            check_claim(space, network, |space| space.claim(&network, address))?;
         }
         9 => {
             let address = near(choices, space, network);
@@ -131,7 +131,7 @@ fn call(choices: &mut Choices<'_>, space: &mut Space) -> Result<(), Error> {
             let claims = space.claims(&network)?;
             if let Some(claim) = claims.get(usize::from(choices.byte()) % claims.len().max(1)) {
                 space.release(&network, claim.address)?;
-                // It may be the broadcast address of a smaller subnet that came later.
+                // The address is not necessarily free: it may be the broadcast address of a subnet added later.
                 assert!(!matches!(space.holder(claim.address), Some(::ipam::Holder::Endpoint(_))));
             }
         }
@@ -139,7 +139,7 @@ fn call(choices: &mut Choices<'_>, space: &mut Space) -> Result<(), Error> {
     Ok(())
 }
 
-/// An address of one of the network's subnets, or any.
+/// Picks an address near one of the network's subnets, or an arbitrary address.
 fn near(choices: &mut Choices<'_>, space: &Space, network: u8) -> IpAddr {
     let subnets = space.subnets(&network).unwrap_or_default();
     match subnets.get(usize::from(choices.below(4))) {
@@ -148,8 +148,8 @@ fn near(choices: &mut Choices<'_>, space: &Space, network: u8) -> IpAddr {
     }
 }
 
-/// Claims; what is given was nobody's, and is now the network's, counted as one more.
-fn given(
+/// Runs `claim` and checks that the address was free, now belongs to `network`, and is counted as in use.
+fn check_claim(
     space: &mut Space,
     network: u8,
     claim: impl FnOnce(&mut Space) -> Result<::ipam::Claim, Error>,
@@ -165,7 +165,7 @@ fn given(
     Ok(())
 }
 
-/// What holds at any time.
+/// Checks the invariants of the address space.
 fn check(space: &Space) {
     let mut seen = BTreeSet::new();
     for network in space.networks() {
@@ -184,23 +184,23 @@ fn check(space: &Space) {
     }
 }
 
-/// The same networks and claims make the same plan, whatever led to it.
+/// Checks that replaying the networks and claims produces an equivalent address space.
 fn rebuild(space: &Space) {
-    let mut again = Space::new();
+    let mut rebuilt = Space::new();
     for network in space.networks() {
         let specs: Vec<PoolSpec> = space.specs(network).unwrap_or_default().into_iter().cloned().collect();
-        assert_eq!(again.add_network(*network, &specs), Ok(()));
+        assert_eq!(rebuilt.add_network(*network, &specs), Ok(()));
     }
     for network in space.networks() {
         let claims = space.claims(network).unwrap_or_default();
         for claim in &claims {
-            assert_eq!(again.replay(network, claim.address), Ok(*claim));
+            assert_eq!(rebuilt.replay(network, claim.address), Ok(*claim));
         }
-        assert_eq!(again.claims(network), Ok(claims));
+        assert_eq!(rebuilt.claims(network), Ok(claims));
     }
     for network in space.networks() {
         for subnet in space.subnets(network).unwrap_or_default() {
-            assert_eq!(again.counts(network, subnet), space.counts(network, subnet));
+            assert_eq!(rebuilt.counts(network, subnet), space.counts(network, subnet));
         }
     }
 }

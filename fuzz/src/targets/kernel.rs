@@ -1,38 +1,37 @@
-//! What the kernel sends, part of which somebody in a sandbox may have written.
+//! Fuzzes the parsers for kernel data, parts of which a process in a sandbox can control.
 
 use ::kernel::fuzzing;
 
-/// A datagram of netlink messages.
+/// Parses a datagram of netlink messages.
 pub(super) fn datagram(input: &[u8]) {
     fuzzing::datagram(input);
 }
 
-/// The payload of one message behind two bytes of its type: the lengths around it are right, so that all of
-/// it is read.
+/// Parses a two-byte message type followed by a payload. The framing is always valid, so the payload is fully parsed.
 pub(super) fn message(input: &[u8]) {
     if let Some((kind, payload)) = input.split_first_chunk::<2>() {
         fuzzing::message(u16::from_le_bytes(*kind), payload);
     }
 }
 
-/// The payload of a neighbour message: an entry, or a miss.
+/// Parses the payload of a neighbor entry or miss notification.
 pub(super) fn neighbour(input: &[u8]) {
     fuzzing::neighbour(input);
 }
 
-/// A packet that came while an address was probed, behind a byte that tells the family.
+/// Parses a reply to an address probe. The first byte selects the address family.
 pub(super) fn reply(input: &[u8]) {
     if let Some((family, packet)) = input.split_first() {
         fuzzing::reply(family & 1 == 0, packet);
     }
 }
 
-/// What `iptables -S` lists.
+/// Parses the output of `iptables -S`.
 pub(super) fn listing(input: &[u8]) {
     fuzzing::listing(&String::from_utf8_lossy(input));
 }
 
-/// What `nft -j list ruleset` lists.
+/// Parses the output of `nft -j list ruleset`.
 pub(super) fn ruleset(input: &[u8]) {
     fuzzing::ruleset(&String::from_utf8_lossy(input));
 }

@@ -1,9 +1,11 @@
-//! What is fuzzed: functions of bytes that panic if something is wrong.
+//! The list of fuzz targets and their shared helpers.
 
-mod callers;
+mod authorization;
 mod cni;
 mod daemon;
 mod dhcp;
+mod dictionary;
+mod dns;
 mod docker;
 mod engine;
 mod ipam;
@@ -12,104 +14,102 @@ mod names;
 mod netavark;
 mod network;
 mod packet;
-mod questions;
 mod records;
 mod serf;
 mod store;
 mod underlay;
-mod words;
 
-use crate::message::refused;
+use crate::message::check_message;
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 use tempfile::TempDir;
 
-/// A function of bytes, and what its inputs are made of.
+/// A fuzz target and its dictionary.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Its name: the parser's crate and what it reads. Also its corpus' directory.
+    /// The target's name, which is also the name of its corpus directory.
     pub name: &'static str,
-    /// Panics if something is wrong.
+    /// Runs one input and panics if it violates an invariant.
     pub run: fn(&[u8]),
-    /// Words of the format: keywords, field names, values of note.
-    pub words: &'static [&'static [u8]],
+    /// Tokens for libFuzzer to insert: keywords, field names and boundary values.
+    pub dictionary: &'static [&'static [u8]],
 }
 
-const fn target(name: &'static str, run: fn(&[u8]), words: &'static [&'static [u8]]) -> Target {
-    Target { name, run, words }
+const fn target(name: &'static str, run: fn(&[u8]), dictionary: &'static [&'static [u8]]) -> Target {
+    Target { name, run, dictionary }
 }
 
-/// Every target.
+/// All fuzz targets.
 pub const ALL: &[Target] = &[
-    target("model-name", names::name, words::NAMES),
-    target("model-link-name", names::link_name, words::NAMES),
-    target("model-mac", names::mac, words::NAMES),
-    target("model-vlan", names::vlan, words::NAMES),
-    target("model-id", names::id, words::NAMES),
-    target("model-driver", names::driver, words::NAMES),
-    target("model-parent", names::parent, words::NAMES),
-    target("model-options", network::options, words::OPTIONS),
-    target("model-network-spec", network::spec, words::OPTIONS),
-    target("model-requests", records::requests, words::RECORDS),
-    target("model-records", records::records, words::RECORDS),
-    target("model-views", records::views, words::RECORDS),
-    target("packet-frame", packet::frame, words::FRAMES),
-    target("packet-announcement", packet::announcement, words::FRAMES),
-    target("dhcp-reply", dhcp::reply, words::DHCP),
-    target("dhcp-reply6", dhcp::reply6, words::DHCP6),
-    target("names-question", questions::question, words::QUESTIONS),
+    target("model-name", names::name, dictionary::NAMES),
+    target("model-link-name", names::link_name, dictionary::NAMES),
+    target("model-mac", names::mac, dictionary::NAMES),
+    target("model-vlan", names::vlan, dictionary::NAMES),
+    target("model-id", names::id, dictionary::NAMES),
+    target("model-driver", names::driver, dictionary::NAMES),
+    target("model-parent", names::parent, dictionary::NAMES),
+    target("model-options", network::options, dictionary::OPTIONS),
+    target("model-network-spec", network::spec, dictionary::OPTIONS),
+    target("model-requests", records::requests, dictionary::RECORDS),
+    target("model-records", records::records, dictionary::RECORDS),
+    target("model-views", records::views, dictionary::RECORDS),
+    target("packet-frame", packet::frame, dictionary::FRAMES),
+    target("packet-announcement", packet::announcement, dictionary::FRAMES),
+    target("dhcp-reply", dhcp::reply, dictionary::DHCP),
+    target("dhcp-reply6", dhcp::reply6, dictionary::DHCP6),
+    target("names-question", dns::query, dictionary::DNS),
     target("ipam-space", ipam::space, &[]),
-    target("serf-datagram", serf::datagram, words::GOSSIP),
-    target("serf-encrypted", serf::encrypted, words::GOSSIP),
-    target("serf-forged", serf::forged, words::GOSSIP),
-    target("serf-stream", serf::stream, words::GOSSIP),
-    target("serf-snapshot", serf::snapshot, words::GOSSIP),
-    target("serf-tags", serf::tags, words::GOSSIP),
-    target("serf-keyring", serf::keyring, words::KEYS),
-    target("kernel-datagram", kernel::datagram, words::NETLINK),
-    target("kernel-message", kernel::message, words::NETLINK),
-    target("kernel-neighbour", kernel::neighbour, words::NETLINK),
-    target("kernel-reply", kernel::reply, words::NETLINK),
-    target("kernel-listing", kernel::listing, words::RULES),
-    target("kernel-ruleset", kernel::ruleset, words::RULESET),
-    target("store-address", store::address, words::ADDRESSES),
-    target("store-etcd", store::etcd, words::ETCD),
-    target("store-consul", store::consul, words::CONSUL),
-    target("store-journal", store::journal, words::JOURNAL),
-    target("store-import", store::import, words::IMPORT),
-    target("daemon-config", daemon::config, words::CONFIG),
-    target("daemon-address", daemon::address, words::ADDRESSES),
-    target("daemon-body", daemon::body, words::REQUESTS),
-    target("daemon-callers", callers::request, words::CALLERS),
-    target("daemon-query", daemon::query, words::QUERY),
-    target("docker-question", docker::question, words::DOCKER),
-    target("cni-config", cni::config, words::CNI),
-    target("cni-environment", cni::environment, words::CNI),
-    target("cni-way", cni::way, words::CNI),
-    target("cni-answer", cni::answer, words::ANSWERS),
-    target("netavark-network", netavark::network, words::NETAVARK),
-    target("netavark-attachment", netavark::attachment, words::NETAVARK),
-    target("underlay-words", underlay::words, words::CHECKS),
-    target("engine-intent", engine::intent, words::RECORDS),
-    target("engine-records", engine::records, words::RECORDS),
+    target("serf-datagram", serf::datagram, dictionary::GOSSIP),
+    target("serf-encrypted", serf::encrypted, dictionary::GOSSIP),
+    target("serf-forged", serf::forged, dictionary::GOSSIP),
+    target("serf-stream", serf::stream, dictionary::GOSSIP),
+    target("serf-snapshot", serf::snapshot, dictionary::GOSSIP),
+    target("serf-tags", serf::tags, dictionary::GOSSIP),
+    target("serf-keyring", serf::keyring, dictionary::KEYS),
+    target("kernel-datagram", kernel::datagram, dictionary::NETLINK),
+    target("kernel-message", kernel::message, dictionary::NETLINK),
+    target("kernel-neighbour", kernel::neighbour, dictionary::NETLINK),
+    target("kernel-reply", kernel::reply, dictionary::NETLINK),
+    target("kernel-listing", kernel::listing, dictionary::RULES),
+    target("kernel-ruleset", kernel::ruleset, dictionary::RULESET),
+    target("store-address", store::address, dictionary::ADDRESSES),
+    target("store-etcd", store::etcd, dictionary::ETCD),
+    target("store-consul", store::consul, dictionary::CONSUL),
+    target("store-journal", store::journal, dictionary::JOURNAL),
+    target("store-import", store::import, dictionary::IMPORT),
+    target("daemon-config", daemon::config, dictionary::CONFIG),
+    target("daemon-address", daemon::address, dictionary::ADDRESSES),
+    target("daemon-body", daemon::body, dictionary::REQUESTS),
+    target("daemon-callers", authorization::request, dictionary::CALLERS),
+    target("daemon-query", daemon::query, dictionary::QUERY),
+    target("docker-question", docker::request, dictionary::DOCKER),
+    target("cni-config", cni::config, dictionary::CNI),
+    target("cni-environment", cni::environment, dictionary::CNI),
+    target("cni-way", cni::shim_config, dictionary::CNI),
+    target("cni-answer", cni::response, dictionary::HTTP_RESPONSES),
+    target("netavark-network", netavark::network, dictionary::NETAVARK),
+    target("netavark-attachment", netavark::attachment, dictionary::NETAVARK),
+    target("underlay-words", underlay::protocol, dictionary::CHECKS),
+    target("engine-intent", engine::intent, dictionary::RECORDS),
+    target("engine-records", engine::records, dictionary::RECORDS),
 ];
 
-/// The target of this name.
+/// Returns the target called `name`, or `None` if there is none.
 pub fn named(name: &str) -> Option<&'static Target> {
     ALL.iter().find(|target| target.name == name)
 }
 
-/// A directory that goes with the thread; in memory where there is such a file system.
-fn temporary() -> Option<TempDir> {
+/// Creates a temporary directory, on tmpfs if possible.
+fn temp_dir() -> Option<TempDir> {
     TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).ok()
 }
 
-/// Parses text; what was read must read the same again once it is written.
-fn parsed<T: FromStr<Err = model::Error> + Display + PartialEq + Debug>(text: &str) -> Option<T> {
+/// Parses `text` and asserts that the value round-trips through `Display`. Returns `None` for invalid input.
+fn round_trip_str<T: FromStr<Err = model::Error> + Display + PartialEq + Debug>(text: &str) -> Option<T> {
     match text.parse::<T>() {
         Err(error) => {
-            refused(error);
+            check_message(error);
             None
         }
         Ok(value) => {
@@ -120,11 +120,11 @@ fn parsed<T: FromStr<Err = model::Error> + Display + PartialEq + Debug>(text: &s
     }
 }
 
-/// Reads JSON; what was read must be writable, and read the same again.
-fn document<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) -> Option<T> {
+/// Parses JSON and asserts that the value round-trips. Returns `None` for invalid input.
+fn round_trip_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) -> Option<T> {
     let kind = std::any::type_name::<T>();
     match serde_json::from_slice::<T>(input) {
-        // These are serde's words, not a message of ours, which would have to be one line.
+        // serde's own errors are exempt from the single-line rule.
         Err(_) => None,
         Ok(value) => {
             let again = serde_json::to_vec(&value).and_then(|written| serde_json::from_slice::<T>(&written));

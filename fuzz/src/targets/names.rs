@@ -1,8 +1,7 @@
-//! The words of the model: what was read is valid by the kernel's or the standard's own rule, written out
-//! once more here.
+//! Fuzzes the parsers for names, IDs and similar values, using independent copies of the validity rules.
 
-use super::parsed;
-use crate::message::refused;
+use super::round_trip_str;
+use crate::message::check_message;
 use model::{
     DriverKind, EndpointId, IpvlanFlag, IpvlanMode, LinkName, MacAddr, MacvlanMode, Name, NameKind, NetworkId, Parent,
     SandboxId, VlanId, VlanProtocol, VlanStep,
@@ -14,10 +13,10 @@ pub(super) fn name(input: &[u8]) {
     assert!(results.iter().all(|r| r.is_ok() == results[0].is_ok()), "name types disagree on validity");
     for result in results {
         match result {
-            Err(error) => refused(error),
+            Err(error) => check_message(error),
             Ok(name) => {
                 assert_eq!(name.as_str(), text);
-                // A name is a part of the store's keys and of file names.
+                // Names become part of store keys and file names.
                 assert!(!text.contains('/') && text != "." && text != "..", "path {text:?} was accepted as a name");
                 assert!(text.is_ascii() && (1..=Name::MAX).contains(&text.len()));
                 assert_eq!(Name::try_from(name.to_string()), Ok(name));
@@ -26,8 +25,8 @@ pub(super) fn name(input: &[u8]) {
     }
 }
 
-/// net/core/dev.c, `dev_valid_name`.
-fn kernel_takes(name: &str) -> bool {
+/// Reimplements the kernel's `dev_valid_name` (net/core/dev.c).
+fn is_valid_ifname(name: &str) -> bool {
     !name.is_empty()
         && name.len() < 16
         && name != "."
@@ -37,15 +36,15 @@ fn kernel_takes(name: &str) -> bool {
 
 pub(super) fn link_name(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    if let Some(name) = parsed::<LinkName>(&text) {
+    if let Some(name) = round_trip_str::<LinkName>(&text) {
         assert_eq!(name.as_str(), text);
-        assert!(kernel_takes(&text) && !text.contains('%'), "{text:?} is not a valid kernel interface name");
+        assert!(is_valid_ifname(&text) && !text.contains('%'), "{text:?} is not a valid kernel interface name");
     }
 }
 
 pub(super) fn mac(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    if let Some(mac) = parsed::<MacAddr>(&text) {
+    if let Some(mac) = round_trip_str::<MacAddr>(&text) {
         assert_eq!(mac.to_string(), text.replace('-', ":").to_lowercase());
         assert!(!mac.is_multicast() && mac.0 != [0; 6]);
     }
@@ -53,11 +52,11 @@ pub(super) fn mac(input: &[u8]) {
 
 pub(super) fn vlan(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    if let Some(id) = parsed::<VlanId>(&text) {
+    if let Some(id) = round_trip_str::<VlanId>(&text) {
         assert!((1..=4094).contains(&id.get()));
         assert_eq!(text.trim_start_matches('0'), id.to_string());
     }
-    if let Some(protocol) = parsed::<VlanProtocol>(&text) {
+    if let Some(protocol) = round_trip_str::<VlanProtocol>(&text) {
         assert!(text.eq_ignore_ascii_case(&protocol.to_string()));
     }
 }
@@ -65,9 +64,9 @@ pub(super) fn vlan(input: &[u8]) {
 pub(super) fn id(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let read = [
-        parsed::<NetworkId>(&text).map(|id| id.short().to_owned()),
-        parsed::<EndpointId>(&text).map(|id| id.short().to_owned()),
-        parsed::<SandboxId>(&text).map(|id| id.short().to_owned()),
+        round_trip_str::<NetworkId>(&text).map(|id| id.short().to_owned()),
+        round_trip_str::<EndpointId>(&text).map(|id| id.short().to_owned()),
+        round_trip_str::<SandboxId>(&text).map(|id| id.short().to_owned()),
     ];
     assert!(read.iter().all(|short| *short == read[0]));
     if let [Some(short), ..] = &read {
@@ -77,20 +76,20 @@ pub(super) fn id(input: &[u8]) {
 
 pub(super) fn driver(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    let _ = parsed::<DriverKind>(&text);
-    let _ = parsed::<MacvlanMode>(&text);
-    let _ = parsed::<IpvlanMode>(&text);
-    let _ = parsed::<IpvlanFlag>(&text);
+    let _ = round_trip_str::<DriverKind>(&text);
+    let _ = round_trip_str::<MacvlanMode>(&text);
+    let _ = round_trip_str::<IpvlanMode>(&text);
+    let _ = round_trip_str::<IpvlanFlag>(&text);
 }
 
-/// Four lines: parent, vlan, vlan_protocol, link; one that is not there is an option not given.
+/// Parses up to four lines as the options parent, vlan, vlan_protocol and link. A missing line or `-` means unset.
 pub(super) fn parent(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let mut lines = text.split('\n').map(|line| (line != "-").then_some(line));
     let mut next = || lines.next().flatten();
     let (parent, vlan, protocol, link) = (next(), next(), next(), next());
     match Parent::parse(parent, vlan, protocol, link) {
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
         Ok(Parent::None) => assert!(parent.is_none_or(str::is_empty), "{parent:?} was dropped"),
         Ok(Parent::Named { name, steps }) => {
             assert_eq!(Some(name.as_str()), parent);
@@ -112,5 +111,5 @@ pub(super) fn parent(input: &[u8]) {
 
 fn check(step: &VlanStep) {
     assert_ne!(step.name, step.lower);
-    assert!(kernel_takes(step.name.as_str()) && kernel_takes(step.lower.as_str()));
+    assert!(is_valid_ifname(step.name.as_str()) && is_valid_ifname(step.lower.as_str()));
 }

@@ -1,42 +1,42 @@
-//! Networks as users ask for them.
+//! Fuzzes the validation of network options and specifications.
 
-use super::document;
-use crate::message::refused;
+use super::round_trip_json;
+use crate::message::check_message;
 use ::ipam::{AddressSpace, Family, PoolSpec};
 use model::{DriverKind, NetworkSpec, Parent, Resolved, option};
 use std::collections::BTreeMap;
 
-/// Lines of KEY=VALUE.
+/// Parses `KEY=VALUE` lines as driver options.
 pub(super) fn options(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
     let given: BTreeMap<String, String> = text.split('\n').filter_map(pair).collect();
     for driver in [DriverKind::Macvlan, DriverKind::Ipvlan] {
         match option::sort(driver, &given) {
-            Err(error) => refused(error),
+            Err(error) => check_message(error),
             Ok((taken, warnings)) => {
-                warnings.iter().for_each(refused);
+                warnings.iter().for_each(check_message);
                 for (key, value) in &taken {
                     let known = option::TABLE.iter().find(|o| o.key == *key);
                     assert!(known.is_some_and(|o| o.drivers.contains(&driver.to_string().as_str())), "{key}");
                     assert!(given.values().any(|v| v == value), "value of {key} is not in the input");
                 }
-                // Under its two names an option may be there twice, with one value.
+                // The output can be smaller, because an option and its alias are merged.
                 assert!(taken.len() + warnings.len() <= given.len(), "output has more options than the input");
             }
         }
     }
 }
 
-/// A request as JSON.
+/// Resolves a JSON network specification and allocates addresses from it.
 pub(super) fn spec(input: &[u8]) {
-    let Some(spec) = document::<NetworkSpec>(input) else { return };
+    let Some(spec) = round_trip_json::<NetworkSpec>(input) else { return };
     match spec.resolve() {
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
         Ok(resolved) => {
-            resolved.warnings.iter().for_each(refused);
+            resolved.warnings.iter().for_each(check_message);
             check(&spec, &resolved);
-            plan(&resolved);
+            check_allocation(&resolved);
         }
     }
 }
@@ -50,10 +50,10 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
         assert!(subnet.gateway.is_none_or(family), "gateway address family does not match {prefix}");
         assert!(subnet.range.is_none_or(|range| range.is_in(&prefix)), "IP range is outside {prefix}");
         assert!(subnet.aux.values().all(|address| prefix.contains(address)), "auxiliary address is outside {prefix}");
-        let met = resolved.subnets.iter().filter(|s| s.prefix.contains(&prefix) || prefix.contains(&s.prefix));
-        assert_eq!(met.count(), 1, "{prefix} overlaps another subnet");
+        let overlapping = resolved.subnets.iter().filter(|s| s.prefix.contains(&prefix) || prefix.contains(&s.prefix));
+        assert_eq!(overlapping.count(), 1, "{prefix} overlaps another subnet");
     }
-    // Nothing that was asked for is lost.
+    // Every requested subnet, gateway, range and auxiliary address must be preserved.
     let count = |of: fn(&model::Subnet) -> usize| resolved.subnets.iter().map(of).sum::<usize>();
     assert_eq!(resolved.subnets.len(), spec.subnets.len());
     assert_eq!(count(|s| s.gateway.iter().len()), spec.gateways.len());
@@ -69,8 +69,8 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
     assert!(!settings.host_access || resolved.parent != Parent::None);
 }
 
-/// What was read goes to the address plan, which gives out addresses inside it or says why not.
-fn plan(resolved: &Resolved) {
+/// Checks that IPAM allocates only unreserved addresses within the resolved subnets.
+fn check_allocation(resolved: &Resolved) {
     let pool = |s: &model::Subnet| PoolSpec {
         range: s.range,
         gateway: s.gateway,
@@ -81,18 +81,18 @@ fn plan(resolved: &Resolved) {
     let specs: Vec<PoolSpec> = resolved.subnets.iter().map(pool).collect();
     let mut space = AddressSpace::new();
     if let Err(error) = space.add_network("n", &specs) {
-        return refused(error);
+        return check_message(error);
     }
     for family in [Family::V4, Family::V6] {
         match space.claim_dynamic(&"n", family) {
-            Err(error) => refused(error),
+            Err(error) => check_message(error),
             Ok(claim) => {
-                let home = resolved.subnets.iter().find(|s| s.prefix == claim.subnet);
-                assert!(home.is_some_and(|s| s.range.unwrap_or(s.prefix.into()).contains(&claim.address)));
-                assert!(home.is_some_and(|s| s.gateway != Some(claim.address)));
-                assert!(home.is_some_and(|s| !s.aux.values().any(|a| *a == claim.address)));
-                // As the endpoint's record will have it.
-                assert!(home.is_some_and(|s| s.prefix.prefix_len() == claim.cidr().prefix_len()));
+                let subnet = resolved.subnets.iter().find(|s| s.prefix == claim.subnet);
+                assert!(subnet.is_some_and(|s| s.range.unwrap_or(s.prefix.into()).contains(&claim.address)));
+                assert!(subnet.is_some_and(|s| s.gateway != Some(claim.address)));
+                assert!(subnet.is_some_and(|s| !s.aux.values().any(|a| *a == claim.address)));
+                // The endpoint's address must have the subnet's prefix length.
+                assert!(subnet.is_some_and(|s| s.prefix.prefix_len() == claim.cidr().prefix_len()));
             }
         }
     }

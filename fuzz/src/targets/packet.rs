@@ -1,4 +1,4 @@
-//! Frames as a wire may bring them.
+//! Fuzzes Ethernet frame parsing and encoding.
 
 use ::packet::{Frame, FrameTag, Payload, Transport, ethertype, icmpv6_checksum, internet_checksum};
 use model::MacAddr;
@@ -13,7 +13,7 @@ pub(super) fn frame(input: &[u8]) {
     assert_eq!(frame.length, input.len());
     assert_eq!(input[..6], frame.destination.0);
     assert_eq!(input[6..12], frame.source.0);
-    // The tags and the EtherType, written again, are what was read.
+    // Re-encoding the tags and EtherType must reproduce the input.
     let mut at = 12;
     for tag in &frame.tags {
         let control = u16::from(tag.priority) << 13 | u16::from(tag.drop_eligible) << 12 | tag.id;
@@ -43,7 +43,7 @@ fn payload(frame: &Frame, body: &[u8]) {
     }
 }
 
-/// A MAC address, then an IPv4 or IPv6 address: what is announced is what a reader reads.
+/// Checks that an address announcement round-trips. The input is a MAC address followed by an IP address.
 pub(super) fn announcement(input: &[u8]) {
     let Some((mac, rest)) = input.split_first_chunk::<6>() else { return };
     let mac = MacAddr(*mac);
@@ -70,7 +70,7 @@ pub(super) fn announcement(input: &[u8]) {
     checksum(input);
 }
 
-/// Bytes with their own checksum in them sum to nothing (RFC 1071 section 1).
+/// Checks that data followed by its checksum has a checksum of zero (RFC 1071 section 1).
 fn checksum(input: &[u8]) {
     let mut whole = input.to_vec();
     whole.resize(whole.len().next_multiple_of(2), 0);

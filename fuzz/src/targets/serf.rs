@@ -1,6 +1,6 @@
-//! What a network may bring to a member of a cluster: datagrams, streams; and what its own files may hold.
+//! Fuzzes Serf with datagrams, streams, snapshots and keyring files.
 
-use crate::message::{one_line, refused};
+use crate::message::{assert_one_line, check_message};
 use serf::{Config, Event, Keyring, Secret, Seeded, Serf, Snapshot, StreamAction, decode_tags, encode_tags};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -14,8 +14,8 @@ fn member(key: Option<Keyring>, snapshot: Option<&Snapshot>) -> Option<Serf> {
     Serf::new(Duration::ZERO, config, Box::new(Seeded::new(1)), snapshot).ok()
 }
 
-/// Takes everything out of a member, a minute's worth of timers included; what came out is bounded.
-fn settle(serf: &mut Serf) {
+/// Runs a member for up to one simulated minute and checks that its output and state stay bounded.
+fn drain(serf: &mut Serf) {
     let mut now = Duration::ZERO;
     let mut sent = 0;
     for _ in 0..200 {
@@ -29,7 +29,7 @@ fn settle(serf: &mut Serf) {
             }
         }
         while let Some(event) = serf.poll_event() {
-            told(&event);
+            check_event(&event);
         }
         match serf.poll_timeout() {
             Some(next) if next <= Duration::from_secs(60) => now = now.max(next),
@@ -43,28 +43,28 @@ fn settle(serf: &mut Serf) {
     assert_eq!(Snapshot::decode(&snapshot.encode()), Ok(snapshot));
 }
 
-fn told(event: &Event) {
+fn check_event(event: &Event) {
     match event {
         Event::Member { member, .. } => {
-            one_line(&member.name);
+            assert_one_line(&member.name);
         }
-        Event::Joined { result: Err(reason), .. } => refused(reason),
+        Event::Joined { result: Err(reason), .. } => check_message(reason),
         _ => {}
     }
 }
 
-/// A datagram to a member that has another one as its neighbour.
+/// Delivers the input to a member as an unencrypted datagram.
 pub(super) fn datagram(input: &[u8]) {
     let Some(mut serf) = member(None, None) else { return };
     serf.handle_datagram(Duration::ZERO, host(12), input);
-    // Again, as networks do; it must be no news.
+    // A duplicate datagram must not add members.
     let members = serf.members();
     serf.handle_datagram(Duration::ZERO, host(12), input);
     assert_eq!(serf.members().len(), members.len());
-    settle(&mut serf);
+    drain(&mut serf);
 }
 
-/// A datagram and a stream to a member that encrypts: without the key nothing has any effect.
+/// Checks that a member with encryption enabled ignores datagrams and streams sent without the key.
 pub(super) fn encrypted(input: &[u8]) {
     let Some(mut serf) = Keyring::new(&[7; 16]).ok().and_then(|key| member(Some(key), None)) else { return };
     serf.handle_datagram(Duration::ZERO, host(12), input);
@@ -74,14 +74,14 @@ pub(super) fn encrypted(input: &[u8]) {
         serf.handle_stream_data(Duration::ZERO, id, input);
         assert_eq!((serf.members().len(), serf.stats().exchanges), (1, 0));
     }
-    settle(&mut serf);
+    drain(&mut serf);
 }
 
-/// Two hosts that share a secret, with what is between them.
+/// Two hosts that share a secret, connected by a simulated network.
 struct Pair {
     hosts: [Serf; 2],
     now: Duration,
-    heard: [Vec<String>; 2],
+    received: [Vec<String>; 2],
 }
 
 impl Pair {
@@ -91,12 +91,12 @@ impl Pair {
             let config = Config { secret, max_members: 64, ..Config::new(format!("host{n}"), host(10 + n)) };
             Serf::new(Duration::ZERO, config, Box::new(Seeded::new(n.into())), None).ok()
         };
-        let mut pair = Self { hosts: [start(1)?, start(2)?], now: Duration::ZERO, heard: Default::default() };
+        let mut pair = Self { hosts: [start(1)?, start(2)?], now: Duration::ZERO, received: Default::default() };
         pair.join();
         Some(pair)
     }
 
-    /// Each asks the other for everything, as the daemon does with a host that it misses.
+    /// Makes each host join the other, as the daemon does when a host is missing.
     fn join(&mut self) {
         for (n, other) in [(0, host(12)), (1, host(11))] {
             let _ = self.hosts[n].join(self.now, &[other], false);
@@ -104,12 +104,12 @@ impl Pair {
         }
     }
 
-    /// Carries what they say for so long. A stream is a call: what is said on it is answered at once.
+    /// Advances the simulation by `time`, delivering datagrams and stream data instantly.
     fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
             for n in 0..2 {
-                self.carry(n);
+                self.deliver(n);
             }
             let next = self.hosts.iter().filter_map(Serf::poll_timeout).min();
             match next.filter(|next| *next <= end) {
@@ -122,7 +122,7 @@ impl Pair {
         self.now = end;
     }
 
-    fn carry(&mut self, n: usize) {
+    fn deliver(&mut self, n: usize) {
         let (addresses, now) = ([host(11), host(12)], self.now);
         while let Some(datagram) = self.hosts[n].poll_transmit() {
             if datagram.to == addresses[1 - n] {
@@ -131,7 +131,7 @@ impl Pair {
         }
         while let Some(event) = self.hosts[n].poll_event() {
             if let Event::User(event) = event {
-                self.heard[n].push(event.name);
+                self.received[n].push(event.name);
             }
         }
         while let Some(action) = self.hosts[n].poll_stream() {
@@ -155,8 +155,7 @@ impl Pair {
     }
 }
 
-/// Datagrams of somebody without the secret to one of two hosts that have it: they stay hosts to each other, and once
-/// it is over each hears the other.
+/// Checks that a datagram forged without the secret cannot break membership or event delivery between two hosts.
 pub(super) fn forged(input: &[u8]) {
     let Some(mut pair) = Pair::new() else { return };
     let members = |pair: &Pair| pair.hosts[0].is_host("host2") && pair.hosts[1].is_host("host1");
@@ -167,16 +166,16 @@ pub(super) fn forged(input: &[u8]) {
     pair.run(Duration::from_secs(2));
     pair.join();
     for n in 0..2 {
-        let name = format!("a true event of {n}");
+        let name = format!("authentic event from {n}");
         let now = pair.now;
         assert!(pair.hosts[n].user_event(now, &name, b"", false).is_ok());
         pair.run(Duration::from_secs(1));
-        assert!(pair.heard[1 - n].contains(&name), "event from host {n} was not received");
+        assert!(pair.received[1 - n].contains(&name), "event from host {n} was not received");
     }
     assert!(members(&pair), "wrong final membership: {:?}", pair.hosts[0].members());
 }
 
-/// A stream that somebody opens to a member, or the answer to one of its own; in pieces.
+/// Delivers the input on a stream. The first byte selects the connection's direction and the chunk size.
 pub(super) fn stream(input: &[u8]) {
     let Some((&first, bytes)) = input.split_first() else { return };
     let Some(mut serf) = member(None, None) else { return };
@@ -195,35 +194,35 @@ pub(super) fn stream(input: &[u8]) {
         serf.handle_stream_data(Duration::ZERO, id, piece);
     }
     serf.handle_stream_closed(Duration::ZERO, id, None);
-    settle(&mut serf);
+    drain(&mut serf);
 }
 
-/// A snapshot; what was read reads the same again, and a member starts with it.
+/// Checks that a valid snapshot round-trips and that a member can run from it.
 pub(super) fn snapshot(input: &[u8]) {
     match Snapshot::decode(input) {
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
         Ok(snapshot) => {
             assert_eq!(Snapshot::decode(&snapshot.encode()).as_ref(), Ok(&snapshot));
             if let Some(mut serf) = member(None, Some(&snapshot)) {
-                settle(&mut serf);
+                drain(&mut serf);
             }
         }
     }
 }
 
-/// A member's metadata.
+/// Checks that a member's tags round-trip.
 pub(super) fn tags(input: &[u8]) {
     let tags = decode_tags(input);
     match encode_tags(&tags) {
         Ok(meta) => assert_eq!(decode_tags(&meta), tags),
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
     }
 }
 
-/// A keyring's file; what was read reads the same again, and a member starts with it.
+/// Checks that a valid keyring file round-trips and that a member can start with it.
 pub(super) fn keyring(input: &[u8]) {
     match ::transport::fuzzing::keyring(input) {
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
         Ok(None) => {}
         Ok(Some(keyring)) => {
             let again = ::transport::fuzzing::keyring(&::transport::fuzzing::keyring_text(&keyring));

@@ -1,13 +1,13 @@
-//! What an operator writes about stores, what servers answer, what the journal holds, and what an import reads.
+//! Fuzzes store URLs, etcd and Consul responses, the journal and imports.
 
-use crate::message::refused;
+use crate::message::check_message;
 use ::store::transfer::{self, Into};
 use ::store::{Address, Redb, Store, fuzzing};
 
 pub(super) fn address(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     match text.parse::<Address>() {
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
         Ok(address) => {
             let written = address.to_string();
             let again = written.parse::<Address>();
@@ -42,11 +42,11 @@ pub(super) fn journal(input: &[u8]) {
     fuzzing::journal(input);
 }
 
-/// What is imported is exported the same, and imported again changes nothing.
+/// Checks that all imported records are exported, and that importing the export changes nothing.
 pub(super) fn import(input: &[u8]) {
     let Ok(store) = Redb::in_memory() else { return };
     match transfer::import(&store, Into::Empty, input) {
-        Err(error) => refused(error),
+        Err(error) => check_message(error),
         Ok(imported) => {
             let mut file = Vec::new();
             let exported = transfer::export(&store, "", |_| false, &mut file).map(|(n, _)| n);

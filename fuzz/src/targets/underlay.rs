@@ -1,9 +1,9 @@
-//! What hosts say to each other when they test the underlay.
+//! Fuzzes the underlay check protocol.
 
 use ::underlay::{read_request, read_seen};
 
-/// A query's payload, and an answer's.
-pub(super) fn words(input: &[u8]) {
+/// Parses the input as both a request and a response.
+pub(super) fn protocol(input: &[u8]) {
     if let Some(request) = read_request(input) {
         let written = request.to_string();
         assert_eq!(read_request(written.as_bytes()), Some(request), "{written:?}");

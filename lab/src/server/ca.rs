@@ -1,4 +1,4 @@
-//! An authority of a test, and the certificates that it signs.
+//! A certificate authority for TLS tests.
 
 use std::{
     fs,
@@ -10,43 +10,45 @@ use tempfile::TempDir;
 
 use crate::{Error, command};
 
-/// A certificate authority, by the `openssl` program, in a temporary directory.
+/// A temporary certificate authority that uses the `openssl` binary.
 pub struct TestCa {
     directory: TempDir,
 }
 
-/// A certificate and its key, files that live as long as their authority.
+/// The paths of a certificate and its key. The files are deleted when their [`TestCa`] is dropped.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    /// PEM.
+    /// The PEM certificate file.
     pub cert: PathBuf,
-    /// PEM.
+    /// The PEM private key file.
     pub key: PathBuf,
 }
 
 impl TestCa {
-    /// A new one.
+    /// Creates a CA with a self-signed certificate.
     pub fn new() -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let ca = Self { directory };
-        let made = ca.files("ca");
-        // Two authorities of one name would be taken for one whose signature is broken.
+        let created = ca.files("ca");
+        // Use a unique name. Otherwise, an unknown issuer would be reported as a bad signature.
         let name = ca.directory.path().file_name().unwrap_or_default().to_string_lossy();
         let subject = format!("/CN={name}");
         let arguments = ["req", "-x509", "-nodes", "-days", "2", "-subj", &subject, "-newkey", "ec"];
         let curve = ["-pkeyopt", "ec_paramgen_curve:prime256v1"];
-        ca.openssl(&[&arguments[..], &curve, &["-keyout", text(&made.key), "-out", text(&made.cert)]].concat())?;
+        ca.openssl(
+            &[&arguments[..], &curve, &["-keyout", path_str(&created.key), "-out", path_str(&created.cert)]].concat(),
+        )?;
         Ok(ca)
     }
 
-    /// The authority's certificate, PEM.
+    /// Returns the path of the CA certificate, in PEM format.
     pub fn path(&self) -> PathBuf {
         self.files("ca").cert
     }
 
-    /// A certificate for servers and clients, `name` its common name, good for these addresses.
+    /// Issues a server and client certificate with the common name `name`, valid for `addresses`.
     pub fn sign(&self, name: &str, addresses: &[IpAddr]) -> Result<Certificate, Error> {
-        let (made, ca) = (self.files(name), self.files("ca"));
+        let (created, ca) = (self.files(name), self.files("ca"));
         let request = self.directory.path().join(format!("{name}.csr"));
         let extensions = self.directory.path().join(format!("{name}.ext"));
         let names: Vec<String> = addresses.iter().map(|address| format!("IP:{address}")).collect();
@@ -57,11 +59,19 @@ impl TestCa {
         let subject = format!("/CN={name}");
         let arguments =
             ["req", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-subj", &subject];
-        self.openssl(&[&arguments[..], &["-keyout", text(&made.key), "-out", text(&request)]].concat())?;
-        let arguments = ["x509", "-req", "-days", "2", "-in", text(&request), "-out", text(&made.cert)];
-        let signer = ["-CA", text(&ca.cert), "-CAkey", text(&ca.key), "-CAcreateserial", "-extfile", text(&extensions)];
+        self.openssl(&[&arguments[..], &["-keyout", path_str(&created.key), "-out", path_str(&request)]].concat())?;
+        let arguments = ["x509", "-req", "-days", "2", "-in", path_str(&request), "-out", path_str(&created.cert)];
+        let signer = [
+            "-CA",
+            path_str(&ca.cert),
+            "-CAkey",
+            path_str(&ca.key),
+            "-CAcreateserial",
+            "-extfile",
+            path_str(&extensions),
+        ];
         self.openssl(&[&arguments[..], &signer].concat())?;
-        Ok(made)
+        Ok(created)
     }
 
     fn files(&self, name: &str) -> Certificate {
@@ -81,7 +91,7 @@ impl TestCa {
     }
 }
 
-/// Names of temporary files are ours, and UTF-8.
-fn text(path: &Path) -> &str {
+/// Converts a temporary path, which is assumed to be UTF-8, to a string.
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Consul.
+//! Runs Consul servers and clusters.
 
 use rustix::process::Signal;
 use std::{
@@ -13,32 +13,32 @@ use crate::Error;
 const HTTP: u16 = 8500;
 const HTTPS: u16 = 8501;
 
-/// How a server is started, other than by default.
+/// Options for starting a Consul server.
 #[derive(Debug, Clone, Default)]
 pub struct ConsulOptions {
-    /// Speak TLS on port 8501, besides HTTP on 8500: the certificate, and its authority's.
+    /// The server certificate and CA file. Enables HTTPS on port 8501 in addition to HTTP on port 8500.
     pub tls: Option<(Certificate, PathBuf)>,
-    /// Clients must prove themselves by a certificate of the same authority.
+    /// Whether clients must present a certificate from the server's CA.
     pub verify_clients: bool,
-    /// Refuse all that has no token; this one (a UUID) may do everything.
+    /// The management token, a UUID. Enables ACLs that deny requests without a token.
     pub token: Option<String>,
 }
 
-/// A server of Consul, alone or a member of a cluster. It dies with this value or process.
+/// A Consul server, standalone or in a cluster. It is killed on drop or when this process exits.
 pub struct ConsulServer<'h> {
     server: Server<'h>,
     options: ConsulOptions,
 }
 
 impl ConsulServer<'static> {
-    /// One on a loopback address of its own, ready.
+    /// Starts a server on an unused loopback address and waits until it is ready.
     pub fn start() -> Result<Self, Error> {
         ConsulServer::start_with(Site::loopback()?, ConsulOptions::default())
     }
 }
 
 impl<'h> ConsulServer<'h> {
-    /// One at this place, ready.
+    /// Starts a server at `site` and waits until it is ready.
     pub fn start_with(site: Site<'h>, options: ConsulOptions) -> Result<Self, Error> {
         let mut server = Self::new(site, options)?;
         server.configure(&[site])?;
@@ -59,7 +59,7 @@ impl<'h> ConsulServer<'h> {
             format!(r#""bind_addr": "{address}", "advertise_addr": "{address}", "client_addr": "{address}""#),
             format!(r#""data_dir": "{}""#, self.server.directory().join("data").display()),
             r#""retry_interval": "1s", "disable_update_check": true, "log_level": "warn""#.to_owned(),
-            // As production servers are told to be: elections in one or two seconds.
+            // The recommended production setting, which makes elections take one or two seconds.
             r#""performance": {"raft_multiplier": 1}"#.to_owned(),
         ];
         let mut https = "-1".to_owned();
@@ -85,12 +85,12 @@ impl<'h> ConsulServer<'h> {
         Ok(())
     }
 
-    /// Ends it; it comes back with its data. Not by SIGTERM, on which it would leave its cluster.
+    /// Stops the server and keeps its data. Uses SIGINT because SIGTERM would make it leave the cluster.
     pub fn stop(&mut self) -> Result<(), Error> {
-        self.server.end(Signal::INT).map(drop)
+        self.server.terminate(Signal::INT).map(drop)
     }
 
-    /// Runs `consul ARGUMENTS` against it; what it printed.
+    /// Runs `consul ARGUMENTS` against this server and returns its stdout.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, Error> {
         let mut command = self.server.command(&program(), arguments);
         command.env("CONSUL_HTTP_ADDR", self.server.site().socket(HTTP).to_string());
@@ -100,14 +100,14 @@ impl<'h> ConsulServer<'h> {
         self.server.run(command)
     }
 
-    /// Saves all it holds to a file in its directory.
+    /// Saves a snapshot of the server's data and returns its path.
     pub fn snapshot(&self) -> Result<PathBuf, Error> {
         let path = self.server.directory().join("snapshot");
         self.ctl(&["snapshot", "save", &path.display().to_string()])?;
         Ok(path)
     }
 
-    /// Puts the snapshot in the place of all it holds, while it runs.
+    /// Replaces the running server's data with a snapshot.
     pub fn restore(&self, snapshot: &Path) -> Result<(), Error> {
         self.ctl(&["snapshot", "restore", &snapshot.display().to_string()]).map(drop)
     }
@@ -125,11 +125,11 @@ impl<'h> StoreServer<'h> for ConsulServer<'h> {
     }
 
     fn ready(&mut self) -> Result<(), Error> {
-        // With a leader, and answering what needs one. With ACLs it says no, which will do.
-        self.server.wait_until(HTTP, "/v1/kv/ready?consistent", |answer| {
-            answer.contains(" 404 ") || answer.contains(" 200 ") || answer.contains("Permission denied")
+        // A consistent read requires a leader. With ACLs, "Permission denied" also indicates readiness.
+        self.server.wait_until(HTTP, "/v1/kv/ready?consistent", |response| {
+            response.contains(" 404 ") || response.contains(" 200 ") || response.contains("Permission denied")
         })?;
-        self.server.wait_until(HTTP, "/v1/status/leader", |answer| answer.contains(":8300"))
+        self.server.wait_until(HTTP, "/v1/status/leader", |response| response.contains(":8300"))
     }
 
     fn address(&self) -> SocketAddr {
@@ -137,7 +137,7 @@ impl<'h> StoreServer<'h> for ConsulServer<'h> {
     }
 }
 
-/// The one in the PATH, or where `cargo xtask install` unpacks Debian's: bookworm has no package.
+/// Returns the Consul binary on `PATH`, or else the one that `cargo xtask setup` unpacks.
 fn program() -> PathBuf {
     let in_path =
         env::var_os("PATH").map(|path| env::split_paths(&path).map(|dir| dir.join("consul")).find(|p| p.is_file()));
@@ -149,11 +149,11 @@ fn program() -> PathBuf {
     cache.unwrap_or_else(|| "/root/.cache".into()).join("trunkline/consul-1.8/consul")
 }
 
-/// A cluster of Consul.
+/// A cluster of Consul servers.
 pub type ConsulCluster<'h> = StoreCluster<ConsulServer<'h>>;
 
 impl ConsulCluster<'static> {
-    /// So many servers on loopback addresses, ready.
+    /// Starts `members` servers on loopback addresses and waits until they are ready.
     pub fn start(members: usize) -> Result<Self, Error> {
         let sites = (0..members).map(|_| Site::loopback()).collect::<Result<Vec<_>, _>>()?;
         ConsulCluster::start_with(&sites, &ConsulOptions::default())
@@ -161,7 +161,7 @@ impl ConsulCluster<'static> {
 }
 
 impl<'h> ConsulCluster<'h> {
-    /// A server at each of these places, ready.
+    /// Starts a server at each of `sites` and waits until they are ready.
     pub fn start_with(sites: &[Site<'h>], options: &ConsulOptions) -> Result<Self, Error> {
         let server = |site: &Site<'h>| ConsulServer::new(*site, options.clone());
         let mut members = sites.iter().map(server).collect::<Result<Vec<_>, _>>()?;

@@ -1,4 +1,4 @@
-//! etcd.
+//! Runs etcd servers and clusters.
 
 use rustix::process::Signal;
 use std::{
@@ -10,23 +10,23 @@ use std::{
 use super::{Certificate, Site, StoreCluster, StoreServer, process::Server};
 use crate::Error;
 
-const CLIENTS: u16 = 2379;
-const PEERS: u16 = 2380;
-/// Plain HTTP, whatever clients must speak.
-const METRICS: u16 = 2381;
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+/// The port for health checks. It serves plain HTTP even if clients must use TLS.
+const METRICS_PORT: u16 = 2381;
 
-/// How a server is started, other than by default.
+/// Options for starting an etcd server.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdOptions {
-    /// Speak TLS with clients.
+    /// The server certificate. Enables TLS for client connections.
     pub tls: Option<Certificate>,
-    /// The authority's certificate (PEM) by which clients must prove themselves.
+    /// The CA file in PEM format. If set, clients must present a certificate from this CA.
     pub client_ca: Option<PathBuf>,
-    /// More command line.
+    /// Extra command-line arguments.
     pub arguments: Vec<String>,
 }
 
-/// A server of etcd, alone or a member of a cluster. It dies with this value or process.
+/// An etcd server, standalone or in a cluster. It is killed on drop or when this process exits.
 pub struct EtcdServer<'h> {
     server: Server<'h>,
     name: String,
@@ -34,14 +34,14 @@ pub struct EtcdServer<'h> {
 }
 
 impl EtcdServer<'static> {
-    /// One on a loopback address of its own, ready.
+    /// Starts a server on an unused loopback address and waits until it is ready.
     pub fn start() -> Result<Self, Error> {
         EtcdServer::start_with(Site::loopback()?, EtcdOptions::default())
     }
 }
 
 impl<'h> EtcdServer<'h> {
-    /// One at this place, ready.
+    /// Starts a server at `site` and waits until it is ready.
     pub fn start_with(site: Site<'h>, options: EtcdOptions) -> Result<Self, Error> {
         let mut server = Self::new("m0", site, options)?;
         let cluster = server.member();
@@ -54,13 +54,13 @@ impl<'h> EtcdServer<'h> {
         Ok(Self { server: Server::new(site, "etcd".into())?, name: name.to_owned(), options })
     }
 
-    /// What names it in a cluster's list.
+    /// Returns this server's `NAME=URL` entry for `--initial-cluster`.
     fn member(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
     }
 
     fn peer_url(&self) -> String {
-        format!("http://{}", self.server.site().socket(PEERS))
+        format!("http://{}", self.server.site().socket(PEER_PORT))
     }
 
     fn client_url(&self) -> String {
@@ -70,7 +70,7 @@ impl<'h> EtcdServer<'h> {
 
     fn configure(&mut self, cluster: &str, state: &str) {
         let (peer, client) = (self.peer_url(), self.client_url());
-        let metrics = format!("http://{}", self.server.site().socket(METRICS));
+        let metrics = format!("http://{}", self.server.site().socket(METRICS_PORT));
         let data = self.data().display().to_string();
         let mut arguments: Vec<String> = [
             ("name", self.name.as_str()),
@@ -99,12 +99,12 @@ impl<'h> EtcdServer<'h> {
         self.server.set_arguments(arguments);
     }
 
-    /// Ends it as a service manager does.
+    /// Stops the server with SIGTERM.
     pub fn stop(&mut self) -> Result<(), Error> {
-        self.server.end(Signal::TERM).map(drop)
+        self.server.terminate(Signal::TERM).map(drop)
     }
 
-    /// Runs `etcdctl ARGUMENTS` against it, without TLS; what it printed.
+    /// Runs `etcdctl ARGUMENTS` against this server and returns its stdout. Does not support TLS.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, Error> {
         let endpoints = format!("--endpoints={}", self.client_url());
         let mut command = self.server.command(Path::new("etcdctl"), [endpoints.as_str(), "--command-timeout=60s"]);
@@ -112,17 +112,16 @@ impl<'h> EtcdServer<'h> {
         self.server.run(command)
     }
 
-    /// Saves all it holds to a file in its directory.
+    /// Saves a snapshot of the server's data and returns its path.
     pub fn snapshot(&self) -> Result<PathBuf, Error> {
         let path = self.server.directory().join("snapshot");
-        // etcdctl refuses to write over one.
+        // etcdctl does not overwrite an existing snapshot.
         let _ = fs::remove_file(&path);
         self.ctl(&["snapshot", "save", &path.display().to_string()])?;
         Ok(path)
     }
 
-    /// Ends it, puts the snapshot in the place of its data, and starts it again: what a restore of
-    /// a backup does to the clients.
+    /// Stops the server, replaces its data with a snapshot and starts it again.
     pub fn restore(&mut self, snapshot: &Path) -> Result<(), Error> {
         self.stop()?;
         fs::remove_dir_all(self.data()).map_err(Error::io("remove etcd's data"))?;
@@ -153,19 +152,19 @@ impl<'h> StoreServer<'h> for EtcdServer<'h> {
     }
 
     fn ready(&mut self) -> Result<(), Error> {
-        self.server.wait_until(METRICS, "/health", |answer| answer.contains(r#""health":"true""#))
+        self.server.wait_until(METRICS_PORT, "/health", |response| response.contains(r#""health":"true""#))
     }
 
     fn address(&self) -> SocketAddr {
-        self.server.site().socket(CLIENTS)
+        self.server.site().socket(CLIENT_PORT)
     }
 }
 
-/// A cluster of etcd.
+/// A cluster of etcd servers.
 pub type EtcdCluster<'h> = StoreCluster<EtcdServer<'h>>;
 
 impl EtcdCluster<'static> {
-    /// So many members on loopback addresses, ready.
+    /// Starts `members` servers on loopback addresses and waits until they are ready.
     pub fn start(members: usize) -> Result<Self, Error> {
         let sites = (0..members).map(|_| Site::loopback()).collect::<Result<Vec<_>, _>>()?;
         EtcdCluster::start_with(&sites, &EtcdOptions::default())
@@ -173,7 +172,7 @@ impl EtcdCluster<'static> {
 }
 
 impl<'h> EtcdCluster<'h> {
-    /// A member at each of these places, ready.
+    /// Starts a server at each of `sites` and waits until they are ready.
     pub fn start_with(sites: &[Site<'h>], options: &EtcdOptions) -> Result<Self, Error> {
         let member = |(i, site): (usize, &Site<'h>)| EtcdServer::new(&format!("m{i}"), *site, options.clone());
         let mut members = sites.iter().enumerate().map(member).collect::<Result<Vec<_>, _>>()?;
@@ -185,22 +184,22 @@ impl<'h> EtcdCluster<'h> {
         Self::of(members)
     }
 
-    /// Gives a member up for good, its data too, and puts a new one in its place at `site`.
+    /// Permanently removes the member at `index`, including its data, and adds a new member at `site`.
     pub fn replace(&mut self, index: usize, site: Site<'h>, options: &EtcdOptions) -> Result<(), Error> {
         let mut lost = self.members.remove(index);
         if lost.pid().is_some() {
             lost.kill9()?;
         }
         let Some(other) = self.members.first() else { return Err(Error::NoAddress) };
-        // A cluster that has just lost one may be without a leader for a while.
+        // Retry, because the cluster may have just lost its leader.
         let list = other.server.retry(|| other.ctl(&["member", "list"]))?;
         let line = list.lines().find(|line| line.contains(&lost.peer_url()));
         if let Some(id) = line.and_then(|line| line.split(',').next()) {
             other.server.retry(|| other.ctl(&["member", "remove", id]))?;
         }
-        let mut member = EtcdServer::new(&format!("m{}", self.made), site, options.clone())?;
-        self.made += 1;
-        // Refused until the others have been connected to each other for five seconds.
+        let mut member = EtcdServer::new(&format!("m{}", self.created), site, options.clone())?;
+        self.created += 1;
+        // etcd rejects a new member until the existing ones have been connected for five seconds.
         let url = format!("--peer-urls={}", member.peer_url());
         other.server.retry(|| other.ctl(&["member", "add", &member.name, &url]))?;
         let cluster = self.members.iter().chain([&member]).map(EtcdServer::member).collect::<Vec<_>>().join(",");

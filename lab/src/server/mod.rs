@@ -1,17 +1,16 @@
-//! Real servers of shared stores: etcd and Consul, each with data of its own, on an address of its
-//! own.
+//! Runs real etcd and Consul servers, each with its own data directory and IP address.
 
 mod ca;
 mod consul;
 mod etcd;
 mod process;
-mod running;
+mod store;
 
 pub use ca::{Certificate, TestCa};
 pub use consul::{ConsulCluster, ConsulOptions, ConsulServer};
 pub use etcd::{EtcdCluster, EtcdOptions, EtcdServer};
 pub use process::Server;
-pub use running::{StoreCluster, StoreServer};
+pub use store::{StoreCluster, StoreServer};
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
@@ -21,7 +20,7 @@ use std::{
 
 use crate::{Error, Host};
 
-/// Where a server runs, and on which address. Ports are the usual ones.
+/// The host and IP address of a server. Servers listen on their default ports.
 #[derive(Clone, Copy)]
 pub struct Site<'h> {
     host: Option<&'h Host>,
@@ -29,19 +28,18 @@ pub struct Site<'h> {
 }
 
 impl<'h> Site<'h> {
-    /// On this machine, on a loopback address that no other server of a test has.
+    /// Picks a loopback address on this machine that no other test server is using.
     pub fn loopback() -> Result<Site<'static>, Error> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         for _ in 0..1000 {
-            // Of 127.0.0.0/8, all of which is ours: one block of addresses a process, so that
-            // tests that run at once do not fight over ports.
+            // Each process uses its own block of 127.0.0.0/8, so that concurrent tests do not compete for ports.
             let number = (0x40 + id() % 0x3f80) << 10 | (NEXT.fetch_add(1, Ordering::Relaxed) & 0x3ff);
             let [_, a, b, c] = number.to_be_bytes();
             if c == 0 || c == 255 {
                 continue;
             }
             let address = Ipv4Addr::new(127, a, b, c);
-            // Another process may have come to the same block.
+            // Another process's PID may map to the same block.
             if TcpListener::bind(SocketAddr::new(address.into(), 2380)).is_ok()
                 && TcpListener::bind(SocketAddr::new(address.into(), 8300)).is_ok()
             {
@@ -51,12 +49,12 @@ impl<'h> Site<'h> {
         Err(Error::NoAddress)
     }
 
-    /// On a host of the lab, on an address that it has.
+    /// Selects a test host and one of its addresses.
     pub fn on(host: &'h Host, address: IpAddr) -> Site<'h> {
         Site { host: Some(host), address }
     }
 
-    /// The address.
+    /// Returns the server's IP address.
     pub fn address(&self) -> IpAddr {
         self.address
     }

@@ -1,4 +1,4 @@
-//! A server's process: ended, stopped, started again on the same data.
+//! Starts, signals and restarts a store server's process.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -16,13 +16,13 @@ use tempfile::TempDir;
 use super::Site;
 use crate::{Error, Output, command};
 
-/// Far beyond what a server takes on a busy machine: to fail loudly rather than hang.
+/// The time limit for startup and retries. It is generous because it only guards against hangs.
 const DEADLINE: Duration = Duration::from_secs(120);
-/// How much of the log an error shows. Lines.
-const TAIL: usize = 8;
+/// The number of log lines to include in an error.
+const LOG_TAIL_LINES: usize = 8;
 
-/// A server's process, with a directory of its own: see [`StoreServer`](super::StoreServer). It dies with this value
-/// or process.
+/// The process and data directory of a [`StoreServer`](super::StoreServer). The process is killed on drop or when this
+/// process exits.
 pub struct Server<'h> {
     site: Site<'h>,
     program: PathBuf,
@@ -49,12 +49,12 @@ impl<'h> Server<'h> {
         self.arguments = arguments;
     }
 
-    /// The process, while it runs.
+    /// Returns the PID, or `None` if the server is stopped.
     pub(super) fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Starts it; it is not ready yet.
+    /// Starts the server without waiting for it to become ready.
     pub(super) fn launch(&mut self) -> Result<(), Error> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path());
         let log = log.map_err(Error::io("open the server log"))?;
@@ -67,11 +67,11 @@ impl<'h> Server<'h> {
         Ok(())
     }
 
-    /// Asks by HTTP until the answer is to the liking of `ready`.
+    /// Polls an HTTP path until `ready` accepts the response. Fails on timeout or if the server exits.
     pub(super) fn wait_until(&mut self, port: u16, path: &str, ready: impl Fn(&str) -> bool) -> Result<(), Error> {
-        let begin = Instant::now();
-        while begin.elapsed() < DEADLINE {
-            if self.get(port, path).is_ok_and(|answer| ready(&answer)) {
+        let started = Instant::now();
+        while started.elapsed() < DEADLINE {
+            if self.get(port, path).is_ok_and(|response| ready(&response)) {
                 return Ok(());
             }
             if let Some(child) = &mut self.child
@@ -86,28 +86,28 @@ impl<'h> Server<'h> {
         Err(Error::NotReady { program: self.program.clone(), host: self.host(), log: self.tail() })
     }
 
-    /// Tries until it works, or for too long.
+    /// Calls `f` until it succeeds or [`DEADLINE`] has elapsed.
     pub(super) fn retry<T>(&self, mut f: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
-        let begin = Instant::now();
+        let started = Instant::now();
         loop {
             match f() {
-                Err(_) if begin.elapsed() < DEADLINE => sleep(Duration::from_millis(200)),
+                Err(_) if started.elapsed() < DEADLINE => sleep(Duration::from_millis(200)),
                 outcome => return outcome,
             }
         }
     }
 
-    /// A GET's answer, headers and all.
+    /// Sends an HTTP GET request and returns the response, including its headers.
     fn get(&self, port: u16, path: &str) -> io::Result<String> {
         let address = self.site.socket(port);
-        let ask = || get(address, path);
+        let request = || get(address, path);
         match self.site.host {
-            None => ask(),
-            Some(host) => host.enter(ask).map_err(io::Error::other)?,
+            None => request(),
+            Some(host) => host.enter(request).map_err(io::Error::other)?,
         }
     }
 
-    /// A command on the server's host.
+    /// Builds a command that runs on the server's host.
     pub(super) fn command<I: AsRef<OsStr>>(&self, program: &Path, arguments: impl IntoIterator<Item = I>) -> Command {
         match self.site.host {
             Some(host) => host.command(&program.to_string_lossy(), arguments),
@@ -119,7 +119,7 @@ impl<'h> Server<'h> {
         }
     }
 
-    /// Runs a command on the server's host, which must succeed; what it printed.
+    /// Runs a command and returns its stdout. Fails on a nonzero exit code.
     pub(super) fn run(&self, command: Command) -> Result<String, Error> {
         let output: Output = command::run(&self.host(), command)?;
         if output.success() {
@@ -129,16 +129,15 @@ impl<'h> Server<'h> {
         Err(Error::Failed { command: output.command, host: self.host(), status: output.status, stderr })
     }
 
-    /// Sends it a signal.
     pub(super) fn signal(&self, signal: Signal) -> Result<(), Error> {
         let gone = || io::Error::from_raw_os_error(libc::ESRCH);
         let child = self.child.as_ref().ok_or_else(gone).map_err(Error::io("signal the server"))?;
-        // The child is not reaped yet: the pid is still its.
+        // The child has not been reaped, so its PID cannot have been reused.
         kill_process(Pid::from_child(child), signal).map_err(Error::io("signal the server"))
     }
 
-    /// Ends it by a signal, and waits until it is gone.
-    pub(super) fn end(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
+    /// Sends `signal` and waits for the server to exit.
+    pub(super) fn terminate(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
         self.signal(signal)?;
         let gone = || io::Error::from_raw_os_error(libc::ESRCH);
         let mut child = self.child.take().ok_or_else(gone).map_err(Error::io("stop the server"))?;
@@ -159,24 +158,24 @@ impl<'h> Server<'h> {
 
     fn tail(&self) -> String {
         let log = self.log();
-        let lines: Vec<_> = log.lines().rev().take(TAIL).collect();
+        let lines: Vec<_> = log.lines().rev().take(LOG_TAIL_LINES).collect();
         lines.into_iter().rev().collect::<Vec<_>>().join("; ")
     }
 }
 
 impl Drop for Server<'_> {
     fn drop(&mut self) {
-        // A process that is stopped dies of this, too.
-        let _ = self.end(Signal::KILL);
+        // SIGKILL also terminates a paused process.
+        let _ = self.terminate(Signal::KILL);
     }
 }
 
 fn get(address: SocketAddr, path: &str) -> io::Result<String> {
-    const PATIENCE: Duration = Duration::from_secs(5);
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }

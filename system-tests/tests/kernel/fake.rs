@@ -1,16 +1,15 @@
-//! The fake kernel does as the real one: macvlan. Needs root.
+//! Checks that the fake kernel matches the real one for macvlan, bridge, veth and VXLAN links. Requires root.
 
-use crate::stage::{
-    attachment,
-    likeness::{Step, Where, compare, peer_in},
-    link,
+use crate::fixture::{
+    attachment, link,
+    parity::{Step, Target, compare, peer_in},
 };
 use model::{MacAddr, MacvlanMode};
 use plan::{Link, LinkKind, LinkTitle, Op, Port, Route, Vxlan};
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
-const A: Where = Where::Sandbox(0);
-const B: Where = Where::Sandbox(1);
+const A: Target = Target::Sandbox(0);
+const B: Target = Target::Sandbox(1);
 
 fn route(destination: &str, via: Option<&str>) -> Route {
     Route {
@@ -30,7 +29,7 @@ fn up() -> Op {
 }
 
 #[test]
-fn attaching_and_its_refusals() {
+fn fake_matches_kernel_for_macvlan_creation() {
     let mut exact = link(3, BRIDGE, Some("eth9"));
     exact.title = LinkTitle::Exact("eth0".parse().unwrap());
     let mut large = link(3, BRIDGE, Some("eth9"));
@@ -50,14 +49,14 @@ fn attaching_and_its_refusals() {
         (B, 4, vec![Op::DelAddress("10.0.0.3/24".parse().unwrap())]),
     ];
     steps.extend([1, 2, 3].into_iter().flat_map(|tag| [(A, tag, vec![Op::DelLink]), (B, tag, vec![Op::DelLink])]));
-    let alone = LinkKind::Macvlan(MacvlanMode::Passthru);
-    steps.push((B, 3, vec![Op::AddLink(link(3, alone, Some("eth9")))]));
+    let passthru = LinkKind::Macvlan(MacvlanMode::Passthru);
+    steps.push((B, 3, vec![Op::AddLink(link(3, passthru, Some("eth9")))]));
     steps.push((A, 1, vec![Op::AddLink(link(1, BRIDGE, Some("eth9")))]));
     compare("veth", &steps);
 }
 
 #[test]
-fn one_mac_on_two_links() {
+fn fake_matches_kernel_for_duplicate_macs() {
     let mut one = link(1, BRIDGE, Some("eth9"));
     one.mac = Some(MacAddr([2, 0, 0, 0, 0, 9]));
     let mut two = one.clone();
@@ -75,7 +74,7 @@ fn one_mac_on_two_links() {
 }
 
 #[test]
-fn addresses_and_routes() {
+fn fake_matches_kernel_for_addresses_and_routes() {
     let changes = [
         Op::AddRoute(route("0.0.0.0/0", Some("10.0.0.1"))),
         Op::AddRoute(route("10.7.0.0/16", None)),
@@ -143,8 +142,8 @@ fn master(name: &str) -> Op {
 }
 
 #[test]
-fn bridges_and_pairs() {
-    let host = Where::Host;
+fn fake_matches_kernel_for_bridges_and_veths() {
+    let host = Target::Host;
     let mut pair = link(3, peer_in(None, "veth", 4), None);
     pair.mtu = Some(1400);
     let mut small = named(8, "br8", LinkKind::Bridge, None);
@@ -160,9 +159,9 @@ fn bridges_and_pairs() {
         (host, 1, vec![Op::SetMtu(1350)]),
         (host, 4, vec![Op::SetMtu(1250)]),
         (host, 4, vec![up()]),
-        // Its carrier, and so its routes, came with the other end.
+        // The veth gained carrier, and thus its subnet route, when its peer came up.
         (A, 3, vec![Op::AddRoute(route("0.0.0.0/0", Some("10.0.0.1")))]),
-        // Between two sandboxes; the end there has a name of its own.
+        // Create a veth pair between two sandboxes. Each end is named in its own namespace.
         (B, 5, vec![Op::AddLink(link(5, peer_in(Some(0), "eth", 6), None))]),
         (A, 6, vec![up()]),
         (B, 5, vec![up()]),
@@ -181,20 +180,20 @@ fn bridges_and_pairs() {
 }
 
 #[test]
-fn vxlan_devices() {
-    let host = Where::Host;
+fn fake_matches_kernel_for_vxlan_devices() {
+    let host = Target::Host;
     let mut small = named(5, "vxlan5", vxlan(300, Some("192.0.2.1")), None);
     small.mtu = Some(1450);
     let steps: Vec<Step> = vec![
         (host, 1, vec![Op::AddLink(named(1, "vxlan1", vxlan(256, None), None)), up()]),
-        // One VNI and port in the namespace of the sockets, wherever the device is.
+        // The VNI and port must be unique in the UDP socket's namespace, regardless of the device's namespace.
         (A, 2, vec![Op::AddLink(named(2, "vxlan2", vxlan(256, Some("192.0.2.1")), None))]),
         (A, 2, vec![Op::AddLink(named(2, "vxlan2", vxlan(256, Some("fd00::1")), None))]),
         (A, 3, vec![Op::AddLink(named(3, "vxlan3", vxlan(257, Some("192.0.2.1")), None)), up()]),
         (A, 4, vec![Op::AddLink(named(4, "br0", LinkKind::Bridge, None)), up()]),
         (A, 3, vec![master("br0")]),
         (B, 5, vec![Op::AddLink(small)]),
-        // On a device below: its MTU less the headers, and gone with it.
+        // With a lower link, the MTU is that link's MTU minus the encapsulation overhead.
         (host, 6, vec![Op::AddLink(named(6, "vxlan6", vxlan(258, None), Some("eth9")))]),
         (host, 7, vec![Op::AddLink(named(7, "vxlan7", vxlan(259, Some("fd00::1")), Some("eth9")))]),
         (host, 6, vec![Op::DelLink]),

@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod fake;
+mod fixture;
 mod nat;
 mod overlay;
 mod rtnl;
-mod stage;
 mod vm;

@@ -1,63 +1,72 @@
-//! The way out behind a host's address, beside the rules of others. Needs root, nftables, iptables and firewalld.
+//! Tests of egress NAT and its coexistence with other firewalls. Requires root, nftables, iptables and firewalld.
 
-use crate::stage::{firewalld, nat};
+use crate::fixture::{firewalld, nat};
 
 #[test]
-fn out_and_back_and_nothing_else() {
-    nat::the_way_out();
+fn nat_allows_only_outbound_traffic_and_replies() {
+    nat::check_egress();
 }
 
 #[test]
-fn beside_docker() {
-    nat::beside_docker("nft");
+fn egress_coexists_with_docker_iptables_nft() {
+    nat::check_with_docker("nft");
 }
 
 #[test]
-fn beside_docker_with_the_old_iptables() {
-    nat::beside_docker("legacy");
+fn egress_coexists_with_docker_iptables_legacy() {
+    nat::check_with_docker("legacy");
 }
 
 #[test]
-fn beside_a_firewall() {
-    nat::beside_a_firewall("nft");
+fn egress_passes_rejecting_iptables_nft_firewall() {
+    nat::check_with_iptables_firewall("nft");
 }
 
 #[test]
-fn beside_a_firewall_with_the_old_iptables() {
-    nat::beside_a_firewall("legacy");
+fn egress_passes_rejecting_iptables_legacy_firewall() {
+    nat::check_with_iptables_firewall("legacy");
 }
 
 #[test]
-fn beside_firewalld() {
-    firewalld::beside_firewalld();
+fn egress_coexists_with_firewalld() {
+    firewalld::check_with_firewalld();
 }
 
 #[test]
-fn beside_somebodys_nftables_chain() {
-    firewalld::beside_a_chain();
+fn egress_passes_foreign_nftables_drop_chain() {
+    firewalld::check_with_foreign_chain();
 }
 
 #[test]
-fn beside_a_chain_that_has_an_owner() {
-    firewalld::beside_an_owned_chain();
+fn egress_is_reported_blocked_by_owned_nftables_table() {
+    firewalld::check_with_owned_table();
 }
 
 #[test]
-fn forwarding_for_sandboxes_alone() {
+fn forwarding_is_enabled_only_for_containers() {
     nat::forwarding();
 }
 
 #[test]
-fn the_hosts_own_router_and_no_other() {
+fn host_accepts_router_advertisements_only_on_uplink() {
     nat::router_advertisements();
 }
 
 #[test]
-fn the_world_without_the_clusters_own_ports() {
-    nat::what_a_sandbox_reaches();
+fn egress_blocks_cluster_ports_and_host_services() {
+    nat::check_blocked_destinations();
 }
 
 #[test]
 fn loopback_ports_are_reachable_only_from_the_host() {
     nat::loopback_ports();
+}
+
+#[test]
+fn uplinks_are_guarded_when_names_are_reserved_in_nft_json() {
+    nat::with_nat_fixture(|fixture| {
+        fixture.run("ip link add esp type veth peer name @lan\nip link add ip type veth peer name 123");
+        fixture.masquerade();
+        assert_eq!(fixture.missing(), [""; 0]);
+    });
 }

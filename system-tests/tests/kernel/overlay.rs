@@ -1,9 +1,9 @@
-//! Overlays on the real kernel: two hosts on a wire. Needs root.
+//! Tests of overlays between two simulated hosts on the real kernel. Requires root.
 
-use crate::stage;
-use crate::stage::{
+use crate::fixture;
+use crate::fixture::{
     capture, ip,
-    overlay::{MAC_ONE, MAC_TWO, Overlay, await_event, inside, name, on_two_hosts, sandboxes_reach_each_other},
+    overlay::{MAC_ONE, MAC_TWO, Overlay, await_event, inside, name, sandboxes_reach_each_other, with_two_hosts},
 };
 use kernel::{Kernel, KernelEvent, MissTarget, Place, Rtnl};
 use model::MacAddr;
@@ -26,40 +26,40 @@ fn sandboxes_on_two_hosts_reach_each_other_over_ipv6() {
 }
 
 #[test]
-fn names_beside_the_hosts_own() {
-    stage::overlay::names_beside_the_hosts_own();
+fn overlay_link_names_may_duplicate_host_link_names() {
+    fixture::overlay::check_duplicate_link_names();
 }
 
-/// The EtherType of a frame in a VXLAN packet over IPv4, and what follows.
+/// Returns the inner EtherType and payload of a VXLAN-over-IPv4 frame.
 fn inner(frame: &[u8]) -> Option<(u16, &[u8])> {
     let at = |place: usize| Some(u16::from_be_bytes([*frame.get(place)?, *frame.get(place + 1)?]));
-    // Ethernet 14, IPv4 20, UDP 8, VXLAN 8, Ethernet 14.
+    // Header lengths in bytes: Ethernet 14, IPv4 20, UDP 8, VXLAN 8, inner Ethernet 14.
     let is_vxlan = at(12)? == packet::ethertype::IPV4 && frame.get(23) == Some(&17) && at(36)? == 4789;
     is_vxlan.then_some((at(62)?, frame.get(64..)?))
 }
 
 #[test]
-fn address_resolution_stays_at_home() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn arp_and_ndp_do_not_cross_the_underlay() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let [here, there] = [one, two].map(|host| host.overlay("ov", 256, &["10.9.0.1/24", "fd09::1/64"]));
         let (a, b) = (one.sandbox(), two.sandbox());
-        let (mine, theirs) = (["10.9.0.2/24", "fd09::2/64"], ["10.9.0.3/24", "fd09::3/64"]);
+        let (local, remote) = (["10.9.0.2/24", "fd09::2/64"], ["10.9.0.3/24", "fd09::3/64"]);
         let index = fs::read_to_string("/proc/thread-self/net/dev").unwrap();
         assert!(index.contains("p1"), "{index}");
         let port: u32 = ip("-o link show dev p1").split(':').next().unwrap().trim().parse().unwrap();
         let wire = capture(port);
-        here.attach(&a, MAC_ONE, &mine);
-        there.attach(&b, MAC_TWO, &theirs);
-        here.program(&here.entries(MAC_TWO, &theirs, two.vtep));
-        there.program(&there.entries(MAC_ONE, &mine, one.vtep));
+        here.attach(&a, MAC_ONE, &local);
+        there.attach(&b, MAC_TWO, &remote);
+        here.program(&here.entries(MAC_TWO, &remote, two.vtep));
+        there.program(&there.entries(MAC_ONE, &local, one.vtep));
         for address in ["10.9.0.3", "fd09::3"] {
-            a.must(&format!("ping -c 2 -i 0.01 -W 5 {address}"));
+            a.run_ok(&format!("ping -c 2 -i 0.01 -W 5 {address}"));
         }
         let mut echoes = 0;
         let mut bytes = [0; 2048];
         while let Ok((length, _)) = rustix::net::recv(&wire, &mut bytes, rustix::net::RecvFlags::DONTWAIT) {
             let Some((kind, payload)) = inner(&bytes[..length]) else { continue };
-            // IPv4: protocol 1, then after 20 bytes ICMP's type; IPv6: next header 58, then after 40 bytes.
+            // Expect only ICMP (protocol 1) and ICMPv6 (58) echoes. The ICMP type follows the 20- or 40-byte IP header.
             match kind {
                 packet::ethertype::IPV4 if payload[9] == 1 && matches!(payload[20], 0 | 8) => echoes += 1,
                 packet::ethertype::IPV6 if payload[6] == 58 && matches!(payload[40], 128 | 129) => echoes += 1,
@@ -75,8 +75,8 @@ fn address(text: &str) -> MissTarget {
 }
 
 #[test]
-fn misses_are_told() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn vxlan_misses_are_reported() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
         let a = one.sandbox();
         let events = one.kernel.events().unwrap();
@@ -88,10 +88,10 @@ fn misses_are_told() {
             a.run(&format!("ping -c 1 -W 0.01 {wanted}"));
             await_event(&events, |event| *event == miss(address(wanted)));
         }
-        // It knows the neighbour now, and answers for it, but not where its host is.
+        // Add the neighbor entry but not the FDB entry, so that the next packet causes an l2miss.
         let entries = here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep);
         here.program(&entries[1..]);
-        // The sandbox has given up; until it asks again it takes a moment.
+        // Flush the failed neighbor entry so that the sandbox retries immediately.
         a.ip("neigh flush all");
         a.run("ping -c 1 -W 0.01 10.9.0.3");
         await_event(&events, |event| *event == miss(MissTarget::Mac(MAC_TWO)));
@@ -99,40 +99,40 @@ fn misses_are_told() {
 }
 
 #[test]
-fn a_storm_of_misses_drowns_nothing() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn miss_flood_does_not_displace_other_events() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
         let a = one.sandbox();
         here.attach(&a, MAC_ONE, &["10.9.0.2/24"]);
         here.program(&here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep)[1..]);
         let (events, witness) = (one.kernel.events().unwrap(), one.kernel.events().unwrap());
         one.kernel.watch_overlay(&here.path).unwrap();
-        // As fast as it can: a miss for each.
+        // Each packet of this flood causes a miss.
         inside(&a.path, || {
             let socket = std::net::UdpSocket::bind("10.9.0.2:0").unwrap();
             for _ in 0..100_000 {
-                socket.send_to(b"anybody?", "10.9.0.3:9").unwrap();
+                socket.send_to(b"payload", "10.9.0.3:9").unwrap();
             }
         });
-        here.must("ip neigh del 10.9.0.3 dev vxlan0");
-        // The watch may still be at the misses. By another's events, for these must not be read before all are there.
+        here.run_ok("ip neigh del 10.9.0.3 dev vxlan0");
+        // Wait on a second subscription, because reading `events` early would let another miss be queued.
         await_event(&witness, |event| matches!(event, KernelEvent::PeerEntryGone { .. }));
         let mut misses = 0;
         for event in events.iter() {
-            assert!(!matches!(event, KernelEvent::OverlayOverrun(_)), "misses pushed something else out");
+            assert!(!matches!(event, KernelEvent::OverlayOverrun(_)), "misses displaced other events");
             match event {
                 KernelEvent::Miss { target: MissTarget::Mac(MAC_TWO), .. } => misses += 1,
                 KernelEvent::PeerEntryGone { .. } => break,
                 _ => {}
             }
         }
-        assert_eq!(misses, 1, "nobody has read meanwhile");
+        assert_eq!(misses, 1, "unread misses must be coalesced");
     });
 }
 
 #[test]
-fn what_others_do_to_the_tables_is_told() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn external_entry_and_link_changes_are_reported() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
         let entries = here.entries(MAC_TWO, &["10.9.0.3/24", "fd09::3/64"], two.vtep);
         let events = one.kernel.events().unwrap();
@@ -140,40 +140,40 @@ fn what_others_do_to_the_tables_is_told() {
         here.program(&entries);
         let namespace = here.id();
         for entry in &entries {
-            let told = KernelEvent::PeerEntryChanged { namespace: namespace.clone(), entry: entry.clone() };
-            await_event(&events, |event| *event == told);
+            let expected = KernelEvent::PeerEntryChanged { namespace: namespace.clone(), entry: entry.clone() };
+            await_event(&events, |event| *event == expected);
         }
-        here.must("ip neigh del 10.9.0.3 dev vxlan0");
-        here.must("ip neigh del fd09::3 dev vxlan0");
-        here.must(&format!("bridge fdb del {MAC_TWO} dev vxlan0 self"));
+        here.run_ok("ip neigh del 10.9.0.3 dev vxlan0");
+        here.run_ok("ip neigh del fd09::3 dev vxlan0");
+        here.run_ok(&format!("bridge fdb del {MAC_TWO} dev vxlan0 self"));
         for entry in [&entries[1], &entries[2], &entries[0]] {
-            let told = KernelEvent::PeerEntryGone { namespace: namespace.clone(), key: entry.to_key() };
-            await_event(&events, |event| *event == told);
+            let expected = KernelEvent::PeerEntryGone { namespace: namespace.clone(), key: entry.to_key() };
+            await_event(&events, |event| *event == expected);
         }
         assert!(one.kernel.peer_entries(&here.path).unwrap().is_empty());
 
         here.program(&entries);
-        here.must(&format!("bridge fdb replace {MAC_TWO} dev vxlan0 dst 192.168.56.99 self permanent"));
+        here.run_ok(&format!("bridge fdb replace {MAC_TWO} dev vxlan0 dst 192.168.56.99 self permanent"));
         let vtep = "192.168.56.99".parse().unwrap();
         let entry = PeerEntry::Fdb { link: name("vxlan0"), mac: MAC_TWO, vtep };
-        let told = KernelEvent::PeerEntryChanged { namespace: namespace.clone(), entry };
-        await_event(&events, |event| *event == told);
+        let expected = KernelEvent::PeerEntryChanged { namespace: namespace.clone(), entry };
+        await_event(&events, |event| *event == expected);
 
-        for less in ["nomaster", "down", "mtu 1000"] {
-            here.must(&format!("ip link set vxlan0 {less}"));
-            let told = KernelEvent::OverlayLinkChanged { namespace: namespace.clone(), name: "vxlan0".into() };
-            await_event(&events, |event| *event == told);
+        for change in ["nomaster", "down", "mtu 1000"] {
+            here.run_ok(&format!("ip link set vxlan0 {change}"));
+            let expected = KernelEvent::OverlayLinkChanged { namespace: namespace.clone(), name: "vxlan0".into() };
+            await_event(&events, |event| *event == expected);
         }
 
-        here.must("ip link del vxlan0");
-        let told = KernelEvent::OverlayLinkGone { namespace, name: "vxlan0".into() };
-        await_event(&events, |event| *event == told);
+        here.run_ok("ip link del vxlan0");
+        let expected = KernelEvent::OverlayLinkGone { namespace, name: "vxlan0".into() };
+        await_event(&events, |event| *event == expected);
     });
 }
 
 #[test]
-fn lost_notifications_are_told() {
-    on_two_hosts(UNDERLAY, |one, _| {
+fn lost_notifications_are_reported_as_overrun() {
+    with_two_hosts(UNDERLAY, |one, _| {
         let here = one.overlay("ov", 256, &[]);
         let events = one.kernel.events().unwrap();
         one.kernel.watch_overlay(&here.path).unwrap();
@@ -186,12 +186,12 @@ fn lost_notifications_are_told() {
             (0..20_000).map(entry).map(PeerOp::Put).collect()
         };
         let flaps = [flap(MAC_ONE), flap(MAC_TWO)];
-        let told = AtomicBool::new(false);
+        let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            // Changes come faster than they can be read, in several threads.
+            // Generate changes on two threads, faster than the watcher can read them.
             for _ in 0..2 {
                 scope.spawn(|| {
-                    while !told.load(Ordering::Relaxed) {
+                    while !done.load(Ordering::Relaxed) {
                         for ops in &flaps {
                             one.kernel.program(&here.path, ops).unwrap();
                         }
@@ -199,23 +199,23 @@ fn lost_notifications_are_told() {
                 });
             }
             await_event(&events, |event| *event == KernelEvent::OverlayOverrun(here.id()));
-            told.store(true, Ordering::Relaxed);
+            done.store(true, Ordering::Relaxed);
         });
     });
 }
 
 #[test]
-fn a_stubborn_entry_gives_way() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn permanent_entries_replace_dynamic_entries() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
-        // Somebody's probe that found nobody, another's that did, and what was learnt.
-        here.must("ip neigh add 10.9.0.3 dev vxlan0 nud incomplete");
-        here.must("ip neigh add 10.9.0.4 lladdr 02:00:00:00:00:99 dev vxlan0 nud reachable");
-        here.must(&format!("bridge fdb add {MAC_TWO} dev vxlan0 dst 192.168.56.99 self dynamic"));
+        // Create an incomplete neighbor, a reachable neighbor and a dynamic FDB entry.
+        here.run_ok("ip neigh add 10.9.0.3 dev vxlan0 nud incomplete");
+        here.run_ok("ip neigh add 10.9.0.4 lladdr 02:00:00:00:00:99 dev vxlan0 nud reachable");
+        here.run_ok(&format!("bridge fdb add {MAC_TWO} dev vxlan0 dst 192.168.56.99 self dynamic"));
         let entries = here.entries(MAC_TWO, &["10.9.0.3/24", "10.9.0.4/24"], two.vtep);
         here.program(&entries);
         assert_eq!(one.kernel.peer_entries(&here.path).unwrap(), entries.iter().cloned().collect());
-        // One for another vtep is another entry: its deletion leaves this one.
+        // A deletion with a different VTEP must not remove the entry.
         let other = PeerEntry::Fdb { link: name("vxlan0"), mac: MAC_TWO, vtep: "192.168.56.99".parse().unwrap() };
         one.kernel.program(&here.path, &[PeerOp::Delete(other)]).unwrap();
         assert_eq!(one.kernel.peer_entries(&here.path).unwrap().len(), 3);
@@ -228,8 +228,8 @@ fn a_stubborn_entry_gives_way() {
 }
 
 #[test]
-fn one_that_fails_does_not_stop_the_rest() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn peer_batch_continues_after_failed_entry() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
         let good = here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep);
         let elsewhere = PeerEntry::Neighbour { link: name("vxlan7"), address: [10, 9, 0, 9].into(), mac: MAC_TWO };
@@ -251,8 +251,8 @@ fn one_that_fails_does_not_stop_the_rest() {
 }
 
 #[test]
-fn an_endpoint_that_moves_here_is_reached_at_once() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn moved_endpoint_is_reachable_immediately() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let [here, there] = [one, two].map(|host| host.overlay("ov", 256, &[]));
         let (a, b) = (one.sandbox(), two.sandbox());
         here.attach(&a, MAC_ONE, &["10.9.0.2/24"]);
@@ -260,24 +260,24 @@ fn an_endpoint_that_moves_here_is_reached_at_once() {
         let of_b = here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep);
         here.program(&of_b);
         there.program(&there.entries(MAC_ONE, &["10.9.0.2/24"], one.vtep));
-        a.must("ping -c 1 -W 5 10.9.0.3");
-        // The bridge has learnt nothing that would have to be forgotten.
-        assert!(!here.must("bridge fdb show br br0").contains(&format!("{MAC_TWO} dev vxlan0 master br0")));
+        a.run_ok("ping -c 1 -W 5 10.9.0.3");
+        // The bridge must not have learned the remote MAC address.
+        assert!(!here.run_ok("bridge fdb show br br0").contains(&format!("{MAC_TWO} dev vxlan0 master br0")));
 
-        // The endpoint moves here, and says nothing of its own: it must be reached all the same.
+        // Move the endpoint to the first host. It must be reachable without sending anything first.
         two.kernel.apply(&there.place(), port.link.tag, &[plan::Op::DelLink]).unwrap();
         assert!(two.kernel.observe(&b.place(), Some(&[moving.link.tag])).unwrap().is_empty());
         let delete: Vec<_> = of_b.into_iter().map(PeerOp::Delete).collect();
         one.kernel.program(&here.path, &delete).unwrap();
         let c = one.sandbox();
         here.attach(&c, MAC_TWO, &["10.9.0.3/24"]);
-        a.must("ping -c 1 -W 5 10.9.0.3");
+        a.run_ok("ping -c 1 -W 5 10.9.0.3");
     });
 }
 
 #[test]
-fn a_namespace_of_ours() {
-    on_two_hosts(UNDERLAY, |one, _| {
+fn namespace_creation_and_removal_are_idempotent() {
+    with_two_hosts(UNDERLAY, |one, _| {
         let kernel = &one.kernel;
         let path = one.directory.join("ov");
         assert!(kernel.namespaces(&one.directory).unwrap().is_empty());
@@ -286,7 +286,7 @@ fn a_namespace_of_ours() {
         assert_eq!(kernel.create_namespace(&path, true).unwrap(), id);
         assert_eq!(kernel.namespace(&path).unwrap(), id);
         let overlay = Overlay { host: one, path: kernel::SandboxPath { path: path.clone(), id }, vni: 1 };
-        assert!(overlay.must("ip link show dev lo").contains("LOOPBACK,UP"));
+        assert!(overlay.run_ok("ip link show dev lo").contains("LOOPBACK,UP"));
         for (key, value) in [
             ("net/ipv4/ip_forward", "1"),
             ("net/ipv4/conf/all/rp_filter", "0"),
@@ -297,13 +297,13 @@ fn a_namespace_of_ours() {
             ("net/bridge/bridge-nf-call-iptables", "0"),
             ("net/bridge/bridge-nf-call-ip6tables", "0"),
         ] {
-            assert_eq!(overlay.must(&format!("cat /proc/sys/{key}")).trim(), value, "{key}");
+            assert_eq!(overlay.run_ok(&format!("cat /proc/sys/{key}")).trim(), value, "{key}");
         }
-        // The thread that asked is where it was.
+        // The calling thread is still in its original namespace.
         assert!(ip("-o link show dev sw").contains("sw"));
         assert_eq!(kernel.namespaces(&one.directory).unwrap(), std::slice::from_ref(&path));
 
-        // What a boot leaves of it: an empty file.
+        // After a reboot, only an empty file remains of a namespace mount.
         let stale = one.directory.join("stale");
         fs::write(&stale, "").unwrap();
         assert_eq!(kernel.namespaces(&one.directory).unwrap(), std::slice::from_ref(&path));
@@ -322,21 +322,21 @@ fn a_namespace_of_ours() {
 }
 
 #[test]
-fn a_removed_overlay_leaves_nothing() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn overlay_removal_releases_links_vni_and_port() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &["10.9.0.1/24"]);
         let a = one.sandbox();
         let (inner, _) = here.attach(&a, MAC_ONE, &["10.9.0.2/24"]);
         here.program(&here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep));
         let events = one.kernel.events().unwrap();
         one.kernel.watch_overlay(&here.path).unwrap();
-        // Its number in the host's namespace shows its end, whoever keeps it alive.
+        // Watch the nsid to verify that nothing keeps the namespace alive.
         one.kernel.watch_sandbox(&here.path).unwrap();
-        let ports = || one.within.must("cat /proc/thread-self/net/udp").matches(":12B5 ").count();
+        let ports = || one.netns.run_ok("cat /proc/thread-self/net/udp").matches(":12B5 ").count();
         assert_eq!(ports(), 1);
         here.remove();
         assert!(!here.path.path.exists());
-        // Its pair's other end and its VNI are free at once.
+        // The veth peer is deleted and the VNI is reusable immediately.
         assert!(one.kernel.observe(&a.place(), Some(&[inner.link.tag])).unwrap().is_empty());
         let again = one.overlay("again", 256, &["10.9.0.1/24"]);
         await_event(&events, |event| *event == KernelEvent::NamespaceGone(here.id()));
@@ -347,8 +347,8 @@ fn a_removed_overlay_leaves_nothing() {
 }
 
 #[test]
-fn a_namespace_unmounted_by_others_is_let_go() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn namespace_is_released_when_unmounted_externally() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
         here.program(&here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep));
         let events = one.kernel.events().unwrap();
@@ -358,7 +358,7 @@ fn a_namespace_unmounted_by_others_is_let_go() {
         assert!(one.kernel.peer_entries(&here.path).unwrap_err().is_namespace_gone());
         await_event(&events, |event| *event == KernelEvent::NamespaceGone(here.id()));
 
-        // So is one in whose place another is made at once.
+        // An unmounted namespace is also released when a new one replaces it at the same path.
         let there = one.overlay("ov", 257, &[]);
         there.program(&there.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep));
         one.kernel.watch_overlay(&there.path).unwrap();
@@ -370,12 +370,12 @@ fn a_namespace_unmounted_by_others_is_let_go() {
 }
 
 #[test]
-fn the_hosts_own_namespace_is_not_emptied() {
-    on_two_hosts(UNDERLAY, |one, _| {
+fn removing_mount_of_host_namespace_keeps_host_links() {
+    with_two_hosts(UNDERLAY, |one, _| {
         let path = one.directory.join("odd");
         let other = one.kernel.create_namespace(&one.directory.join("ov"), true).unwrap();
         fs::write(&path, "").unwrap();
-        inside(&one.within.path, || rustix::mount::mount_bind("/proc/thread-self/ns/net", &path).unwrap());
+        inside(&one.netns.path, || rustix::mount::mount_bind("/proc/thread-self/ns/net", &path).unwrap());
         assert_ne!(one.kernel.namespace(&path).unwrap(), other);
         one.kernel.remove_namespace(&path).unwrap();
         assert!(one.kernel.host_link(&name("eth0")).unwrap().is_some());
@@ -384,48 +384,48 @@ fn the_hosts_own_namespace_is_not_emptied() {
 }
 
 #[test]
-fn the_way_to_a_vtep() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn route_lookup_returns_link_gateway_source_and_mtu() {
+    with_two_hosts(UNDERLAY, |one, two| {
         let kernel: &Rtnl = &one.kernel;
         let eth0 = kernel.host_link(&name("eth0")).unwrap().unwrap();
-        let way = kernel.route_to(two.vtep).unwrap().unwrap();
-        assert_eq!((way.link, way.name.as_str(), way.mtu, way.via), (eth0.index, "eth0", 1500, None));
-        assert_eq!((way.source, way.is_local), (Some(one.vtep), false));
+        let route = kernel.route_to(two.vtep).unwrap().unwrap();
+        assert_eq!((route.link, route.name.as_str(), route.mtu, route.via), (eth0.index, "eth0", 1500, None));
+        assert_eq!((route.source, route.is_local), (Some(one.vtep), false));
         assert!(kernel.route_to(one.vtep).unwrap().unwrap().is_local);
         assert_eq!(kernel.route_to("198.51.100.1".parse().unwrap()).unwrap(), None);
         assert_eq!(kernel.route_to("2001:db8::1".parse().unwrap()).unwrap(), None);
-        one.within.ip("route add 198.51.100.0/24 via 192.168.56.2 mtu 1380");
-        let way = kernel.route_to("198.51.100.1".parse().unwrap()).unwrap().unwrap();
-        assert_eq!((way.via, way.mtu), (Some(two.vtep), 1380));
-        one.within.ip("route add unreachable 203.0.113.0/24");
+        one.netns.ip("route add 198.51.100.0/24 via 192.168.56.2 mtu 1380");
+        let route = kernel.route_to("198.51.100.1".parse().unwrap()).unwrap().unwrap();
+        assert_eq!((route.via, route.mtu), (Some(two.vtep), 1380));
+        one.netns.ip("route add unreachable 203.0.113.0/24");
         assert_eq!(kernel.route_to("203.0.113.1".parse().unwrap()).unwrap(), None);
-        one.within.ip("address add fd56::1/64 dev eth0 nodad");
-        let way = kernel.route_to("fd56::2".parse().unwrap()).unwrap().unwrap();
-        assert_eq!((way.name.as_str(), way.mtu, way.source), ("eth0", 1500, "fd56::1".parse().ok()));
+        one.netns.ip("address add fd56::1/64 dev eth0 nodad");
+        let route = kernel.route_to("fd56::2".parse().unwrap()).unwrap().unwrap();
+        assert_eq!((route.name.as_str(), route.mtu, route.source), ("eth0", 1500, "fd56::1".parse().ok()));
         let lo = kernel.observe(&Place::Host, None).unwrap();
         assert_eq!(lo.len(), 2);
     });
 }
 
 #[test]
-fn who_answers() {
-    on_two_hosts(UNDERLAY, |one, two| {
+fn icmp_probe_succeeds_only_for_reachable_addresses() {
+    with_two_hosts(UNDERLAY, |one, two| {
         use std::time::Duration;
         let probe = |address: &str, timeout| one.kernel.probe(address.parse().unwrap(), timeout).unwrap();
-        let (patient, short) = (Duration::from_secs(60), Duration::from_millis(50));
-        assert!(probe("192.168.56.2", patient));
+        let (long, short) = (Duration::from_secs(60), Duration::from_millis(50));
+        assert!(probe("192.168.56.2", long));
         assert!(!probe("192.168.56.77", short));
-        assert!(!probe("198.51.100.1", patient));
-        assert!(!probe("2001:db8::1", patient));
-        one.within.ip("address add fd56::1/64 dev eth0 nodad");
-        two.within.ip("address add fd56::2/64 dev eth0 nodad");
-        assert!(probe("fd56::2", patient));
-        // Many at once, each hears its own answer.
+        assert!(!probe("198.51.100.1", long));
+        assert!(!probe("2001:db8::1", long));
+        one.netns.ip("address add fd56::1/64 dev eth0 nodad");
+        two.netns.ip("address add fd56::2/64 dev eth0 nodad");
+        assert!(probe("fd56::2", long));
+        // Concurrent probes must all receive a reply.
         std::thread::scope(|scope| {
-            let all: Vec<_> = (0..20).map(|_| scope.spawn(|| probe("192.168.56.2", patient))).collect();
+            let all: Vec<_> = (0..20).map(|_| scope.spawn(|| probe("192.168.56.2", long))).collect();
             assert!(all.into_iter().all(|one| one.join().unwrap()));
         });
-        two.within.ip("link set eth0 down");
+        two.netns.ip("link set eth0 down");
         assert!(!probe("192.168.56.2", short));
     });
 }

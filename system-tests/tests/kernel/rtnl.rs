@@ -1,6 +1,6 @@
-//! The real kernel with what any kernel has: macvlan on veth. Needs root.
+//! Tests of `Rtnl` that need only macvlan on veth. Requires root.
 
-use crate::stage::{Sandbox, attachment, capture, ip, link, on_a_host};
+use crate::fixture::{Sandbox, attachment, capture, ip, link, with_host};
 use kernel::{Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanPlace, Place, Rtnl, SandboxPath};
 use model::{MacAddr, MacvlanMode};
 use plan::{LinkKind, LinkTag, LinkTitle, Op, Route, SeenKind, Sysctl, SysctlFamily};
@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
 
-/// A veth called `name`, up, with its peer's end hanging free.
+/// Creates a veth named `name` with the peer `{name}p`, and brings both up.
 fn parent(name: &str) {
     ip(&format!("link add {name} type veth peer name {name}p"));
     ip(&format!("link set {name} up"));
@@ -16,8 +16,8 @@ fn parent(name: &str) {
 }
 
 #[test]
-fn attaches_in_place() {
-    on_a_host(|kernel| {
+fn link_is_created_and_configured_in_sandbox() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let mut new = link(7, BRIDGE, Some("eth9"));
@@ -29,58 +29,58 @@ fn attaches_in_place() {
         ops.insert(1, setting(SysctlFamily::Ipv6, "accept_ra", "0"));
         ops.insert(2, setting(SysctlFamily::Ipv4, "arp_notify", "1"));
         ops.push(Op::AddAddress { address: "fd00::2/64".parse().unwrap(), dad: false });
-        let made = kernel.apply(&sandbox.place(), LinkTag(7), &ops).unwrap().unwrap();
-        assert_eq!(made.name, "eth0");
+        let created = kernel.apply(&sandbox.place(), LinkTag(7), &ops).unwrap().unwrap();
+        assert_eq!(created.name, "eth0");
 
-        let seen = kernel.observe(&sandbox.place(), Some(&[LinkTag(7)])).unwrap();
-        assert_eq!(seen.len(), 1);
-        let info = &seen[0].info;
+        let observed = kernel.observe(&sandbox.place(), Some(&[LinkTag(7)])).unwrap();
+        assert_eq!(observed.len(), 1);
+        let info = &observed[0].info;
         assert_eq!((info.kind.clone(), info.mtu, info.up), (SeenKind::Macvlan(MacvlanMode::Bridge), 1400, true));
         assert_eq!(info.mac, Some(MacAddr([0x02, 0x42, 10, 0, 0, 2])));
         assert_eq!(info.alias.as_deref(), Some("trunkline test 7"));
         assert!(info.lower.is_some() && info.lower_elsewhere);
-        assert_eq!(seen[0].addresses, ["10.0.0.2/24".parse().unwrap(), "fd00::2/64".parse().unwrap()]);
+        assert_eq!(observed[0].addresses, ["10.0.0.2/24".parse().unwrap(), "fd00::2/64".parse().unwrap()]);
         let default = Route {
             destination: "0.0.0.0/0".parse().unwrap(),
             via: "10.0.0.1".parse().ok(),
             source: None,
             metric: None,
         };
-        assert_eq!(seen[0].routes, [default]);
+        assert_eq!(observed[0].routes, [default]);
 
         let shown = sandbox.ip("address show dev eth0");
         assert!(shown.contains("brd 10.0.0.255"), "{shown}");
         let ours = shown.lines().find(|line| line.contains("fd00::2/64")).unwrap();
         assert!(!ours.contains("tentative"), "{shown}");
-        // The settings went to the sandbox, not to the host.
+        // The sysctls were written in the sandbox, not on the host.
         assert_eq!(read_inside(&sandbox, "net/ipv4/conf/eth0/arp_notify"), "1");
         assert_eq!(read_inside(&sandbox, "net/ipv6/conf/eth0/accept_ra"), "0");
         assert!(!ip("-o link").contains(": eth0"));
-        // All links: lo beside ours.
+        // The sandbox contains only `lo` and the new link.
         assert_eq!(kernel.observe(&sandbox.place(), None).unwrap().len(), 2);
         assert!(kernel.observe(&Place::Host, Some(&[LinkTag(7)])).unwrap().is_empty());
     });
 }
 
 #[test]
-fn lists_namespaces_by_their_files_and_processes() {
-    on_a_host(|kernel| {
+fn watched_sandboxes_are_found_by_mount_or_process() {
+    with_host(|kernel| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("of a file");
         let mounted = kernel.create_namespace(&path, true).unwrap();
         let mut process = std::process::Command::new("unshare").args(["--net", "sleep", "600"]).spawn().unwrap();
         let at = format!("/proc/{}/ns/net", process.id());
         let host = kernel.namespace(Path::new("/proc/thread-self/ns/net")).unwrap();
-        let mine = kernel.namespace(Path::new("/proc/self/ns/net")).unwrap();
+        let local = kernel.namespace(Path::new("/proc/self/ns/net")).unwrap();
         let running = loop {
             match kernel.namespace(Path::new(&at)) {
-                Ok(id) if id != host && id != mine => break id,
+                Ok(id) if id != host && id != local => break id,
                 _ => std::thread::sleep(Duration::from_millis(1)),
             }
         };
-        // Another host's on this machine.
-        let strangers = directory.path().join("a stranger's");
-        let unwatched = kernel.create_namespace(&strangers, true).unwrap();
+        // An unwatched namespace, such as another daemon's, must not be listed.
+        let unwatched_path = directory.path().join("unwatched");
+        let unwatched = kernel.create_namespace(&unwatched_path, true).unwrap();
         for (path, id) in [(&path, &mounted), (&Path::new(&at).to_owned(), &running)] {
             kernel.watch_sandbox(&SandboxPath { path: path.clone(), id: id.clone() }).unwrap();
         }
@@ -91,14 +91,14 @@ fn lists_namespaces_by_their_files_and_processes() {
         assert!(found.iter().any(|s| s.id == running && s.path == Path::new(&at)), "{found:?}");
         assert!(found.iter().all(|s| s.id != host && s.id != unwatched), "{found:?}");
         kernel.remove_namespace(&path).unwrap();
-        kernel.remove_namespace(&strangers).unwrap();
+        kernel.remove_namespace(&unwatched_path).unwrap();
     });
 }
 
-/// Who answers on the wire, and beside us on the same card, is heard; nothing of it stays on the card.
+/// The prober finds both external devices and local containers, and leaves no link on the parent.
 #[test]
-fn asks_a_lan_who_has_an_address() {
-    on_a_host(|kernel| {
+fn lan_prober_finds_address_owners() {
+    with_host(|kernel| {
         parent("eth9");
         let (container, machine) = (Sandbox::new(kernel), Sandbox::new(kernel));
         let mut new = link(7, BRIDGE, Some("eth9"));
@@ -107,43 +107,44 @@ fn asks_a_lan_who_has_an_address() {
         kernel.apply(&container.place(), LinkTag(7), &attachment(new, "10.0.0.2/24", None)).unwrap();
         let six = Op::AddAddress { address: "fd00::2/64".parse().unwrap(), dad: false };
         kernel.apply(&container.place(), LinkTag(7), &[six]).unwrap();
-        // Its path is /proc/self/task/THREAD/ns/net.
+        // The path has the form /proc/self/task/TID/ns/net.
         let thread = machine.path.path.iter().nth(4).unwrap().to_str().unwrap();
         ip(&format!("link set eth9p address 02:00:00:00:00:03 netns {thread}"));
         machine.ip("link set eth9p up");
         machine.ip("address add 10.0.0.3/24 dev eth9p");
-        let open = |beside: bool| {
-            let place = LanPlace { parent: "eth9".parse().unwrap(), beside, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
+        let open = |use_macvlan: bool| {
+            let place =
+                LanPlace { parent: "eth9".parse().unwrap(), beside: use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
             kernel.probe_lan(&place).unwrap()
         };
-        let ask = |beside: bool| {
-            // Two at once share the link, because the parent takes their MAC address once.
-            let (_first, prober) = (open(beside), open(beside));
+        let probe = |use_macvlan: bool| {
+            // Concurrent probers share a link, because a parent allows each MAC address only once.
+            let (_first, prober) = (open(use_macvlan), open(use_macvlan));
             for address in ["10.0.0.2", "10.0.0.3", "10.0.0.4", "fd00::2"] {
                 prober.probe(address.parse().unwrap());
             }
             prober.wait(Duration::from_millis(500));
-            let mut heard: Vec<_> = prober.heard().iter().map(|by| format!("{} {}", by.address, by.mac)).collect();
-            heard.sort();
-            heard
+            let mut owners: Vec<_> = prober.heard().iter().map(|by| format!("{} {}", by.address, by.mac)).collect();
+            owners.sort();
+            owners
         };
         let wire = "10.0.0.3 02:00:00:00:00:03";
-        assert_eq!(ask(true), ["10.0.0.2 02:42:0a:00:00:02", wire, "fd00::2 02:42:0a:00:00:02"]);
+        assert_eq!(probe(true), ["10.0.0.2 02:42:0a:00:00:02", wire, "fd00::2 02:42:0a:00:00:02"]);
         std::thread::scope(|scope| {
-            // What the container says itself meanwhile does not come from the wire.
+            // The container's outgoing ARP requests must not be reported as coming from the LAN.
             scope.spawn(|| container.run("ping -c 1 -W 1 10.0.0.99"));
-            assert_eq!(ask(false), [wire], "its own frames reach no macvlan link");
+            assert_eq!(probe(false), [wire], "frames sent by the parent must not reach its macvlan links");
         });
-        // Nobody has noted who asked.
+        // The probes left no neighbor cache entry.
         assert!(!machine.ip("neigh").contains("02:00:00:00:00:09"));
         kernel.apply(&container.place(), LinkTag(7), &[Op::DelLink]).unwrap();
         kernel.await_own_links(&"eth9".parse().unwrap());
-        // Passthru takes a card that nothing else is on.
+        // Creating a passthru link succeeds only if the parent has no other macvlan links.
         ip("link add link eth9 name alone type macvlan mode passthru");
     });
 }
 
-/// A setting in a sandbox, read as its own thread reads it.
+/// Reads a sysctl from inside a sandbox.
 fn read_inside(sandbox: &Sandbox, key: &str) -> String {
     let file = fs::File::open(&sandbox.path.path).unwrap();
     let read = || {
@@ -154,23 +155,23 @@ fn read_inside(sandbox: &Sandbox, key: &str) -> String {
     std::thread::scope(|scope| scope.spawn(read).join().unwrap())
 }
 
-/// A process ends by whose pid a sandbox was named, and another one keeps the namespace.
+/// The process whose PID identifies the sandbox exits, while a descriptor keeps the namespace alive.
 #[test]
-fn a_link_goes_although_no_path_leads_to_its_namespace() {
-    on_a_host(|kernel| {
+fn link_is_deleted_when_namespace_outlives_its_path() {
+    with_host(|kernel| {
         parent("eth9");
-        // Another one, which must keep its own.
+        // This unrelated sandbox must keep its link.
         let bystander = Sandbox::new(kernel);
-        let here = |sandbox: &Sandbox, tag| {
+        let attach = |sandbox: &Sandbox, tag| {
             let ops = attachment(link(tag, BRIDGE, Some("eth9")), &format!("10.0.0.{tag}/24"), None);
             kernel.apply(&sandbox.place(), LinkTag(tag), &ops).unwrap();
             kernel.watch_sandbox(&sandbox.path).unwrap();
         };
-        here(&bystander, 6);
-        // As it is watched, and as a daemon finds it that has started since.
+        attach(&bystander, 6);
+        // Test with the handle that watches the sandbox, and with a new handle as after a daemon restart.
         for (tag, later) in [(7, None), (8, Some(Rtnl::open().unwrap()))] {
             let sandbox = Sandbox::new(kernel);
-            here(&sandbox, tag);
+            attach(&sandbox, tag);
             let kept = fs::File::open(&sandbox.path.path).unwrap();
             let (place, id) = (sandbox.place(), sandbox.id());
             drop(sandbox);
@@ -189,10 +190,10 @@ fn a_link_goes_although_no_path_leads_to_its_namespace() {
     });
 }
 
-/// Networks on one link must be known to be on one, whatever it was called.
+/// Networks that use different names for the same parent must resolve to the same link.
 #[test]
-fn a_link_is_found_by_its_other_name_and_tells_its_own() {
-    on_a_host(|kernel| {
+fn altname_lookup_returns_primary_name() {
+    with_host(|kernel| {
         parent("ens18");
         ip("link property add dev ens18 altname enp0s18");
         let found = kernel.host_link(&"enp0s18".parse().unwrap()).unwrap().unwrap();
@@ -201,15 +202,15 @@ fn a_link_is_found_by_its_other_name_and_tells_its_own() {
 }
 
 #[test]
-fn names_beside_a_hosts_own_eth0() {
-    on_a_host(|kernel| {
+fn sandbox_link_is_named_eth0_when_host_has_eth0() {
+    with_host(|kernel| {
         parent("eth0");
         for title in [LinkTitle::Numbered("eth".into()), LinkTitle::Exact("eth0".parse().unwrap())] {
             let sandbox = Sandbox::new(kernel);
             let mut new = link(5, BRIDGE, Some("eth0"));
             new.title = title;
-            let made = kernel.apply(&sandbox.place(), LinkTag(5), &[Op::AddLink(new)]).unwrap().unwrap();
-            assert_eq!(made.name, "eth0");
+            let created = kernel.apply(&sandbox.place(), LinkTag(5), &[Op::AddLink(new)]).unwrap().unwrap();
+            assert_eq!(created.name, "eth0");
             assert!(sandbox.ip("-o link").contains("eth0@"));
         }
         let eth0 = kernel.host_link(&"eth0".parse().unwrap()).unwrap().unwrap();
@@ -218,8 +219,8 @@ fn names_beside_a_hosts_own_eth0() {
 }
 
 #[test]
-fn a_name_taken_in_the_sandbox_is_refused() {
-    on_a_host(|kernel| {
+fn duplicate_link_name_in_sandbox_is_rejected() {
+    with_host(|kernel| {
         parent("eth0");
         let sandbox = Sandbox::new(kernel);
         let exact = |tag| {
@@ -236,8 +237,8 @@ fn a_name_taken_in_the_sandbox_is_refused() {
 }
 
 #[test]
-fn the_same_link_twice_is_refused() {
-    on_a_host(|kernel| {
+fn duplicate_link_tag_is_rejected() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let add = [Op::AddLink(link(5, BRIDGE, Some("eth9")))];
@@ -252,8 +253,8 @@ fn the_same_link_twice_is_refused() {
 }
 
 #[test]
-fn errors_in_the_kernels_words() {
-    on_a_host(|kernel| {
+fn errors_include_operation_and_kernel_message() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let place = sandbox.place();
@@ -273,9 +274,9 @@ fn errors_in_the_kernels_words() {
         let error = kernel.apply(&place, LinkTag(99), &[Op::SetMtu(1400)]).unwrap_err();
         assert_eq!(error.to_string(), "link set group 99 mtu 1400: no interface found in group 99");
 
-        // A passthru link beside another: the driver gives no words.
-        let alone = [Op::AddLink(link(4, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
-        let error = kernel.apply(&place, LinkTag(4), &alone).unwrap_err();
+        // The driver rejects a passthru link on a shared parent without an extended error message.
+        let passthru = [Op::AddLink(link(4, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
+        let error = kernel.apply(&place, LinkTag(4), &passthru).unwrap_err();
         assert_eq!(error.to_string(), "link add eth%d (macvlan on eth9): Invalid argument");
 
         let error = kernel.supports("nosuchkind").unwrap_err();
@@ -287,9 +288,9 @@ fn errors_in_the_kernels_words() {
 }
 
 #[test]
-fn what_is_not_ours_is_left_alone() {
-    on_a_host(|kernel| {
-        // Of a kind that we never make.
+fn unmanaged_link_is_not_deleted() {
+    with_host(|kernel| {
+        // Trunkline never creates ifb links.
         ip("link add eth9 type ifb");
         ip("link set eth9 group 11");
         let error = kernel.apply(&Place::Host, LinkTag(11), &[Op::DelLink]).unwrap_err();
@@ -302,11 +303,11 @@ fn what_is_not_ours_is_left_alone() {
 }
 
 #[test]
-fn a_copied_mark_does_not_mislead() {
-    on_a_host(|kernel| {
+fn managed_link_is_found_when_container_copies_its_tag() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
-        // The sandbox's own: made before ours, and a macvlan too.
+        // The container creates its own links first, including a macvlan, and later copies the tag to them.
         sandbox.ip("link add own type veth peer name ownp");
         sandbox.ip("link add fake link own type macvlan mode bridge");
         kernel.apply(&sandbox.place(), LinkTag(7), &[Op::AddLink(link(7, BRIDGE, Some("eth9")))]).unwrap();
@@ -322,8 +323,8 @@ fn a_copied_mark_does_not_mislead() {
 }
 
 #[test]
-fn doing_it_again_changes_nothing() {
-    on_a_host(|kernel| {
+fn link_operations_are_idempotent() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let place = sandbox.place();
@@ -346,8 +347,7 @@ fn doing_it_again_changes_nothing() {
         kernel.apply(&place, LinkTag(3), &ops[1..]).unwrap();
         assert_eq!(kernel.observe(&place, None).unwrap(), before);
 
-        // Another address under the same number of bits is no repetition; another route to the same
-        // place is a conflict.
+        // A route to the same destination through a different gateway is a conflict.
         let other = Route {
             destination: "0.0.0.0/0".parse().unwrap(),
             via: "10.0.0.9".parse().ok(),
@@ -375,15 +375,15 @@ fn doing_it_again_changes_nothing() {
 }
 
 #[test]
-fn a_deletion_is_over_when_it_is_answered() {
-    on_a_host(|kernel| {
+fn parent_is_free_when_deletion_returns() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let place = sandbox.place();
-        let alone = |tag| [Op::AddLink(link(tag, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
-        // Passthru takes the parent alone: a link that lingered would make the next one fail.
+        let passthru = |tag| [Op::AddLink(link(tag, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
+        // Passthru needs exclusive use of the parent, so a lingering link would fail the next iteration.
         for tag in 1..20 {
-            kernel.apply(&place, LinkTag(tag), &alone(tag)).unwrap();
+            kernel.apply(&place, LinkTag(tag), &passthru(tag)).unwrap();
             kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap();
             assert!(kernel.observe(&place, Some(&[LinkTag(tag)])).unwrap().is_empty());
         }
@@ -391,8 +391,8 @@ fn a_deletion_is_over_when_it_is_answered() {
 }
 
 #[test]
-fn a_hundred_deletions_side_by_side() {
-    on_a_host(|kernel| {
+fn concurrent_link_deletions_succeed() {
+    with_host(|kernel| {
         parent("eth9");
         let sandboxes: Vec<_> = (0..100).map(|_| Sandbox::new(kernel)).collect();
         for (sandbox, tag) in sandboxes.iter().zip(1..) {
@@ -409,19 +409,19 @@ fn a_hundred_deletions_side_by_side() {
     });
 }
 
-/// Waits for an event; others may come before it.
+/// Waits for a matching event, discarding earlier ones.
 fn await_event(events: &Events, wanted: impl Fn(&KernelEvent) -> bool) {
     for event in events.iter() {
         if wanted(&event) {
             return;
         }
     }
-    panic!("the events ended");
+    panic!("the event stream closed");
 }
 
 #[test]
-fn the_end_of_a_sandbox_is_told() {
-    on_a_host(|kernel| {
+fn sandbox_destruction_is_reported() {
+    with_host(|kernel| {
         parent("eth9");
         let events = kernel.events().unwrap();
         let (sandbox, other) = (Sandbox::new(kernel), Sandbox::new(kernel));
@@ -449,18 +449,18 @@ fn the_end_of_a_sandbox_is_told() {
 }
 
 #[test]
-fn every_end_is_told_even_of_namespaces_with_one_inode() {
-    on_a_host(|kernel| {
+fn sandbox_destruction_is_reported_when_inodes_are_reused() {
+    with_host(|kernel| {
         parent("eth9");
         let events = kernel.events().unwrap();
         let mut awaited: BTreeMap<_, usize> = BTreeMap::new();
-        // Numbers that others give out: here the kernel itself, to where the other ends of links are.
+        // Make the kernel assign some nsids itself, by creating veth peers in other namespaces.
         let others: Vec<_> = (0..5).map(|_| Sandbox::new(kernel)).collect();
         for (number, other) in others.iter().enumerate() {
             let task = other.path.path.iter().nth(4).unwrap().to_str().unwrap();
             ip(&format!("link add far{number} type veth peer name near netns {task}"));
         }
-        // As a rule the kernel gives the inode of one to another soon after, whether its end was read or not.
+        // The kernel usually reuses a namespace's inode quickly, possibly before its destruction has been processed.
         for tag in 1..=40 {
             let sandbox = Sandbox::new(kernel);
             kernel.apply(&sandbox.place(), LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
@@ -468,9 +468,10 @@ fn every_end_is_told_even_of_namespaces_with_one_inode() {
             *awaited.entry(sandbox.id()).or_default() += 1;
         }
         while !awaited.is_empty() {
-            let event = events.recv_timeout(Duration::from_secs(60)).unwrap_or_else(|_| panic!("never: {awaited:?}"));
+            let event =
+                events.recv_timeout(Duration::from_secs(60)).unwrap_or_else(|_| panic!("missing events: {awaited:?}"));
             let KernelEvent::NamespaceGone(id) = event else { continue };
-            let left = awaited.get_mut(&id).unwrap_or_else(|| panic!("one end too many of {id}"));
+            let left = awaited.get_mut(&id).unwrap_or_else(|| panic!("unexpected destruction event for {id}"));
             *left -= 1;
             if *left == 0 {
                 awaited.remove(&id);
@@ -480,16 +481,16 @@ fn every_end_is_told_even_of_namespaces_with_one_inode() {
 }
 
 #[test]
-fn links_have_the_indexes_that_programs_expect() {
-    on_a_host(|kernel| {
+fn sandbox_link_indexes_start_at_two() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let place = sandbox.place();
         let add = |tag| kernel.apply(&place, LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
         let delete = |tag| kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap();
-        let made = [add(5).unwrap(), add(6).unwrap()];
-        assert_eq!(made.map(|made| made.index), [2, 3]);
-        // Each is found by its own tag, wherever it is.
+        let created = [add(5).unwrap(), add(6).unwrap()];
+        assert_eq!(created.map(|created| created.index), [2, 3]);
+        // Each link is found by its tag, regardless of its index.
         delete(5);
         let found = kernel.apply(&place, LinkTag(6), &[Op::SetMtu(1400)]).unwrap().unwrap();
         assert_eq!((found.index, found.name.as_str()), (3, "eth1"));
@@ -503,8 +504,8 @@ fn links_have_the_indexes_that_programs_expect() {
 }
 
 #[test]
-fn the_hosts_changes_are_told() {
-    on_a_host(|kernel| {
+fn host_link_changes_are_reported() {
+    with_host(|kernel| {
         let events = kernel.events().unwrap();
         parent("eth9");
         let named = |name: &'static str| move |link: &plan::LinkInfo| link.name == name;
@@ -520,17 +521,21 @@ fn the_hosts_changes_are_told() {
             assert!(kernel.host_addresses(None).unwrap().contains(&there));
         }
         let routes = kernel.host_routes(None).unwrap();
-        assert!(routes.iter().any(|seen| seen.link == index && seen.route.destination.to_string() == "192.0.2.0/24"));
+        assert!(
+            routes
+                .iter()
+                .any(|observed| observed.link == index && observed.route.destination.to_string() == "192.0.2.0/24")
+        );
         ip("link del eth9");
         await_event(&events, |event| *event == KernelEvent::LinkGone { index, name: "eth9".into() });
     });
 }
 
-/// What the descriptors of this process lead to, with how many of each.
+/// Counts this process's open descriptors by target.
 fn descriptors() -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir("/proc/self/fd").unwrap() {
-        // The directory's own descriptor, and those that other tests close meanwhile.
+        // Skip descriptors that were closed after the directory was read.
         let Ok(target) = fs::read_link(entry.unwrap().path()) else { continue };
         let target = target.to_string_lossy().into_owned();
         *found.entry(target).or_default() += 1;
@@ -538,8 +543,8 @@ fn descriptors() -> BTreeMap<String, usize> {
     found
 }
 
-/// Run as a process of its own by `no_descriptor_stays`: descriptors are the process's.
-fn work_on_a_sandbox(kernel: &Rtnl) {
+/// Checks for descriptor leaks. Runs in a separate process so that other tests do not affect the counts.
+fn check_descriptor_leaks(kernel: &Rtnl) {
     parent("eth9");
     let sandbox = Sandbox::new(kernel);
     let place = sandbox.place();
@@ -560,18 +565,18 @@ fn work_on_a_sandbox(kernel: &Rtnl) {
     check("observe", 0);
     kernel.namespace(&sandbox.path.path).unwrap();
     check("identify", 0);
-    // A link that is made and taken back: its deletion holds a socket for the kernel's grace period.
+    // The duplicate link is rolled back, and its deletion holds a socket for one RCU grace period.
     assert!(kernel.apply(&place, LinkTag(3), &ops).is_err());
     let sockets = |all: &BTreeMap<String, usize>| all.keys().filter(|key| key.starts_with("socket:")).count();
     while sockets(&descriptors()) > sockets(&before) {
         std::thread::yield_now();
     }
     check("delete", 0);
-    // Four sockets in the host's namespace: its links, its addresses, everybody's links, its packet filter's rules.
+    // The watcher opens four sockets: host links, host addresses, sandbox links and nftables.
     kernel.watch_sandbox(&sandbox.path).unwrap();
     check("watch", 4);
 
-    // The namespace ends with its last process although nothing was told to this kernel handle.
+    // The kernel handle must not keep the namespace alive after its last process exits.
     let events = kernel.events().unwrap();
     let id = sandbox.id();
     drop(sandbox);
@@ -579,14 +584,14 @@ fn work_on_a_sandbox(kernel: &Rtnl) {
 }
 
 #[test]
-fn no_descriptor_stays() {
+fn sandbox_operations_leak_no_descriptors() {
     const CHILD: &str = "TRUNKLINE_TEST_ALONE";
     if std::env::var_os(CHILD).is_some() {
-        return on_a_host(work_on_a_sandbox);
+        return with_host(check_descriptor_leaks);
     }
-    let me = std::env::current_exe().unwrap();
-    let status = std::process::Command::new(me)
-        .args(["--exact", "rtnl::no_descriptor_stays", "--nocapture"])
+    let executable = std::env::current_exe().unwrap();
+    let status = std::process::Command::new(executable)
+        .args(["--exact", "rtnl::sandbox_operations_leak_no_descriptors", "--nocapture"])
         .env(CHILD, "1")
         .status()
         .unwrap();
@@ -594,8 +599,8 @@ fn no_descriptor_stays() {
 }
 
 #[test]
-fn a_path_that_is_none() {
-    on_a_host(|kernel| {
+fn invalid_namespace_paths_are_rejected() {
+    with_host(|kernel| {
         for (path, reason) in [
             ("/proc/self/ns/mnt", "wrong namespace type"),
             ("/dev/null", "wrong file type"),
@@ -604,7 +609,7 @@ fn a_path_that_is_none() {
             let error = kernel.namespace(Path::new(path)).unwrap_err();
             assert_eq!(error.to_string(), format!("{path} is not a network namespace: {reason}"));
         }
-        // The path leads to another namespace by now.
+        // Simulate a path that now refers to a different namespace.
         let (sandbox, other) = (Sandbox::new(kernel), Sandbox::new(kernel));
         let mut path = sandbox.path.clone();
         path.id = other.id();
@@ -613,15 +618,15 @@ fn a_path_that_is_none() {
 }
 
 #[test]
-fn announcements_reach_the_wire() {
-    on_a_host(|kernel| {
+fn address_announcements_reach_the_lan() {
+    with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let mut new = link(3, BRIDGE, Some("eth9"));
         let mac = MacAddr([0x02, 0x42, 10, 0, 0, 2]);
         new.mac = Some(mac);
-        let made = kernel.apply(&sandbox.place(), LinkTag(3), &attachment(new, "10.0.0.2/24", None)).unwrap();
-        let index = made.unwrap().index;
+        let created = kernel.apply(&sandbox.place(), LinkTag(3), &attachment(new, "10.0.0.2/24", None)).unwrap();
+        let index = created.unwrap().index;
         let peer = kernel.host_link(&"eth9p".parse().unwrap()).unwrap().unwrap();
         let capture = capture(peer.index);
         let addresses = vec!["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()];
@@ -646,7 +651,7 @@ fn announcements_reach_the_wire() {
                 );
             }
         }
-        // One to a sandbox that is gone does nothing.
+        // Announcing in a destroyed sandbox does nothing.
         let path = sandbox.path.clone();
         drop(sandbox);
         kernel.announce(Announcement {

@@ -1,4 +1,4 @@
-//! The Consul backend against a real server.
+//! Tests of the Consul backend against a real server.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -6,7 +6,7 @@ use lab::{ConsulServer, StoreServer};
 use store::{Address, Options, Txn, conformance, open};
 
 #[test]
-fn conformance_on_a_real_server() {
+fn backend_passes_conformance_suite() {
     let server = ConsulServer::start().unwrap();
     let address: Address = server.url().parse().unwrap();
     let count = AtomicUsize::new(0);
@@ -16,9 +16,9 @@ fn conformance_on_a_real_server() {
     });
 }
 
-/// With the prefix of libnetwork's store, its own queries find what they look for, and nothing else.
+/// With libnetwork's key prefix, other Consul clients see plain keys and values at libnetwork's paths.
 #[test]
-fn keys_are_plain_to_others() {
+fn keys_are_readable_with_consul_cli() {
     let server = ConsulServer::start().unwrap();
     let address: Address = server.url().parse().unwrap();
     let prefix = "docker/network/v1.0".to_owned();
@@ -29,7 +29,7 @@ fn keys_are_plain_to_others() {
     assert_eq!(server.ctl(&["kv", "get", "docker/network/v1.0/network/n1/"]).unwrap().trim(), r#"{"name":"demonet"}"#);
     let keys = server.ctl(&["kv", "get", "-recurse", "-keys", "docker/network/v1.0/endpoint/"]).unwrap();
     assert_eq!(keys.trim(), "docker/network/v1.0/endpoint/n1/");
-    // And what lies beside the prefix is not seen, and not touched.
+    // Keys outside the prefix are not listed.
     server.ctl(&["kv", "put", "docker/network/v1.00/x", "1"]).unwrap();
     server.ctl(&["kv", "put", "docker/x", "1"]).unwrap();
     let keys: Vec<String> = store.list("").unwrap().0.into_iter().map(|entry| entry.key).collect();

@@ -1,4 +1,4 @@
-//! The etcd backend against a real server.
+//! Tests of the etcd backend against a real server.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -6,7 +6,7 @@ use lab::{EtcdServer, StoreServer};
 use store::{Address, Options, conformance, open};
 
 #[test]
-fn conformance_on_a_real_server() {
+fn backend_passes_conformance_suite() {
     let server = EtcdServer::start().unwrap();
     let address: Address = server.url().parse().unwrap();
     let count = AtomicUsize::new(0);

@@ -1,66 +1,65 @@
-//! The etcd backend while real servers fail.
+//! Failure, TLS and authentication tests of the etcd backend against real servers.
 
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::servers::{Follower, Load, faults, is_reachable, open, options};
+use crate::servers::{Load, Mirror, faults, is_reachable, open, options};
 use lab::{EtcdCluster, EtcdOptions, EtcdServer, Site, StoreServer, TestCa, until};
 use store::{Error, Options, Txn};
 
 #[test]
-fn killed_and_restarted_under_load() {
-    faults::killed_and_restarted_under_load(EtcdServer::start().unwrap(), 5);
+fn commits_survive_server_restarts_under_load() {
+    faults::commits_survive_server_restarts_under_load(EtcdServer::start().unwrap(), 5);
 }
 
 #[test]
-fn hung_for_longer_than_a_lease() {
-    let (lease, silence) = (Duration::from_secs(2), Duration::from_secs(8));
-    faults::hung_for_longer_than_a_lease(EtcdServer::start().unwrap(), lease, silence);
+fn client_recovers_from_server_pause_longer_than_lease() {
+    let (lease, outage) = (Duration::from_secs(2), Duration::from_secs(8));
+    faults::client_recovers_from_server_pause_longer_than_lease(EtcdServer::start().unwrap(), lease, outage);
 }
 
 #[test]
-fn a_member_of_three_is_lost_and_replaced() {
+fn commits_survive_member_failure_and_replacement() {
     let mut cluster = EtcdCluster::start(3).unwrap();
     let spare = Site::loopback().unwrap();
-    // The new member's address is known beforehand, as an operator's DNS name would be.
+    // List the replacement member's address up front, as a DNS name would in production.
     let address = format!("etcd://{},{}:2379", cluster.addresses(), spare.address());
     let store = open(&address, &options());
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     let load = Load::start(&store, 8);
-    load.more(100);
-    // Whichever is talked to, and whichever leads, among them.
+    load.wait_for_writes(100);
+    // Fail each member in turn, to cover both the leader and the member that the client is connected to.
     for index in 0..3 {
         cluster.members[index].kill9().unwrap();
-        load.more(100);
+        load.wait_for_writes(100);
         cluster.members[index].launch().unwrap();
-        load.more(50);
+        load.wait_for_writes(50);
         cluster.members[index].pause().unwrap();
-        load.more(100);
+        load.wait_for_writes(100);
         cluster.members[index].resume().unwrap();
-        load.more(50);
+        load.wait_for_writes(50);
     }
     cluster.replace(1, spare, &EtcdOptions::default()).unwrap();
-    load.more(100);
-    faults::settle(&*store, load, &mut follower);
-    faults::without_a_majority(&mut cluster, &*store);
+    load.wait_for_writes(100);
+    faults::stop_and_verify(&*store, load, &mut mirror);
+    faults::operations_fail_without_quorum(&mut cluster, &*store);
 }
 
 #[test]
-fn restored_from_an_old_snapshot() {
+fn watch_detects_restore_from_snapshot() {
     let (snapshot, restore) =
         (|s: &EtcdServer<'_>| s.snapshot().unwrap(), |s: &mut EtcdServer<'_>, from: &Path| s.restore(from).unwrap());
     let server = EtcdServer::start().unwrap();
-    let (_server, store, seen) = faults::restored_from_an_old_snapshot(server, snapshot, restore);
-    // A watch that asks for what was is told, too.
-    let error = store.watch("", Some(seen)).unwrap_err();
+    let (_server, store, last_revision) = faults::watch_detects_restore_from_snapshot(server, snapshot, restore);
+    // A new watch from a revision before the restore must also fail.
+    let error = store.watch("", Some(last_revision)).unwrap_err();
     assert!(matches!(error, Error::Receded { .. }), "{error}");
 }
 
-/// By the time that it is seen, so much was written to the restored store that its revision is
-/// higher than before.
+/// The restored store receives so many writes that its revision exceeds the old one before the client connects.
 #[test]
-fn restored_and_written_past_the_old_revision() {
+fn restore_is_detected_when_revision_is_higher() {
     let (mut server, mut restored) = (EtcdServer::start().unwrap(), EtcdServer::start().unwrap());
     let first = open(&server.url(), &options());
     first.commit(Txn::new().put("old", "")).unwrap();
@@ -68,21 +67,21 @@ fn restored_and_written_past_the_old_revision() {
     for i in 0..100 {
         restored.ctl(&["put", &format!("trunkline/v1/other/{i}"), "x"]).unwrap();
     }
-    // It is not known which of the two is connected to first.
+    // Pause the restored server so that the client connects to the original first.
     let both = format!("etcd://{},{}", server.address(), restored.address());
     restored.pause().unwrap();
     let store = open(&both, &options());
     store.commit(Txn::new().put("new", "")).unwrap();
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     restored.resume().unwrap();
     server.kill9().unwrap();
-    let error = follower.end();
+    let error = mirror.wait_for_error();
     assert!(matches!(error, Error::Receded { asked, current } if current > asked), "{error}");
     assert_eq!(store.get("new").unwrap(), None);
 }
 
 #[test]
-fn compacted_while_a_watch_is_cut_off() {
+fn watch_from_compacted_revision_fails() {
     let server = EtcdServer::start().unwrap();
     let url = server.url();
     let (store, other) = (open(&url, &options()), open(&url, &options()));
@@ -99,34 +98,34 @@ fn compacted_while_a_watch_is_cut_off() {
     };
     assert!(matches!(error, Error::Compacted { oldest } if oldest == revision), "{error}");
     assert!(error.needs_list());
-    // From there on it goes.
+    // A watch from the compaction revision still works.
     let mut watch = store.watch("", Some(revision)).unwrap();
     let next = other.commit(Txn::new().put("a", "last")).unwrap().revision;
     assert_eq!(watch.recv().unwrap().revision, next);
 }
 
-/// A watch moves to a server whose history begins later than where it is.
+/// A watch fails over to a server that has already compacted the watch's revision.
 #[test]
-fn compacted_behind_a_watch() {
+fn watch_fails_after_failover_to_compacted_server() {
     let (mut server, mut later) = (EtcdServer::start().unwrap(), EtcdServer::start().unwrap());
     let first = open(&server.url(), &options());
     first.commit(Txn::new().put("a", "")).unwrap();
     later.restore(&server.snapshot().unwrap()).unwrap();
     later.pause().unwrap();
     let store = open(&format!("etcd://{},{}", server.address(), later.address()), &options());
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     until("connected", || is_reachable(&*store));
     later.resume().unwrap();
     for i in 0..10 {
         later.ctl(&["put", &format!("trunkline/v1/b/{i}"), "x"]).unwrap();
     }
-    let compacted = follower.last + 10;
+    let compacted = mirror.last + 10;
     later.ctl(&["compact", &compacted.to_string()]).unwrap();
     server.kill9().unwrap();
-    assert_eq!(follower.end(), Error::Compacted { oldest: compacted });
-    let mut follower = Follower::start(&*store, true);
+    assert_eq!(mirror.wait_for_error(), Error::Compacted { oldest: compacted });
+    let mut mirror = Mirror::start(&*store, true);
     store.commit(Txn::new().put("c", "")).unwrap();
-    follower.catch_up(&*store);
+    mirror.catch_up(&*store);
 }
 
 fn tls_server(ca: &TestCa) -> EtcdServer<'static> {
@@ -136,9 +135,9 @@ fn tls_server(ca: &TestCa) -> EtcdServer<'static> {
     EtcdServer::start_with(site, options).unwrap()
 }
 
-/// The client's certificate is renewed in place: by another authority, which alone the server takes.
+/// An untrusted client certificate is overwritten with one from the CA that the server trusts.
 #[test]
-fn a_renewed_certificate_is_taken() {
+fn rotated_client_certificate_is_reloaded() {
     let (ca, other) = (TestCa::new().unwrap(), TestCa::new().unwrap());
     let server = tls_server(&ca);
     let (old, new) = (other.sign("client", &[]).unwrap(), ca.sign("client", &[]).unwrap());
@@ -156,7 +155,7 @@ fn a_renewed_certificate_is_taken() {
 }
 
 #[test]
-fn tls_with_right_and_wrong_certificates() {
+fn tls_requires_valid_certificates() {
     let (ca, other) = (TestCa::new().unwrap(), TestCa::new().unwrap());
     let server = tls_server(&ca);
     let client = ca.sign("client", &[]).unwrap();
@@ -166,7 +165,7 @@ fn tls_with_right_and_wrong_certificates() {
         (Options { cert: None, key: None, ..right.clone() }, "ertificate"),
     ];
     let (url, address) = (format!("etcds://{}", server.address()), server.address().to_string());
-    faults::tls_with_right_and_wrong_certificates(&url, &address, &right, &wrong);
+    faults::tls_requires_valid_certificates(&url, &address, &right, &wrong);
     let plain = open(&server.url(), &options()).get("a").unwrap_err().to_string();
     assert!(plain.contains(&address), "{plain}");
     let missing = Options { ca: Some("/nowhere/ca.pem".into()), ..right };
@@ -175,7 +174,7 @@ fn tls_with_right_and_wrong_certificates() {
 }
 
 #[test]
-fn users_and_passwords() {
+fn access_requires_valid_password_and_permission() {
     let server = EtcdServer::start().unwrap();
     for command in [
         "user add root:rootpw",
@@ -190,19 +189,19 @@ fn users_and_passwords() {
     }
     let host: IpAddr = server.address().ip();
     let store = open(&format!("etcd://tl:right@{host}"), &options());
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     let lease = store.grant(Duration::from_secs(5)).unwrap();
     store.commit(Txn::new().absent("a").put_leased("a", "1", lease)).unwrap();
     store.keep_alive(lease).unwrap();
-    follower.catch_up(&*store);
+    mirror.catch_up(&*store);
     store.revoke(lease).unwrap();
-    let fails = |url: &str, options: &Options, says: &str| {
+    let fails = |url: &str, options: &Options, expected: &str| {
         let error = open(url, options).get("a").unwrap_err().to_string();
-        assert!(error.contains(says) && error.contains(&host.to_string()) && !error.contains("secret"), "{error}");
+        assert!(error.contains(expected) && error.contains(&host.to_string()) && !error.contains("secret"), "{error}");
     };
     fails(&format!("etcd://tl:secret@{host}"), &options(), "invalid user ID or password");
     fails(&format!("etcd://{host}"), &options(), "user name is empty");
-    // One that may not touch our keys.
+    // The user has no permission for keys under a different prefix.
     let elsewhere = Options { prefix: "other".to_owned(), ..options() };
     fails(&format!("etcd://tl:right@{host}"), &elsewhere, "permission denied");
 }

@@ -1,7 +1,7 @@
-//! Gratuitous ARP and unsolicited neighbour advertisements at attach, seen by a neighbour.
+//! Tests of the gratuitous ARP and unsolicited neighbor advertisements sent on attach.
 
-use crate::fixtures::site;
-use crate::fixtures::site::{Site, ping};
+use crate::fixtures::host;
+use crate::fixtures::host::{TestHost, ping};
 use lab::{Host, Port, Switch};
 use model::MacAddr;
 use packet::{Frame, Payload, Transport};
@@ -27,24 +27,24 @@ fn is_unsolicited(frame: &Frame, mac: MacAddr) -> bool {
         })
 }
 
-/// A site on a switch with a neighbour, and the network `mcv` with these options.
-fn site<'h>(host: &'h Host, options: &str) -> (Site<'h>, Switch, Host) {
+/// Connects `host` to a neighbor, starts the daemon and creates the network `mcv` with `options`.
+fn setup<'h>(host: &'h Host, options: &str) -> (TestHost<'h>, Switch, Host) {
     let switch = Switch::plain().unwrap();
-    let neighbour = Host::new("neighbour").unwrap();
+    let neighbor = Host::new("neighbor").unwrap();
     host.plug(&switch, "eth0", &Port::Plain).unwrap();
-    neighbour.plug(&switch, "eth0", &Port::Plain).unwrap();
-    neighbour.add_address("eth0", "192.168.1.1/24").unwrap();
-    let site = Site::start(host);
-    site.create(&format!("-o parent=eth0 {options} --subnet 192.168.1.0/24 --subnet fd00:1::/64 mcv"));
-    (site, switch, neighbour)
+    neighbor.plug(&switch, "eth0", &Port::Plain).unwrap();
+    neighbor.add_address("eth0", "192.168.1.1/24").unwrap();
+    let fixture = TestHost::start(host);
+    fixture.create(&format!("-o parent=eth0 {options} --subnet 192.168.1.0/24 --subnet fd00:1::/64 mcv"));
+    (fixture, switch, neighbor)
 }
 
 #[test]
-fn three_messages_an_address() {
+fn attach_announces_each_address_three_times() {
     let host = Host::new("host").unwrap();
-    let (site, _switch, neighbour) = site(&host, "-o advertise_addr_ms=100");
-    let wire = neighbour.capture("eth0").unwrap();
-    let sandbox = site.attach("mcv", "--ip 192.168.1.20 --ip6 fd00:1::20");
+    let (fixture, _switch, neighbor) = setup(&host, "-o advertise_addr_ms=100");
+    let wire = neighbor.capture("eth0").unwrap();
+    let sandbox = fixture.attach("mcv", "--ip 192.168.1.20 --ip6 fd00:1::20");
     let mac = sandbox.mac("eth0").unwrap();
     let first = wire.wait_for(is_gratuitous_arp).unwrap();
     assert_eq!((first.source, first.destination), (mac, MacAddr([0xff; 6])));
@@ -54,35 +54,34 @@ fn three_messages_an_address() {
     while all() != (3, 3) {
         std::thread::sleep(Duration::from_millis(10));
     }
-    // No fourth.
+    // Wait long enough to catch a fourth announcement.
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(all(), (3, 3));
 }
 
 #[test]
-fn none_where_none_is_wanted() {
+fn attach_sends_no_announcements_when_disabled() {
     let host = Host::new("host").unwrap();
-    let (site, _switch, neighbour) = site(&host, "-o advertise_addr_nmsgs=0 -o advertise_addr_ms=100");
-    let wire = neighbour.capture("eth0").unwrap();
-    let sandbox = site.attach("mcv", "--ip 192.168.1.20 --ip6 fd00:1::20");
+    let (fixture, _switch, neighbor) = setup(&host, "-o advertise_addr_nmsgs=0 -o advertise_addr_ms=100");
+    let wire = neighbor.capture("eth0").unwrap();
+    let sandbox = fixture.attach("mcv", "--ip 192.168.1.20 --ip6 fd00:1::20");
     let mac = sandbox.mac("eth0").unwrap();
-    ping(&neighbour, "192.168.1.20");
+    ping(&neighbor, "192.168.1.20");
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!((wire.count(is_gratuitous_arp), wire.count(|frame| is_unsolicited(frame, mac))), (0, 0));
 }
 
-/// A neighbour that knew the address under an older MAC talks to the new one at once.
 #[test]
-fn neighbours_forget_an_older_mac() {
+fn announcement_replaces_stale_neighbor_entry() {
     let host = Host::new("host").unwrap();
-    let (site, _switch, neighbour) = site(&host, "");
-    let old = site.attach("mcv", "--ip 192.168.1.20 --mac-address 02:00:00:00:00:01");
-    ping(&neighbour, "192.168.1.20");
-    site.disconnect("mcv", &old);
-    let wire = neighbour.capture("eth0").unwrap();
-    let _new = site.attach("mcv", "--ip 192.168.1.20 --mac-address 02:00:00:00:00:02");
+    let (fixture, _switch, neighbor) = setup(&host, "");
+    let old = fixture.attach("mcv", "--ip 192.168.1.20 --mac-address 02:00:00:00:00:01");
+    ping(&neighbor, "192.168.1.20");
+    fixture.disconnect("mcv", &old);
+    let wire = neighbor.capture("eth0").unwrap();
+    let _new = fixture.attach("mcv", "--ip 192.168.1.20 --mac-address 02:00:00:00:00:02");
     wire.wait_for(is_gratuitous_arp).unwrap();
-    let known = site::ip(&neighbour, "neigh show 192.168.1.20");
+    let known = host::ip(&neighbor, "neigh show 192.168.1.20");
     assert!(known.contains("02:00:00:00:00:02"), "{known}");
-    ping(&neighbour, "192.168.1.20");
+    ping(&neighbor, "192.168.1.20");
 }

@@ -1,6 +1,6 @@
-//! What is refused: each with one line that names the object, exit code 1 (usage: 2), and nothing changed.
+//! Tests that invalid input produces a specific error and exit code, and changes no state.
 
-use crate::fixtures::site::{Site, ip, settled};
+use crate::fixtures::host::{TestHost, ip, mask_link_state};
 use lab::{Host, Port, Switch};
 use serde_json::Value;
 use std::fs;
@@ -9,24 +9,24 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use store::{Redb, Store};
 
-/// All that a refusal must leave as it was, but the store.
-fn world(site: &Site) -> Vec<String> {
+/// Captures the daemon, kernel and file system state. See `stored` for the store contents.
+fn snapshot(fixture: &TestHost) -> Vec<String> {
     let listings = ["network ls", "endpoint ls", "ps -a", "check", "parent ls"];
-    let mut seen: Vec<String> = listings.iter().map(|l| site.ok(&format!("{l} --format json"))).collect();
-    let mut status = site.json("status --format json");
-    // A daemon that was started anew has known its store for less long.
+    let mut observed: Vec<String> = listings.iter().map(|l| fixture.ok(&format!("{l} --format json"))).collect();
+    let mut status = fixture.json("status --format json");
+    // Drop the store's connection time, which changes when the daemon restarts.
     status["store_state"] = status["store_state"]["state"].take();
-    seen.push(status.to_string());
-    seen.push(site.ok("network inspect taken mcv"));
-    seen.push(settled(&ip(site.host, "-d link")));
-    seen.push(settled(&ip(site.host, "address")));
+    observed.push(status.to_string());
+    observed.push(fixture.ok("network inspect taken mcv"));
+    observed.push(mask_link_state(&ip(fixture.host, "-d link")));
+    observed.push(mask_link_state(&ip(fixture.host, "address")));
     let mut files = Vec::new();
-    list_files(&site.daemon.run_dir(), &mut files);
+    list_files(&fixture.daemon.run_dir(), &mut files);
     files.sort();
-    seen.push(files.join("\n"));
-    // Their files stay.
-    seen.push(format!("{} intents", site.daemon.intents().unwrap()));
-    seen
+    observed.push(files.join("\n"));
+    // Count pending intents instead of listing their files, which remain after completion.
+    observed.push(format!("{} intents", fixture.daemon.intents().unwrap()));
+    observed
 }
 
 fn list_files(directory: &Path, files: &mut Vec<String>) {
@@ -40,15 +40,14 @@ fn list_files(directory: &Path, files: &mut Vec<String>) {
     }
 }
 
-/// Keys and values of the store of a daemon that is not there.
-fn stored(site: &Site) -> Vec<(String, Vec<u8>)> {
-    let store = Redb::open(site.daemon.state_dir().join("trunkline.redb")).unwrap();
+/// Returns all keys and values in the store. The daemon must be stopped.
+fn stored(fixture: &TestHost) -> Vec<(String, Vec<u8>)> {
+    let store = Redb::open(fixture.daemon.state_dir().join("trunkline.redb")).unwrap();
     let (entries, _) = store.list("").unwrap();
     entries.into_iter().map(|entry| (entry.key, entry.value.to_vec())).collect()
 }
 
-/// A host with an `eth0` that a network `mcv` with one endpoint is on, `port`, which a bridge has, and `eth1`,
-/// taken by a passthru network.
+/// Returns a host with two usable parents (`eth0`, `eth1`), a bridge port (`port`) and a macvlan interface.
 fn host(switch: &Switch) -> Host {
     let host = Host::new("host").unwrap();
     for link in ["eth0", "eth1", "port"] {
@@ -61,36 +60,36 @@ fn host(switch: &Switch) -> Host {
     host
 }
 
-/// Does what must be refused, and looks whether anything has changed.
-fn changes_nothing(refused: impl Fn(&Site, &Host)) {
+/// Runs `send_invalid` and asserts that no state changed, even after a daemon restart.
+fn assert_state_unchanged(send_invalid: impl Fn(&TestHost, &Host)) {
     let switch = Switch::plain().unwrap();
     let host = host(&switch);
-    let mut site = Site::start(&host);
-    site.create("-o parent=eth0 --subnet 192.168.1.0/24 --gateway 192.168.1.1 --aux-address nas=192.168.1.9 mcv");
-    site.create("-o parent=eth1 -o macvlan_mode=passthru --subnet 10.7.0.0/24 taken");
-    let sandbox = site.attach("mcv", "--ip 192.168.1.20 --mac-address 02:00:00:00:00:20");
-    site.daemon.stop().unwrap();
-    let before_in_store = stored(&site);
-    site.daemon.launch().unwrap();
-    let before = world(&site);
-    refused(&site, &sandbox);
-    assert_eq!(world(&site), before);
-    site.daemon.stop().unwrap();
-    assert_eq!(stored(&site), before_in_store);
-    site.daemon.launch().unwrap();
-    assert_eq!(world(&site), before);
+    let mut fixture = TestHost::start(&host);
+    fixture.create("-o parent=eth0 --subnet 192.168.1.0/24 --gateway 192.168.1.1 --aux-address nas=192.168.1.9 mcv");
+    fixture.create("-o parent=eth1 -o macvlan_mode=passthru --subnet 10.7.0.0/24 taken");
+    let sandbox = fixture.attach("mcv", "--ip 192.168.1.20 --mac-address 02:00:00:00:00:20");
+    fixture.daemon.stop().unwrap();
+    let before_in_store = stored(&fixture);
+    fixture.daemon.launch().unwrap();
+    let before = snapshot(&fixture);
+    send_invalid(&fixture, &sandbox);
+    assert_eq!(snapshot(&fixture), before);
+    fixture.daemon.stop().unwrap();
+    assert_eq!(stored(&fixture), before_in_store);
+    fixture.daemon.launch().unwrap();
+    assert_eq!(snapshot(&fixture), before);
 }
 
 #[test]
-fn networks() {
+fn invalid_network_commands_change_nothing() {
     const PARENT: &str = "-o parent=eth0";
     let long = "n".repeat(256);
     let cases: Vec<(String, Vec<&str>)> = [
-        // Names.
+        // Invalid names.
         ("-o parent=eth0 bad/name", vec!["network name \"bad/name\""]),
         ("-o parent=eth0 .hidden", vec!["network name \".hidden\""]),
         ("-o parent=eth0 --subnet 10.1.0.0/24 mcv", vec!["[network_exists]", "mcv"]),
-        // Prefixes.
+        // Invalid subnets and addresses.
         ("-o parent=eth0 --subnet 10.1.0.0/33 n", vec!["invalid subnet \"10.1.0.0/33\"", "expected"]),
         ("-o parent=eth0 --subnet lan n", vec!["invalid subnet \"lan\"", "192.168.1.0/24"]),
         ("-o parent=eth0 --subnet 10.1.0.1/24 n", vec!["[invalid_subnet]", "10.1.0.1/24", "10.1.0.0/24"]),
@@ -106,7 +105,7 @@ fn networks() {
         ("-o parent=eth0 --subnet 10.1.0.0/24 --gateway 10.1.0.1 --gateway 10.1.0.2 n", vec!["10.1.0.1, 10.1.0.2"]),
         ("-d overlay --subnet 192.168.1.0/24 n", vec!["192.168.1.0/24 of network mcv", "[subnet_overlap]"]),
         ("-d overlay --subnet 192.168.0.0/16 n", vec!["192.168.1.0/24 of network mcv", "[subnet_overlap]"]),
-        // Drivers and options.
+        // Invalid drivers and options.
         ("-d bridge n", vec!["unknown driver \"bridge\"", "macvlan, ipvlan or overlay"]),
         ("-o parent=eth0 -o macvlan_mod=bridge n", vec!["\"macvlan_mod\"", "did you mean macvlan_mode?"]),
         ("-o parnet=eth0 n", vec!["\"parnet\"", "did you mean parent?"]),
@@ -121,7 +120,7 @@ fn networks() {
         ("-o vlan=50 n", vec!["[invalid_option]", "-o parent="]),
         ("-o parent=eth0 -o advertise_addr_nmsgs=9 n", vec!["advertise_addr_nmsgs", "0 to 3"]),
         ("-o parent=eth0 -o =1 n", vec!["KEY=VALUE"]),
-        // Parents.
+        // Invalid parents.
         ("-o parent=lo n", vec!["[invalid_parent]", "loopback"]),
         ("-o parent=port n", vec!["[invalid_parent]", "interface port", "br0"]),
         ("-o parent=vlan-less n", vec!["[invalid_parent]", "vlan-less", "type macvlan"]),
@@ -131,7 +130,7 @@ fn networks() {
             vec!["[parent_in_use]", "eth0", "network mcv"],
         ),
         ("-d ipvlan -o parent=eth0 --subnet 10.1.0.0/24 n", vec!["[parent_in_use]", "eth0", "network mcv"]),
-        // By another name it is the same link.
+        // `enp0s3` is an alternative name of `eth1`.
         ("-o parent=enp0s3 --subnet 10.1.0.0/24 n", vec!["[parent_in_use]", "eth1", "network taken"]),
         ("-o parent=eth7 n", vec!["[parent_not_found]", "eth7"]),
         ("-o parent=eth/7 n", vec!["[invalid_argument]", "\"eth/7\""]),
@@ -141,34 +140,34 @@ fn networks() {
     .map(|(line, parts)| (line.to_owned(), parts))
     .chain([(format!("{PARENT} {long}"), vec!["network name"])])
     .collect();
-    changes_nothing(|site, _| {
+    assert_state_unchanged(|fixture, _| {
         for (line, parts) in &cases {
-            site.refuse(&format!("network create {line}"), parts);
-            // A rehearsal refuses the same.
-            site.refuse(&format!("network create --dry-run {line}"), parts);
+            fixture.assert_fails(&format!("network create {line}"), parts);
+            // A dry run reports the same error.
+            fixture.assert_fails(&format!("network create --dry-run {line}"), parts);
         }
-        site.refuse_words(&["network", "create", "-o", "parent=eth0", ""], &["network name \"\""]);
-        site.refuse("network rm nothing", &["[network_not_found]", "nothing"]);
-        site.refuse("network rm mcv", &["[network_in_use]\nhint: ", "mcv"]);
-        site.refuse("network ls --filter colour=red", &["invalid filter \"colour=red\"", "valid keys"]);
-        // Several at once: a line each, and one for all.
-        let output = site.cli("network rm nothing mcv");
+        fixture.assert_args_fail(&["network", "create", "-o", "parent=eth0", ""], &["network name \"\""]);
+        fixture.assert_fails("network rm nothing", &["[network_not_found]", "nothing"]);
+        fixture.assert_fails("network rm mcv", &["[network_in_use]\nhint: ", "mcv"]);
+        fixture.assert_fails("network ls --filter colour=red", &["invalid filter \"colour=red\"", "valid keys"]);
+        // Multiple failures print one error each, plus a summary.
+        let output = fixture.cli("network rm nothing mcv");
         assert_eq!(output.code(), Some(1));
         assert_eq!(output.messages().len(), 3, "{output}");
-        // An inspection that finds some tells them.
-        let output = site.cli("network inspect mcv nothing");
+        // `inspect` still prints the networks that exist.
+        let output = fixture.cli("network inspect mcv nothing");
         assert_eq!(output.code(), Some(1), "{output}");
         assert!(serde_json::from_str::<Value>(&output.stdout).unwrap()[0]["name"] == "mcv", "{output}");
     });
 }
 
 #[test]
-fn endpoints() {
-    changes_nothing(|site, attached| {
+fn invalid_endpoint_commands_change_nothing() {
+    assert_state_unchanged(|fixture, attached| {
         let fresh = Host::new("fresh").unwrap();
         let mut ended = std::process::Command::new("true").spawn().unwrap();
         ended.wait().unwrap();
-        let (dead, daemon) = (ended.id().to_string(), site.daemon.pid().unwrap());
+        let (dead, daemon) = (ended.id().to_string(), fixture.daemon.pid().unwrap());
         let (path, own) = (fresh.path().display().to_string(), format!("/proc/{daemon}/ns/net"));
         for (target, parts) in [
             ("/etc/passwd", vec!["/etc/passwd"]),
@@ -179,7 +178,7 @@ fn endpoints() {
             (&own, vec!["[host_namespace]"]),
             ("nobody", vec!["[sandbox_not_found]", "nobody"]),
         ] {
-            site.refuse(&format!("network connect mcv {target}"), &parts);
+            fixture.assert_fails(&format!("network connect mcv {target}"), &parts);
         }
         for (flags, parts) in [
             ("--ip 300.1.1.1", vec!["invalid --ip \"300.1.1.1\"", "expected"]),
@@ -197,25 +196,25 @@ fn endpoints() {
             ("--ifname eth0/1", vec!["[invalid_argument]", "\"eth0/1\""]),
             ("--ifname lo", vec!["lo"]),
         ] {
-            site.refuse(&format!("network connect {flags} mcv {path}"), &parts);
+            fixture.assert_fails(&format!("network connect {flags} mcv {path}"), &parts);
         }
-        let own = site.host.mac("eth0").unwrap();
-        site.refuse(&format!("network connect --mac-address {own} mcv {path}"), &["[mac_in_use]", "eth0"]);
+        let own = fixture.host.mac("eth0").unwrap();
+        fixture.assert_fails(&format!("network connect --mac-address {own} mcv {path}"), &["[mac_in_use]", "eth0"]);
         assert_eq!(fresh.links().unwrap(), ["lo"]);
-        site.refuse(&format!("network connect nothing {path}"), &["[network_not_found]", "nothing"]);
-        site.refuse(&site.connect_line("mcv", "", attached), &["[endpoint_exists]", "mcv"]);
-        site.refuse(&format!("network disconnect mcv {path}"), &["[endpoint_not_found]", "mcv"]);
-        site.refuse("network disconnect mcv nobody", &["[endpoint_not_found]", "nobody"]);
+        fixture.assert_fails(&format!("network connect nothing {path}"), &["[network_not_found]", "nothing"]);
+        fixture.assert_fails(&fixture.connect_line("mcv", "", attached), &["[endpoint_exists]", "mcv"]);
+        fixture.assert_fails(&format!("network disconnect mcv {path}"), &["[endpoint_not_found]", "mcv"]);
+        fixture.assert_fails("network disconnect mcv nobody", &["[endpoint_not_found]", "nobody"]);
     });
 }
 
 #[test]
-fn processes() {
-    changes_nothing(|site, _| {
+fn invalid_sandbox_commands_change_nothing() {
+    assert_state_unchanged(|fixture, _| {
         for (line, parts) in [
             ("run --net nothing -- true", vec!["[network_not_found]", "nothing"]),
             ("run --net mcv --ip 192.168.1.20 -- true", vec!["192.168.1.20", "[address_in_use]"]),
-            // The first network is given back when the second fails.
+            // The first attachment is rolled back when the second fails.
             ("run --net mcv --net nothing -- true", vec!["[network_not_found]", "nothing"]),
             ("run -d --net mcv --net nothing -- true", vec!["[network_not_found]", "nothing"]),
             ("run --ip 192.168.1.30 -- true", vec!["invalid --ip \"192.168.1.30\"", "--network"]),
@@ -228,7 +227,7 @@ fn processes() {
             ("rm nobody", vec!["[sandbox_not_found]", "nobody"]),
             ("events --since yesterday", vec!["\"yesterday\"", "expected"]),
         ] {
-            site.refuse(line, &parts);
+            fixture.assert_fails(line, &parts);
         }
         for line in [
             "",
@@ -246,35 +245,35 @@ fn processes() {
             "status --format yaml",
             "completions tcsh",
         ] {
-            let output = site.cli(line);
+            let output = fixture.cli(line);
             assert!(output.code() == Some(2) && !output.stderr.is_empty(), "{output}");
         }
     });
 }
 
-/// A request as bytes; the status and the error's text.
-fn ask(site: &Site, method: &str, path: &str, body: &[u8]) -> (u16, String) {
-    let mut stream = UnixStream::connect(site.daemon.socket()).unwrap();
+/// Sends a raw HTTP request and returns the status code and error message.
+fn request(fixture: &TestHost, method: &str, path: &str, body: &[u8]) -> (u16, String) {
+    let mut stream = UnixStream::connect(fixture.daemon.socket()).unwrap();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: trunkline\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(head.as_bytes()).unwrap();
-    // The daemon may answer, and close, before it has read all of it.
+    // The daemon may respond and close the connection before reading the whole body.
     let _ = stream.write_all(body);
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let status = answer.split(' ').nth(1).unwrap_or_else(|| panic!("{answer}")).parse().unwrap();
-    let (_, json) = answer.split_once("\r\n\r\n").unwrap();
-    let body: api::ErrorBody = serde_json::from_str(json).unwrap_or_else(|_| panic!("{answer}"));
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let status = response.split(' ').nth(1).unwrap_or_else(|| panic!("{response}")).parse().unwrap();
+    let (_, json) = response.split_once("\r\n\r\n").unwrap();
+    let body: api::ErrorBody = serde_json::from_str(json).unwrap_or_else(|_| panic!("{response}"));
     (status, body.code.annotate(&body.message()))
 }
 
 #[test]
-fn requests() {
+fn invalid_api_requests_change_nothing() {
     let large = format!(r#"{{"name":"n","labels":{{"a":"{}"}}}}"#, "x".repeat(1 << 20));
-    changes_nothing(|site, _| {
+    assert_state_unchanged(|fixture, _| {
         for (method, path, body, status, part) in [
             ("POST", "/v1/networks", large.as_str(), 413, "[request_too_large]"),
             ("POST", "/v1/networks", r#"{"nam":"n"}"#, 400, "unknown field `nam`"),
@@ -287,7 +286,7 @@ fn requests() {
             ("POST", "/v1/networks?dryrun=true", r#"{"name":"n"}"#, 400, "unknown query parameter \"dryrun\""),
             ("POST", "/v1/networks", r#"{"name":"n","name":"m"}"#, 400, "duplicate field `name`"),
             ("POST", "/v1/networks/mcv/connect", r#"{"target":{"pid":"1"}}"#, 400, "field target.pid"),
-            ("POST", "/v1/networks/mcv/connect", r#"{"target":{"pid":1,"path":"/x"}}"#, 400, "near field target.pid"),
+            ("POST", "/v1/networks/mcv/connect", r#"{"target":{"pid":1,"path":"/x"}}"#, 400, "near field target:"),
             ("POST", "/v1/networks/mcv/connect", r#"{"target":{"path":"relative"}}"#, 400, "[invalid_argument]"),
             ("POST", "/v1/networks/mcv/connect", "{}", 400, "missing field `target`"),
             ("POST", "/v1/sandboxes", r#"{"name":"s","pid":0}"#, 404, "process 0"),
@@ -301,20 +300,20 @@ fn requests() {
             ("GET", "/v1/events?since=now", "", 400, "since"),
             ("POST", "/v1/gc?dry_run=perhaps", "", 400, "dry_run"),
         ] {
-            let (code, error) = ask(site, method, path, body.as_bytes());
+            let (code, error) = request(fixture, method, path, body.as_bytes());
             let shown = &body[..body.len().min(80)];
             assert!(code == status && error.contains(part), "{method} {path} {shown}: {code} {error}");
             assert!(!error.contains('\n'), "{error}");
         }
-        // What is no HTTP at all is answered or hung up on, and harms nobody.
-        let mut stream = UnixStream::connect(site.daemon.socket()).unwrap();
+        // Non-HTTP input must not affect later requests.
+        let mut stream = UnixStream::connect(fixture.daemon.socket()).unwrap();
         stream.write_all(b"\x00\xff\r\n\r\n").unwrap();
         let _ = stream.read_to_end(&mut Vec::new());
-        // A body of exactly 1 MiB is read.
+        // A body of exactly 1 MiB is within the size limit.
         let spare = (1 << 20) - r#"{"name":"","labels":{"a":""}}"#.len();
         let exact = format!(r#"{{"name":"","labels":{{"a":"{}"}}}}"#, "x".repeat(spare));
         assert_eq!(exact.len(), 1 << 20);
-        let (code, error) = ask(site, "POST", "/v1/networks", exact.as_bytes());
+        let (code, error) = request(fixture, "POST", "/v1/networks", exact.as_bytes());
         assert!(code == 400 && error.contains("network name"), "{code} {error}");
     });
 }

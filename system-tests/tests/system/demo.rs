@@ -1,9 +1,9 @@
-//! The demonstration of overlays, as `cargo xtask demo overlay` plays it: all that it shows is as it says.
+//! Runs the self-checking demo behind `cargo xtask demo overlay`.
 
 use std::process::Command;
 
 #[test]
-fn overlay() {
+fn overlay_demo_succeeds() {
     let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg("overlay").output();
     let output = output.unwrap_or_else(|error| panic!("{error}"));
     assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));

@@ -1,260 +1,263 @@
-//! Docker Engine drives Trunkline: macvlan on one host.
+//! Tests of the Docker plugin with macvlan networks on a single host.
 
-use crate::fixtures::docker::{PLUGINS, Pair, lan};
+use crate::fixtures::docker::{DockerHost, PLUGINS, lan};
 use lab::{DhcpServer, Dockerd, NameServer, TestDaemon, until};
 
 const MACVLAN: &str = "network create -d trunkline-macvlan --ipam-driver trunkline";
 
 #[test]
-fn containers_on_the_lan() {
+fn macvlan_containers_reach_lan() {
     let (host, router) = lan();
-    let pair = Pair::start(&host);
-    pair.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 -o name=mcv mcv"));
-    pair.sleeper("--net mcv", "c0");
-    pair.sleeper("--net mcv --ip 192.168.1.40 --mac-address 02:11:22:33:44:55", "c1");
-    assert_eq!(pair.endpoints().len(), 2);
-    assert!(pair.inside("c1", "ip address show eth0").contains("02:11:22:33:44:55"));
-    assert!(pair.inside("c1", "ip address show eth0").contains("192.168.1.40/24"));
-    assert!(pair.inside("c0", "ip route").contains("default via 192.168.1.254 dev eth0"));
-    assert!(pair.inside("c0", "ip address show eth0").contains("02:42:c0:a8:01:"));
-    pair.ping("c0", "192.168.1.40");
-    pair.ping("c0", "192.168.1.254");
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 -o name=mcv mcv"));
+    node.start_container("--net mcv", "c0");
+    node.start_container("--net mcv --ip 192.168.1.40 --mac-address 02:11:22:33:44:55", "c1");
+    assert_eq!(node.endpoints().len(), 2);
+    assert!(node.inside("c1", "ip address show eth0").contains("02:11:22:33:44:55"));
+    assert!(node.inside("c1", "ip address show eth0").contains("192.168.1.40/24"));
+    assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254 dev eth0"));
+    assert!(node.inside("c0", "ip address show eth0").contains("02:42:c0:a8:01:"));
+    node.ping("c0", "192.168.1.40");
+    node.ping("c0", "192.168.1.254");
     router.run("ping", ["-c", "1", "192.168.1.40"]).unwrap();
-    pair.check();
-    pair.refuse("run --rm --net mcv --ip 192.168.1.40 busybox true", &["192.168.1.40", "[address_in_use]"]);
-    pair.docker("rm -f c0 c1");
-    assert_eq!(pair.endpoints().len(), 0);
-    pair.docker("network rm mcv");
-    assert_eq!(pair.ok("network ls -q"), "");
-    assert!(pair.waiting_links().is_empty());
-    pair.check();
+    node.check();
+    node.assert_fails("run --rm --net mcv --ip 192.168.1.40 busybox true", &["192.168.1.40", "[address_in_use]"]);
+    node.docker("rm -f c0 c1");
+    assert_eq!(node.endpoints().len(), 0);
+    node.docker("network rm mcv");
+    assert_eq!(node.ok("network ls -q"), "");
+    assert!(node.pending_links().is_empty());
+    node.check();
 }
 
 #[test]
-fn both_families_internal_and_live() {
+fn running_container_joins_dual_stack_and_internal_networks() {
     let (host, _router) = lan();
-    let pair = Pair::start(&host);
-    pair.docker(&format!(
+    let node = DockerHost::start(&host);
+    node.docker(&format!(
         "{MACVLAN} --subnet 192.168.1.0/24 --ip-range 192.168.1.128/25 --gateway 192.168.1.254 --aux-address \
          printer=192.168.1.128 --ipv6 --subnet fd00:1::/64 --gateway fd00:1::254 -o parent=eth0 dual"
     ));
-    // A network of Docker's own name is called after Docker's identifier.
-    let id = pair.docker("network inspect -f {{.Id}} dual");
-    let network = pair.json("network ls")[0].clone();
+    // Without `-o name`, the network is named after its Docker ID.
+    let id = node.docker("network inspect -f {{.Id}} dual");
+    let network = node.json("network ls")[0].clone();
     assert_eq!(network["name"], format!("docker-{}", &id[..12]));
     assert_eq!(network["labels"]["docker.network"], id.as_str());
-    pair.sleeper("--net dual --ip6 fd00:1::77", "c0");
-    let addresses = pair.inside("c0", "ip address show eth0");
+    node.start_container("--net dual --ip6 fd00:1::77", "c0");
+    let addresses = node.inside("c0", "ip address show eth0");
     assert!(addresses.contains("192.168.1.129/24") && addresses.contains("fd00:1::77/64"), "{addresses}");
-    assert!(pair.inside("c0", "ip -6 route").contains("default via fd00:1::254 dev eth0"));
-    pair.ping("c0", "fd00:1::254");
+    assert!(node.inside("c0", "ip -6 route").contains("default via fd00:1::254 dev eth0"));
+    node.ping("c0", "fd00:1::254");
 
-    pair.docker(&format!("{MACVLAN} --internal --subnet 10.7.0.0/24 -o parent=eth0 inner"));
-    pair.docker("network connect --ip 10.7.0.9 inner c0");
-    pair.sleeper("--net inner", "c1");
-    pair.ping("c1", "10.7.0.9");
-    assert!(!pair.inside("c1", "ip route").contains("default"));
-    assert!(pair.inside("c0", "ip route").contains("default via 192.168.1.254"));
-    assert_eq!(pair.inside("c1", "ls /sys/class/net").split_whitespace().collect::<Vec<_>>(), ["eth0", "lo"]);
-    // Published ports are the LAN's already: said, as Docker's own driver says it.
-    pair.docker("run --rm --net dual -p 8080:80 busybox true");
-    assert!(pair.daemon.log().contains("macvlan driver does not support port mappings"), "{}", pair.daemon.log());
-    pair.check();
-    pair.docker("network disconnect inner c0");
-    pair.no_ping("c1", "10.7.0.9");
-    // What it had is free again.
-    pair.docker("network connect --ip 10.7.0.9 inner c0");
-    pair.ping("c1", "10.7.0.9");
-    pair.docker("restart -t 0 c0");
-    pair.ping("c1", "10.7.0.9");
-    pair.ping("c0", "fd00:1::254");
-    pair.docker("rm -f c0 c1");
-    pair.docker("network rm dual inner");
-    assert_eq!((pair.ok("network ls -q"), pair.endpoints().len()), (String::new(), 0));
-    pair.check();
+    node.docker(&format!("{MACVLAN} --internal --subnet 10.7.0.0/24 -o parent=eth0 inner"));
+    node.docker("network connect --ip 10.7.0.9 inner c0");
+    node.start_container("--net inner", "c1");
+    node.ping("c1", "10.7.0.9");
+    assert!(!node.inside("c1", "ip route").contains("default"));
+    assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254"));
+    assert_eq!(node.inside("c1", "ls /sys/class/net").split_whitespace().collect::<Vec<_>>(), ["eth0", "lo"]);
+    // Port mappings are ignored, with the same warning that Docker's macvlan driver logs.
+    node.docker("run --rm --net dual -p 8080:80 busybox true");
+    assert!(node.daemon.log().contains("macvlan driver does not support port mappings"), "{}", node.daemon.log());
+    node.check();
+    node.docker("network disconnect inner c0");
+    node.no_ping("c1", "10.7.0.9");
+    // Disconnecting released the address.
+    node.docker("network connect --ip 10.7.0.9 inner c0");
+    node.ping("c1", "10.7.0.9");
+    node.docker("restart -t 0 c0");
+    node.ping("c1", "10.7.0.9");
+    node.ping("c0", "fd00:1::254");
+    node.docker("rm -f c0 c1");
+    node.docker("network rm dual inner");
+    assert_eq!((node.ok("network ls -q"), node.endpoints().len()), (String::new(), 0));
+    node.check();
 }
 
 #[test]
-fn what_is_refused_says_why() {
+fn invalid_requests_report_cause() {
     let (host, _router) = lan();
-    let pair = Pair::start(&host);
-    pair.refuse(
+    let node = DockerHost::start(&host);
+    node.assert_fails(
         &format!("{MACVLAN} --subnet 10.8.0.0/24 -o parnt=eth0 n"),
         &["[unknown_option]", "did you mean parent?"],
     );
-    pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o macvlan_mode=l2 n"), &["macvlan_mode", "passthru"]);
-    pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth7 n"), &["eth7"]);
-    pair.refuse(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o network=absent n"), &["[network_not_found]", "absent"]);
-    pair.refuse(&format!("{MACVLAN} --ipam-opt network=absent n"), &["[network_not_found]", "absent"]);
-    assert_eq!(pair.ok("network ls -q"), "");
-    // A pool whose network was refused is free again.
-    pair.docker(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 one"));
-    pair.refuse(
+    node.assert_fails(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o macvlan_mode=l2 n"), &["macvlan_mode", "passthru"]);
+    node.assert_fails(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth7 n"), &["eth7"]);
+    node.assert_fails(
+        &format!("{MACVLAN} --subnet 10.8.0.0/24 -o network=absent n"),
+        &["[network_not_found]", "absent"],
+    );
+    node.assert_fails(&format!("{MACVLAN} --ipam-opt network=absent n"), &["[network_not_found]", "absent"]);
+    assert_eq!(node.ok("network ls -q"), "");
+    // The failed commands released their address pool.
+    node.docker(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 one"));
+    node.assert_fails(
         &format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 two"),
         &["[subnet_overlap]", "--ipam-opt network="],
     );
-    // With ranges of their own they share it.
-    pair.docker(&format!(
+    // Networks with different IP ranges can share a subnet.
+    node.docker(&format!(
         "{MACVLAN} --subnet 10.8.0.0/24 --ip-range 10.8.0.64/26 --gateway 10.8.0.126 -o parent=eth0 two"
     ));
-    pair.sleeper("--net two", "c2");
+    node.start_container("--net two", "c2");
     assert!(
-        pair.inside("c2", "ip address show eth0").contains("10.8.0.65/24")
-            || pair.inside("c2", "ip address show eth0").contains("10.8.0.64/24")
+        node.inside("c2", "ip address show eth0").contains("10.8.0.65/24")
+            || node.inside("c2", "ip address show eth0").contains("10.8.0.64/24")
     );
-    pair.refuse("run --rm --net one --ip 10.8.0.126 busybox true", &["[address_in_use]", "gateway"]);
-    pair.refuse("run --rm --net one --ip 10.9.0.126 busybox true", &["10.9.0.126"]);
-    pair.docker("rm -f c2");
-    pair.docker("network rm one two");
-    pair.check();
+    node.assert_fails("run --rm --net one --ip 10.8.0.126 busybox true", &["[address_in_use]", "gateway"]);
+    node.assert_fails("run --rm --net one --ip 10.9.0.126 busybox true", &["10.9.0.126"]);
+    node.docker("rm -f c2");
+    node.docker("network rm one two");
+    node.check();
 }
 
 #[test]
-fn dockers_own_addresses_and_networks_that_exist() {
+fn driver_supports_other_ipam_drivers_and_existing_networks() {
     let (host, _router) = lan();
-    let pair = Pair::start(&host);
-    // Docker's own address plan, our driver.
-    pair.docker(
+    let node = DockerHost::start(&host);
+    // Use Docker's default IPAM driver with Trunkline's network driver.
+    node.docker(
         "network create -d trunkline-macvlan --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 \
                  -o name=own own",
     );
-    pair.sleeper("--net own", "c0");
-    pair.ping("c0", "192.168.1.254");
-    // What it gives out is claimed in ours.
-    let address = pair.docker("inspect -f {{.NetworkSettings.Networks.own.IPAddress}} c0");
-    pair.refuse(&format!("run --rm --net own --ip {address} busybox true"), &["already in use"]);
+    node.start_container("--net own", "c0");
+    node.ping("c0", "192.168.1.254");
+    // Addresses that Docker allocates are also claimed in Trunkline's IPAM.
+    let address = node.docker("inspect -f {{.NetworkSettings.Networks.own.IPAddress}} c0");
+    node.assert_fails(&format!("run --rm --net own --ip {address} busybox true"), &["already in use"]);
     let sandbox = lab::Host::new("sandbox").unwrap();
     let path = sandbox.path().display().to_string();
-    let taken = pair.daemon.cli(["network", "connect", "--ip", &address, "own", &path]).unwrap();
+    let taken = node.daemon.cli(["network", "connect", "--ip", &address, "own", &path]).unwrap();
     assert!(!taken.success() && taken.stderr.contains("[address_in_use]"), "{taken}");
-    // A network of ours, by Docker's null driver and by our address plan; both stand for it, and leave it.
-    pair.ok("network create -d macvlan --subnet 10.6.0.0/24 --gateway 10.6.0.254 -o parent=eth0 lan");
-    pair.docker("network create -d trunkline-macvlan --ipam-driver null -o network=lan null");
-    pair.docker(&format!("{MACVLAN} --ipam-opt network=lan -o network=lan ours"));
-    pair.refuse(
+    // Bind two Docker networks to one existing network, using the null and the Trunkline IPAM drivers.
+    node.ok("network create -d macvlan --subnet 10.6.0.0/24 --gateway 10.6.0.254 -o parent=eth0 lan");
+    node.docker("network create -d trunkline-macvlan --ipam-driver null -o network=lan null");
+    node.docker(&format!("{MACVLAN} --ipam-opt network=lan -o network=lan ours"));
+    node.assert_fails(
         "network create -d trunkline-ipvlan --ipam-driver trunkline --ipam-opt network=lan -o network=lan no",
         &["macvlan"],
     );
-    pair.sleeper("--net null", "c1");
-    pair.sleeper("--net ours", "c2");
-    pair.ok(&format!("network connect lan {path}"));
-    let mut addresses: Vec<_> = pair.inspect("lan")["endpoints"].as_array().unwrap().clone();
+    node.start_container("--net null", "c1");
+    node.start_container("--net ours", "c2");
+    node.ok(&format!("network connect lan {path}"));
+    let mut addresses: Vec<_> = node.inspect("lan")["endpoints"].as_array().unwrap().clone();
     addresses.iter_mut().for_each(|endpoint| *endpoint = endpoint["addresses"][0].take());
     addresses.sort_by_key(ToString::to_string);
     assert_eq!(addresses, ["10.6.0.1/24", "10.6.0.2/24", "10.6.0.3/24"]);
-    pair.ping("c1", "10.6.0.2");
-    pair.ping("c2", "10.6.0.3");
-    assert!(pair.inside("c2", "ip route").contains("default via 10.6.0.254"));
-    pair.docker("rm -f c0 c1 c2");
-    pair.docker("network rm own null ours");
-    assert_eq!(pair.ok("network ls").lines().count(), 2, "the one that was there before stays");
-    pair.check();
+    node.ping("c1", "10.6.0.2");
+    node.ping("c2", "10.6.0.3");
+    assert!(node.inside("c2", "ip route").contains("default via 10.6.0.254"));
+    node.docker("rm -f c0 c1 c2");
+    node.docker("network rm own null ours");
+    assert_eq!(node.ok("network ls").lines().count(), 2, "the preexisting network must remain");
+    node.check();
 }
 
-/// What Docker's stopped containers stand on is not ours to remove.
 #[test]
-fn networks_of_stopped_containers_stay() {
+fn prune_keeps_networks_of_stopped_containers() {
     let (host, _router) = lan();
-    let pair = Pair::start(&host);
-    pair.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 mcv"));
-    pair.ok("network create --subnet 10.6.0.0/24 -o parent=eth0 lan");
-    pair.ok("network create --subnet 10.7.0.0/24 -o parent=eth0 idle");
-    pair.docker(&format!("{MACVLAN} --ipam-opt network=lan -o network=lan lan"));
-    pair.sleeper("--net mcv --ip 192.168.1.40", "c0");
-    pair.sleeper("--net lan", "c1");
-    pair.docker("stop -t 0 c0 c1");
-    let pruned = pair.daemon.cli(["network", "prune"]).unwrap();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 mcv"));
+    node.ok("network create --subnet 10.6.0.0/24 -o parent=eth0 lan");
+    node.ok("network create --subnet 10.7.0.0/24 -o parent=eth0 idle");
+    node.docker(&format!("{MACVLAN} --ipam-opt network=lan -o network=lan lan"));
+    node.start_container("--net mcv --ip 192.168.1.40", "c0");
+    node.start_container("--net lan", "c1");
+    node.docker("stop -t 0 c0 c1");
+    let pruned = node.daemon.cli(["network", "prune"]).unwrap();
     assert_eq!((pruned.success(), &*pruned.stdout), (true, "Deleted Networks:\nidle\n"), "{pruned}");
     assert!(pruned.stderr.contains("network lan is in use by docker"), "{pruned}");
-    let refused = pair.daemon.cli(["network", "rm", "lan"]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("docker network rm"), "{refused}");
-    pair.docker("start c0 c1");
-    pair.ping("c0", "192.168.1.254");
-    pair.docker("rm -f c0 c1");
-    pair.docker("network rm lan");
-    pair.ok("network rm lan");
-    // Docker was taken off this host without a word.
-    let own = pair.json("network ls")[0]["name"].as_str().unwrap().to_owned();
-    pair.ok(&format!("network rm --force {own}"));
-    assert_eq!(pair.ok("network ls -q"), "");
+    let rejected = node.daemon.cli(["network", "rm", "lan"]).unwrap();
+    assert!(!rejected.success() && rejected.stderr.contains("docker network rm"), "{rejected}");
+    node.docker("start c0 c1");
+    node.ping("c0", "192.168.1.254");
+    node.docker("rm -f c0 c1");
+    node.docker("network rm lan");
+    node.ok("network rm lan");
+    // `--force` handles the case where Docker was uninstalled without removing its networks.
+    let own = node.json("network ls")[0]["name"].as_str().unwrap().to_owned();
+    node.ok(&format!("network rm --force {own}"));
+    assert_eq!(node.ok("network ls -q"), "");
 }
 
-/// packaging/docker/move-network, with a container that runs, one with an address of its own, and one that is stopped.
+/// Runs `packaging/docker/move-network` with running and stopped containers that have dynamic and static addresses.
 #[test]
-fn a_network_of_dockers_own_driver_is_moved() {
+fn move_network_preserves_container_addresses() {
     let (host, router) = lan();
-    let pair = Pair::start(&host);
-    pair.docker(
+    let node = DockerHost::start(&host);
+    node.docker(
         "network create -d macvlan --subnet 192.168.1.0/24 --gateway 192.168.1.254 --aux-address nas=192.168.1.9 \
          -o parent=eth0 lan",
     );
-    pair.sleeper("--net lan", "dynamic");
-    pair.sleeper("--net lan --ip 192.168.1.40 --network-alias db", "fixed");
-    let made = "create --name stopped --net lan --ip 192.168.1.41 --mac-address 02:00:00:00:77:41 busybox sleep 100000";
-    pair.docker(made);
-    pair.sleeper("--net lan --mac-address 02:00:00:00:77:42", "known");
+    node.start_container("--net lan", "dynamic");
+    node.start_container("--net lan --ip 192.168.1.40 --network-alias db", "fixed");
+    let create =
+        "create --name stopped --net lan --ip 192.168.1.41 --mac-address 02:00:00:00:77:41 busybox sleep 100000";
+    node.docker(create);
+    node.start_container("--net lan --mac-address 02:00:00:00:77:42", "known");
     let address = |name: &str| {
-        let shown = pair.inside(name, "ip -o -4 address show scope global");
+        let shown = node.inside(name, "ip -o -4 address show scope global");
         shown.split_whitespace().nth(3).unwrap_or_default().to_owned()
     };
     let before = ["dynamic", "fixed", "known"].map(address);
-    let has_mac = |name: &str, mac: &str| pair.inside(name, "ip link").contains(mac);
+    let has_mac = |name: &str, mac: &str| node.inside(name, "ip link").contains(mac);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/docker/move-network");
     let programs = crate::fixtures::bin_dir().display().to_string();
     let mut command = host.command("sh", [script, "lan"]);
     command.env("PATH", format!("{programs}:/usr/bin:/bin:/usr/sbin:/sbin"));
-    command.env("DOCKER_HOST", format!("unix://{}", pair.dockerd.socket().display()));
-    command.env("TRUNKLINE_SOCKET", pair.daemon.socket());
-    // Where Trunkline cannot have it, everything stays as it is.
-    pair.ok("network create --subnet 192.168.1.0/24 -o parent=eth0 in-the-way");
-    let refused = command.output().unwrap();
-    assert!(!refused.status.success(), "{refused:?}");
-    assert_eq!(pair.docker("network inspect -f {{.Driver}} lan"), "macvlan");
-    pair.ping("dynamic", "192.168.1.254");
-    pair.ok("network rm in-the-way");
+    command.env("DOCKER_HOST", format!("unix://{}", node.dockerd.socket().display()));
+    command.env("TRUNKLINE_SOCKET", node.daemon.socket());
+    // If Trunkline cannot create the network, the script changes nothing.
+    node.ok("network create --subnet 192.168.1.0/24 -o parent=eth0 in-the-way");
+    let rejected = command.output().unwrap();
+    assert!(!rejected.status.success(), "{rejected:?}");
+    assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "macvlan");
+    node.ping("dynamic", "192.168.1.254");
+    node.ok("network rm in-the-way");
     let output = command.output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert_eq!(pair.docker("network inspect -f {{.Driver}} lan"), "trunkline-macvlan");
+    assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "trunkline-macvlan");
     assert_eq!(["dynamic", "fixed", "known"].map(address), before);
     assert!(has_mac("known", "02:00:00:00:77:42"));
     router.run("ping", ["-c", "1", "-W", "5", "192.168.1.40"]).unwrap();
-    pair.docker("start stopped");
+    node.docker("start stopped");
     assert_eq!(address("stopped"), "192.168.1.41/24");
     assert!(has_mac("stopped", "02:00:00:00:77:41"));
-    // And so after a restart.
-    pair.docker("restart -t 0 dynamic fixed known");
+    // The addresses also survive a container restart.
+    node.docker("restart -t 0 dynamic fixed known");
     assert_eq!(["dynamic", "fixed", "known"].map(address), before);
     assert!(has_mac("known", "02:00:00:00:77:42"));
-    assert_eq!(pair.endpoints().len(), 4);
-    pair.check();
+    assert_eq!(node.endpoints().len(), 4);
+    node.check();
 }
 
-/// What a compose file had for a bridge, and names of links.
+/// Compose files often contain leftover bridge driver options, which must only cause a warning.
 #[test]
-fn options_of_other_drivers_and_names_of_links() {
+fn driver_accepts_bridge_options_and_custom_ifname() {
     let (host, _router) = lan();
-    let pair = Pair::start(&host);
-    pair.docker(&format!(
+    let node = DockerHost::start(&host);
+    node.docker(&format!(
         "{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 -o \
          com.docker.network.bridge.name=mv0 mcv"
     ));
-    assert!(pair.daemon.log().contains("com.docker.network.bridge.name"), "{}", pair.daemon.log());
-    pair.refuse(&format!("{MACVLAN} --subnet 10.7.0.0/24 -o parnet=eth0 no"), &["did you mean parent?"]);
-    pair.docker("create --name c0 --net none busybox sleep 100000");
-    pair.docker("network disconnect none c0");
-    pair.docker("network connect --driver-opt com.docker.network.endpoint.ifname=lan0 mcv c0");
-    pair.docker("start c0");
-    assert!(pair.inside("c0", "ip address show lan0").contains("192.168.1."));
-    // Who looks after his addresses himself gets none.
-    pair.docker("network create -d trunkline-macvlan --ipam-driver null -o parent=eth0 bare");
-    assert_eq!(pair.docker("run --rm --net bare busybox ip -o -4 address show eth0"), "");
-    pair.ping("c0", "192.168.1.254");
-    pair.check();
+    assert!(node.daemon.log().contains("com.docker.network.bridge.name"), "{}", node.daemon.log());
+    node.assert_fails(&format!("{MACVLAN} --subnet 10.7.0.0/24 -o parnet=eth0 no"), &["did you mean parent?"]);
+    node.docker("create --name c0 --net none busybox sleep 100000");
+    node.docker("network disconnect none c0");
+    node.docker("network connect --driver-opt com.docker.network.endpoint.ifname=lan0 mcv c0");
+    node.docker("start c0");
+    assert!(node.inside("c0", "ip address show lan0").contains("192.168.1."));
+    // With the null IPAM driver, containers get no address.
+    node.docker("network create -d trunkline-macvlan --ipam-driver null -o parent=eth0 bare");
+    assert_eq!(node.docker("run --rm --net bare busybox ip -o -4 address show eth0"), "");
+    node.ping("c0", "192.168.1.254");
+    node.check();
 }
 
-/// Docker wants a pool that no route and no name server of its host lies in, and asks until it gets one.
+/// Docker keeps requesting pools until it gets one that overlaps none of the host's routes or DNS servers.
 #[test]
-fn a_network_is_joined_by_its_name_where_the_host_is_on_that_lan() {
+fn bound_network_can_overlap_host_subnet() {
     let (host, _router) = lan();
     for address in ["192.168.1.250/24", "fd00:1::250/64"] {
         host.add_address("eth0", address).unwrap();
@@ -262,145 +265,145 @@ fn a_network_is_joined_by_its_name_where_the_host_is_on_that_lan() {
     let file = std::env::temp_dir().join(format!("trunkline-{}-resolv.conf", std::process::id()));
     std::fs::write(&file, "nameserver 192.168.1.254\nnameserver fd00:1::254\n").unwrap();
     host.run("mount", ["--bind", &file.display().to_string(), "/etc/resolv.conf"]).unwrap();
-    let pair = Pair::start(&host);
+    let node = DockerHost::start(&host);
     std::fs::remove_file(&file).unwrap();
-    pair.ok(
+    node.ok(
         "network create -d macvlan --subnet 192.168.1.0/24 --gateway 192.168.1.254 --subnet fd00:1::/64 --gateway \
          fd00:1::254 -o parent=eth0 lan",
     );
-    pair.docker(&format!("{MACVLAN} --ipv6 --ipam-opt network=lan -o network=lan lan"));
-    pair.sleeper("--net lan", "c0");
-    let addresses = pair.inside("c0", "ip address show eth0");
+    node.docker(&format!("{MACVLAN} --ipv6 --ipam-opt network=lan -o network=lan lan"));
+    node.start_container("--net lan", "c0");
+    let addresses = node.inside("c0", "ip address show eth0");
     assert!(addresses.contains("192.168.1.1/24") && addresses.contains("fd00:1::1/64"), "{addresses}");
-    assert!(pair.inside("c0", "ip route").contains("default via 192.168.1.254"));
-    pair.ping("c0", "192.168.1.254");
-    pair.ping("c0", "fd00:1::254");
-    pair.docker("rm -f c0");
-    pair.docker("network rm lan");
-    pair.ok("network rm lan");
-    // Docker has every subnet have a gateway inside. The host's own IPv6 router has a link-local address.
+    assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254"));
+    node.ping("c0", "192.168.1.254");
+    node.ping("c0", "fd00:1::254");
+    node.docker("rm -f c0");
+    node.docker("network rm lan");
+    node.ok("network rm lan");
+    // Docker assigns a gateway inside every subnet, but the container must use the host's link-local IPv6 router.
     host.run("ip", ["-6", "route", "add", "default", "via", "fe80::1", "dev", "eth0"]).unwrap();
-    pair.docker(&format!("{MACVLAN} --ipv6 --subnet 192.168.1.0/24 --subnet fd00:1::/64 -o parent=eth0 led"));
-    pair.sleeper("--net led", "c1");
-    assert!(pair.inside("c1", "ip -6 route").contains("default via fe80::1"));
-    pair.docker("rm -f c1");
-    pair.check();
+    node.docker(&format!("{MACVLAN} --ipv6 --subnet 192.168.1.0/24 --subnet fd00:1::/64 -o parent=eth0 led"));
+    node.start_container("--net led", "c1");
+    assert!(node.inside("c1", "ip -6 route").contains("default via fe80::1"));
+    node.docker("rm -f c1");
+    node.check();
 }
 
 #[test]
-fn restarts_of_either() {
+fn state_stays_consistent_when_either_daemon_restarts() {
     let (host, _router) = lan();
-    let mut pair = Pair::start(&host);
-    pair.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 mcv"));
-    pair.sleeper("--net mcv --ip 192.168.1.40", "c0");
-    // Ours: traffic does not notice, and the endpoint is still known as the engine's.
+    let mut node = DockerHost::start(&host);
+    node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 mcv"));
+    node.start_container("--net mcv --ip 192.168.1.40", "c0");
+    // Restarting Trunkline affects neither traffic nor Docker's ownership of the endpoint.
     for kill in [false, true] {
         if kill {
-            pair.daemon.kill9().unwrap();
-            pair.daemon.launch().unwrap();
+            node.daemon.kill9().unwrap();
+            node.daemon.launch().unwrap();
         } else {
-            pair.daemon.restart().unwrap();
+            node.daemon.restart().unwrap();
         }
-        pair.ping("c0", "192.168.1.254");
-        pair.sleeper("--net mcv", "c1");
-        pair.ping("c1", "192.168.1.40");
-        pair.check();
-        pair.docker("rm -f c1");
+        node.ping("c0", "192.168.1.254");
+        node.start_container("--net mcv", "c1");
+        node.ping("c1", "192.168.1.40");
+        node.check();
+        node.docker("rm -f c1");
     }
-    // Docker's, in peace: its containers end with it, and their endpoints.
-    pair.dockerd.restart().unwrap();
-    assert_eq!(pair.endpoints().len(), 0, "{:?}", pair.endpoints());
-    pair.docker("start c0");
-    pair.ping("c0", "192.168.1.254");
-    assert!(pair.inside("c0", "ip address show eth0").contains("192.168.1.40/24"));
-    // Killed: it finds its container, ends it, and cleans up after itself.
-    pair.dockerd.kill9().unwrap();
-    pair.dockerd.launch().unwrap();
-    pair.docker("start c0");
-    pair.ping("c0", "192.168.1.254");
-    assert_eq!(pair.endpoints().len(), 1);
-    pair.check();
-    // Both at once, and neither sees the other go.
-    pair.dockerd.kill9().unwrap();
-    pair.daemon.kill9().unwrap();
-    pair.daemon.launch().unwrap();
-    pair.dockerd.launch().unwrap();
-    pair.docker("start c0");
-    pair.ping("c0", "192.168.1.254");
-    pair.docker("rm -f c0");
-    pair.docker("network rm mcv");
-    assert_eq!((pair.ok("network ls -q"), pair.endpoints().len()), (String::new(), 0));
-    assert!(pair.waiting_links().is_empty());
-    pair.check();
+    // A graceful dockerd restart stops its containers and removes their endpoints.
+    node.dockerd.restart().unwrap();
+    assert_eq!(node.endpoints().len(), 0, "{:?}", node.endpoints());
+    node.docker("start c0");
+    node.ping("c0", "192.168.1.254");
+    assert!(node.inside("c0", "ip address show eth0").contains("192.168.1.40/24"));
+    // After being killed, dockerd stops the leftover container and removes its endpoint on startup.
+    node.dockerd.kill9().unwrap();
+    node.dockerd.launch().unwrap();
+    node.docker("start c0");
+    node.ping("c0", "192.168.1.254");
+    assert_eq!(node.endpoints().len(), 1);
+    node.check();
+    // Kill both daemons, so that neither observes the other's exit.
+    node.dockerd.kill9().unwrap();
+    node.daemon.kill9().unwrap();
+    node.daemon.launch().unwrap();
+    node.dockerd.launch().unwrap();
+    node.docker("start c0");
+    node.ping("c0", "192.168.1.254");
+    node.docker("rm -f c0");
+    node.docker("network rm mcv");
+    assert_eq!((node.ok("network ls -q"), node.endpoints().len()), (String::new(), 0));
+    assert!(node.pending_links().is_empty());
+    node.check();
 }
 
-/// Docker is asked what its containers are called, which it tells its plugins too late or not at all.
+/// The daemon gets container names from the Docker API, because plugin calls supply them too late or not at all.
 #[test]
-fn containers_by_their_names() {
+fn container_names_and_aliases_resolve() {
     let (host, _router) = lan();
     let socket = "/run/docker.sock";
     let arguments = [&PLUGINS[..], &["--docker-socket", socket]].concat();
     let daemon = TestDaemon::start_with(&host, &arguments).unwrap();
     let dockerd = Dockerd::start_with(&host, &["--host", &format!("unix://{socket}")]).unwrap();
-    let pair = Pair { host: &host, daemon, dockerd };
-    let _server = NameServer::start(&pair.daemon, &[]).unwrap();
-    pair.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan"));
-    pair.ok("network create -o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
-    pair.sleeper("--net lan --ip 192.168.1.40 --network-alias db --network-alias postgres", "project-db-1");
-    pair.sleeper("--net lan --dns 169.254.53.53", "web");
-    let asks = |name: &str| pair.try_docker(&format!("exec web ping -c 1 -W 1 {name}")).success();
+    let node = DockerHost { host: &host, daemon, dockerd };
+    let _server = NameServer::start(&node.daemon, &[]).unwrap();
+    node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan"));
+    node.ok("network create -o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
+    node.start_container("--net lan --ip 192.168.1.40 --network-alias db --network-alias postgres", "project-db-1");
+    node.start_container("--net lan --dns 169.254.53.53", "web");
+    let resolves = |name: &str| node.try_docker(&format!("exec web ping -c 1 -W 1 {name}")).success();
     for name in ["db", "project-db-1", "postgres", "db.lan"] {
-        until(&format!("{name} answers"), || asks(name));
+        until(&format!("{name} answers"), || resolves(name));
     }
-    until("both are listed by name", || pair.endpoints().iter().all(|endpoint| endpoint["aliases"].is_array()));
-    // It is called so after a restart of either, too.
-    pair.docker("restart -t 0 project-db-1");
-    until("it is known again", || asks("db"));
-    pair.docker("rm -f project-db-1 web");
-    names_with_ipv6_alone(&pair);
-    pair.check();
+    until("both are listed by name", || node.endpoints().iter().all(|endpoint| endpoint["aliases"].is_array()));
+    // The name still resolves after the container restarts.
+    node.docker("restart -t 0 project-db-1");
+    until("the name resolves again", || resolves("db"));
+    node.docker("rm -f project-db-1 web");
+    check_ipv6_only_dns(&node);
+    node.check();
 }
 
-/// Docker has such networks from version 28 on: before, it does not know the flag.
-fn names_with_ipv6_alone(pair: &Pair<'_>) {
+/// Checks DNS on an IPv6-only network. Docker versions before 28 must reject `--ipv4=false` instead.
+fn check_ipv6_only_dns(node: &DockerHost<'_>) {
     let create = format!("{MACVLAN} --ipv4=false --ipv6 --subnet fd00:1::/64 -o parent=eth0 -o dns=true lan6");
-    if !pair.docker("network create --help").contains("--ipv4") {
-        return pair.refuse(&create, &["unknown flag: --ipv4"]);
+    if !node.docker("network create --help").contains("--ipv4") {
+        return node.assert_fails(&create, &["unknown flag: --ipv4"]);
     }
-    pair.docker(&create);
-    pair.sleeper("--net lan6 --ip6 fd00:1::40", "db");
-    pair.sleeper("--net lan6 --dns fd53:6e61:6d65::53", "web");
-    until("db answers", || pair.try_docker("exec web ping -6 -c 1 -W 1 db").success());
-    pair.docker("rm -f db web");
-    pair.docker("network rm lan6");
+    node.docker(&create);
+    node.start_container("--net lan6 --ip6 fd00:1::40", "db");
+    node.start_container("--net lan6 --dns fd53:6e61:6d65::53", "web");
+    until("db answers", || node.try_docker("exec web ping -6 -c 1 -W 1 db").success());
+    node.docker("rm -f db web");
+    node.docker("network rm lan6");
 }
 
 #[test]
-fn addresses_from_a_dhcp_server() {
+fn dhcp_network_leases_and_releases_address() {
     let (host, router) = lan();
     let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
-    let pair = Pair::start(&host);
+    let node = DockerHost::start(&host);
     let create = "network create -d trunkline-macvlan -o parent=eth0 -o dhcp=true";
-    pair.refuse(&format!("{create} --subnet 192.168.1.0/24 no"), &["--ipam-driver null"]);
-    pair.docker(&format!("{create} --ipam-driver null leased"));
-    pair.sleeper("--net leased --mac-address 02:11:22:33:44:55", "c0");
-    let addresses = pair.inside("c0", "ip address show eth0");
+    node.assert_fails(&format!("{create} --subnet 192.168.1.0/24 no"), &["--ipam-driver null"]);
+    node.docker(&format!("{create} --ipam-driver null leased"));
+    node.start_container("--net leased --mac-address 02:11:22:33:44:55", "c0");
+    let addresses = node.inside("c0", "ip address show eth0");
     assert!(addresses.contains("192.168.1.1") && addresses.contains("02:11:22:33:44:55"), "{addresses}");
-    assert!(pair.inside("c0", "ip route").contains("default via 192.168.1.254"));
+    assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254"));
     assert!(server.leases().contains("02:11:22:33:44:55"));
-    pair.ping("c0", "192.168.1.254");
-    pair.docker("restart -t 0 c0");
-    pair.ping("c0", "192.168.1.254");
-    pair.check();
-    // It has no pool of its own that would keep Docker from making another network there. The router is chosen as
-    // gateway, and may be named as one to be left out, too.
-    let beside = "--subnet 192.168.1.0/24 --aux-address router=192.168.1.254 -o parent=eth0 beside";
-    pair.docker(&format!("{MACVLAN} {beside}"));
-    pair.sleeper("--net beside --ip 192.168.1.60", "c1");
-    pair.ping("c1", "192.168.1.254");
-    pair.docker("rm -f c1");
-    pair.docker("network rm beside");
-    pair.docker("rm -f c0");
-    until("the address is given back", || server.leases().is_empty());
-    pair.docker("network rm leased");
+    node.ping("c0", "192.168.1.254");
+    node.docker("restart -t 0 c0");
+    node.ping("c0", "192.168.1.254");
+    node.check();
+    // A DHCP network reserves no pool, so Docker can create another network on the same subnet. The router becomes the
+    // gateway even though it is also listed as an auxiliary address.
+    let second_network = "--subnet 192.168.1.0/24 --aux-address router=192.168.1.254 -o parent=eth0 second";
+    node.docker(&format!("{MACVLAN} {second_network}"));
+    node.start_container("--net second --ip 192.168.1.60", "c1");
+    node.ping("c1", "192.168.1.254");
+    node.docker("rm -f c1");
+    node.docker("network rm second");
+    node.docker("rm -f c0");
+    until("the address is released", || server.leases().is_empty());
+    node.docker("network rm leased");
 }

@@ -1,5 +1,4 @@
-//! What Docker asks its plugins, asked by hand: every question twice, as Docker does that lost an answer, and with the
-//! daemon killed after each.
+//! Tests of the Docker plugin protocol without dockerd, including retried requests and daemon crashes.
 
 use lab::{Host, TestDaemon};
 use serde_json::{Value, json};
@@ -7,24 +6,24 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// What a plugin answers: its status and its body.
-fn ask(plugins: &Path, plugin: &str, method: &str, body: &Value) -> (u16, String) {
+/// Sends a plugin request and returns the HTTP status and body.
+fn call(plugins: &Path, plugin: &str, method: &str, body: &Value) -> (u16, String) {
     let mut stream = UnixStream::connect(plugins.join(format!("{plugin}.sock"))).unwrap();
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    // As Docker does: no content type.
+    // Omit `Content-Type`, as Docker does.
     let head = "Host: plugin.moby.localhost\r\nAccept: application/vnd.docker.plugins.v1.2+json\r\nConnection: close";
     write!(stream, "POST /{method} HTTP/1.1\r\n{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
 struct Plugins<'h> {
     daemon: TestDaemon<'h>,
     directory: tempfile::TempDir,
-    /// Whether each question is asked twice, and the daemon killed in between.
-    harsh: bool,
+    /// Whether to repeat each request, both before and after killing the daemon.
+    inject_faults: bool,
 }
 
 const MACVLAN: &str = "trunkline-macvlan";
@@ -33,38 +32,38 @@ const EID: &str = "e1d0000000000000000000000000000000000000000000000000000000000
 const NID: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
 
 impl<'h> Plugins<'h> {
-    fn start(host: &'h Host, harsh: bool) -> Self {
+    fn start(host: &'h Host, inject_faults: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let at = directory.path().display().to_string();
         let daemon = TestDaemon::start_with(host, &["--docker-plugins", &at]).unwrap();
-        Self { daemon, directory, harsh }
+        Self { daemon, directory, inject_faults }
     }
 
-    fn once(&self, plugin: &str, method: &str, body: &Value) -> Value {
-        let (status, text) = ask(self.directory.path(), plugin, method, body);
+    fn call_once(&self, plugin: &str, method: &str, body: &Value) -> Value {
+        let (status, text) = call(self.directory.path(), plugin, method, body);
         assert_eq!(status, 200, "{method} {body}: {text}");
         serde_json::from_str(&text).unwrap()
     }
 
-    /// A question that is answered.
-    fn ask(&mut self, plugin: &str, method: &str, body: Value) -> Value {
-        let first = self.once(plugin, method, &body);
+    /// Sends a request, asserts success and returns the response.
+    fn call(&mut self, plugin: &str, method: &str, body: Value) -> Value {
+        let first = self.call_once(plugin, method, &body);
         assert!(first.get("Err").is_none() && first.get("Error").is_none(), "{method} {body}: {first}");
-        if self.harsh {
-            assert_eq!(self.once(plugin, method, &body), first, "{method} {body}");
+        if self.inject_faults {
+            assert_eq!(self.call_once(plugin, method, &body), first, "{method} {body}");
             self.daemon.kill9().unwrap();
             self.daemon.launch().unwrap();
-            assert_eq!(self.once(plugin, method, &body), first, "{method} {body} after a kill");
+            assert_eq!(self.call_once(plugin, method, &body), first, "{method} {body} after a kill");
         }
         first
     }
 
-    /// A question that is refused, in these words.
-    fn refused(&self, plugin: &str, method: &str, body: &Value) -> String {
-        let answer = self.once(plugin, method, body);
+    /// Sends a request, asserts failure and returns the error message.
+    fn expect_error(&self, plugin: &str, method: &str, body: &Value) -> String {
+        let response = self.call_once(plugin, method, body);
         let field = if plugin == IPAM { "Error" } else { "Err" };
-        assert_eq!(answer.as_object().unwrap().len(), 1, "{answer}");
-        answer[field].as_str().unwrap().to_owned()
+        assert_eq!(response.as_object().unwrap().len(), 1, "{response}");
+        response[field].as_str().unwrap().to_owned()
     }
 
     fn json(&self, line: &str) -> Value {
@@ -72,38 +71,38 @@ impl<'h> Plugins<'h> {
     }
 }
 
-/// A network with one endpoint from its pool to its end.
-fn life(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
+/// Creates and removes a pool, a network and an endpoint, using the same calls as Docker.
+fn run_lifecycle(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
     let pool = json!({ "AddressSpace": "trunkline", "Pool": "10.1.0.0/24", "SubPool": "", "Options": {}, "V6": false });
-    let pool = plugins.ask(IPAM, "IpamDriver.RequestPool", pool);
+    let pool = plugins.call(IPAM, "IpamDriver.RequestPool", pool);
     assert_eq!((&pool["Pool"], &pool["PoolID"]), (&json!("10.1.0.0/24"), &json!("trunkline/10.1.0.0/24")));
     let gateway = json!({ "PoolID": pool["PoolID"], "Address": "10.1.0.254",
         "Options": { "RequestAddressType": "com.docker.network.gateway" } });
-    let gateway = plugins.ask(IPAM, "IpamDriver.RequestAddress", gateway);
+    let gateway = plugins.call(IPAM, "IpamDriver.RequestAddress", gateway);
     assert_eq!(gateway["Address"], "10.1.0.254/24");
     let network = json!({ "NetworkID": NID, "IPv6Data": [],
         "Options": { "com.docker.network.enable_ipv6": false, "com.docker.network.generic": { "parent": "eth0" } },
         "IPv4Data": [{ "AddressSpace": "trunkline", "Pool": "10.1.0.0/24", "Gateway": "10.1.0.254/24" }] });
-    plugins.ask(MACVLAN, "NetworkDriver.CreateNetwork", network);
+    plugins.call(MACVLAN, "NetworkDriver.CreateNetwork", network);
     let address = json!({ "PoolID": pool["PoolID"], "Address": "10.1.0.7",
         "Options": { "com.docker.network.endpoint.name": "web" } });
-    assert_eq!(plugins.ask(IPAM, "IpamDriver.RequestAddress", address.clone())["Address"], "10.1.0.7/24");
+    assert_eq!(plugins.call(IPAM, "IpamDriver.RequestAddress", address.clone())["Address"], "10.1.0.7/24");
     let endpoint = json!({ "NetworkID": NID, "EndpointID": EID, "Options": {},
         "Interface": { "Address": "10.1.0.7/24", "AddressIPv6": "", "MacAddress": "" } });
-    let endpoint = plugins.ask(MACVLAN, "NetworkDriver.CreateEndpoint", endpoint);
-    assert_eq!(endpoint["Interface"], json!({ "MacAddress": "02:42:0a:01:00:07" }), "nothing that was given");
-    assert!(plugins.refused(IPAM, "IpamDriver.RequestAddress", &address).contains("[address_in_use]"));
+    let endpoint = plugins.call(MACVLAN, "NetworkDriver.CreateEndpoint", endpoint);
+    assert_eq!(endpoint["Interface"], json!({ "MacAddress": "02:42:0a:01:00:07" }), "supplied fields must be omitted");
+    assert!(plugins.expect_error(IPAM, "IpamDriver.RequestAddress", &address).contains("[address_in_use]"));
     let socket = plugins.daemon.run_dir().join("public.sock").display().to_string();
     let names = host.run("curl", ["-s", "--unix-socket", &socket, "http://daemon/v1/names"]).unwrap().stdout;
     assert_eq!(serde_json::from_str::<Value>(&names).unwrap()[0]["aliases"], json!(["web"]));
     let both = json!({ "NetworkID": NID, "EndpointID": EID });
-    assert_eq!(plugins.ask(MACVLAN, "NetworkDriver.EndpointOperInfo", both.clone()), json!({ "Value": {} }));
+    assert_eq!(plugins.call(MACVLAN, "NetworkDriver.EndpointOperInfo", both.clone()), json!({ "Value": {} }));
     let join = json!({ "NetworkID": NID, "EndpointID": EID, "SandboxKey": sandbox.path(), "Options": {} });
-    let join = plugins.ask(MACVLAN, "NetworkDriver.Join", join);
+    let join = plugins.call(MACVLAN, "NetworkDriver.Join", join);
     assert_eq!((&join["Gateway"], &join["DisableGatewayService"]), (&json!("10.1.0.254"), &json!(false)));
     let link = join["InterfaceName"]["SrcName"].as_str().unwrap().to_owned();
     assert_eq!(join["InterfaceName"]["DstPrefix"], "eth");
-    // The engine takes it.
+    // Move the interface into the sandbox, as Docker would.
     let take = format!("ip link set {link} netns /proc/self/fd/9 9<{}", sandbox.path().display());
     host.run("sh", ["-c", &take]).unwrap();
     for _ in 0..100 {
@@ -119,7 +118,7 @@ fn life(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
         sandbox.run("ip", line.split(' ')).unwrap();
     }
     assert_eq!(plugins.json("endpoint ls")[0]["link"], "eth0");
-    // What it did there is its own.
+    // Docker manages the interface's addresses, so the daemon must not revert changes to them.
     sandbox.run("ip", ["address", "del", "10.1.0.7/24", "dev", "eth0"]).unwrap();
     sandbox.run("ip", ["address", "add", "10.1.0.99/24", "dev", "eth0"]).unwrap();
     assert_eq!(plugins.json("check"), json!([]));
@@ -127,18 +126,18 @@ fn life(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
     let shown = sandbox.run("ip", ["address", "show", "eth0"]).unwrap().stdout;
     assert!(shown.contains("10.1.0.99/24") && !shown.contains("10.1.0.7/24"), "{shown}");
 
-    plugins.ask(MACVLAN, "NetworkDriver.Leave", both.clone());
-    plugins.ask(MACVLAN, "NetworkDriver.DeleteEndpoint", both);
-    assert!(!sandbox.has_link("eth0").unwrap(), "deleted where it was");
-    // The address is kept until it is given back.
+    plugins.call(MACVLAN, "NetworkDriver.Leave", both.clone());
+    plugins.call(MACVLAN, "NetworkDriver.DeleteEndpoint", both);
+    assert!(!sandbox.has_link("eth0").unwrap(), "the interface is still in the sandbox");
+    // The address remains claimed until `ReleaseAddress`.
     let claims = plugins.daemon.ok(["store", "export"]).unwrap();
     assert!(claims.contains("claim/10.1.0.0_24/10.1.0.7/"), "{claims}");
-    plugins.ask(IPAM, "IpamDriver.ReleaseAddress", address);
+    plugins.call(IPAM, "IpamDriver.ReleaseAddress", address);
     let claims = plugins.daemon.ok(["store", "export"]).unwrap();
     assert!(!claims.contains("claim/10.1.0.0_24/10.1.0.7/"), "{claims}");
-    plugins.ask(MACVLAN, "NetworkDriver.DeleteNetwork", json!({ "NetworkID": NID }));
-    plugins.ask(IPAM, "IpamDriver.ReleaseAddress", json!({ "PoolID": pool["PoolID"], "Address": "10.1.0.254" }));
-    plugins.ask(IPAM, "IpamDriver.ReleasePool", json!({ "PoolID": pool["PoolID"] }));
+    plugins.call(MACVLAN, "NetworkDriver.DeleteNetwork", json!({ "NetworkID": NID }));
+    plugins.call(IPAM, "IpamDriver.ReleaseAddress", json!({ "PoolID": pool["PoolID"], "Address": "10.1.0.254" }));
+    plugins.call(IPAM, "IpamDriver.ReleasePool", json!({ "PoolID": pool["PoolID"] }));
     for listing in ["check", "network ls", "endpoint ls"] {
         assert_eq!(plugins.json(listing), json!([]), "{listing}");
     }
@@ -151,24 +150,24 @@ fn host() -> (Host, Host) {
 }
 
 #[test]
-fn each_question_once() {
+fn lifecycle_leaves_no_state() {
     let (host, _other) = host();
     let mut plugins = Plugins::start(&host, false);
-    // Twice over: nothing of the first is left.
+    // The second round fails if the first one leaked any state.
     for _ in 0..2 {
-        life(&mut plugins, &host, &Host::new("sandbox").unwrap());
+        run_lifecycle(&mut plugins, &host, &Host::new("sandbox").unwrap());
     }
 }
 
 #[test]
-fn each_question_three_times_and_killed_in_between() {
+fn requests_are_idempotent_across_daemon_kills() {
     let (host, _other) = host();
     let mut plugins = Plugins::start(&host, true);
-    life(&mut plugins, &host, &Host::new("sandbox").unwrap());
+    run_lifecycle(&mut plugins, &host, &Host::new("sandbox").unwrap());
 }
 
 #[test]
-fn discovery_and_nonsense() {
+fn plugins_report_capabilities_and_reject_invalid_requests() {
     let (host, _other) = host();
     let plugins = Plugins::start(&host, false);
     for (plugin, implements) in [
@@ -177,42 +176,50 @@ fn discovery_and_nonsense() {
         ("trunkline-overlay", "NetworkDriver"),
         (IPAM, "IpamDriver"),
     ] {
-        assert_eq!(plugins.once(plugin, "Plugin.Activate", &Value::Null), json!({ "Implements": [implements] }));
+        assert_eq!(plugins.call_once(plugin, "Plugin.Activate", &Value::Null), json!({ "Implements": [implements] }));
     }
-    let capabilities = plugins.once(MACVLAN, "NetworkDriver.GetCapabilities", &Value::Null);
+    let capabilities = plugins.call_once(MACVLAN, "NetworkDriver.GetCapabilities", &Value::Null);
     assert_eq!(capabilities, json!({ "Scope": "local", "ConnectivityScope": "global", "GwAllocChecker": true }));
     let check = |plugin: &str, generic: Value| {
-        plugins.once(
+        plugins.call_once(
             plugin,
             "NetworkDriver.GwAllocCheck",
             &json!({ "Options": { "com.docker.network.generic": generic } }),
         )
     };
-    let answer = |skip: bool| json!({ "SkipIPv4": skip, "SkipIPv6": skip });
-    assert_eq!(check(MACVLAN, Value::Null), answer(true));
-    assert_eq!(check("trunkline-overlay", Value::Null), answer(false));
-    assert_eq!(check("trunkline-overlay", json!({ "network": "n" })), answer(true));
+    let response = |skip: bool| json!({ "SkipIPv4": skip, "SkipIPv6": skip });
+    assert_eq!(check(MACVLAN, Value::Null), response(true));
+    assert_eq!(check("trunkline-overlay", Value::Null), response(false));
+    assert_eq!(check("trunkline-overlay", json!({ "network": "n" })), response(true));
     for (plugin, method) in
         [(MACVLAN, "NetworkDriver.AllocateNetwork"), (MACVLAN, "IpamDriver.RequestPool"), (IPAM, "x")]
     {
-        assert_eq!(ask(plugins.directory.path(), plugin, method, &Value::Null).0, 404, "{method}");
+        assert_eq!(call(plugins.directory.path(), plugin, method, &Value::Null).0, 404, "{method}");
     }
     let unknown = json!({ "NetworkID": NID, "EndpointID": EID, "SandboxKey": "/x" });
     for method in ["Leave", "DeleteEndpoint", "DeleteNetwork"] {
-        assert_eq!(plugins.once(MACVLAN, &format!("NetworkDriver.{method}"), &unknown), json!({}), "gone before");
+        assert_eq!(
+            plugins.call_once(MACVLAN, &format!("NetworkDriver.{method}"), &unknown),
+            json!({}),
+            "removal must be idempotent"
+        );
     }
-    assert!(plugins.refused(MACVLAN, "NetworkDriver.Join", &unknown).contains("_not_found]"));
-    assert!(plugins.refused(MACVLAN, "NetworkDriver.CreateEndpoint", &unknown).contains("[network_not_found]"));
-    assert!(plugins.refused(MACVLAN, "NetworkDriver.Join", &json!("x")).contains("[invalid_request]"));
-    assert!(plugins.refused(IPAM, "IpamDriver.RequestPool", &json!({ "SubPool": "10.1.0.0/25" })).contains("--subnet"));
-    assert!(plugins.refused(IPAM, "IpamDriver.RequestPool", &json!({ "Pool": "10.1.0.1/24" })).contains("10.1.0.1/24"));
+    assert!(plugins.expect_error(MACVLAN, "NetworkDriver.Join", &unknown).contains("_not_found]"));
+    assert!(plugins.expect_error(MACVLAN, "NetworkDriver.CreateEndpoint", &unknown).contains("[network_not_found]"));
+    assert!(plugins.expect_error(MACVLAN, "NetworkDriver.Join", &json!("x")).contains("[invalid_request]"));
+    assert!(
+        plugins.expect_error(IPAM, "IpamDriver.RequestPool", &json!({ "SubPool": "10.1.0.0/25" })).contains("--subnet")
+    );
+    assert!(
+        plugins.expect_error(IPAM, "IpamDriver.RequestPool", &json!({ "Pool": "10.1.0.1/24" })).contains("10.1.0.1/24")
+    );
     assert!(
         plugins
-            .refused(IPAM, "IpamDriver.RequestAddress", &json!({ "PoolID": "LocalDefault/10.1.0.0/24" }))
+            .expect_error(IPAM, "IpamDriver.RequestAddress", &json!({ "PoolID": "LocalDefault/10.1.0.0/24" }))
             .contains("PoolID")
     );
-    // Any of our choice, one after the other, in both families.
-    let chosen = |ipv6: bool| plugins.once(IPAM, "IpamDriver.RequestPool", &json!({ "V6": ipv6 }))["Pool"].clone();
+    // Requests without a subnet get distinct default pools, for both IPv4 and IPv6.
+    let chosen = |ipv6: bool| plugins.call_once(IPAM, "IpamDriver.RequestPool", &json!({ "V6": ipv6 }))["Pool"].clone();
     let (first, second) = (chosen(false), chosen(false));
     assert!(first != second && chosen(true).as_str().unwrap().starts_with("fd"), "{first} {second}");
     assert_eq!(plugins.json("check"), json!([]));

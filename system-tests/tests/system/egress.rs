@@ -1,5 +1,4 @@
-//! How containers of overlays leave hosts as people have them: without IPv6, behind narrow uplinks, with published
-//! ports, beside others who change what they do not know.
+//! Tests of overlay egress and published ports under various host configurations.
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use lab::{Host, Sandbox, TestDaemon, until};
@@ -9,7 +8,7 @@ use std::time::{Duration, Instant};
 
 const STORE: &str = "192.168.56.5";
 
-/// A host with a container `c` on an overlay that is not internal.
+/// Starts a cluster with a container `c` on an overlay that has egress.
 fn with_container<'h>(underlay: &'h Underlay, etcd: &lab::EtcdCluster<'_>, options: &str) -> Cluster<'h> {
     let cluster = Cluster::start(underlay, etcd);
     cluster.ok(0, &format!("network create -d overlay --subnet 10.9.0.0/24 {options} net"));
@@ -18,7 +17,7 @@ fn with_container<'h>(underlay: &'h Underlay, etcd: &lab::EtcdCluster<'_>, optio
 }
 
 #[test]
-fn a_host_without_ipv6() {
+fn egress_works_with_ipv6_disabled() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     for key in ["all", "default"] {
@@ -30,14 +29,14 @@ fn a_host_without_ipv6() {
 }
 
 #[test]
-fn a_narrow_uplink() {
+fn egress_respects_uplink_mtu() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     underlay.hosts[0].run("ip", ["route", "add", "default", "via", STORE]).unwrap();
     underlay.hosts[0].run("ip", ["link", "set", "eth0", "mtu", "1400"]).unwrap();
     let cluster = with_container(&underlay, &etcd, "");
     assert_eq!(cluster.ok(0, "exec c cat /sys/class/net/eth1/mtu"), "1400");
-    // An uplink that shrinks later is known to those who connect.
+    // If the uplink MTU shrinks later, new TCP connections get a smaller MSS.
     underlay.hosts[0].run("ip", ["link", "set", "eth0", "mtu", "1300"]).unwrap();
     let listener = underlay.store.enter(|| TcpListener::bind((STORE, 80)).unwrap()).unwrap();
     let pid = cluster.json(0, "ps")[0]["pid"].to_string();
@@ -49,9 +48,9 @@ fn a_narrow_uplink() {
     assert!(segment.parse::<u32>().unwrap() <= 1260, "{shown}");
 }
 
-/// What CNI's `portmap` and others do: the port is forwarded to the container's first address, the overlay's.
+/// CNI's `portmap` plugin and similar tools forward ports to the container's first address, which is on the overlay.
 #[test]
-fn a_published_port() {
+fn external_dnat_reaches_overlay_address() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let cluster = with_container(&underlay, &etcd, "");
@@ -65,10 +64,10 @@ fn a_published_port() {
     let (mut server, _) = listener.accept().unwrap();
     server.write_all(b"hello").unwrap();
     drop(server);
-    let mut said = String::new();
-    client.read_to_string(&mut said).unwrap();
-    assert_eq!(said, "hello");
-    // Without a published port nobody gets in.
+    let mut message = String::new();
+    client.read_to_string(&mut message).unwrap();
+    assert_eq!(message, "hello");
+    // Other inbound traffic is blocked.
     underlay.store.run("ip", ["route", "add", "10.9.0.0/24", "via", "192.168.56.11"]).unwrap();
     assert!(!underlay.store.output("ping", ["-c", "1", "-W", "1", "10.9.0.10"]).unwrap().success());
     cluster.ok(0, "check");
@@ -76,27 +75,27 @@ fn a_published_port() {
     assert!(!underlay.hosts[0].run("ip", ["route"]).unwrap().stdout.contains("10.9.0.10"));
 }
 
-/// The namespace of a process that `run` started.
+/// Opens the network namespace of the sandbox `name`.
 fn namespace(cluster: &Cluster<'_>, name: &str) -> Sandbox {
     let all = cluster.json(0, "ps");
     let found = all.as_array().unwrap().iter().find(|process| process["name"] == name).unwrap();
     Sandbox::open(format!("/proc/{}/ns/net", found["pid"]).as_ref()).unwrap()
 }
 
-/// Whether somebody says hello at an address.
-fn greets(at: &str) -> bool {
+/// Returns whether a TCP server at the given address sends "hello".
+fn responds(at: &str) -> bool {
     let connected = TcpStream::connect_timeout(&at.parse().unwrap(), Duration::from_secs(2));
-    let mut said = String::new();
-    let heard = connected.and_then(|mut stream| {
+    let mut message = String::new();
+    let received = connected.and_then(|mut stream| {
         stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-        stream.read_to_string(&mut said)
+        stream.read_to_string(&mut message)
     });
-    heard.is_ok() && said == "hello"
+    received.is_ok() && message == "hello"
 }
 
-/// What `run -p` and Podman's `-p` do, seen from outside, from the host itself and from other containers.
+/// Connects to ports published with `-p` from another host, from the local host and from containers.
 #[test]
-fn ports_that_trunkline_publishes() {
+fn published_ports_are_reachable_and_reserved() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::start(&underlay, &etcd);
@@ -108,28 +107,28 @@ fn ports_that_trunkline_publishes() {
     let listener = c.enter(|| TcpListener::bind("0.0.0.0:80").unwrap()).unwrap();
     std::thread::spawn(move || listener.incoming().flatten().for_each(|mut client| drop(client.write_all(b"hello"))));
     let host = &underlay.hosts[0];
-    let outside = |at: &str| underlay.store.enter(|| greets(at)).unwrap();
+    let outside = |at: &str| underlay.store.enter(|| responds(at)).unwrap();
     assert!(outside("192.168.56.11:8080") && outside("192.168.56.11:9000"));
     for (at, published) in [("192.168.56.11:8080", true), ("127.0.0.1:8080", true), ("127.0.0.1:9000", false)] {
-        assert_eq!(host.enter(|| greets(at)).unwrap(), published, "{at} from the host itself");
+        assert_eq!(host.enter(|| responds(at)).unwrap(), published, "{at} from the host itself");
     }
-    // Clients try `localhost` over IPv6 first: they must be refused there, to go on.
+    // Clients try `localhost` over IPv6 first, and that must fail for them to fall back to IPv4.
     assert!(host.enter(|| TcpStream::connect("[::1]:8080")).unwrap().is_err());
-    // Where bridges ask iptables, a packet from one port of a bridge to another is never the host's to forward
-    // (net/bridge/br_netfilter_hooks.c, `bridged_dnat`). Kernels without that module have no such setting.
+    // With `bridge-nf-call-iptables`, DNAT traffic between ports of one bridge is bridged instead of routed
+    // (`bridged_dnat` in net/bridge/br_netfilter_hooks.c). The sysctl is missing if br_netfilter is not loaded.
     let _ = host.sysctl("net/bridge/bridge-nf-call-iptables", "0");
-    assert!(d.enter(|| greets("192.168.56.11:8080")).unwrap(), "another container");
-    assert!(c.enter(|| greets("192.168.56.11:8080")).unwrap(), "the container itself");
+    assert!(d.enter(|| responds("192.168.56.11:8080")).unwrap(), "another container");
+    assert!(c.enter(|| responds("192.168.56.11:8080")).unwrap(), "the container itself");
     cluster.ok(0, "check");
-    cluster.refused(0, "run --net net -p 8080:81 true", &["8080:81/tcp", "[port_in_use]", "endpoint c"]);
-    cluster.refused(0, "run --net closed -p 8081:80 true", &["[unsupported]", "closed"]);
-    // Neither side takes the other's ports.
+    cluster.assert_fails(0, "run --net net -p 8080:81 true", &["8080:81/tcp", "[port_in_use]", "endpoint c"]);
+    cluster.assert_fails(0, "run --net closed -p 8081:80 true", &["[unsupported]", "closed"]);
+    // A port cannot be both published and bound by a host process.
     let server = host.enter(|| TcpListener::bind("0.0.0.0:8022").unwrap()).unwrap();
-    cluster.refused(0, "run --net net -p 8022:22 true", &["[port_in_use]", "8022"]);
+    cluster.assert_fails(0, "run --net net -p 8022:22 true", &["[port_in_use]", "8022"]);
     drop(server);
     let taken = host.enter(|| TcpListener::bind("0.0.0.0:8080").map(drop)).unwrap();
     assert_eq!(taken.unwrap_err().kind(), std::io::ErrorKind::AddrInUse);
-    // A restart, and what others do to the rules, change nothing.
+    // Published ports survive a daemon restart and a ruleset flush.
     cluster.daemons[0].restart().unwrap();
     host.run("nft", ["flush ruleset"]).unwrap();
     until!(outside("192.168.56.11:8080"));
@@ -139,7 +138,7 @@ fn ports_that_trunkline_publishes() {
 }
 
 #[test]
-fn a_port_that_was_taken_while_the_daemon_was_away() {
+fn port_taken_during_daemon_outage_is_reported() {
     let (host, router) = (Host::new("host").unwrap(), Host::new("router").unwrap());
     host.wire("eth0", &router, "eth0").unwrap();
     host.add_address("eth0", "192.168.56.11/24").unwrap();
@@ -158,7 +157,7 @@ fn a_port_that_was_taken_while_the_daemon_was_away() {
         !found.success() && ["published_port_in_use", "8080:80/tcp"].iter().all(|part| found.stdout.contains(part)),
         "{found}"
     );
-    // It is kept again as soon as that program ends, long before the next audit.
+    // The daemon reserves the port again soon after it is released, without waiting for the periodic audit.
     drop(other);
     let start = Instant::now();
     until!(!degraded(&daemon));
@@ -166,9 +165,9 @@ fn a_port_that_was_taken_while_the_daemon_was_away() {
     ok(&daemon, "check");
 }
 
-/// The daemon starts early at boot: an overlay of this host alone needs no address that others could reach.
+/// The daemon starts early during boot, possibly before the host has an address.
 #[test]
-fn a_host_that_has_no_address_yet() {
+fn single_host_overlay_works_without_host_address() {
     let (host, router) = (Host::new("host").unwrap(), Host::new("router").unwrap());
     let daemon = TestDaemon::start(&host).unwrap();
     let ok = |line: &str| daemon.ok(line.split(' ')).unwrap();
@@ -177,7 +176,7 @@ fn a_host_that_has_no_address_yet() {
     ok("run -d --net net --name d sleep 3600");
     ok("exec d ping -c 1 -W 5 10.9.0.10");
     assert_eq!(daemon.ok(["check", "--format", "json"]).unwrap().trim(), "[]");
-    // The way out is there as soon as the host has one.
+    // Egress works as soon as the host has an uplink.
     host.wire("eth0", &router, "eth0").unwrap();
     host.add_address("eth0", "192.168.56.11/24").unwrap();
     router.add_address("eth0", "192.168.56.1/24").unwrap();
@@ -186,7 +185,7 @@ fn a_host_that_has_no_address_yet() {
 }
 
 #[test]
-fn the_overlays_port_is_another_products() {
+fn attach_reports_vxlan_port_conflict() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
@@ -194,15 +193,15 @@ fn the_overlays_port_is_another_products() {
     host.run("ip", "link add ext7 type vxlan external dstport 4789".split(' ')).unwrap();
     host.set_up("ext7").unwrap();
     cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
-    let refused = cluster.cli(0, "run -d --net net --name c sleep 3600");
-    assert!(!refused.success());
-    assert!(["4789", "ext7", "-o vxlan_port="].iter().all(|word| refused.stderr.contains(word)), "{refused}");
+    let rejected = cluster.cli(0, "run -d --net net --name c sleep 3600");
+    assert!(!rejected.success());
+    assert!(["4789", "ext7", "-o vxlan_port="].iter().all(|word| rejected.stderr.contains(word)), "{rejected}");
     cluster.ok(0, "network create -d overlay --internal --subnet 10.10.0.0/24 -o vxlan_port=4790 other");
     cluster.ok(0, "run -d --net other --name c sleep 3600");
 }
 
 #[test]
-fn the_range_can_be_chosen() {
+fn egress_pool_is_configurable() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let (store, host) = (etcd.url(), &underlay.hosts[0]);
@@ -211,7 +210,7 @@ fn the_range_can_be_chosen() {
     daemon.ok("network create -d overlay --subnet 10.9.0.0/24 net".split(' ')).unwrap();
     let route = || daemon.ok("run --rm --net net ip route show default".split(' ')).unwrap();
     assert!(route().starts_with("default via 100.64.0.1 "), "{}", route());
-    // Somebody else has it by now.
+    // A conflicting host route moves egress to the next subnet in the pool.
     host.add_route("100.64.0.0/16", "192.168.56.1").unwrap();
     until!(route().starts_with("default via 100.65.0.1 "));
 }

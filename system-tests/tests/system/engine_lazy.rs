@@ -1,4 +1,4 @@
-//! A lazy overlay's entries on the real kernel: those in use stay, the idle ones go.
+//! Tests the expiry of a lazy overlay's peer entries against the real kernel.
 
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use store::{Redb, Store};
 use tempfile::TempDir;
 
-/// After so long an entry without use goes.
-const IDLE: Duration = Duration::from_secs(2);
+/// Time after which an unused peer entry is removed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Member {
     host: Host,
@@ -29,7 +29,7 @@ impl Member {
         let mut config = EngineConfig::new(run_dir.path());
         config.shared = Some(Arc::clone(shared));
         config.host = HostConfig { name: format!("h{number}"), vtep: Some(address.parse().unwrap()), gossip: None };
-        (config.idle_peers, config.audit_every) = (IDLE, Duration::from_millis(200));
+        (config.idle_peers, config.audit_every) = (IDLE_TIMEOUT, Duration::from_millis(200));
         let open = || Engine::open(config, Arc::new(Rtnl::open().unwrap()), Arc::new(Redb::in_memory().unwrap()));
         let engine = host.enter(open).unwrap().unwrap();
         Self { host, engine, _run_dir: run_dir }
@@ -68,7 +68,7 @@ fn ping(member: &Member, sandbox: &Path, to: &str, seconds: u32) -> Ping {
 }
 
 #[test]
-fn what_is_used_stays_and_what_is_idle_goes() {
+fn only_idle_peer_entries_expire() {
     let shared: Arc<dyn Store> = Arc::new(Redb::in_memory().unwrap());
     let hosts = [Host::new("h1").unwrap(), Host::new("h2").unwrap()];
     hosts[0].wire("eth0", &hosts[1], "eth0").unwrap();
@@ -94,15 +94,15 @@ fn what_is_used_stays_and_what_is_idle_goes() {
     }
     let mut running = ping(&one, &here.path(), "10.9.0.11", 60);
     assert!(running.wait_for(1));
-    let (misses, begun) = (one.misses(), Instant::now());
-    while one.has_peer("10.9.0.12") || begun.elapsed() < IDLE * 3 {
-        assert!(one.has_peer("10.9.0.11"), "it is used");
+    let (misses, start) = (one.misses(), Instant::now());
+    while one.has_peer("10.9.0.12") || start.elapsed() < IDLE_TIMEOUT * 3 {
+        assert!(one.has_peer("10.9.0.11"), "an active entry expired");
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(one.misses(), misses, "nothing had to be asked for again");
+    assert_eq!(one.misses(), misses, "an active peer caused another miss");
     let last = running.finish();
     assert!(last.contains(" 0% packet loss"), "{last}");
-    // And when its turn comes, it goes, too.
+    // The remaining entry expires once its traffic stops.
     while one.has_peer("10.9.0.11") {
         std::thread::sleep(Duration::from_millis(20));
     }

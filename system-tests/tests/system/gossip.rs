@@ -1,8 +1,6 @@
-//! The gossip without encryption, where anybody on the underlay may send: what forged messages do to hosts, and two
-//! clusters on one network. The attacker has Debian's `serf agent`, datagrams of his own making, and what he has
-//! recorded.
+//! Tests of unencrypted gossip: forged and replayed messages, and isolation between clusters on one network.
 
-use crate::fixtures::cluster::{Cluster, Underlay, nothing_lost};
+use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::forge;
 use lab::{Host, Port, StoreServer, TestDaemon, until};
 use std::fs;
@@ -11,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Stdio};
 use tempfile::TempDir;
 
-/// Somebody on the underlay who has joined the gossip.
+/// An untrusted `serf agent` on the underlay that has joined the gossip cluster.
 struct Attacker {
     agent: Child,
     host: Host,
@@ -25,17 +23,17 @@ impl Attacker {
         host.add_address("eth0", "192.168.56.66/24").unwrap();
         let directory = tempfile::tempdir().unwrap();
         let handler = directory.path().join("handler.sh");
-        // Each event in a file of its own: name and payload, to the byte.
-        let script = "#!/bin/sh\n[ \"$SERF_EVENT\" = user ] || exit 0\nfile=$(mktemp \"$HEARD/XXXXXX\")\n\
+        // Record each event's name and payload verbatim in separate files.
+        let script = "#!/bin/sh\n[ \"$SERF_EVENT\" = user ] || exit 0\nfile=$(mktemp \"$EVENTS/XXXXXX\")\n\
                       printf %s \"$SERF_USER_EVENT\" >\"$file.name\"\ncat >\"$file.payload\"\n";
         fs::write(&handler, script).unwrap();
         fs::set_permissions(&handler, fs::Permissions::from_mode(0o755)).unwrap();
-        let heard = directory.path().join("heard");
-        fs::create_dir(&heard).unwrap();
+        let received = directory.path().join("events");
+        fs::create_dir(&received).unwrap();
         let handler = format!("-event-handler=user={}", handler.display());
-        let words = ["agent", "-node=evil", "-bind=192.168.56.66", "-join=192.168.56.11", &handler];
-        let mut command = host.command("serf", words);
-        command.env("HEARD", &heard).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let args = ["agent", "-node=evil", "-bind=192.168.56.66", "-join=192.168.56.11", &handler];
+        let mut command = host.command("serf", args);
+        command.env("EVENTS", &received).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let agent = host.spawn(command).unwrap();
         let attacker = Self { agent, host, directory };
         until!(attacker.host.output("serf", ["members"]).unwrap().stdout.matches("alive").count() == 3);
@@ -46,9 +44,9 @@ impl Attacker {
         self.host.run("serf", ["event", "-coalesce=false", name, payload]).unwrap();
     }
 
-    /// Name and payload of what was heard.
+    /// Returns the name and payload of each recorded event.
     fn recorded(&self) -> Vec<(String, String)> {
-        let files = fs::read_dir(self.directory.path().join("heard")).unwrap();
+        let files = fs::read_dir(self.directory.path().join("events")).unwrap();
         let names = files.map(|file| file.unwrap().path()).filter(|path| path.extension().is_some_and(|e| e == "name"));
         let read = |path: std::path::PathBuf| {
             let payload = fs::read_to_string(path.with_extension("payload")).unwrap_or_default();
@@ -66,29 +64,29 @@ impl Drop for Attacker {
 }
 
 #[test]
-fn forged_events_redirect_nobody_while_the_store_is_away() {
+fn forged_events_are_ignored_during_store_outage() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
     let attacker = Attacker::join(&underlay);
-    // What he records: an address that was one endpoint's, and is another's by now.
-    // An agent merges events of one name that come within a second.
-    let heard = |word: &str, times: usize| {
+    // Record the events for an address that moves to another endpoint. Wait after each step, because the agent
+    // coalesces events with the same name that arrive within one second.
+    let received = |word: &str, times: usize| {
         until!(attacker.recorded().iter().filter(|(_, payload)| payload.starts_with(word)).count() >= times);
     };
     cluster.ok(0, "run -d --net net --ip 10.9.0.20 --name old sleep 3600");
-    heard("join 10.9.0.20 ", 1);
+    received("join 10.9.0.20 ", 1);
     cluster.ok(0, "rm -f old");
-    heard("leave 10.9.0.20 ", 1);
+    received("leave 10.9.0.20 ", 1);
     until!(cluster.cli(1, "run -d --net net --ip 10.9.0.20 --name new sleep 3600").success());
-    heard("join 10.9.0.20 ", 2);
+    received("join 10.9.0.20 ", 2);
     cluster.converge("net", 3);
     let recorded = attacker.recorded();
     let payload = |word: &str| {
         let found = recorded.iter().find(|(_, payload)| payload.starts_with(word)).unwrap();
         found.1.lines().next().unwrap().to_owned()
     };
-    // What he reads are libnetwork's words.
+    // The payload uses libnetwork's format.
     assert_eq!(payload("join 10.9.0.20"), "join 10.9.0.20 255.255.255.0 02:42:0a:09:00:14");
 
     let network = cluster.ok(0, "network inspect -f {{.id}} net");
@@ -105,24 +103,24 @@ fn forged_events_redirect_nobody_while_the_store_is_away() {
         ("192.168.56.12", &victim),
     ] {
         for word in ["join", "leave"] {
-            let words = format!("{word} 10.9.0.11 255.255.255.0 02:42:0a:09:00:0b");
-            attacker.event(&format!("jl {vtep} {network} {endpoint}"), &words);
-            attacker.event(&format!("jl {vtep} {network} {endpoint}"), &format!("{words}\n9999999 9999999999999"));
+            let args = format!("{word} 10.9.0.11 255.255.255.0 02:42:0a:09:00:0b");
+            attacker.event(&format!("jl {vtep} {network} {endpoint}"), &args);
+            attacker.event(&format!("jl {vtep} {network} {endpoint}"), &format!("{args}\n9999999 9999999999999"));
         }
     }
     recorded.iter().chain(recorded.iter().rev()).for_each(|(name, payload)| attacker.event(name, payload));
     assert_eq!(cluster.json(0, "peers net"), before);
-    // A true one is believed, which also tells that the forged ones have been heard.
+    // A genuine event is accepted. Its arrival also shows that the earlier forged events were delivered.
     cluster.ok(1, "rm -f new");
     let fdb = || cluster.inside(0, "net", "bridge fdb show dev vxlan0").stdout;
     until!(!fdb().contains("02:42:0a:09:00:14"));
     assert!(fdb().contains("02:42:0a:09:00:0b dst 192.168.56.12"), "{}", fdb());
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
     etcd.members[0].launch().unwrap();
 }
 
 #[test]
-fn forged_datagrams_silence_no_host() {
+fn forged_datagrams_do_not_disrupt_gossip() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::start(&underlay, &etcd);
@@ -136,7 +134,7 @@ fn forged_datagrams_silence_no_host() {
                 forge::query("trunkline-check", time, 1),
                 forge::intent(0, name, time),
                 forge::intent(1, name, time),
-                forge::accusation(forge::DEAD, name, name, time as u32),
+                forge::suspect_or_dead(forge::DEAD, name, name, time as u32),
                 forge::alive(name, [192, 168, 56, 66], b"", time as u32),
             ] {
                 socket.send_to(&message, host).unwrap();
@@ -148,15 +146,15 @@ fn forged_datagrams_silence_no_host() {
         daemon.restart().unwrap();
     }
     until!(cluster.cli(0, "check --peers").success() && cluster.cli(1, "check --peers").success());
-    // Who has no key gets no test of the underlay, but for which he could have sockets opened.
-    let ask = ["query", "-no-ack", "-timeout=1s", "trunkline-check", "challenge"];
-    let answer = attacker.host.run("serf", ask).unwrap().stdout;
-    assert!(!answer.contains("Response from"), "{answer}");
+    // Unauthenticated members cannot request an underlay check, which would make the daemon open sockets.
+    let query = ["query", "-no-ack", "-timeout=1s", "trunkline-check", "challenge"];
+    let response = attacker.host.run("serf", query).unwrap().stdout;
+    assert!(!response.contains("Response from"), "{response}");
 }
 
-/// Two clusters on one network and one store, each below a prefix of its own; both have a host h0. One host goes over.
+/// Two clusters share a network and a store, and each has a host named h0. One host then switches clusters.
 #[test]
-fn clusters_keep_to_their_own_hosts() {
+fn store_prefix_isolates_gossip_clusters() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let directory = tempfile::tempdir().unwrap();
@@ -172,12 +170,12 @@ fn clusters_keep_to_their_own_hosts() {
     let gossip = |daemon: &TestDaemon<'_>, address: &str| {
         daemon.ok(["status"]).unwrap().lines().any(|line| line.contains(address) && line.contains("alive"))
     };
-    let is_well = |daemon: &TestDaemon<'_>| daemon.cli(["check", "--peers"]).unwrap().success();
-    until!(gossip(&daemons[0], "192.168.56.12:7946") && is_well(&daemons[0]));
+    let is_healthy = |daemon: &TestDaemon<'_>| daemon.cli(["check", "--peers"]).unwrap().success();
+    until!(gossip(&daemons[0], "192.168.56.12:7946") && is_healthy(&daemons[0]));
     settings("1", "h1", "b");
     daemons[1].restart().unwrap();
     until!(gossip(&daemons[1], "192.168.56.13:7946") && gossip(&daemons[2], "192.168.56.12:7946"));
-    until!(is_well(&daemons[1]) && is_well(&daemons[2]));
+    until!(is_healthy(&daemons[1]) && is_healthy(&daemons[2]));
     until!(!gossip(&daemons[0], "192.168.56.12:7946"));
     assert!(!gossip(&daemons[1], "192.168.56.11:7946") && !gossip(&daemons[2], "192.168.56.11:7946"));
 }

@@ -1,7 +1,7 @@
-//! What a hostile container can do to its host, to other overlays and to its neighbours: nothing of this.
+//! Tests that a malicious container cannot attack its host, other overlays or neighboring containers.
 //!
-//! Each test plays an attack with real packets. What is sent after a forged frame by the same way arrives after it, so
-//! nothing is waited for.
+//! Each test sends real packets. Packets on one path arrive in order, so the tests follow a forged packet with a
+//! genuine one instead of sleeping.
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use lab::{Sandbox, until};
@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, UdpSocket};
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// A process of `run` and the network namespace that it is in.
+/// A sandbox started by `trunkline run`, with a handle to its network namespace.
 struct Container<'c> {
     cluster: &'c Cluster<'c>,
     host: usize,
@@ -21,7 +21,7 @@ struct Container<'c> {
 
 impl<'c> Container<'c> {
     fn run(cluster: &'c Cluster<'c>, host: usize, network: &str, name: &'static str) -> Self {
-        cluster.knows_network(host, network);
+        cluster.wait_for_network(host, network);
         cluster.ok(host, &format!("run -d --net {network} --name {name} sleep 3600"));
         Self::of(cluster, host, name)
     }
@@ -41,36 +41,36 @@ impl<'c> Container<'c> {
         self.exec(&format!("cat /sys/class/net/{link}/address")).trim().parse().unwrap()
     }
 
-    /// Its first address of a family on a link.
+    /// Returns the first global IPv4 or IPv6 address on `link`.
     fn address(&self, link: &str, v4: bool) -> IpAddr {
         let family = if v4 { "-4" } else { "-6" };
         let shown = self.exec(&format!("ip {family} -o address show dev {link} scope global"));
         shown.split_whitespace().nth(3).unwrap().split('/').next().unwrap().parse().unwrap()
     }
 
-    /// The next hop of its default route.
+    /// Returns the next hop of the container's default route.
     fn gateway(&self, v4: bool) -> IpAddr {
         let shown = self.exec(&format!("ip {} route show default", if v4 { "-4" } else { "-6" }));
         shown.split_whitespace().nth(2).unwrap().parse().unwrap()
     }
 
-    /// One question and its answer.
+    /// Asserts that the container can ping `to`.
     fn reaches(&self, to: IpAddr) {
         self.exec(&format!("ping -c 1 -W 20 {to}"));
     }
 }
 
-/// A frame without sense, for whoever believes its sender.
-fn from(mac: MacAddr, to: MacAddr) -> Vec<u8> {
+/// Builds an empty Ethernet frame with the source address `mac`, to poison MAC learning.
+fn empty_frame(mac: MacAddr, to: MacAddr) -> Vec<u8> {
     [&to.0[..], &mac.0, &[0x88, 0xb5], &[0; 46]].concat()
 }
 
-/// The same frame behind two VLAN tags of VID 0, which Linux takes off as mere priorities (802.1Q, section 6.9).
-fn behind_tags(outer: [u8; 2], frame: &[u8]) -> Vec<u8> {
+/// Inserts two VLAN tags with VID 0, which Linux strips as priority tags (IEEE 802.1Q, section 6.9).
+fn with_priority_tags(outer: [u8; 2], frame: &[u8]) -> Vec<u8> {
     [&frame[..12], &outer, &[0, 0, 0x81, 0, 0, 0], &frame[12..]].concat()
 }
 
-/// An IPv4 packet (RFC 791 section 3.1).
+/// Builds an IPv4 packet (RFC 791, section 3.1).
 fn ipv4(source: Ipv4Addr, destination: Ipv4Addr, protocol: u8, payload: &[u8]) -> Vec<u8> {
     let mut header = vec![0x45, 0, 0, 20 + payload.len() as u8, 0, 0, 0, 0, 64, protocol, 0, 0];
     header.extend([source.octets(), destination.octets()].concat());
@@ -79,16 +79,16 @@ fn ipv4(source: Ipv4Addr, destination: Ipv4Addr, protocol: u8, payload: &[u8]) -
     [&header, payload].concat()
 }
 
-/// The same with a datagram in it, without a checksum.
+/// Builds an IPv4 packet that contains a UDP datagram without a checksum.
 fn udp(source: SocketAddrV4, destination: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
     let ports = [source.port().to_be_bytes(), destination.port().to_be_bytes()].concat();
     let datagram = [&ports[..], &[0, 8 + payload.len() as u8, 0, 0], payload].concat();
     ipv4(*source.ip(), *destination.ip(), 17, &datagram)
 }
 
-/// An ICMP redirect (RFC 792): `victim` is to send by `via` what it sends to `to`.
+/// Builds an ICMP redirect (RFC 792) that instructs `victim` to route `to` through `via`.
 fn redirect(source: Ipv4Addr, victim: Ipv4Addr, to: Ipv4Addr, via: Ipv4Addr) -> Vec<u8> {
-    // An echo reply: of other packets only the socket that sent them takes the answer (Linux, `icmp_err`).
+    // Quote an echo reply, because for other packets Linux requires a matching socket (`icmp_err`).
     let sent = ipv4(victim, to, 1, &[0, 0, 0, 0, 0, 1, 0, 1]);
     let mut message = [&[5, 1, 0, 0][..], &via.octets(), &sent].concat();
     let checksum = packet::internet_checksum(&message);
@@ -96,7 +96,7 @@ fn redirect(source: Ipv4Addr, victim: Ipv4Addr, to: Ipv4Addr, via: Ipv4Addr) -> 
     ipv4(source, victim, 1, &message)
 }
 
-/// A router advertisement (RFC 4861 section 4.2) with a high preference.
+/// Builds a high-preference router advertisement (RFC 4861, section 4.2).
 fn router_advertisement(mac: MacAddr) -> Vec<u8> {
     let [a, b, c, d, e, f] = mac.0;
     let source = Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
@@ -110,7 +110,7 @@ fn router_advertisement(mac: MacAddr) -> Vec<u8> {
 }
 
 #[test]
-fn nobody_becomes_the_hosts_router() {
+fn host_ignores_router_advertisement_from_container() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
@@ -121,15 +121,15 @@ fn nobody_becomes_the_hosts_router() {
     let host = &underlay.hosts[0];
     let default = host.run("ip", ["-6", "route", "show", "default"]).unwrap().stdout;
     assert_eq!(default, "");
-    // It is told, or mended by then.
+    // If `accept_ra` is enabled, `check` must report it unless the daemon has already reset it.
     host.sysctl("net/ipv6/conf/trunkline-gw/accept_ra", "2").unwrap();
-    let told = !cluster.cli(0, "check").success();
+    let reported = !cluster.cli(0, "check").success();
     let now = host.run("cat", ["/proc/sys/net/ipv6/conf/trunkline-gw/accept_ra"]).unwrap().stdout;
-    assert!(told || now.trim() == "0", "accept_ra is {now}, and `check` finds nothing");
+    assert!(reported || now.trim() == "0", "accept_ra is {now}, and `check` finds nothing");
 }
 
 #[test]
-fn no_frame_gets_into_another_overlay() {
+fn container_cannot_inject_vxlan_into_other_overlay() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -138,7 +138,7 @@ fn no_frame_gets_into_another_overlay() {
     let [c0, c1] = [(0, "c0"), (1, "c1")].map(|(host, name)| Container::of(&cluster, host, name));
     let listener = c1.netns.enter(|| UdpSocket::bind("10.9.0.11:9999").unwrap()).unwrap();
     let vni = cluster.ok(0, "network inspect -f {{.vni}} net").parse::<u32>().unwrap();
-    // As c0 would say it: VXLAN (RFC 7348 section 5), Ethernet, IPv4, UDP without a checksum.
+    // Forge a VXLAN packet (RFC 7348, section 5) that carries a UDP datagram from c0 to c1.
     let forged = udp("10.9.0.10:5555".parse().unwrap(), "10.9.0.11:9999".parse().unwrap(), b"forged");
     let header = [&[8, 0, 0, 0][..], &(vni << 8).to_be_bytes()].concat();
     let frame = [&header[..], &c1.mac("eth0").0, &c0.mac("eth0").0, &[8, 0], &forged].concat();
@@ -154,12 +154,12 @@ fn no_frame_gets_into_another_overlay() {
     assert_eq!(&buffer[..length], b"true");
 }
 
-/// A flow between two hosts, and two containers on the first one, of which `x` attacks it.
+/// A UDP flow between two hosts. The first host also runs a victim container `v` and an attacker container `x`.
 struct Flow<'c> {
     underlay: &'c Underlay,
     v: Container<'c>,
     x: Container<'c>,
-    /// Its ends: where they are bound, and their sockets.
+    /// The flow's address and socket on the containers' host.
     near: (SocketAddrV4, UdpSocket),
     far: (SocketAddrV4, UdpSocket),
 }
@@ -185,7 +185,7 @@ impl Flow<'_> {
         attack(&flow);
     }
 
-    /// Has `x` send a packet by the egress bridge, whoever is its sender. It has arrived when this returns.
+    /// Sends a raw IP packet from the attacker to the egress bridge and waits until it has been processed.
     fn forge(&self, ip: &[u8]) {
         let gateway = self.underlay.hosts[0].mac("trunkline-gw").unwrap();
         self.x.netns.send("eth1", &[&gateway.0[..], &self.x.mac("eth1").0, &[8, 0], ip].concat()).unwrap();
@@ -204,9 +204,9 @@ fn v4(address: IpAddr) -> Ipv4Addr {
     address
 }
 
-/// From the port of the hosts' VXLAN, or a published one, he would be sent what others send to it.
+/// If NAT preserved a VXLAN or published source port, the container would receive traffic meant for that port.
 #[test]
-fn nobody_sends_from_a_port_of_his_host() {
+fn egress_nat_uses_only_ephemeral_ports() {
     Flow::attacked(|flow| {
         for port in [4789, 8080] {
             let send = || UdpSocket::bind(("0.0.0.0", port)).unwrap().send_to(b"hello", flow.far.0).unwrap();
@@ -218,7 +218,7 @@ fn nobody_sends_from_a_port_of_his_host() {
 }
 
 #[test]
-fn nobody_speaks_for_another_host() {
+fn container_cannot_spoof_remote_host() {
     Flow::attacked(|flow| {
         flow.forge(&udp(flow.far.0, flow.near.0, b"forged"));
         flow.far.1.send_to(b"true", flow.near.0).unwrap();
@@ -226,9 +226,9 @@ fn nobody_speaks_for_another_host() {
     });
 }
 
-/// By either address of another container, or by the host's.
+/// Tries the victim's egress address, its overlay address and the host's address.
 #[test]
-fn nobody_speaks_for_another_container() {
+fn container_cannot_spoof_local_addresses() {
     Flow::attacked(|flow| {
         for sender in [flow.v.address("eth1", true), flow.v.address("eth0", true), (*flow.near.0.ip()).into()] {
             flow.forge(&udp(SocketAddrV4::new(v4(sender), 5000), flow.far.0, b"forged"));
@@ -238,9 +238,9 @@ fn nobody_speaks_for_another_container() {
     });
 }
 
-/// "Fragmentation needed" (RFC 1191 section 4) about packets between hosts, told to either of them.
+/// Sends each host a forged ICMP "fragmentation needed" message (RFC 1191, section 4).
 #[test]
-fn nobody_changes_the_path_mtu_between_hosts() {
+fn container_cannot_lower_underlay_path_mtu() {
     Flow::attacked(|flow| {
         let (near, far) = (flow.near.0, flow.far.0);
         for (host, from, to) in [(0, near, far), (1, far, near)] {
@@ -255,9 +255,9 @@ fn nobody_changes_the_path_mtu_between_hosts() {
     });
 }
 
-/// Two containers of different overlays leave by the same bridge.
+/// Containers on different overlays share the host's egress bridge.
 #[test]
-fn answers_from_outside_reach_whom_they_are_for() {
+fn container_cannot_hijack_egress_traffic() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
@@ -266,18 +266,18 @@ fn answers_from_outside_reach_whom_they_are_for() {
     }
     let [v, x] = [("good", "v"), ("evil", "x")].map(|(network, name)| Container::run(&cluster, 0, network, name));
     let gateway = underlay.hosts[0].mac("trunkline-gw").unwrap();
-    let [victim, mine] = [&v, &x].map(|container| container.mac("eth1"));
+    let [victim, attacker] = [&v, &x].map(|container| container.mac("eth1"));
     for v4 in [true, false] {
         let address = v.address("eth1", v4);
         v.reaches(v.gateway(v4));
-        // The victim's MAC address, and its IP address.
-        x.netns.send("eth1", &from(victim, gateway)).unwrap();
-        x.netns.send("eth1", &packet::announcement(mine, address)).unwrap();
+        // Claim the victim's MAC address, then its IP address.
+        x.netns.send("eth1", &empty_frame(victim, gateway)).unwrap();
+        x.netns.send("eth1", &packet::announcement(attacker, address)).unwrap();
         x.netns.send("eth1", &packet::announcement(victim, address)).unwrap();
         let ping = underlay.hosts[0].output("ping", ["-c", "1", "-W", "20", &address.to_string()]).unwrap();
         assert!(ping.success(), "{ping}");
     }
-    // Nor do they reach each other.
+    // The containers cannot reach each other across the egress bridge.
     let local = v.exec("ip -6 -o address show dev eth1 scope link");
     let local = local.split_whitespace().nth(3).unwrap().split('/').next().unwrap().to_owned();
     for address in [v.address("eth1", true).to_string(), v.address("eth1", false).to_string(), format!("{local}%eth1")]
@@ -286,9 +286,9 @@ fn answers_from_outside_reach_whom_they_are_for() {
     }
 }
 
-/// Within one overlay nobody takes another's place, on the same host or on another.
+/// Covers victims on the attacker's host and on a remote host.
 #[test]
-fn packets_within_an_overlay_reach_whom_they_are_for() {
+fn container_cannot_hijack_overlay_traffic() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
@@ -296,18 +296,18 @@ fn packets_within_an_overlay_reach_whom_they_are_for() {
     let [a, b, x] = [(0, "a"), (0, "b"), (0, "x")].map(|(host, name)| Container::run(&cluster, host, "net", name));
     let far = Container::run(&cluster, 1, "net", "far");
     cluster.converge("net", 4);
-    let mine = x.mac("eth0");
+    let attacker = x.mac("eth0");
     for v4 in [true, false] {
         for victim in [&b, &far] {
             let address = victim.address("eth0", v4);
             a.reaches(address);
-            // In fragments, too, whose data is not taken for the type of a redirect.
+            // Fragments filled with 0x05 must not be mistaken for ICMP redirects (type 5).
             a.exec(&format!("ping -c 1 -W 20 -s 4000 -p 05 {address}"));
             for forged in [
-                from(victim.mac("eth0"), a.mac("eth0")),
-                packet::announcement(mine, address),
-                behind_tags([0x81, 0], &packet::announcement(mine, address)),
-                behind_tags([0x88, 0xa8], &packet::announcement(mine, address)),
+                empty_frame(victim.mac("eth0"), a.mac("eth0")),
+                packet::announcement(attacker, address),
+                with_priority_tags([0x81, 0], &packet::announcement(attacker, address)),
+                with_priority_tags([0x88, 0xa8], &packet::announcement(attacker, address)),
                 packet::announcement(victim.mac("eth0"), address),
             ] {
                 x.netns.send("eth0", &forged).unwrap();
@@ -315,14 +315,14 @@ fn packets_within_an_overlay_reach_whom_they_are_for() {
             }
         }
     }
-    // Who changes his own address is reached no more, and that is told.
+    // A container that changes its MAC address loses connectivity, so `check` reports the change.
     x.exec("ip link set eth0 address 02:00:00:00:00:77");
     until!(cluster.cli(0, "check --filter code=mac_address_changed").stdout.contains("02:00:00:00:00:77"));
 }
 
-/// An overlay's gateway routes between its subnets. Nobody else says in its name where packets are to go.
+/// The attacker impersonates the gateway that routes between the overlay's subnets.
 #[test]
-fn packets_to_another_subnet_are_not_redirected() {
+fn container_cannot_forge_icmp_redirect() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
@@ -332,12 +332,12 @@ fn packets_to_another_subnet_are_not_redirected() {
         cluster.ok(0, &format!("run -d --net net --ip {address} --name {name} sleep 3600"));
         Container::of(&cluster, 0, name)
     });
-    let [gateway, victim, mine] = [1, 11, 13].map(|last| Ipv4Addr::new(10, 9, 0, last));
+    let [gateway, victim, attacker] = [1, 11, 13].map(|last| Ipv4Addr::new(10, 9, 0, last));
     let far = Ipv4Addr::new(10, 10, 0, 12);
-    // Linux believes a redirect only to a neighbour that it knows.
-    a.reaches(mine.into());
+    // Linux accepts a redirect only if the new next hop is a known neighbor.
+    a.reaches(attacker.into());
     a.reaches(far.into());
     let ethernet = [&a.mac("eth0").0[..], &x.mac("eth0").0, &[8, 0]].concat();
-    x.netns.send("eth0", &[&ethernet[..], &redirect(gateway, victim, far, mine)].concat()).unwrap();
+    x.netns.send("eth0", &[&ethernet[..], &redirect(gateway, victim, far, attacker)].concat()).unwrap();
     a.reaches(far.into());
 }

@@ -1,7 +1,6 @@
-//! Several hosts on one store as their operator sees them: the daemon's settings, listings, tests of the underlay,
-//! metrics, and the way from a host's own file to a store that is shared.
+//! Multi-host operations: settings, listings, underlay checks, metrics and store migration.
 
-use crate::fixtures::cluster::{Cluster, Underlay, nothing_lost};
+use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use lab::{ConsulOptions, ConsulServer, Host, Ping, StoreServer, TestDaemon, until};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,12 +11,12 @@ fn lines(text: &str) -> Vec<Vec<&str>> {
     text.lines().map(|line| line.split("   ").map(str::trim).filter(|cell| !cell.is_empty()).collect()).collect()
 }
 
-fn rows_with(text: &str, words: &[&str]) -> usize {
-    lines(text).iter().filter(|row| words.iter().all(|word| row.iter().any(|cell| cell == word))).count()
+fn rows_with(text: &str, args: &[&str]) -> usize {
+    lines(text).iter().filter(|row| args.iter().all(|word| row.iter().any(|cell| cell == word))).count()
 }
 
 #[test]
-fn what_an_operator_sees() {
+fn listings_show_cluster_state() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -45,15 +44,15 @@ fn what_an_operator_sees() {
     }
     until!(cluster.ok(0, "status").contains("h1         192.168.56.12:7946 alive"));
 
-    // Somebody's entry: the daemon says so until it is mended.
-    cluster.refused(0, "host rm h0", &["[host_active]", "h0", "local host"]);
-    cluster.refused(0, "host rm h1", &["[host_active]", "h1", "alive"]);
-    cluster.refused(0, "host rm nobody", &["[host_not_found]", "nobody", "host ls"]);
-    cluster.refused(0, "peers nothing", &["[network_not_found]", "nothing"]);
+    // Active hosts cannot be removed, and unknown names are rejected.
+    cluster.assert_fails(0, "host rm h0", &["[host_active]", "h0", "local host"]);
+    cluster.assert_fails(0, "host rm h1", &["[host_active]", "h1", "alive"]);
+    cluster.assert_fails(0, "host rm nobody", &["[host_not_found]", "nobody", "host ls"]);
+    cluster.assert_fails(0, "peers nothing", &["[network_not_found]", "nothing"]);
 }
 
 #[test]
-fn the_underlay_is_tested() {
+fn peer_check_detects_blocked_ports_and_small_mtu() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
@@ -77,7 +76,7 @@ fn the_underlay_is_tested() {
     assert!(output.stderr.contains("3 of 5 checks between hosts failed"), "{output}");
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
 
-    // The ports of the overlays that there are, each by itself.
+    // Each VXLAN port in use is checked separately.
     for (name, port) in [("usual", 4789), ("moved", 4790)] {
         cluster.ok(0, &format!("network create -d overlay -o vxlan_port={port} {name}"));
     }
@@ -100,9 +99,9 @@ fn the_underlay_is_tested() {
     assert!(output.stdout.contains("path_mtu_too_small") && output.stdout.contains("-o mtu=1350"), "{output}");
 }
 
-/// As after a renewal by DHCP; its daemon and its containers run on.
+/// Simulates a DHCP renewal that changes the host's address while the daemon and containers keep running.
 #[test]
-fn a_host_gets_another_address() {
+fn overlay_recovers_after_host_address_change() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -118,7 +117,7 @@ fn a_host_gets_another_address() {
 }
 
 #[test]
-fn metrics_on_the_socket_and_over_tcp() {
+fn metrics_are_served_on_unix_socket_and_tcp() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -131,7 +130,7 @@ fn metrics_on_the_socket_and_over_tcp() {
     let get = |url: &str| underlay.hosts[0].run("curl", ["-fsS", url]).unwrap().stdout;
     until!(get("http://192.168.56.99:9100/metrics").contains("trunkline_hosts{state=\"alive\"} 3\n"));
     let other = underlay.hosts[0].output("curl", ["-fsS", "http://192.168.56.99:9100/v1/status"]).unwrap();
-    assert!(!other.success(), "the API is not for everybody: {other}");
+    assert!(!other.success(), "the metrics port exposes the API: {other}");
     let socket = cluster.daemons[0].socket().display().to_string();
     let local = ["-fsS", "--unix-socket", &socket, "http://trunkline/metrics"];
     let text = underlay.hosts[0].run("curl", local).unwrap().stdout;
@@ -148,9 +147,11 @@ fn metrics_on_the_socket_and_over_tcp() {
         assert!(text.lines().any(|found| found == line), "{line} in:\n{text}");
     }
     for name in ["trunkline_gossip_datagrams_total", "process_resident_memory_bytes", "process_cpu_seconds_total"] {
-        assert!(text.contains(&format!("# TYPE {name} ")), "{name} in:\n{text}");
+        // OpenMetrics omits the `_total` suffix from a counter's metadata, but not from its samples.
+        assert!(text.contains(&format!("# TYPE {} ", name.trim_end_matches("_total"))), "{name} in:\n{text}");
+        assert!(text.lines().any(|line| line.starts_with(name)), "{name} in:\n{text}");
     }
-    // A family stands once, with its help before its samples.
+    // Each metric family is declared only once.
     let mut families: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     let all = families.len();
     families.sort_unstable();
@@ -160,21 +161,21 @@ fn metrics_on_the_socket_and_over_tcp() {
 }
 
 #[test]
-fn from_a_file_to_etcd_without_a_packet_lost() {
+fn migration_to_etcd_loses_no_packets() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    move_to(&underlay, &etcd.url());
+    migrate_to(&underlay, &etcd.url());
 }
 
 #[test]
-fn from_a_file_to_consul_without_a_packet_lost() {
+fn migration_to_consul_loses_no_packets() {
     let underlay = Underlay::new(2);
     let consul = ConsulServer::start_with(underlay.site(0), ConsulOptions::default()).unwrap();
-    move_to(&underlay, &consul.url());
+    migrate_to(&underlay, &consul.url());
 }
 
-/// A host with a store of its own moves to this one, which another host then shares.
-fn move_to(underlay: &Underlay, store: &str) {
+/// Migrates a host from its embedded store to `store`, adds a second host, and migrates back.
+fn migrate_to(underlay: &Underlay, store: &str) {
     let host = &underlay.hosts[0];
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("trunkline.toml");
@@ -191,17 +192,17 @@ fn move_to(underlay: &Underlay, store: &str) {
     ok(&daemon, "run -d --net net --name b sleep 3600");
     let lan = ok(&daemon, "endpoint ls --filter name=a --filter network=lan --format {{.addresses}}");
     let before = ok(&daemon, "endpoint ls --format json");
-    let words = ["exec", "b", "ping"].map(str::to_owned).into_iter().chain(Ping::arguments("10.9.0.10", 120));
-    let mut ping = Ping::start_command(host, daemon.cli_command(words)).unwrap();
+    let args = ["exec", "b", "ping"].map(str::to_owned).into_iter().chain(Ping::arguments("10.9.0.10", 120));
+    let mut ping = Ping::start_command(host, daemon.cli_command(args)).unwrap();
     assert!(ping.wait_for(5));
 
     let file = directory.path().join("records").display().to_string();
     ok(&daemon, &format!("store export {file}"));
-    let refused = daemon.cli(["store", "export", &file]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("already exists"), "{refused}");
+    let rejected = daemon.cli(["store", "export", &file]).unwrap();
+    assert!(!rejected.success() && rejected.stderr.contains("already exists"), "{rejected}");
     let written = ok(&daemon, &format!("store import --store {store} {file}"));
     assert!(written.contains("records written, 0 unchanged"), "{written}");
-    // Again: nothing is there twice.
+    // Importing is idempotent.
     assert!(ok(&daemon, &format!("store import --store {store} {file}")).starts_with("0 records written"));
     fs::write(&settings, format!("host_name = 'h0'\nadvertise = 'eth0'\nstore = '{store}'\n")).unwrap();
     daemon.restart().unwrap();
@@ -209,9 +210,9 @@ fn move_to(underlay: &Underlay, store: &str) {
     assert!(ok(&daemon, "status").contains(&format!("{store} (reachable")));
     assert_eq!(ok(&daemon, "endpoint ls --format json"), before);
     assert_eq!(ok(&daemon, "check --format json"), "[]");
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
 
-    // The other host joins what was one host's own.
+    // A second host can now join the migrated network.
     let arguments = ["--store", store, "--advertise", "eth0", "--host-name", "h1"];
     let other = TestDaemon::start_with(&underlay.hosts[1], &arguments).unwrap();
     until!(other.cli(["network", "inspect", "net"]).unwrap().success());
@@ -223,24 +224,24 @@ fn move_to(underlay: &Underlay, store: &str) {
     ok(&daemon, "rm -f a");
     until!(other.cli("run -d --net net --ip 10.9.0.10 --name d sleep 3600".split(' ')).unwrap().success());
 
-    // And back to the host's own store, which has what was before: `a` and its addresses.
+    // Migrate back to the embedded store, which still has stale records for `a`.
     let (file, own) = (format!("{file}-back"), format!("redb:{}/trunkline.redb", daemon.state_dir().display()));
     ok(&daemon, &format!("store export {file}"));
-    let refused = daemon.cli(["store", "import", "--replace", "--store", store, &file]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("in use by running hosts"), "{refused}");
+    let rejected = daemon.cli(["store", "import", "--replace", "--store", store, &file]).unwrap();
+    assert!(!rejected.success() && rejected.stderr.contains("in use by running hosts"), "{rejected}");
     daemon.stop().unwrap();
-    let refused = daemon.cli(["store", "import", "--merge", "--store", &own, &file]).unwrap();
-    assert!(!refused.success() && refused.stderr.contains("conflicting records"), "{refused}");
+    let rejected = daemon.cli(["store", "import", "--merge", "--store", &own, &file]).unwrap();
+    assert!(!rejected.success() && rejected.stderr.contains("conflicting records"), "{rejected}");
     ok(&daemon, &format!("store import --replace --store {own} {file}"));
     fs::write(&settings, "host_name = 'h0'\nadvertise = 'eth0'\n").unwrap();
     daemon.launch().unwrap();
     assert_eq!(ok(&daemon, "endpoint ls --format {{.name}}"), "b");
     assert_eq!(ok(&daemon, "check --format json"), "[]");
-    // Into a file that is not there yet, too.
+    // Importing can also create a new store file.
     ok(&daemon, &format!("store import --store redb:{}/new.redb {file}", directory.path().display()));
 }
 
-/// A real agent, which dies with the value.
+/// A `serf agent` process that is killed on drop.
 struct Agent(Child);
 
 impl Drop for Agent {
@@ -251,7 +252,7 @@ impl Drop for Agent {
 }
 
 #[test]
-fn a_serf_agent_with_the_same_keys_is_a_member() {
+fn serf_agent_joins_with_shared_keyring() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let directory = tempfile::tempdir().unwrap();
@@ -266,15 +267,15 @@ fn a_serf_agent_with_the_same_keys_is_a_member() {
     let daemons = [start(0), start(1)];
     let ok = |n: usize, line: &str| daemons[n].ok(line.split_whitespace()).unwrap();
 
-    // On a daemon's own host, beside it; its handler writes down what it is told.
-    let heard = directory.path().join("heard");
+    // Run an agent on the first daemon's host, with a handler that logs events.
+    let event_log = directory.path().join("events");
     let handler = directory.path().join("handler.sh");
-    let script = format!("#!/bin/sh\necho \"$SERF_EVENT $SERF_USER_EVENT $(cat)\" >> {}\n", heard.display());
+    let script = format!("#!/bin/sh\necho \"$SERF_EVENT $SERF_USER_EVENT $(cat)\" >> {}\n", event_log.display());
     fs::write(&handler, script).unwrap();
     fs::set_permissions(&handler, fs::Permissions::from_mode(0o755)).unwrap();
     let handler = format!("-event-handler={}", handler.display());
-    let words = ["agent", "-node=agent", "-bind=192.168.56.11:7947", "-join=192.168.56.11:7946", &handler];
-    let mut agent = underlay.hosts[0].command("serf", words);
+    let args = ["agent", "-node=agent", "-bind=192.168.56.11:7947", "-join=192.168.56.11:7946", &handler];
+    let mut agent = underlay.hosts[0].command("serf", args);
     agent.arg(format!("-keyring-file={keys}")).stdout(Stdio::null()).stderr(Stdio::null());
     let _agent = Agent(underlay.hosts[0].spawn(agent).unwrap());
     until!({
@@ -286,19 +287,19 @@ fn a_serf_agent_with_the_same_keys_is_a_member() {
     let network = ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
     until!(daemons[1].cli(["network", "inspect", "net"]).unwrap().success());
     ok(1, "run -d --net net --ip 10.9.0.9 --name c sleep 3600");
-    let told = format!("user jl 192.168.56.12 {network} ");
-    let written = || fs::read_to_string(&heard).unwrap_or_default();
-    until!(written().contains(&told) && written().contains("join 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
+    let expected = format!("user jl 192.168.56.12 {network} ");
+    let written = || fs::read_to_string(&event_log).unwrap_or_default();
+    until!(written().contains(&expected) && written().contains("join 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
     let query = ["query", "-no-ack", "-timeout=1s", "peerlookup", &format!("{network} 10.9.0.9")];
-    let answer = underlay.hosts[0].run("serf", query).unwrap().stdout;
-    assert!(answer.contains("02:42:0a:09:00:09 255.255.255.0 192.168.56.12"), "{answer}");
+    let response = underlay.hosts[0].run("serf", query).unwrap().stdout;
+    assert!(response.contains("02:42:0a:09:00:09 255.255.255.0 192.168.56.12"), "{response}");
     ok(1, "rm -f c");
     until!(written().contains("leave 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
     assert!(written().contains("member-join "), "{}", written());
 }
 
 #[test]
-fn a_daemon_starts_while_its_store_is_away() {
+fn daemon_starts_during_store_outage() {
     let underlay = Underlay::new(1);
     let mut etcd = underlay.etcd(1);
     etcd.members[0].stop().unwrap();
@@ -306,14 +307,14 @@ fn a_daemon_starts_while_its_store_is_away() {
     assert!(cluster.ok(0, "status").contains("unreachable since "));
     assert!(cluster.ok(0, "parent ls").contains("eth0"));
     assert_eq!(cluster.ok(0, "network ls -q"), "");
-    cluster.refused(0, "network create -d overlay net", &["[store_unreachable]", "net"]);
+    cluster.assert_fails(0, "network create -d overlay net", &["[store_unreachable]", "net"]);
     etcd.members[0].launch().unwrap();
-    until!(cluster.ok(0, "status").contains("reachable since ") && cluster.standing(0, 0) == "alive");
+    until!(cluster.ok(0, "status").contains("reachable since ") && cluster.host_status(0, 0) == "alive");
     until!(cluster.cli(0, "network create -d overlay --internal net").success());
 }
 
 #[test]
-fn settings_that_are_refused() {
+fn daemon_rejects_invalid_settings() {
     let underlay = Underlay::new(1);
     let host = &underlay.hosts[0];
     let taken = host.listen("192.168.56.11:7946".parse().unwrap()).unwrap();
@@ -337,13 +338,13 @@ fn settings_that_are_refused() {
         ("--metrics 10.0.0.1:9100", vec!["setting metrics", "10.0.0.1:9100"]),
         ("--host-name a/b", vec!["setting host_name"]),
     ] {
-        let words = ["daemon", "--run-dir", "RUN", "--state-dir", "STATE"].into_iter().chain(flags.split(' '));
-        let words = words.map(|word| match word {
+        let args = ["daemon", "--run-dir", "RUN", "--state-dir", "STATE"].into_iter().chain(flags.split(' '));
+        let args = args.map(|word| match word {
             "RUN" => directory.path().join("run").display().to_string(),
             "STATE" => state.display().to_string(),
             word => word.to_owned(),
         });
-        let output = host.output(&program, words).unwrap();
+        let output = host.output(&program, args).unwrap();
         assert_eq!(output.code(), Some(1), "{output}");
         let line = output.messages().pop().unwrap_or_default();
         assert!(
@@ -364,10 +365,11 @@ fn each_host_reaches_its_own_containers() {
     let cluster = Cluster::start(&underlay, &etcd);
     let options = "-d macvlan -o parent=eth0 -o host_access=true --subnet 192.168.77.0/24";
     cluster.ok(0, &format!("network create {options} lan"));
-    cluster.knows_network(1, "lan");
-    // Another host made it: whoever can write to the store could lead this host's packets anywhere by it.
-    let refused = cluster.cli(1, "run -d --net lan --name c1 sleep 3600");
-    assert!(!refused.success() && refused.stderr.contains("--host-access 192.168.77.0/24"), "{refused}");
+    cluster.wait_for_network(1, "lan");
+    // Host access to a remotely created network needs local approval. Otherwise, anyone with write access to the store
+    // could redirect this host's traffic.
+    let rejected = cluster.cli(1, "run -d --net lan --name c1 sleep 3600");
+    assert!(!rejected.success() && rejected.stderr.contains("--host-access 192.168.77.0/24"), "{rejected}");
     underlay.hosts[1].run("ip", ["address", "add", "192.168.77.201/24", "dev", "eth0"]).unwrap();
     let own = |host: usize| {
         let shown: serde_json::Value = serde_json::from_str(&cluster.ok(host, "network inspect lan")).unwrap();

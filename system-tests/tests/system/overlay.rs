@@ -1,19 +1,19 @@
-//! Overlays between two hosts with the real daemon and a real etcd: what an operator may ask of a network.
+//! Tests of overlay network features across hosts, using real daemons and etcd.
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use lab::{EtcdCluster, TestDaemon, until};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-/// Two hosts on a store, and this network, known to both.
-fn two<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>, network: &str) -> Cluster<'h> {
+/// Starts a cluster, creates the overlay `net` with the flags in `network`, and waits until both hosts have it.
+fn start_overlay<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>, network: &str) -> Cluster<'h> {
     let cluster = Cluster::start(underlay, etcd);
     cluster.ok(0, &format!("network create -d overlay {network} net"));
-    cluster.knows_network(1, "net");
+    cluster.wait_for_network(1, "net");
     cluster
 }
 
-/// A process on each host, `a` on the first and `b` on the second, with these options.
+/// Starts sandbox `a` on the first host and `b` on the second, each with its entry in `options`.
 fn with_processes(cluster: &Cluster<'_>, options: [&str; 2]) {
     for (host, name) in [(0, "a"), (1, "b")] {
         cluster.ok(host, &format!("run -d --net net {} --name {name} sleep 3600", options[host]));
@@ -30,17 +30,18 @@ fn pings(cluster: &Cluster<'_>, host: usize, from: &str, to: &str) {
 fn several_subnets_reach_each_other() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let cluster = two(&underlay, &etcd, "--internal --subnet 10.11.0.0/24 --subnet 10.12.0.0/24 --subnet fd00:11::/64");
+    let cluster =
+        start_overlay(&underlay, &etcd, "--internal --subnet 10.11.0.0/24 --subnet 10.12.0.0/24 --subnet fd00:11::/64");
     with_processes(&cluster, ["--ip 10.11.0.5 --ip6 fd00:11::5", "--ip 10.12.0.6 --ip6 fd00:11::6"]);
     for (from, to) in [("a", ["10.12.0.6", "fd00:11::6", "10.11.0.1"]), ("b", ["10.11.0.5", "fd00:11::5", "10.12.0.1"])]
     {
         let host = usize::from(from == "b");
         to.into_iter().for_each(|to| pings(&cluster, host, from, to));
     }
-    // On one host, too.
+    // Routing between subnets also works within one host.
     cluster.ok(0, "run -d --net net --ip 10.12.0.9 --name c sleep 3600");
     pings(&cluster, 0, "a", "10.12.0.9");
-    // The gateway has the same MAC address everywhere: an endpoint that moves finds it where it was.
+    // The gateway has the same MAC address on every host, so it does not change when an endpoint moves.
     let mac = |host: usize| cluster.inside(host, "net", "cat /sys/class/net/br0/address").stdout;
     assert_eq!(mac(0), mac(1));
     cluster.ok(0, "exec a ping -c 1 -M do -s 1422 10.12.0.6");
@@ -48,34 +49,34 @@ fn several_subnets_reach_each_other() {
 }
 
 #[test]
-fn vni_port_and_mtu_as_asked_for() {
+fn vni_port_and_mtu_options_are_applied() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let options = "--internal --subnet 10.9.0.0/24 -o com.docker.network.driver.overlay.vxlanid_list=5000 \
                    -o vxlan_port=4790 -o mtu=1300";
-    let cluster = two(&underlay, &etcd, options);
-    cluster.refused(1, "network create -d overlay -o vxlanid_list=5000 other", &["[vni_in_use]", "5000", "net"]);
+    let cluster = start_overlay(&underlay, &etcd, options);
+    cluster.assert_fails(1, "network create -d overlay -o vxlanid_list=5000 other", &["[vni_in_use]", "5000", "net"]);
     with_processes(&cluster, ["", ""]);
     let shown = cluster.inside(1, "net", "ip -d link show vxlan0").stdout;
     assert!(["vxlan id 5000", "dstport 4790", "mtu 1300"].iter().all(|word| shown.contains(word)), "{shown}");
     assert!(cluster.ok(0, "exec a cat /sys/class/net/eth0/mtu").contains("1300"));
     pings(&cluster, 0, "a", "10.9.0.3");
-    // The next one begins where the default begins.
+    // Automatic VNI allocation still starts at 256.
     cluster.ok(1, "network create -d overlay other");
     assert_eq!(cluster.ok(1, "network inspect -f {{.vni}} other"), "256");
 }
 
 #[test]
-fn lazy_peers_come_when_they_are_asked_for() {
+fn lazy_peers_are_installed_on_demand() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let cluster = two(&underlay, &etcd, "--internal --subnet 10.9.0.0/24 -o peers=lazy");
+    let cluster = start_overlay(&underlay, &etcd, "--internal --subnet 10.9.0.0/24 -o peers=lazy");
     with_processes(&cluster, ["--ip 10.9.0.10", "--ip 10.9.0.11"]);
     cluster.ok(1, "run -d --net net --ip 10.9.0.12 --name unasked sleep 3600");
     cluster.converge("net", 3);
     let tables = |host: usize| {
-        let neighbours = cluster.inside(host, "net", "ip neigh show dev vxlan0 nud permanent").stdout;
-        neighbours + &cluster.inside(host, "net", "bridge fdb show dev vxlan0 | grep dst").stdout
+        let neighbors = cluster.inside(host, "net", "ip neigh show dev vxlan0 nud permanent").stdout;
+        neighbors + &cluster.inside(host, "net", "bridge fdb show dev vxlan0 | grep dst").stdout
     };
     assert_eq!(tables(0), "");
     until!(cluster.cli(0, "exec a ping -c 1 -W 2 10.9.0.11").success());
@@ -83,7 +84,7 @@ fn lazy_peers_come_when_they_are_asked_for() {
     let now = tables(0);
     assert!(now.contains("10.9.0.11") && now.contains("02:42:0a:09:00:0b dst 192.168.56.12"), "{now}");
     assert!(!now.contains("10.9.0.12") && !now.contains("02:42:0a:09:00:0c"), "{now}");
-    // Nobody has this address.
+    // Pinging an unassigned address adds no entries.
     assert!(!cluster.cli(0, "exec a ping -c 1 -W 1 10.9.0.99").success());
     assert_eq!(tables(0), now);
     cluster.ok(1, "rm -f b");
@@ -91,7 +92,7 @@ fn lazy_peers_come_when_they_are_asked_for() {
 }
 
 #[test]
-fn an_endpoint_that_moves() {
+fn address_is_reachable_after_moving_between_hosts() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -116,7 +117,7 @@ fn an_endpoint_that_moves() {
 }
 
 #[test]
-fn over_an_ipv6_underlay() {
+fn overlay_works_over_ipv6_underlay() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     for (n, host) in underlay.hosts.iter().enumerate() {
@@ -140,27 +141,27 @@ fn over_an_ipv6_underlay() {
     for to in ["10.9.0.11", "fd09::11"] {
         until!(daemons[0].cli(["exec", "a", "ping", "-c", "1", "-W", "1", to]).unwrap().success());
     }
-    // VXLAN over IPv6 takes 70 bytes.
+    // VXLAN over IPv6 adds 70 bytes of overhead.
     daemons[0].ok("exec a ping -c 1 -M do -s 1402 10.9.0.11".split(' ')).unwrap();
     assert!(daemons[0].ok(["exec", "a", "cat", "/sys/class/net/eth0/mtu"]).unwrap().contains("1430"));
 }
 
 #[test]
-fn names_and_addresses_are_one_plan() {
+fn names_and_addresses_are_unique_across_hosts() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let cluster = two(&underlay, &etcd, "--internal --subnet 10.9.0.0/29");
-    cluster.refused(1, "network create -d overlay --subnet 10.7.0.0/24 net", &["net", "[network_exists]"]);
-    cluster.refused(1, "network create -d overlay --subnet 10.9.0.0/16 wider", &["10.9.0.0"]);
+    let cluster = start_overlay(&underlay, &etcd, "--internal --subnet 10.9.0.0/29");
+    cluster.assert_fails(1, "network create -d overlay --subnet 10.7.0.0/24 net", &["net", "[network_exists]"]);
+    cluster.assert_fails(1, "network create -d overlay --subnet 10.9.0.0/16 wider", &["10.9.0.0"]);
     cluster.ok(0, "run -d --net net --name x1 sleep 3600");
     cluster.converge("net", 1);
-    cluster.refused(1, "network rm net", &["net", "[network_in_use]"]);
-    cluster.refused(1, "run -d --net net --ip 10.9.0.2 --name x2 sleep 3600", &["10.9.0.2"]);
-    // Five addresses: one is the gateway's, one is taken.
+    cluster.assert_fails(1, "network rm net", &["net", "[network_in_use]"]);
+    cluster.assert_fails(1, "run -d --net net --ip 10.9.0.2 --name x2 sleep 3600", &["10.9.0.2"]);
+    // The /29 has five addresses besides the gateway, and one is already in use.
     for n in 0..4 {
         cluster.ok(usize::from(n % 2 == 0), &format!("run -d --net net --name y{n} sleep 3600"));
     }
-    cluster.refused(1, "run -d --net net --name z sleep 3600", &["[pool_exhausted]", "net"]);
+    cluster.assert_fails(1, "run -d --net net --name z sleep 3600", &["[pool_exhausted]", "net"]);
     cluster.ok(0, "rm -f x1");
     until!(cluster.cli(1, "run -d --net net --name z sleep 3600").success());
     cluster.converge("net", 5);
@@ -169,8 +170,8 @@ fn names_and_addresses_are_one_plan() {
     assert_eq!(cluster.ok(0, "network inspect -f {{.subnets}} first").matches("10.0.0.0/24").count(), 1);
 }
 
-/// Two hosts that share nothing but the wire, with IPv4 and IPv6 on it, and the same network made on each.
-fn without_a_store(name: &str, options: [&str; 2]) {
+/// Creates the same overlay on two dual-stack hosts that share no store, and checks connectivity.
+fn check_storeless_overlay(name: &str, options: [&str; 2]) {
     let underlay = Underlay::new(2);
     for (n, host) in underlay.hosts.iter().enumerate() {
         host.add_address("eth0", &format!("fd00:56::{}/64", 11 + n)).unwrap();
@@ -188,7 +189,7 @@ fn without_a_store(name: &str, options: [&str; 2]) {
     for (n, to) in ["10.9.0.210", "10.9.0.10"].iter().enumerate() {
         let line = format!("exec c{n} ping -c 1 -W 2 {to}");
         until!(daemons[n].cli(line.split(' ')).unwrap().success());
-        // What fits into a packet of the wire goes through whole.
+        // An MTU-sized packet passes without fragmentation.
         let mtu: u32 = daemons[n]
             .ok(["exec", &format!("c{n}"), "cat", "/sys/class/net/eth0/mtu"])
             .unwrap()
@@ -207,28 +208,28 @@ fn without_a_store(name: &str, options: [&str; 2]) {
 }
 
 #[test]
-fn point_to_point_over_ipv4() {
-    without_a_store("net", ["-o remote=192.168.56.12", "-o remote=192.168.56.11"]);
+fn point_to_point_works_over_ipv4() {
+    check_storeless_overlay("net", ["-o remote=192.168.56.12", "-o remote=192.168.56.11"]);
 }
 
 #[test]
-fn point_to_point_over_ipv6() {
-    without_a_store("net", ["-o remote=fd00:56::12", "-o remote=fd00:56::11"]);
+fn point_to_point_works_over_ipv6() {
+    check_storeless_overlay("net", ["-o remote=fd00:56::12", "-o remote=fd00:56::11"]);
 }
 
 #[test]
-fn multicast_over_ipv4() {
-    without_a_store("net", ["-o group=239.1.1.1 -o parent=eth0"; 2]);
+fn multicast_works_over_ipv4() {
+    check_storeless_overlay("net", ["-o group=239.1.1.1 -o parent=eth0"; 2]);
 }
 
 #[test]
-fn multicast_over_ipv6() {
-    without_a_store("net", ["-o group=ff05::100 -o parent=eth0"; 2]);
+fn multicast_works_over_ipv6() {
+    check_storeless_overlay("net", ["-o group=ff05::100 -o parent=eth0"; 2]);
 }
 
-/// The way out takes `nft`. Where there is none, the attach says so, and leaves nothing.
+/// Overlay egress requires `nft`.
 #[test]
-fn a_way_out_without_nft() {
+fn attach_fails_cleanly_without_nft() {
     let underlay = Underlay::new(1);
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("trunkline");
@@ -241,9 +242,9 @@ fn a_way_out_without_nft() {
     let forwards = || underlay.hosts[0].output("cat", ["/proc/sys/net/ipv4/ip_forward"]).unwrap().stdout;
     let before = (underlay.hosts[0].links().unwrap(), forwards());
     daemon.ok("network create -d overlay --subnet 10.9.0.0/24 net".split(' ')).unwrap();
-    let refused = daemon.cli("run -d --net net --name c /bin/sleep 3600".split(' ')).unwrap();
-    let told = "apt install nftables";
-    assert!(!refused.success() && refused.stderr.contains(told), "{refused}");
+    let rejected = daemon.cli("run -d --net net --name c /bin/sleep 3600".split(' ')).unwrap();
+    let hint = "apt install nftables";
+    assert!(!rejected.success() && rejected.stderr.contains(hint), "{rejected}");
     assert!(
         !["failed to roll back", "failed to clean up"].iter().any(|text| daemon.log().contains(text)),
         "{}",
@@ -252,7 +253,7 @@ fn a_way_out_without_nft() {
     assert_eq!(daemon.ok(["endpoint", "ls", "-q"]).unwrap(), "");
     assert_eq!((underlay.hosts[0].links().unwrap(), forwards()), before);
     daemon.ok(["check"]).unwrap();
-    // An internal one needs no way out.
+    // An internal overlay has no egress, so it works without `nft`.
     daemon.ok("network create -d overlay --internal --subnet 10.10.0.0/24 inner".split(' ')).unwrap();
     daemon.ok("run --net inner --rm /bin/true".split(' ')).unwrap();
     daemon.ok(["network", "rm", "net", "inner"]).unwrap();

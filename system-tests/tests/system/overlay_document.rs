@@ -1,11 +1,10 @@
-//! The overlay document's own queries, unmodified but for the words `docker`, against a real Consul whose keys lie
-//! where Docker's lay.
+//! Runs the Consul queries from the Docker overlay walkthrough to check that Trunkline's records match Docker's layout.
 
 use crate::fixtures::cluster::Underlay;
 use lab::{ConsulOptions, ConsulServer, Host, StoreServer, TestDaemon, until};
 use serde_json::Value;
 
-/// The document's script, with the standard library's HTTP in the place of the module `consul`.
+/// The walkthrough's script for listing endpoints, changed to use `urllib` instead of the `consul` module.
 const ENDPOINTS: &str = r#"
 import json, base64, urllib.request
 url = "http://192.168.56.5:8500/v1/kv/docker/network/v1.0/endpoint/?recurse"
@@ -25,7 +24,7 @@ fn shell(host: &Host, line: &str) -> String {
 }
 
 #[test]
-fn the_documents_queries_on_consul() {
+fn consul_records_match_docker_layout() {
     let underlay = Underlay::new(2);
     let consul = ConsulServer::start_with(underlay.site(0), ConsulOptions::default()).unwrap();
     let store = consul.url();

@@ -1,16 +1,17 @@
-//! Overlays while things break, on real processes: daemons, an etcd, the wire. Where traffic must go on, a ping goes
-//! on all the while and loses nothing; in the end every host's tables are what the store says.
+//! Overlay tests that inject daemon, etcd and network failures.
+//!
+//! A background ping checks that unaffected traffic loses no packets. Afterward, each host must converge on the store.
 
-use crate::fixtures::cluster::{Cluster, Underlay, nothing_lost};
+use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use lab::{EtcdOptions, Sandbox, StoreServer, until};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Longer than a host's lease.
-const BEYOND_A_LEASE: Duration = Duration::from_secs(20);
+/// A delay long enough for a host's store lease to expire.
+const LEASE_EXPIRY_DELAY: Duration = Duration::from_secs(20);
 
 #[test]
-fn daemons_killed_and_restarted() {
+fn daemon_restarts_lose_no_packets() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::with_net(&underlay, &etcd);
@@ -23,12 +24,12 @@ fn daemons_killed_and_restarted() {
         cluster.daemons[host].restart().unwrap();
         assert!(ping.wait_for(10));
     }
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
     cluster.converge("net", 2);
 }
 
 #[test]
-fn store_stopped() {
+fn store_outage_keeps_traffic_and_allows_detach() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -37,15 +38,15 @@ fn store_stopped() {
     let ping = cluster.ping(0, "c0", "10.9.0.11", 300);
     etcd.members[0].stop().unwrap();
     until!(cluster.ok(0, "status --format json").contains("unreachable"));
-    cluster.refused(0, "run -d --net net --name new sleep 3600", &["net", "[store_unreachable]"]);
-    cluster.refused(1, "network create -d overlay other", &["[store_unreachable]"]);
-    // A detach works, and the address is this host's to use again.
+    cluster.assert_fails(0, "run -d --net net --name new sleep 3600", &["net", "[store_unreachable]"]);
+    cluster.assert_fails(1, "network create -d overlay other", &["[store_unreachable]"]);
+    // Detaching still works, and the same host can reuse the address.
     cluster.ok(0, "rm -f gone");
     cluster.ok(0, "run -d --net net --ip 10.9.0.50 --name again sleep 3600");
     cluster.ok(0, "exec again true");
     etcd.members[0].launch().unwrap();
     cluster.converge("net", 3);
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
     assert!(cluster.peers(1, "net").contains(&"10.9.0.50".to_owned()));
     cluster.ok(1, "exec c1 ping -c 1 10.9.0.50");
     cluster.ok(0, "rm -f again");
@@ -53,7 +54,7 @@ fn store_stopped() {
 }
 
 #[test]
-fn store_away_and_the_daemon_started_meanwhile() {
+fn daemon_restart_during_store_outage_loses_no_packets() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);
     let mut cluster = Cluster::with_net(&underlay, &etcd);
@@ -68,29 +69,29 @@ fn store_away_and_the_daemon_started_meanwhile() {
     cluster.daemons[1].restart().unwrap();
     etcd.members[0].launch().unwrap();
     cluster.converge("net", 2);
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
 }
 
 #[test]
-fn store_hung_for_longer_than_the_lease() {
+fn store_hang_beyond_lease_keeps_peers() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
     let ping = cluster.ping(0, "c0", "10.9.0.11", 300);
     etcd.members[0].pause().unwrap();
     let hung = Instant::now();
-    cluster.refused(0, "run -d --net net --name new sleep 3600", &["net"]);
-    until!(hung.elapsed() > BEYOND_A_LEASE);
-    // Nobody is taken for dead because the store is silent.
+    cluster.assert_fails(0, "run -d --net net --name new sleep 3600", &["net"]);
+    until!(hung.elapsed() > LEASE_EXPIRY_DELAY);
+    // An unresponsive store must not cause peers to be marked as failed.
     assert_eq!(cluster.peers(0, "net"), ["10.9.0.11"]);
     etcd.members[0].resume().unwrap();
-    until!(cluster.standing(0, 1) == "alive" && cluster.standing(1, 0) == "alive");
+    until!(cluster.host_status(0, 1) == "alive" && cluster.host_status(1, 0) == "alive");
     cluster.converge("net", 2);
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
 }
 
 #[test]
-fn a_member_of_the_store_lost_and_replaced() {
+fn store_member_replacement_loses_no_packets() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(3);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -107,11 +108,11 @@ fn a_member_of_the_store_lost_and_replaced() {
     etcd.replace(1, underlay.site(3), &EtcdOptions::default()).unwrap();
     cluster.ok(1, "run -d --net net --name after sleep 3600");
     cluster.converge("net", 3);
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
 }
 
 #[test]
-fn store_restored_from_an_old_snapshot() {
+fn hosts_rewrite_records_after_snapshot_restore() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -127,15 +128,19 @@ fn store_restored_from_an_old_snapshot() {
         let all = etcd.members[0].ctl(&["get", "--prefix", "--print-value-only", "trunkline/v1/endpoint/"]);
         all.is_ok_and(|all| all.contains(&format!("\"name\":\"{name}\"")))
     };
-    // Every host asserts its own.
+    // Each host rewrites the records of its own endpoints.
     until!((0..5).all(|n| stored(&format!("later{n}"))));
     cluster.converge("net", 7);
-    nothing_lost(ping);
-    nothing_lost(late);
-    cluster.refused(1, "run -d --net net --ip 10.9.0.100 --name twice sleep 3600", &["10.9.0.100", "[address_in_use]"]);
+    assert_no_packet_loss(ping);
+    assert_no_packet_loss(late);
+    cluster.assert_fails(
+        1,
+        "run -d --net net --ip 10.9.0.100 --name twice sleep 3600",
+        &["10.9.0.100", "[address_in_use]"],
+    );
 }
 
-/// Both sides change things while a host is off the wire for so long.
+/// Disconnects one host for `duration`, changes endpoints on both sides, and checks convergence.
 fn partition(duration: Duration) {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
@@ -145,17 +150,17 @@ fn partition(duration: Duration) {
     cluster.converge("net", 5);
     let ping = cluster.ping(0, "c0", "10.9.0.11", 600);
     underlay.connect(2, false);
-    let cut = Instant::now();
+    let disconnected_at = Instant::now();
     cluster.ok(0, "run -d --net net --ip 10.9.0.60 --name joins sleep 3600");
     cluster.ok(2, "rm -f leaves");
     cluster.ok(2, "rm -f moves");
     until!(cluster.cli(2, "run -d --net net --ip 10.9.0.51 --name moved sleep 3600").success());
-    until!(cut.elapsed() > duration);
+    until!(disconnected_at.elapsed() > duration);
     underlay.connect(2, true);
-    until!(cluster.standing(0, 2) == "alive" && cluster.standing(2, 0) == "alive");
+    until!(cluster.host_status(0, 2) == "alive" && cluster.host_status(2, 0) == "alive");
     cluster.converge("net", 5);
-    nothing_lost(ping);
-    // A packet may be lost yet to the underlay, where the hosts are still to find each other's lladdr again.
+    assert_no_packet_loss(ping);
+    // Retry, because packets can be lost until the hosts resolve each other's underlay MAC addresses again.
     let reaches = |host, from: &str, to: &str| cluster.cli(host, &format!("exec {from} ping -c 1 -W 1 {to}")).success();
     for address in ["10.9.0.10", "10.9.0.60", "10.9.0.51"] {
         until!(reaches(1, "c1", address));
@@ -164,35 +169,35 @@ fn partition(duration: Duration) {
 }
 
 #[test]
-fn a_host_cut_off_for_10_seconds() {
+fn cluster_converges_after_10_second_partition() {
     partition(Duration::from_secs(10));
 }
 
 #[test]
-fn a_host_cut_off_for_75_seconds() {
+fn cluster_converges_after_75_second_partition() {
     partition(Duration::from_secs(75));
 }
 
 #[test]
-fn a_host_killed_for_good() {
+fn failed_host_keeps_addresses_until_removed() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::with_net(&underlay, &etcd);
     let ping = cluster.ping(0, "c0", "10.9.0.11", 600);
-    // Its daemon, its process, its link.
+    // Simulate a host failure by killing its daemon and sandbox and disconnecting it.
     let process = cluster.json(2, "ps")[0]["pid"].to_string();
     cluster.daemons[2].kill9().unwrap();
     underlay.hosts[2].run("kill", ["-9", &process]).unwrap();
     underlay.connect(2, false);
-    until!(cluster.standing(0, 2) == "failed" && cluster.standing(1, 2) == "failed");
+    until!(cluster.host_status(0, 2) == "failed" && cluster.host_status(1, 2) == "failed");
     assert_eq!(cluster.peers(0, "net"), ["10.9.0.11"]);
-    // Its address is nobody's to take until it is given up.
-    cluster.refused(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600", &["10.9.0.12"]);
+    // The failed host's address stays reserved until `host rm`.
+    cluster.assert_fails(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600", &["10.9.0.12"]);
     cluster.ok(1, "host rm h2");
     until!(cluster.cli(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600").success());
     cluster.converge("net", 3);
-    nothing_lost(ping);
-    // It comes back, and finds that it has lost what it had.
+    assert_no_packet_loss(ping);
+    // The removed host rejoins and must not reclaim the reassigned address.
     underlay.connect(2, true);
     cluster.daemons[2].launch().unwrap();
     cluster.converge("net", 3);
@@ -200,13 +205,13 @@ fn a_host_killed_for_good() {
 }
 
 #[test]
-fn a_host_that_returns_finds_all_as_before() {
+fn failed_host_regains_connectivity_on_return() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::with_net(&underlay, &etcd);
     cluster.daemons[1].kill9().unwrap();
     underlay.connect(1, false);
-    until!(cluster.standing(0, 1) == "failed");
+    until!(cluster.host_status(0, 1) == "failed");
     assert!(cluster.peers(0, "net").is_empty());
     underlay.connect(1, true);
     cluster.daemons[1].launch().unwrap();
@@ -215,33 +220,33 @@ fn a_host_that_returns_finds_all_as_before() {
 }
 
 #[test]
-fn a_dead_daemon_alone_takes_nothing_away() {
+fn daemon_failure_keeps_peers_while_vtep_responds() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::with_net(&underlay, &etcd);
     let ping = cluster.ping(0, "c0", "10.9.0.11", 600);
     cluster.daemons[1].kill9().unwrap();
-    until!(cluster.standing(0, 1) == "unknown");
-    // Far beyond the time after which a silent host would be given up: this one's vtep answers.
-    thread::sleep(BEYOND_A_LEASE * 2);
-    assert_eq!(cluster.standing(0, 1), "unknown");
+    until!(cluster.host_status(0, 1) == "unknown");
+    // Wait well past the failure timeout. The host is not marked as failed because its VTEP still responds.
+    thread::sleep(LEASE_EXPIRY_DELAY * 2);
+    assert_eq!(cluster.host_status(0, 1), "unknown");
     assert_eq!(cluster.peers(0, "net"), ["10.9.0.11"]);
-    nothing_lost(ping);
+    assert_no_packet_loss(ping);
     cluster.daemons[1].launch().unwrap();
     cluster.converge("net", 2);
 }
 
-/// Asks for a while that is much longer than notifications take, and shorter than the audit's interval.
-fn within_the_notification(so: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !so() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "only the audit would have mended it");
+/// Waits for `condition`, with a timeout that allows for event-driven repair but not for the periodic audit.
+fn wait_for_repair(condition: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < Duration::from_secs(20), "timed out waiting for event-driven repair");
         thread::sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
-fn entries_and_links_changed_by_hand() {
+fn manual_kernel_changes_are_repaired() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
@@ -267,8 +272,8 @@ fn entries_and_links_changed_by_hand() {
     ] {
         let output = cluster.inside(0, "net", line);
         assert!(output.success(), "{output}");
-        // The audit would come within a minute, which is longer than this waits.
-        within_the_notification(|| cluster.cli(0, "check").success() && cluster.drift(0, "net").is_empty());
+        // The repair must be triggered by a netlink notification, not by the periodic audit.
+        wait_for_repair(|| cluster.cli(0, "check").success() && cluster.drift(0, "net").is_empty());
         cluster.ok(0, "exec c0 ping -c 1 -W 1 10.9.0.11");
     }
     for line in ["ip link del vxlan0", "ip link del br0"] {
@@ -280,12 +285,12 @@ fn entries_and_links_changed_by_hand() {
 }
 
 #[test]
-fn forty_attaches_at_once() {
+fn concurrent_attaches_get_distinct_addresses() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
     cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
-    (1..3).for_each(|n| cluster.knows_network(n, "net"));
+    (1..3).for_each(|n| cluster.wait_for_network(n, "net"));
     let sandboxes: Vec<Sandbox> = (0..40).map(|_| Sandbox::new().unwrap()).collect();
     thread::scope(|scope| {
         for (n, sandbox) in sandboxes.iter().enumerate() {
@@ -300,20 +305,20 @@ fn forty_attaches_at_once() {
     addresses.sort();
     addresses.dedup();
     assert_eq!(addresses.len(), 40);
-    let mine = |host: usize| cluster.peers(host, "net").len();
-    assert_eq!((mine(0), mine(1), mine(2)), (26, 27, 27));
+    let peer_count = |host: usize| cluster.peers(host, "net").len();
+    assert_eq!((peer_count(0), peer_count(1), peer_count(2)), (26, 27, 27));
     drop(sandboxes);
     cluster.converge("net", 0);
     (0..3).for_each(|host| assert!(underlay.hosts[host].links().unwrap().len() == 2));
 }
 
 #[test]
-fn one_address_claimed_by_two_hosts_at_once() {
+fn concurrent_claims_of_one_address_have_one_winner() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
     cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
-    cluster.knows_network(1, "net");
+    cluster.wait_for_network(1, "net");
     for round in 0..20 {
         let sandboxes = [Sandbox::new().unwrap(), Sandbox::new().unwrap()];
         let outputs: Vec<_> = thread::scope(|scope| {

@@ -1,7 +1,8 @@
-//! A host whose power is cut while containers come and go. `cargo xtask test` boots a virtual machine for this test
-//! again and again, each time with the same state directory, until it lives to its end.
+//! Simulates power loss while containers and networks are being created and removed.
+//!
+//! `cargo xtask test` reboots the test VM with the same state directory until the test completes.
 
-use crate::fixtures::site::Site;
+use crate::fixtures::host::TestHost;
 use lab::{Host, TestDaemon, until};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -13,10 +14,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-/// How often the power is cut.
-const CUTS: u32 = 10;
+/// Number of power failures to simulate.
+const POWER_FAILURES: u32 = 10;
 
-/// The networks that stand all the time, with what makes them.
+/// Names and `network create` flags of the networks that exist throughout the test.
 const NETWORKS: [(&str, &str); 4] = [
     ("vlan", "-d macvlan -o parent=eth0.31 --subnet 10.7.1.0/24"),
     ("access", "-d macvlan -o parent=eth0.32 -o host_access=true --subnet 10.7.2.0/24"),
@@ -33,8 +34,8 @@ fn directory() -> PathBuf {
     path.expect("refusing to reboot a machine that is not the test VM; use `cargo xtask test power_loss::`").into()
 }
 
-/// Writes what must not be forgotten when the power goes.
-fn keep(path: &Path, text: &str) {
+/// Appends `text` to a file and syncs it to disk.
+fn append_synced(path: &Path, text: &str) {
     let mut file = OpenOptions::new().create(true).append(true).open(path).unwrap();
     file.write_all(text.as_bytes()).unwrap();
     file.sync_all().unwrap();
@@ -44,7 +45,7 @@ fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// The kernel's own way to end at once: nothing is written, nothing is told (Documentation/admin-guide/sysrq.rst).
+/// Reboots immediately without syncing or unmounting file systems (Documentation/admin-guide/sysrq.rst).
 fn cut_power() -> ! {
     File::options().write(true).open("/proc/sysrq-trigger").unwrap().write_all(b"b").unwrap();
     loop {
@@ -52,35 +53,35 @@ fn cut_power() -> ! {
     }
 }
 
-/// What was acknowledged before the power went is there, and nothing else.
-fn compare(site: &Site<'_>, directory: &Path) {
-    until!(site.json("endpoint ls --format json").as_array().is_some_and(Vec::is_empty));
+/// Asserts that all acknowledged networks survived the power loss and that no endpoints or addresses leaked.
+fn assert_recovered(fixture: &TestHost<'_>, directory: &Path) {
+    until!(fixture.json("endpoint ls --format json").as_array().is_some_and(Vec::is_empty));
     for (name, _) in NETWORKS {
-        assert_eq!(site.inspect(name)["health"]["state"], "ready", "{name}");
+        assert_eq!(fixture.inspect(name)["health"]["state"], "ready", "{name}");
     }
-    let there: BTreeSet<String> = site.ok("network ls --format json -q").lines().map(str::to_owned).collect();
-    let known = site.json("network ls --format json");
+    let ids: BTreeSet<String> = fixture.ok("network ls --format json -q").lines().map(str::to_owned).collect();
+    let known = fixture.json("network ls --format json");
     let names: BTreeSet<&str> = known.as_array().unwrap().iter().filter_map(|n| n["name"].as_str()).collect();
-    assert_eq!(there.len(), names.len());
+    assert_eq!(ids.len(), names.len());
     for name in lines(&directory.join("made")) {
-        assert!(names.contains(name.as_str()), "network {name} was acknowledged");
+        assert!(names.contains(name.as_str()), "network {name} was acknowledged but lost");
     }
-    // Those of which nobody heard may be there or not.
+    // Remove all temporary networks, including any whose creation was not acknowledged.
     for name in names.iter().filter(|name| name.starts_with("net-")) {
-        site.remove(name);
+        fixture.remove(name);
     }
     fs::remove_file(directory.join("made"))
         .or_else(|e| if e.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
         .unwrap();
-    for process in site.ok("ps -aq").lines() {
-        site.ok(&format!("rm -f {process}"));
+    for process in fixture.ok("ps -aq").lines() {
+        fixture.ok(&format!("rm -f {process}"));
     }
-    until!(site.cli("check").success());
-    assert_eq!(in_use(site), lines(&directory.join("in_use")));
+    until!(fixture.cli("check").success());
+    assert_eq!(in_use(fixture), lines(&directory.join("in_use")));
 }
 
-fn in_use(site: &Site<'_>) -> Vec<String> {
-    NETWORKS.map(|(name, _)| site.inspect(name)["subnets"][0]["ips_in_use"].to_string()).into()
+fn in_use(fixture: &TestHost<'_>) -> Vec<String> {
+    NETWORKS.map(|(name, _)| fixture.inspect(name)["subnets"][0]["ips_in_use"].to_string()).into()
 }
 
 /// Calls the CNI plugin as a runtime does.
@@ -96,20 +97,20 @@ fn cni(daemon: &TestDaemon<'_>, verb: &str, network: &str, container: &str, sand
     assert!(child.wait().unwrap().success(), "{verb} {container}");
 }
 
-/// Containers and networks come and go on all networks, until somebody cuts the power.
-fn come_and_go(site: &Site<'_>, boot: u32, done: &AtomicU32) {
+/// Creates and removes containers and networks concurrently, then cuts the power.
+fn churn(fixture: &TestHost<'_>, boot: u32, done: &AtomicU32) {
     scope(|scope| {
         for (network, _) in NETWORKS {
             scope.spawn(move || {
                 for n in 0.. {
                     let (sandbox, name) = (Host::new("sandbox").unwrap(), format!("{network}-{boot}-{n}"));
-                    cni(&site.daemon, "ADD", network, &name, &sandbox);
-                    site.ok(&format!("run -d --name {name} --net {network} sleep 1000"));
+                    cni(&fixture.daemon, "ADD", network, &name, &sandbox);
+                    fixture.ok(&format!("run -d --name {name} --net {network} sleep 1000"));
                     done.fetch_add(2, Ordering::SeqCst);
-                    cni(&site.daemon, "DEL", network, &name, &sandbox);
-                    // Some stay.
+                    cni(&fixture.daemon, "DEL", network, &name, &sandbox);
+                    // Leave every other sandbox running.
                     if n % 2 == 0 {
-                        site.ok(&format!("rm -f {name}"));
+                        fixture.ok(&format!("rm -f {name}"));
                     }
                 }
             });
@@ -117,16 +118,16 @@ fn come_and_go(site: &Site<'_>, boot: u32, done: &AtomicU32) {
         scope.spawn(move || {
             for n in 0.. {
                 let name = format!("net-{boot}-{n}");
-                site.create(&format!(
+                fixture.create(&format!(
                     "-d macvlan -o parent=eth0.{} --subnet 10.8.{}.0/24 {name}",
                     200 + n % 50,
                     n % 250
                 ));
-                keep(&directory().join("made"), &format!("{name}\n"));
+                append_synced(&directory().join("made"), &format!("{name}\n"));
                 done.fetch_add(1, Ordering::SeqCst);
             }
         });
-        // Later and later in the life of a machine, and at no particular moment.
+        // Cut the power later on each boot, with some jitter.
         let enough = 3 + boot * 5;
         until!(done.load(Ordering::SeqCst) >= enough);
         sleep(Duration::from_micros(u64::from(std::process::id() % 97) * 500));
@@ -135,27 +136,27 @@ fn come_and_go(site: &Site<'_>, boot: u32, done: &AtomicU32) {
 }
 
 #[test]
-fn a_host_without_power_in_the_midst_of_it_all() {
+fn acknowledged_state_survives_power_loss() {
     let directory = directory();
     let boot = u32::try_from(lines(&directory.join("boots")).len()).unwrap() + 1;
-    keep(&directory.join("boots"), "boot\n");
+    append_synced(&directory.join("boots"), "boot\n");
     let (host, other) = (Host::new("host").unwrap(), Host::new("other").unwrap());
     host.wire("eth0", &other, "eth0").unwrap();
     let daemon = TestDaemon::start_on(&host, &directory.join("state")).unwrap();
-    let site = Site { daemon, host: &host };
+    let fixture = TestHost { daemon, host: &host };
     if boot == 1 {
-        for (name, words) in NETWORKS {
-            site.ok(&format!("network create {words} {name}"));
+        for (name, args) in NETWORKS {
+            fixture.ok(&format!("network create {args} {name}"));
         }
-        keep(&directory.join("in_use"), &in_use(&site).join("\n"));
+        append_synced(&directory.join("in_use"), &in_use(&fixture).join("\n"));
     } else {
-        compare(&site, &directory);
+        assert_recovered(&fixture, &directory);
     }
-    if boot <= CUTS {
-        come_and_go(&site, boot, &AtomicU32::new(0));
+    if boot <= POWER_FAILURES {
+        churn(&fixture, boot, &AtomicU32::new(0));
     }
     for (name, _) in NETWORKS {
-        site.remove(name);
+        fixture.remove(name);
     }
     assert_eq!(host.links().unwrap(), ["lo", "eth0"]);
     println!("the power was cut {} times", boot - 1);

@@ -1,4 +1,4 @@
-//! Daemons on an etcd that speaks TLS, asks for certificates and knows its users.
+//! Tests of etcd access with TLS, client certificates and password authentication.
 
 use crate::fixtures::cluster::Underlay;
 use lab::{Certificate, EtcdOptions, EtcdServer, Host, TestCa, TestDaemon, until};
@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 const STORE: &str = "etcds://192.168.56.5:2379";
 
-/// What the daemons may have: all below their prefix, and nothing else.
-const USERS: &[&str] = &[
+/// `etcdctl` commands that enable authentication and restrict the user `tl` to Trunkline's key prefix.
+const AUTH_SETUP: &[&str] = &[
     "user add root:rootpw",
     "user add tl:right",
     "role add ours",
@@ -23,14 +23,14 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// What a daemon is given: certificates and a login.
-struct Access<'a> {
+/// The certificates and password file that a daemon uses to connect to etcd.
+struct Credentials<'a> {
     ca: &'a Path,
     certificate: Option<&'a Certificate>,
     password: &'a Path,
 }
 
-impl Access<'_> {
+impl Credentials<'_> {
     fn daemon<'h>(&self, host: &'h Host) -> TestDaemon<'h> {
         let mut arguments = vec!["--store", STORE, "--store-ca", text(self.ca)];
         if let Some(certificate) = self.certificate {
@@ -56,7 +56,7 @@ fn ok(daemon: &TestDaemon<'_>, line: &str) -> String {
 }
 
 #[test]
-fn networks_over_tls_with_certificates_and_a_login() {
+fn etcd_access_requires_valid_certificates_and_password() {
     let underlay = Underlay::new(2);
     let (ca, other) = (TestCa::new().unwrap(), TestCa::new().unwrap());
     let server = ca.sign("server", &["192.168.56.5".parse().unwrap()]).unwrap();
@@ -71,20 +71,20 @@ fn networks_over_tls_with_certificates_and_a_login() {
         format!("--key={}", text(&key)),
     ];
     let etcdctl = |more: &[&str]| {
-        let words = login.iter().map(String::as_str).chain(more.iter().copied());
-        let mut command = underlay.store.command("etcdctl", words);
+        let args = login.iter().map(String::as_str).chain(more.iter().copied());
+        let mut command = underlay.store.command("etcdctl", args);
         command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
         command.env("ETCDCTL_API", "3");
         let output = command.output().unwrap();
         assert!(output.status.success(), "etcdctl {more:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    USERS.iter().for_each(|line| drop(etcdctl(&line.split(' ').collect::<Vec<_>>())));
+    AUTH_SETUP.iter().for_each(|line| drop(etcdctl(&line.split(' ').collect::<Vec<_>>())));
     let secrets = tempfile::tempdir().unwrap();
     let (right, wrong) = (secret(secrets.path(), "right", "right"), secret(secrets.path(), "wrong", "guess"));
 
-    let access = Access { ca: &authority, certificate: Some(&client), password: &right };
-    let daemons = underlay.hosts.iter().map(|host| access.daemon(host)).collect::<Vec<_>>();
+    let credentials = Credentials { ca: &authority, certificate: Some(&client), password: &right };
+    let daemons = underlay.hosts.iter().map(|host| credentials.daemon(host)).collect::<Vec<_>>();
     ok(&daemons[0], "network create -d overlay --internal --subnet 10.9.0.0/24 net");
     until!(daemons[1].cli(["network", "inspect", "net"]).unwrap().success());
     for (n, daemon) in daemons.iter().enumerate() {
@@ -100,14 +100,14 @@ fn networks_over_tls_with_certificates_and_a_login() {
     }
     drop(daemons);
 
-    // Each thing wrong by itself: the daemon serves, says why, and makes nothing.
+    // With any one credential wrong, the daemon still starts, reports the cause and rejects changes.
     let foreign = other.path();
-    for (access, reason) in [
-        (Access { ca: &authority, certificate: Some(&client), password: &wrong }, "invalid user ID or password"),
-        (Access { ca: &authority, certificate: None, password: &right }, "certificate"),
-        (Access { ca: &foreign, certificate: Some(&client), password: &right }, "certificate"),
+    for (credentials, reason) in [
+        (Credentials { ca: &authority, certificate: Some(&client), password: &wrong }, "invalid user ID or password"),
+        (Credentials { ca: &authority, certificate: None, password: &right }, "certificate"),
+        (Credentials { ca: &foreign, certificate: Some(&client), password: &right }, "certificate"),
     ] {
-        let daemon = access.daemon(&underlay.hosts[0]);
+        let daemon = credentials.daemon(&underlay.hosts[0]);
         let status = ok(&daemon, "status").to_lowercase();
         assert!(status.contains("unreachable") && status.contains(&reason.to_lowercase()), "{reason}:\n{status}");
         let output = daemon.cli("network create -d overlay more".split(' ')).unwrap();

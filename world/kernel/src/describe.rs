@@ -1,4 +1,4 @@
-//! Ops in words, for messages.
+//! Formats operations for error messages.
 
 use plan::{Link, LinkKind, LinkTitle, Op, PeerEntry, PeerOp, Route};
 use std::fmt::Write;
@@ -35,7 +35,7 @@ fn route(verb: &str, route: &Route, name: &str) -> String {
     text
 }
 
-/// An op on the link of this name, in the words of `ip`.
+/// Formats `op` on the link `name` in the syntax of ip(8).
 pub(crate) fn op(op: &Op, name: &str) -> String {
     match op {
         Op::AddLink(new) => link(new),
@@ -50,13 +50,13 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         Op::SetUp { .. } => format!("link set {name} up"),
         Op::AddAddress { address, .. } => format!("address add {address} dev {name}"),
         Op::DelAddress(address) => format!("address del {address} dev {name}"),
-        Op::AddRoute(wanted) => route("add", wanted, name),
-        Op::DelRoute(wanted) => route("del", wanted, name),
+        Op::AddRoute(desired) => route("add", desired, name),
+        Op::DelRoute(desired) => route("del", desired, name),
         Op::DelLink => format!("link del {name}"),
     }
 }
 
-/// A change of an overlay's tables, in the words of `ip` and `bridge`.
+/// Formats a neighbor or FDB change in the syntax of ip(8) and bridge(8).
 pub(crate) fn peer_op(op: &PeerOp) -> String {
     let (verb, entry) = match op {
         PeerOp::Put(entry) => ("replace", entry),
@@ -68,7 +68,7 @@ pub(crate) fn peer_op(op: &PeerOp) -> String {
     }
 }
 
-/// The module that provides a kind of link (`modinfo -F alias`, `rtnl-link-KIND`).
+/// Returns the kernel module that provides a link kind (module alias `rtnl-link-KIND`).
 pub(crate) fn module(kind: &str) -> &str {
     match kind {
         "vlan" => "8021q",

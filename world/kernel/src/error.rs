@@ -1,109 +1,109 @@
-//! What can go wrong with a kernel.
+//! The error type for kernel operations.
 
 use model::NamespaceId;
 use plan::LinkTag;
 use std::{io, path::PathBuf};
 
-/// A kernel's refusal. Every message is one line: the operation, the object, the kernel's reason.
+/// A failed kernel operation. Each message is one line that names the operation, the object and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The kernel said no.
+    /// The kernel rejected a request.
     #[error("{op}: {}{}", errno_text(*errno), after_colon(extack))]
     Refused {
-        /// What was asked, e.g. `link add eth0 (macvlan on eth9)`.
+        /// The failed operation, such as `link add eth0 (macvlan on eth9)`.
         op: String,
         /// The error number, e.g. `EBUSY`.
         errno: i32,
-        /// The kernel's own words, where it has some (netlink's extended acknowledgement).
+        /// The kernel's error message from the netlink extended acknowledgment, if any.
         extack: Option<String>,
     },
-    /// The kernel knows no links of this kind.
+    /// The kernel does not support this link kind.
     #[error("{op}: the kernel does not support {kind} interfaces; hint: load the module with `modprobe {module}`")]
     MissingModule {
-        /// What was asked.
+        /// The failed operation.
         op: String,
-        /// IFLA_INFO_KIND.
+        /// The link kind, as in IFLA_INFO_KIND.
         kind: String,
-        /// The module that provides it.
+        /// The kernel module that provides the link kind.
         module: String,
     },
-    /// IPv6 was switched off when the kernel started, for all namespaces.
+    /// IPv6 was disabled at boot for all namespaces.
     #[error(
         "{op}: IPv6 is disabled on the kernel command line (ipv6.disable=1); hint: use a network without IPv6 subnets"
     )]
     NoIpv6 {
-        /// What was asked.
+        /// The failed operation.
         op: String,
     },
-    /// The namespace has ended; its path is gone, or names another one by now.
+    /// The namespace's path no longer exists or now refers to a different namespace.
     #[error("network namespace {} ({id}) no longer exists", path.display())]
     NamespaceGone {
-        /// Where it was.
+        /// The path that referred to the namespace.
         path: PathBuf,
-        /// Which it was.
+        /// The expected namespace ID.
         id: NamespaceId,
     },
-    /// A file that is no network namespace, or cannot be opened.
+    /// The file is not a network namespace or cannot be opened.
     #[error("{} is not a network namespace: {reason}", path.display())]
     NotANamespace {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The reason that the file was rejected.
         reason: String,
     },
-    /// No link carries our mark.
+    /// No link has the requested tag.
     #[error("{op}: no interface found in group {}", tag.0)]
     NoLink {
-        /// What was asked.
+        /// The failed operation.
         op: String,
-        /// The mark.
+        /// The requested tag (link group).
         tag: LinkTag,
     },
-    /// A link carries our mark but is of a kind that we do not make.
+    /// A link has the requested tag, but is of a kind that Trunkline never creates.
     #[error("{op}: {kind} interface {name} is in group {} but is not managed by Trunkline", tag.0)]
     Foreign {
-        /// What was asked.
+        /// The failed operation.
         op: String,
-        /// The link.
+        /// The link's name.
         name: String,
-        /// Its kind.
+        /// The link's kind.
         kind: String,
-        /// The mark.
+        /// The requested tag (link group).
         tag: LinkTag,
     },
-    /// A program that sets rules up refused.
+    /// A firewall command, such as `nft` or `iptables`, failed.
     #[error("{op}: {program}: {reason}")]
     Program {
-        /// What was to be done.
+        /// The failed operation.
         op: String,
-        /// The program.
+        /// The command's name.
         program: String,
-        /// Its own words.
+        /// The command's error message, or the reason that it could not be run.
         reason: String,
     },
-    /// One op of a list failed; those before it are done.
+    /// One operation in a list failed. The earlier operations were applied.
     #[error("{error}")]
     Step {
-        /// Its place in the list, from 0.
+        /// The zero-based index of the failed operation.
         step: usize,
-        /// Why.
+        /// The cause of the failure.
         error: Box<Error>,
     },
-    /// A fault that a test asked for ([`crate::faulty`]).
+    /// A test injected a failure with `FaultyKernel`.
     #[error("{op}: injected fault at step {step}")]
     Injected {
-        /// What was asked.
+        /// The failed operation.
         op: String,
-        /// The number of the step, from 1.
+        /// The one-based step number.
         step: u64,
     },
-    /// The process is dead, as a test asked for ([`crate::faulty`]).
+    /// A test simulated a process crash with `FaultyKernel`.
     #[error("killed")]
     Killed,
 }
 
 impl Error {
-    /// A failed system call.
+    /// Wraps a system call error, using EIO if it has no errno.
     pub(crate) fn io(op: impl Into<String>, error: &io::Error) -> Self {
         Self::Refused { op: op.into(), errno: error.raw_os_error().unwrap_or(libc::EIO), extack: None }
     }
@@ -112,7 +112,7 @@ impl Error {
         Self::Refused { op: op.into(), errno, extack: None }
     }
 
-    /// The place in the list of ops, if the error belongs to one.
+    /// Returns the index of the failed operation if this is an [`Error::Step`].
     pub fn step(&self) -> Option<usize> {
         match self {
             Self::Step { step, .. } => Some(*step),
@@ -120,7 +120,7 @@ impl Error {
         }
     }
 
-    /// The error itself, without its place in a list.
+    /// Returns the underlying error without any [`Error::Step`] wrapper.
     pub fn cause(&self) -> &Self {
         match self {
             Self::Step { error, .. } => error.cause(),
@@ -128,7 +128,7 @@ impl Error {
         }
     }
 
-    /// The error number, if the kernel gave one.
+    /// Returns the errno, if the kernel reported one.
     pub fn errno(&self) -> Option<i32> {
         match self.cause() {
             Self::Refused { errno, .. } => Some(*errno),
@@ -136,34 +136,33 @@ impl Error {
         }
     }
 
-    /// Whether the sandbox has ended, so that everything in it is gone.
+    /// Returns whether the operation failed because its namespace no longer exists.
     pub fn is_namespace_gone(&self) -> bool {
         matches!(self.cause(), Self::NamespaceGone { .. })
     }
 
-    /// Whether something else has the parent, the name, the MAC or the address:
-    /// EBUSY, EEXIST or EADDRINUSE.
+    /// Returns whether the parent, name, MAC address or IP address is taken (EBUSY, EEXIST or EADDRINUSE).
     pub fn is_busy(&self) -> bool {
         matches!(self.errno(), Some(libc::EBUSY | libc::EEXIST | libc::EADDRINUSE))
     }
 
-    /// Whether somebody else has an address or a port (EADDRINUSE).
+    /// Returns whether an address or port is already in use (EADDRINUSE).
     pub fn is_address_in_use(&self) -> bool {
         self.errno() == Some(libc::EADDRINUSE)
     }
 
-    /// Whether the kernel lacks the kind of link.
+    /// Returns whether the kernel lacks support for the link kind.
     pub fn is_missing_module(&self) -> bool {
         matches!(self.cause(), Self::MissingModule { .. })
     }
 
-    /// Whether a link that was named does not exist: the lower link, or our own by its mark.
+    /// Returns whether the tagged link or its lower link does not exist.
     pub fn is_no_such_link(&self) -> bool {
         matches!(self.cause(), Self::NoLink { .. }) || self.errno() == Some(libc::ENODEV)
     }
 }
 
-/// The C library's words for an error number, without Rust's number behind.
+/// Returns the strerror(3) text for `errno`, without Rust's "(os error N)" suffix.
 fn errno_text(errno: i32) -> String {
     let text = io::Error::from_raw_os_error(errno).to_string();
     match text.rfind(" (os error") {
@@ -181,7 +180,7 @@ mod tests {
     use super::Error;
 
     #[test]
-    fn one_line_with_the_kernels_reason() {
+    fn error_message_includes_operation_errno_and_extack() {
         let op = "link add eth0 (macvlan on eth9)".to_owned();
         let plain = Error::Refused { op: op.clone(), errno: libc::ENODEV, extack: None };
         assert_eq!(plain.to_string(), "link add eth0 (macvlan on eth9): No such device");

@@ -1,82 +1,81 @@
-//! What the kernel tells of its own accord.
+//! Events derived from kernel notifications.
 
 use model::{LinkName, MacAddr, NamespaceId};
 use plan::{LinkInfo, PeerEntry, PeerKey};
 use std::net::IpAddr;
 
-/// A change in the host's namespace, the end or change of a watched sandbox, or what happens in a watched overlay.
+/// A change in the host namespace, a watched sandbox or a watched overlay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KernelEvent {
-    /// A link of the host was made or changed (RTM_NEWLINK).
+    /// A host link was created or changed (RTM_NEWLINK).
     LinkChanged(LinkInfo),
-    /// A link of the host is gone (RTM_DELLINK).
+    /// A host link was deleted (RTM_DELLINK).
     LinkGone {
-        /// The index that it had.
+        /// The deleted link's index.
         index: u32,
-        /// The name that it had.
+        /// The deleted link's name.
         name: String,
     },
-    /// The host has got an address, or lost one (RTM_NEWADDR, RTM_DELADDR). Link-local ones are not told.
+    /// A host address was added or removed (RTM_NEWADDR, RTM_DELADDR). Link-local addresses are ignored.
     AddressesChanged,
-    /// A link in a watched sandbox is gone while the namespace lives.
+    /// A link was deleted from a watched sandbox that still exists.
     SandboxLinkGone {
-        /// The sandbox.
+        /// The sandbox's namespace.
         namespace: NamespaceId,
-        /// The name that the link had there.
+        /// The deleted link's name.
         name: String,
     },
-    /// A watched sandbox's namespace is gone (RTM_DELNSID).
+    /// A watched sandbox's namespace was destroyed (RTM_DELNSID).
     NamespaceGone(NamespaceId),
-    /// The host's nftables rules were changed (NFT_MSG_NEWGEN), by us or by somebody else. Not told more often than
-    /// twice a second.
+    /// This or another process changed the host's nftables rules (NFT_MSG_NEWGEN). Reported at most twice per second.
     RulesChanged,
-    /// Notifications were lost (ENOBUFS): look at everything afresh.
+    /// Notifications were lost (ENOBUFS). The subscriber must reread all state.
     Overrun,
-    /// A permanent entry of a VXLAN device in a watched overlay is gone, whoever removed it. The kernel does not
-    /// say what it held: only its key.
+    /// A permanent neighbor or FDB entry was deleted from a VXLAN device in a watched overlay. The kernel reports only
+    /// the entry's key.
     PeerEntryGone {
         /// The overlay's namespace.
         namespace: NamespaceId,
-        /// What it was found by.
+        /// The deleted entry's key.
         key: PeerKey,
     },
-    /// A permanent entry of a VXLAN device in a watched overlay was made or changed, whoever did it.
+    /// A permanent neighbor or FDB entry was added or changed on a VXLAN device in a watched overlay.
     PeerEntryChanged {
         /// The overlay's namespace.
         namespace: NamespaceId,
-        /// As it is now.
+        /// The entry's new value.
         entry: PeerEntry,
     },
-    /// A VXLAN device in a watched overlay has something to send and does not know where to (l3miss, l2miss).
-    /// Told again only once it has been read.
+    /// A VXLAN device in a watched overlay has no entry for a destination (l2miss or l3miss). Duplicates are dropped
+    /// until the subscriber reads the event.
     Miss {
         /// The overlay's namespace.
         namespace: NamespaceId,
         /// The VXLAN device.
         link: LinkName,
-        /// What it does not know.
+        /// The unresolved destination.
         target: MissTarget,
     },
-    /// A link in a watched overlay is gone, whoever removed it.
+    /// A link was deleted from a watched overlay.
     OverlayLinkGone {
         /// The overlay's namespace.
         namespace: NamespaceId,
-        /// The name that the link had there.
+        /// The deleted link's name.
         name: String,
     },
-    /// A link in a watched overlay went down, left its bridge or has another MTU, whoever did it.
+    /// A link in a watched overlay went down, left its bridge or changed its MTU.
     OverlayLinkChanged {
         /// The overlay's namespace.
         namespace: NamespaceId,
-        /// The name of the link there.
+        /// The link's name.
         name: String,
     },
-    /// Notifications of this overlay were lost: look at its links and entries afresh.
+    /// Notifications for this overlay were lost. The subscriber must reread its links and entries.
     OverlayOverrun(NamespaceId),
 }
 
 impl KernelEvent {
-    /// The overlay that it is about, if it is about one.
+    /// Returns the overlay that the event belongs to, if any.
     pub fn overlay(&self) -> Option<&NamespaceId> {
         match self {
             Self::PeerEntryGone { namespace, .. }
@@ -90,11 +89,11 @@ impl KernelEvent {
     }
 }
 
-/// What a VXLAN device does not know.
+/// A destination that a VXLAN device could not resolve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MissTarget {
-    /// Which MAC address has this address (l3miss): somebody asked for it by ARP or neighbour solicitation.
+    /// An ARP request or neighbor solicitation targeted an IP address that has no neighbor entry (l3miss).
     Address(IpAddr),
-    /// Behind which vtep this MAC address is (l2miss).
+    /// A frame was sent to a MAC address that has no FDB entry (l2miss).
     Mac(MacAddr),
 }

@@ -1,21 +1,20 @@
-//! Any kernel, with faults at will: for proving that nothing is left behind whatever step fails.
+//! Fault injection, for testing that a failure at any step leaks nothing.
 //!
-//! Every op of an `apply`, and every other call that changes something, is one step, numbered from
-//! 1 over the life of the [`FaultyKernel`]. A step can be made to fail, without being done, or the
-//! process can be made to "die" just before or just after it: what came before is really done, and
-//! nothing is from then on, until [`FaultyKernel::revive`].
+//! Each operation in an `apply` call, and each other mutating call, is one step. Steps are numbered from 1 over the
+//! lifetime of the [`FaultyKernel`]. A test can fail a step, or simulate a process crash just before or after it. After
+//! a crash, earlier changes persist and further calls fail until [`FaultyKernel::revive`].
 
 use crate::{
     Announcement, Error, Events, HeldPort, HostAddress, HostRoute, HostSettings, Kernel, LanPlace, LanProber,
     LanSocket, Made, Place, RouteTo, SandboxPath, WayOut, describe,
 };
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use parking_lot::{Mutex, MutexGuard};
 use plan::{Hardware, LinkInfo, LinkTag, Op, PeerEntry, PeerOp, SeenLink, egress::EgressRules};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -33,7 +32,7 @@ struct State {
     dead: bool,
 }
 
-/// What becomes of a step.
+/// The outcome chosen for a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Do,
@@ -42,61 +41,61 @@ enum Verdict {
     Dead,
 }
 
-/// A kernel with faults.
+/// A [`Kernel`] wrapper that injects failures and simulated crashes.
 pub struct FaultyKernel<K> {
     inner: K,
     state: Mutex<State>,
 }
 
 impl<K: Kernel> FaultyKernel<K> {
-    /// Without faults at first: all calls go to `inner`.
+    /// Wraps `inner` with no fault configured.
     pub fn new(inner: K) -> Self {
         Self { inner, state: Mutex::default() }
     }
 
-    /// The kernel beneath, for a look behind the faults.
+    /// Returns the wrapped kernel, bypassing fault injection.
     pub fn inner(&self) -> &K {
         &self.inner
     }
 
-    /// How many steps there were so far.
+    /// Returns the number of steps so far.
     pub fn steps(&self) -> u64 {
         self.state().steps
     }
 
-    /// Step `step` fails with [`Error::Injected`] and is not done. Replaces any other fault.
+    /// Makes `step` fail with [`Error::Injected`] without being applied. Replaces any configured fault.
     pub fn fail_at(&self, step: u64) {
         self.state().fault = Some(Fault::Fail(step));
     }
 
-    /// Dies before step `step`: from then on every call returns [`Error::Killed`].
+    /// Simulates a crash before `step`. Calls then return [`Error::Killed`].
     pub fn kill_before(&self, step: u64) {
         self.state().fault = Some(Fault::KillBefore(step));
     }
 
-    /// Dies after step `step`, which is done, but of which nobody hears.
+    /// Simulates a crash after `step`, which is applied but returns [`Error::Killed`].
     pub fn kill_after(&self, step: u64) {
         self.state().fault = Some(Fault::KillAfter(step));
     }
 
-    /// Dies now, between two steps.
+    /// Simulates a crash immediately.
     pub fn kill(&self) {
         self.state().dead = true;
     }
 
-    /// Whether it is dead.
+    /// Returns whether a simulated crash has occurred.
     pub fn is_dead(&self) -> bool {
         self.state().dead
     }
 
-    /// Alive again, and without a fault: as a new process would be. The count of steps goes on.
+    /// Simulates a restart by clearing the crash and any configured fault. The step counter is not reset.
     pub fn revive(&self) {
         let mut state = self.state();
         (state.dead, state.fault) = (false, None);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn alive(&self) -> Result<(), Error> {
@@ -127,7 +126,7 @@ impl<K: Kernel> FaultyKernel<K> {
         }
     }
 
-    /// A change that is a step by itself.
+    /// Runs `change` as one step, subject to the configured fault.
     fn step<T>(&self, op: &str, change: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         match self.next() {
             Verdict::Do => change(),
@@ -206,7 +205,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.observe(place, tags)
     }
 
-    /// The ops go to the kernel beneath one list each, so that the fault falls exactly between two.
+    /// Forwards the operations one at a time so that a fault can occur between any two.
     fn apply(&self, place: &Place, tag: LinkTag, ops: &[Op]) -> Result<Option<Made>, Error> {
         self.alive()?;
         let mut link = None;
@@ -225,7 +224,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     }
 
     fn announce(&self, announcement: Announcement) {
-        // It has no result: a fault is that nobody hears of it.
+        // `announce` cannot return an error, so a fault only drops the announcement.
         let _ = self.step("announce", || {
             self.inner.announce(announcement);
             Ok(())
@@ -264,7 +263,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.idle_peers(overlay)
     }
 
-    /// One step, whatever the number of ops: there are many, and each stands for itself.
+    /// Counts the whole batch as one step, because its operations are numerous and independent.
     fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
         self.step(&format!("program {} entries of {}", ops.len(), overlay.id), || self.inner.program(overlay, ops))
     }
@@ -349,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_fails_and_those_before_are_done() {
+    fn injected_failure_keeps_earlier_steps() {
         let (kernel, place) = kernel();
         kernel.fail_at(3);
         let error = kernel.apply(&place, LinkTag(3), &ops()).unwrap_err();
@@ -361,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn death_before_and_after() {
+    fn step_is_applied_only_when_crash_follows_it() {
         for (after, done) in [(false, 0), (true, 1)] {
             let (kernel, place) = kernel();
             if after {
@@ -378,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_an_overlay_is_steps_too() {
+    fn overlay_and_nat_changes_count_as_steps() {
         let (kernel, _) = kernel();
         let path = Path::new("/run/overlays/ov");
         let bridge = "gw".parse().unwrap();
@@ -399,7 +398,7 @@ mod tests {
         kernel.unmasquerade(&bridge).unwrap();
         kernel.remove_namespace(path).unwrap();
         assert_eq!(kernel.steps(), 8);
-        // Looks are none.
+        // Queries do not count as steps.
         assert!(kernel.peer_entries(&overlay).is_err());
         kernel.route_to([192, 0, 2, 1].into()).unwrap();
         kernel.probe([192, 0, 2, 1].into(), std::time::Duration::ZERO).unwrap();

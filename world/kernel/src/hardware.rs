@@ -1,17 +1,17 @@
-//! What sysfs tells about a network card.
+//! Reads NIC details from sysfs.
 
 use model::LinkName;
 use plan::Hardware;
 use std::{fs, path::Path, sync::OnceLock};
 
-fn word(path: impl AsRef<Path>) -> Option<String> {
+fn read_trimmed(path: impl AsRef<Path>) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     let text = text.trim();
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Looks a link up in /sys/class/net: the mount's namespace, which is the host's.
-pub(crate) fn look(name: &LinkName) -> Hardware {
+/// Reads a link's details from /sys/class/net, which shows the namespace that mounted sysfs (the host's).
+pub(crate) fn inspect(name: &LinkName) -> Hardware {
     let link = Path::new("/sys/class/net").join(name.as_str());
     let driver = fs::read_link(link.join("device/driver")).ok();
     Hardware {
@@ -21,13 +21,13 @@ pub(crate) fn look(name: &LinkName) -> Hardware {
     }
 }
 
-/// The machine's maker and model, which stay the same while it runs.
+/// Returns the machine's DMI vendor and model, cached after the first call.
 fn machine() -> Option<String> {
     static MACHINE: OnceLock<Option<String>> = OnceLock::new();
     let read = || {
-        let dmi = ["sys_vendor", "product_name"].map(|key| word(Path::new("/sys/class/dmi/id").join(key)));
-        let words = dmi.into_iter().flatten().collect::<Vec<_>>().join(" ");
-        (!words.is_empty()).then_some(words)
+        let dmi = ["sys_vendor", "product_name"].map(|key| read_trimmed(Path::new("/sys/class/dmi/id").join(key)));
+        let model = dmi.into_iter().flatten().collect::<Vec<_>>().join(" ");
+        (!model.is_empty()).then_some(model)
     };
     MACHINE.get_or_init(read).clone()
 }

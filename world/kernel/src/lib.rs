@@ -1,14 +1,15 @@
-//! The kernel's side: observing and changing links, addresses and routes over rtnetlink, in the
-//! host's namespace and, in place, in sandboxes. Most of the product's `unsafe` is here: `cargo xtask deps` knows
-//! the rest.
+//! Reads and changes links, addresses and routes over rtnetlink, in the host namespace and in sandboxes. This crate
+//! contains most of the project's `unsafe` code; `cargo xtask deps` restricts where else it may appear.
 //!
-//! [`Rtnl`] is the real kernel, [`fake::FakeKernel`] one in memory for tests, and
-//! [`faulty::FaultyKernel`] either of them with faults at will.
+//! [`Rtnl`] implements [`Kernel`] for the running kernel. For tests, the `fake` feature adds the in-memory
+//! `fake::FakeKernel` and the fault-injecting wrapper `faulty::FaultyKernel`.
 
 mod describe;
 mod error;
 mod event;
+#[cfg(any(test, feature = "fake"))]
 pub mod fake;
+#[cfg(any(test, feature = "fake"))]
 pub mod faulty;
 mod hardware;
 mod namespace;
@@ -16,10 +17,10 @@ mod nat;
 mod place;
 mod ports;
 mod rtnl;
+mod rtnl_queue;
 mod stream;
 mod sysctl;
 mod traits;
-mod turn;
 mod workers;
 
 pub use error::Error;
@@ -27,6 +28,7 @@ pub use event::{KernelEvent, MissTarget};
 pub use place::{Place, SandboxPath};
 pub use ports::HeldPort;
 pub use rtnl::Rtnl;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use rtnl::fuzzing;
 pub use stream::{Ender, Events};
@@ -35,11 +37,11 @@ pub use traits::{
     RouteTo, WayOut,
 };
 
-/// rtnetlink as it is, for test networks and for measuring the kernel alone.
+/// Low-level rtnetlink access, for test networks and for baseline benchmarks.
 pub mod raw {
     pub use crate::rtnl::socket::{Refusal, Socket};
 
-    /// The messages that make, change and delete links, addresses and routes.
+    /// Builders for link, address and route requests.
     pub mod message {
         pub use crate::rtnl::{
             addresses::add as new_address,

@@ -1,4 +1,4 @@
-//! Network namespaces: telling them apart, and working inside one for a moment.
+//! Identifies, opens and enters network namespaces.
 
 use crate::{Error, SandboxPath};
 use model::NamespaceId;
@@ -25,34 +25,34 @@ const NSFS_MAGIC: u64 = 0x6e73_6673;
 /// NS_GET_NSTYPE of linux/nsfs.h: `_IO(0xb7, 0x3)`.
 const NS_GET_NSTYPE: libc::Ioctl = 0xb703;
 
-/// An open network namespace. It keeps the namespace alive: to be dropped before an operation ends.
+/// An open network namespace. The descriptor keeps the namespace alive, so drop a sandbox's handle after each
+/// operation.
 pub(crate) struct Namespace {
     file: OwnedFd,
 }
 
 const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK).union(OFlags::NOCTTY);
 
-fn words(errno: Errno) -> String {
+fn errno_message(errno: Errno) -> String {
     std::io::Error::from(errno).to_string()
 }
 
-/// Opens a file if it is a namespace; otherwise tells why not.
+/// Opens a namespace file of any type. The error is a human-readable reason.
 fn open(path: &Path) -> Result<OwnedFd, String> {
-    // Held without being opened, then looked at, then opened: opening a device's node, or a pipe, could have an effect,
-    // and by its name another file may be there a moment later.
-    let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map_err(words)?;
-    let kind = fs::fstatfs(&held).map_err(words)?.f_type;
+    // Check the file type through O_PATH first, because opening a device or FIFO can have side effects. Reopen through
+    // the descriptor, because the path could be replaced in between.
+    let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map_err(errno_message)?;
+    let kind = fs::fstatfs(&held).map_err(errno_message)?.f_type;
     if kind as u64 != NSFS_MAGIC {
         return Err("wrong file type".into());
     }
-    fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty()).map_err(words)
+    fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty()).map_err(errno_message)
 }
 
 /// Opens a file if it is a network namespace.
 fn open_network(path: &Path) -> Result<OwnedFd, String> {
     let file = open(path)?;
-    // SAFETY: the descriptor is open, and this request takes no argument. On a file that is no
-    // namespace it fails.
+    // SAFETY: the descriptor is open, and this ioctl takes no argument. It fails on files that are not namespaces.
     let kind = unsafe { libc::ioctl(file.as_raw_fd(), NS_GET_NSTYPE) };
     match kind {
         libc::CLONE_NEWNET => Ok(file),
@@ -61,21 +61,21 @@ fn open_network(path: &Path) -> Result<OwnedFd, String> {
 }
 
 fn identity(file: &OwnedFd, boot: &str) -> Result<NamespaceId, String> {
-    let stat = fs::fstat(file).map_err(words)?;
+    let stat = fs::fstat(file).map_err(errno_message)?;
     Ok(NamespaceId { device: stat.st_dev, inode: stat.st_ino, boot: boot.to_owned() })
 }
 
-/// The identity of the network namespace behind a file.
+/// Returns the ID of the network namespace at `path`.
 pub(crate) fn identify(path: &Path, boot: &str) -> Result<NamespaceId, Error> {
     let id = open_network(path).and_then(|file| identity(&file, boot));
     id.map_err(|reason| Error::NotANamespace { path: path.to_owned(), reason })
 }
 
-/// Every network namespace that is mounted on a file or has a process, each by one path.
+/// Lists every network namespace that is bind-mounted or has a process, with one path for each.
 pub(crate) fn all(boot: &str) -> Result<Vec<SandboxPath>, Error> {
     let failed = |error| Error::io("list network namespaces", &error);
     let mounts = std::fs::read_to_string("/proc/thread-self/mountinfo").map_err(failed)?;
-    let mut paths: Vec<PathBuf> = mounts.lines().filter_map(mounted).collect();
+    let mut paths: Vec<PathBuf> = mounts.lines().filter_map(parse_mount_point).collect();
     for entry in std::fs::read_dir("/proc").map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         let is_process = path.file_name().is_some_and(|name| name.as_encoded_bytes().iter().all(u8::is_ascii_digit));
@@ -83,7 +83,7 @@ pub(crate) fn all(boot: &str) -> Result<Vec<SandboxPath>, Error> {
     }
     let mut found: BTreeMap<NamespaceId, PathBuf> = BTreeMap::new();
     for path in paths {
-        // Processes end while they are listed; kernel threads and zombies have no namespaces to look at.
+        // Skip processes whose namespace cannot be opened, such as zombies and those that have just exited.
         if let Ok(id) = identify(&path, boot) {
             found.entry(id).or_insert(path);
         }
@@ -91,9 +91,9 @@ pub(crate) fn all(boot: &str) -> Result<Vec<SandboxPath>, Error> {
     Ok(found.into_iter().map(|(id, path)| SandboxPath { path, id }).collect())
 }
 
-/// The file that a line of mountinfo (proc(5)) has a network namespace on: its fourth field is `net:[INODE]`, its fifth
-/// the mount point, in which blanks and the like are written as `\040`.
-fn mounted(line: &str) -> Option<PathBuf> {
+/// Returns the mount point if a mountinfo line (proc(5)) describes a network namespace. The fourth field is then
+/// `net:[INODE]`, and the fifth is the mount point, with octal escapes such as `\040`.
+fn parse_mount_point(line: &str) -> Option<PathBuf> {
     let mut fields = line.split(' ').skip(3);
     fields.next()?.strip_prefix("net:[")?;
     let (mut path, mut rest) = (Vec::new(), fields.next()?.as_bytes());
@@ -114,18 +114,17 @@ fn mounted(line: &str) -> Option<PathBuf> {
 }
 
 impl Namespace {
-    /// The one that the calling thread is in.
+    /// Opens the calling thread's namespace.
     pub(crate) fn current() -> Result<Self, Error> {
         let path = Path::new("/proc/thread-self/ns/net");
-        let file = fs::open(path, FLAGS, Mode::empty()).map_err(words);
+        let file = fs::open(path, FLAGS, Mode::empty()).map_err(errno_message);
         Ok(Self { file: file.map_err(|reason| Error::NotANamespace { path: path.to_owned(), reason })? })
     }
 
-    /// A sandbox, which must still be the one that it was.
+    /// Opens a sandbox's namespace. Fails with [`Error::NamespaceGone`] if the path no longer refers to it.
     pub(crate) fn sandbox(sandbox: &SandboxPath, boot: &str) -> Result<Self, Error> {
         let gone = || Error::NamespaceGone { path: sandbox.path.clone(), id: sandbox.id.clone() };
-        // Not there any more, or an empty file where a mount was: gone. A file that may not be
-        // opened is another matter.
+        // A missing path or an unmounted file means that the namespace is gone. A permission error does not.
         let file = match open(&sandbox.path) {
             Ok(file) => file,
             Err(reason) => {
@@ -146,25 +145,24 @@ impl Namespace {
         }
     }
 
-    /// Which it is.
     pub(crate) fn identity(&self, boot: &str) -> Result<NamespaceId, Error> {
         identity(&self.file, boot)
             .map_err(|reason| Error::NotANamespace { path: "/proc/thread-self/ns/net".into(), reason })
     }
 
-    /// Moves the calling thread in, until the guard is dropped.
-    pub(crate) fn enter(&self) -> Result<Inside, Error> {
+    /// Moves the calling thread into this namespace until the guard is dropped.
+    pub(crate) fn enter(&self) -> Result<NamespaceGuard, Error> {
         self.enter_from(&Arc::new(Self::current()?))
     }
 
-    /// The same for a thread whose own namespace is known.
-    pub(crate) fn enter_from(&self, home: &Arc<Self>) -> Result<Inside, Error> {
-        self.stay()?;
-        Ok(Inside { home: Arc::clone(home), thread: PhantomData })
+    /// Enters this namespace like [`Self::enter`], but returns to `home` instead of opening the current namespace.
+    pub(crate) fn enter_from(&self, home: &Arc<Self>) -> Result<NamespaceGuard, Error> {
+        self.enter_permanently()?;
+        Ok(NamespaceGuard { home: Arc::clone(home), thread: PhantomData })
     }
 
-    /// Moves the calling thread in for good.
-    pub(crate) fn stay(&self) -> Result<(), Error> {
+    /// Moves the calling thread into this namespace permanently.
+    pub(crate) fn enter_permanently(&self) -> Result<(), Error> {
         move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network))
             .map_err(|errno| Error::io("enter network namespace", &errno.into()))
     }
@@ -176,17 +174,16 @@ impl AsFd for Namespace {
     }
 }
 
-/// The calling thread is in a namespace, and goes back to its own when this is dropped. Bound to
-/// the thread.
-pub(crate) struct Inside {
+/// A guard that returns the thread to its original namespace when dropped. Not `Send`.
+pub(crate) struct NamespaceGuard {
     home: Arc<Namespace>,
     thread: PhantomData<*const ()>,
 }
 
-impl Drop for Inside {
+impl Drop for NamespaceGuard {
     fn drop(&mut self) {
-        if let Err(error) = self.home.stay() {
-            // Whatever this thread did next would be done to a stranger's network.
+        if let Err(error) = self.home.enter_permanently() {
+            // Continuing would apply this thread's later operations to the wrong namespace.
             eprintln!("trunkline: failed to return to the original network namespace: {error}");
             std::process::abort();
         }
@@ -198,11 +195,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn namespaces_in_mountinfo() {
+    fn mountinfo_parser_finds_only_network_namespaces() {
         let line = |root: &str, at: &str| format!("471 27 0:4 {root} {at} rw shared:259 - nsfs nsfs rw");
-        assert_eq!(mounted(&line("net:[4026532300]", "/run/netns/a\\040b")), Some("/run/netns/a b".into()));
-        assert_eq!(mounted(&line("mnt:[4026532301]", "/run/snapd/ns/x")), None);
-        assert_eq!(mounted(&line("/", "/run")), None);
-        assert_eq!(mounted("471"), None);
+        assert_eq!(parse_mount_point(&line("net:[4026532300]", "/run/netns/a\\040b")), Some("/run/netns/a b".into()));
+        assert_eq!(parse_mount_point(&line("mnt:[4026532301]", "/run/snapd/ns/x")), None);
+        assert_eq!(parse_mount_point(&line("/", "/run")), None);
+        assert_eq!(parse_mount_point("471"), None);
     }
 }

@@ -1,32 +1,32 @@
-//! Where kernel objects live.
+//! References to network namespaces.
 
 use model::NamespaceId;
 use std::path::PathBuf;
 
-/// A network namespace by path, with the identity that it had when it was first looked at. Holds nothing open: a
-/// descriptor would keep a dead container's namespace, and its MAC on the LAN, alive.
+/// A network namespace's path and expected ID. Holds no descriptor, because that would keep an exited container's
+/// namespace alive and its MAC address on the LAN.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SandboxPath {
     /// A namespace file: `/proc/PID/ns/net` or a bind mount of one.
     pub path: PathBuf,
-    /// Whose file it must be; otherwise the namespace is gone and the path has been used again.
+    /// The expected ID, which detects reuse of the path for another namespace.
     pub id: NamespaceId,
 }
 
-/// A namespace to work in.
+/// The network namespace that an operation targets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// The namespace that the kernel handle was opened in.
     Host,
-    /// A sandbox: somebody else's namespace. Nothing of it is kept open.
+    /// A container's namespace. No descriptor for it stays open between operations.
     Sandbox(SandboxPath),
-    /// A namespace of our own ([`crate::Kernel::create_namespace`]). Sockets into it are kept until
+    /// A namespace created by [`crate::Kernel::create_namespace`]. Sockets in it stay open until
     /// [`crate::Kernel::remove_namespace`].
     Overlay(SandboxPath),
 }
 
 impl Place {
-    /// The namespace's path and identity; none: the host's.
+    /// Returns the namespace's path and ID, or `None` for the host.
     pub fn namespace(&self) -> Option<&SandboxPath> {
         match self {
             Self::Host => None,

@@ -1,4 +1,4 @@
-//! Ports of the host that are kept for somebody else.
+//! Reserves host ports that are published for containers.
 
 use model::PortProtocol;
 use rustix::net::sockopt::set_socket_reuseaddr;
@@ -7,7 +7,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 
-/// A port of the host that no other program gets until this is dropped. Nothing that arrives there is read.
+/// A reservation that prevents other processes from binding a host port until dropped. The socket is never read.
 #[derive(Debug)]
 pub struct HeldPort {
     _socket: Option<Socket>,
@@ -20,25 +20,27 @@ enum Socket {
 }
 
 impl HeldPort {
-    /// One of a kernel in memory.
+    /// A reservation without a socket, for the fake kernel.
+    #[cfg(any(test, feature = "fake"))]
     pub(crate) const FAKE: Self = Self { _socket: None };
 
-    /// Takes a port in the calling thread's namespace.
+    /// Reserves a port in the calling thread's namespace.
     pub(crate) fn take(at: SocketAddr, protocol: PortProtocol) -> io::Result<Self> {
         let socket = match protocol {
-            PortProtocol::Tcp => Some(Socket::Tcp { _socket: bound(at)? }),
+            PortProtocol::Tcp => Some(Socket::Tcp { _socket: bind_tcp(at)? }),
             PortProtocol::Udp => Some(Socket::Udp { _socket: UdpSocket::bind(at)? }),
-            // Kernels load SCTP's module with the first socket: not for this.
+            // SCTP ports are not reserved, because opening a socket would load the SCTP kernel module.
             PortProtocol::Sctp => None,
         };
         Ok(Self { _socket: socket })
     }
 }
 
-/// A TCP socket that has a port and does not listen: connections are refused, so that clients go on to another address.
-/// Connections of an earlier server may linger (SO_REUSEADDR); afterwards no other socket may have the port, whatever
-/// it sets (net/ipv4/inet_connection_sock.c, `inet_csk_get_port`, which `listen` asks, too).
-fn bound(at: SocketAddr) -> io::Result<OwnedFd> {
+/// Binds a TCP socket without listening, so that clients are refused and try another address.
+///
+/// SO_REUSEADDR is set during the bind to tolerate a previous server's lingering connections. It is then cleared so
+/// that no other socket can bind or listen on the port (net/ipv4/inet_connection_sock.c, `inet_csk_get_port`).
+fn bind_tcp(at: SocketAddr) -> io::Result<OwnedFd> {
     let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     set_socket_reuseaddr(&socket, true)?;

@@ -1,31 +1,32 @@
-//! The events on their way to a subscriber.
+//! Bounded per-subscriber event queues.
 //!
-//! A queue that stays small whatever happens: what repeats itself is there once until it is read, and when a
-//! reader has fallen far behind, what it has not read is replaced by the order to look afresh.
+//! Duplicate misses and overruns are coalesced until they are read. If a subscriber falls too far behind, its backlog
+//! is replaced with overrun events, which require it to reread the state.
 
 use crate::{KernelEvent, MissTarget};
 use model::{LinkName, NamespaceId};
+use parking_lot::{Condvar, Mutex};
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         mpsc::{RecvError, RecvTimeoutError, TryRecvError},
     },
     time::{Duration, Instant},
 };
 
-/// The most that a reader may be behind, in events.
-const MOST: usize = 1 << 16;
+/// The queue length above which the backlog is replaced with overrun events.
+const MAX_EVENTS: usize = 1 << 16;
 
-/// The most misses that wait unread. One more is dropped: the kernel tells again with the next packet.
-const MOST_MISSES: usize = 4096;
+/// The maximum number of unread misses. Further misses are dropped, because the next packet triggers them again.
+const MAX_MISSES: usize = 4096;
 
 #[derive(Debug, Default)]
 struct Queue {
     events: VecDeque<KernelEvent>,
-    /// The misses among them.
+    /// The queued misses, for deduplication.
     misses: BTreeSet<(NamespaceId, LinkName, MissTarget)>,
-    /// Whether the publisher is gone.
+    /// Whether the publisher or the subscriber has closed the stream.
     closed: bool,
 }
 
@@ -35,55 +36,49 @@ struct Shared {
     wake: Condvar,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Ends a subscriber's events when it is dropped: whoever waits for the next one waits no more.
+/// A guard that closes an event stream when dropped, waking any blocked receiver.
 #[derive(Debug)]
 pub struct Ender(Arc<Shared>);
 
 impl Drop for Ender {
     fn drop(&mut self) {
-        self.0.lock().closed = true;
+        self.0.queue.lock().closed = true;
         self.0.wake.notify_all();
     }
 }
 
-/// One subscriber's events, in the order in which the kernel told them. Ends when the kernel handle does.
+/// One subscriber's events, in kernel order. The stream closes when the kernel handle is dropped.
 #[derive(Debug)]
 pub struct Events(Arc<Shared>);
 
 impl Events {
-    /// What ends them for the subscriber's own part.
+    /// Returns a guard that closes this stream when dropped. Other subscribers are unaffected.
     pub fn ender(&self) -> Ender {
         Ender(Arc::clone(&self.0))
     }
 
-    /// Waits for the next.
+    /// Waits for the next event.
     ///
     /// # Errors
-    /// There will be none any more.
+    /// Fails if the stream is closed and empty.
     pub fn recv(&self) -> Result<KernelEvent, RecvError> {
-        let mut queue = self.0.lock();
+        let mut queue = self.0.queue.lock();
         loop {
             match queue.pop() {
                 Some(event) => return Ok(event),
                 None if queue.closed => return Err(RecvError),
-                None => queue = self.0.wake.wait(queue).unwrap_or_else(PoisonError::into_inner),
+                None => self.0.wake.wait(&mut queue),
             }
         }
     }
 
-    /// Waits for the next, but no longer than `timeout`.
+    /// Waits up to `timeout` for the next event.
     ///
     /// # Errors
-    /// None came in time, or there will be none any more.
+    /// Fails on timeout, or if the stream is closed and empty.
     pub fn recv_timeout(&self, timeout: Duration) -> Result<KernelEvent, RecvTimeoutError> {
         let deadline = Instant::now() + timeout;
-        let mut queue = self.0.lock();
+        let mut queue = self.0.queue.lock();
         loop {
             if let Some(event) = queue.pop() {
                 return Ok(event);
@@ -95,16 +90,16 @@ impl Events {
             if left.is_zero() {
                 return Err(RecvTimeoutError::Timeout);
             }
-            queue = self.0.wake.wait_timeout(queue, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.0.wake.wait_for(&mut queue, left);
         }
     }
 
-    /// The next, if it is there already.
+    /// Returns the next event without blocking.
     ///
     /// # Errors
-    /// None is there, or there will be none any more.
+    /// Fails if no event is queued. The error indicates whether the stream is closed.
     pub fn try_recv(&self) -> Result<KernelEvent, TryRecvError> {
-        let mut queue = self.0.lock();
+        let mut queue = self.0.queue.lock();
         match queue.pop() {
             Some(event) => Ok(event),
             None if queue.closed => Err(TryRecvError::Disconnected),
@@ -112,12 +107,12 @@ impl Events {
         }
     }
 
-    /// Those that are there already.
+    /// Iterates over the queued events without blocking.
     pub fn try_iter(&self) -> impl Iterator<Item = KernelEvent> {
         std::iter::from_fn(|| self.try_recv().ok())
     }
 
-    /// All to come; each step waits.
+    /// Iterates over events, blocking for each, until the stream closes.
     pub fn iter(&self) -> impl Iterator<Item = KernelEvent> {
         std::iter::from_fn(|| self.recv().ok())
     }
@@ -136,7 +131,7 @@ impl Queue {
         match &event {
             KernelEvent::Miss { namespace, link, target } => {
                 let miss = (namespace.clone(), link.clone(), *target);
-                if self.misses.len() >= MOST_MISSES || !self.misses.insert(miss) {
+                if self.misses.len() >= MAX_MISSES || !self.misses.insert(miss) {
                     return;
                 }
             }
@@ -144,14 +139,14 @@ impl Queue {
             _ => {}
         }
         self.events.push_back(event);
-        if self.events.len() > MOST {
-            self.thin_out();
+        if self.events.len() > MAX_EVENTS {
+            self.compact();
         }
     }
 
-    /// Replaces what the reader will see for itself when it looks afresh. A namespace's end stays: no look at
-    /// what is there shows it.
-    fn thin_out(&mut self) {
+    /// Replaces the backlog with overrun events. Keeps misses and namespace destructions, which rereading the state
+    /// would not reveal.
+    fn compact(&mut self) {
         let mut overlays = BTreeSet::new();
         let mut host = false;
         self.events.retain(|event| match (event, event.overlay()) {
@@ -170,30 +165,26 @@ impl Queue {
     }
 }
 
-/// Where the events come from.
+/// Broadcasts events to all subscribers.
 #[derive(Debug, Default)]
 pub(crate) struct Publisher(Mutex<Vec<Weak<Shared>>>);
 
 impl Publisher {
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Shared>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// One more subscriber, from now on.
+    /// Adds a subscriber that receives all future events.
     pub(crate) fn subscribe(&self) -> Events {
         let shared = Arc::<Shared>::default();
-        self.lock().push(Arc::downgrade(&shared));
+        self.0.lock().push(Arc::downgrade(&shared));
         Events(shared)
     }
 
-    /// Tells every subscriber of several, waking each up once.
-    pub(crate) fn tell_all(&self, events: &[KernelEvent]) {
+    /// Sends several events to every subscriber, waking each only once.
+    pub(crate) fn publish_all(&self, events: &[KernelEvent]) {
         if events.is_empty() {
             return;
         }
-        self.lock().retain(|subscriber| {
+        self.0.lock().retain(|subscriber| {
             let Some(subscriber) = subscriber.upgrade() else { return false };
-            let mut queue = subscriber.lock();
+            let mut queue = subscriber.queue.lock();
             events.iter().for_each(|event| queue.push(event.clone()));
             drop(queue);
             subscriber.wake.notify_one();
@@ -201,16 +192,16 @@ impl Publisher {
         });
     }
 
-    /// Tells every subscriber.
-    pub(crate) fn tell(&self, event: &KernelEvent) {
-        self.tell_all(std::slice::from_ref(event));
+    /// Sends one event to every subscriber.
+    pub(crate) fn publish(&self, event: &KernelEvent) {
+        self.publish_all(std::slice::from_ref(event));
     }
 }
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        for subscriber in self.lock().iter().filter_map(Weak::upgrade) {
-            subscriber.lock().closed = true;
+        for subscriber in self.0.lock().iter().filter_map(Weak::upgrade) {
+            subscriber.queue.lock().closed = true;
             subscriber.wake.notify_all();
         }
     }
@@ -234,52 +225,52 @@ mod tests {
     }
 
     #[test]
-    fn a_storm_of_one_miss_is_one_event_until_it_is_read() {
+    fn duplicate_misses_are_coalesced_until_read() {
         let (publisher, other) = (Publisher::default(), KernelEvent::NamespaceGone(namespace(7)));
         let events = publisher.subscribe();
-        (0..100_000).for_each(|_| publisher.tell(&miss(1)));
-        publisher.tell(&other);
-        publisher.tell(&miss(1));
-        publisher.tell(&miss(2));
+        (0..100_000).for_each(|_| publisher.publish(&miss(1)));
+        publisher.publish(&other);
+        publisher.publish(&miss(1));
+        publisher.publish(&miss(2));
         assert_eq!(events.try_iter().collect::<Vec<_>>(), [miss(1), other, miss(2)]);
-        publisher.tell(&miss(1));
+        publisher.publish(&miss(1));
         assert_eq!(events.recv(), Ok(miss(1)));
         assert_eq!(events.try_recv(), Err(TryRecvError::Empty));
     }
 
     #[test]
-    fn misses_for_every_address_stay_bounded() {
+    fn distinct_misses_are_capped() {
         let publisher = Publisher::default();
         let events = publisher.subscribe();
-        for number in 0..3 * MOST_MISSES as u32 {
+        for number in 0..3 * MAX_MISSES as u32 {
             let target = MissTarget::Address(std::net::Ipv4Addr::from(number).into());
-            publisher.tell(&KernelEvent::Miss { namespace: namespace(1), link: "vxlan0".parse().unwrap(), target });
+            publisher.publish(&KernelEvent::Miss { namespace: namespace(1), link: "vxlan0".parse().unwrap(), target });
         }
-        assert_eq!(events.try_iter().count(), MOST_MISSES);
+        assert_eq!(events.try_iter().count(), MAX_MISSES);
     }
 
     #[test]
-    fn who_falls_far_behind_looks_afresh() {
+    fn slow_subscriber_receives_overrun_events() {
         let publisher = Publisher::default();
         let events = publisher.subscribe();
         let ended = KernelEvent::NamespaceGone(namespace(7));
-        publisher.tell(&ended);
-        (0..3 * MOST as u32).for_each(|number| publisher.tell(&gone(number)));
-        let heard: Vec<_> = events.try_iter().collect();
-        assert!(heard.len() <= MOST, "{}", heard.len());
-        assert_eq!(heard[0], ended);
+        publisher.publish(&ended);
+        (0..3 * MAX_EVENTS as u32).for_each(|number| publisher.publish(&gone(number)));
+        let received: Vec<_> = events.try_iter().collect();
+        assert!(received.len() <= MAX_EVENTS, "{}", received.len());
+        assert_eq!(received[0], ended);
         for number in [0, 1] {
             let overrun = KernelEvent::OverlayOverrun(namespace(number));
-            assert_eq!(heard.iter().filter(|event| **event == overrun).count(), 1);
+            assert_eq!(received.iter().filter(|event| **event == overrun).count(), 1);
         }
     }
 
     #[test]
-    fn the_end_is_told() {
+    fn stream_closes_when_publisher_is_dropped() {
         let publisher = Publisher::default();
         let (events, dropped) = (publisher.subscribe(), publisher.subscribe());
         drop(dropped);
-        publisher.tell(&miss(1));
+        publisher.publish(&miss(1));
         drop(publisher);
         assert_eq!(events.recv(), Ok(miss(1)));
         assert_eq!(events.recv(), Err(RecvError));
@@ -287,16 +278,16 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_ends_its_own() {
+    fn close_guard_closes_only_its_own_stream() {
         let publisher = Publisher::default();
         let (ended, other) = (publisher.subscribe(), publisher.subscribe());
-        let ender = ended.ender();
-        publisher.tell(&miss(1));
+        let guard = ended.ender();
+        publisher.publish(&miss(1));
         assert_eq!(ended.recv(), Ok(miss(1)));
         let waiting = std::thread::spawn(move || ended.recv_timeout(Duration::MAX / 4));
-        drop(ender);
+        drop(guard);
         assert_eq!(waiting.join().unwrap(), Err(RecvTimeoutError::Disconnected));
-        publisher.tell(&miss(2));
+        publisher.publish(&miss(2));
         assert_eq!(other.try_iter().collect::<Vec<_>>(), [miss(1), miss(2)]);
     }
 }

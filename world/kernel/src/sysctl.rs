@@ -1,5 +1,5 @@
-//! Settings of a link under /proc/sys/net, of the namespace that the calling thread is in: the
-//! kernel resolves that directory by the reading task's own namespace (fs/proc/proc_sysctl.c).
+//! Writes per-link sysctls. The kernel resolves /proc/sys/net in the calling thread's network namespace
+//! (fs/proc/proc_sysctl.c).
 
 use crate::Error;
 use plan::{Sysctl, SysctlFamily};
@@ -9,17 +9,18 @@ use std::{
     path::PathBuf,
 };
 
-/// Writes a setting of the link called `name`, unless the link has no IPv6. `op` names it in the error.
+/// Writes a sysctl of the link `name`. IPv6 settings are skipped if the link has no IPv6. `op` describes the operation
+/// in errors.
 pub(crate) fn set(sysctl: &Sysctl, name: &str, op: impl Fn() -> String) -> Result<(), Error> {
-    // A key or a link's name is one part of a path (the kernel allows no `/` in a link's name).
+    // Prevent path traversal through the key. The kernel already forbids `/` in link names.
     if sysctl.key.contains('/') || sysctl.key.starts_with('.') {
         return Err(Error::refused(op(), libc::EINVAL));
     }
     let link = PathBuf::from(format!("/proc/sys/net/{}/conf/{name}", sysctl.family));
     match fs::OpenOptions::new().write(true).open(link.join(&sysctl.key)) {
         Ok(mut file) => file.write_all(sysctl.value.as_bytes()).map_err(|error| Error::io(op(), &error)),
-        // No IPv6 on this link at all: switched off at boot, or the MTU is below 1280 (RFC 8200
-        // section 5; addrconf.c, ipv6_add_dev). Then there is nothing to be set.
+        // The link has no IPv6 because it was disabled at boot or the MTU is below 1280 (RFC 8200 section 5;
+        // addrconf.c, `ipv6_add_dev`).
         Err(error)
             if error.kind() == io::ErrorKind::NotFound && sysctl.family == SysctlFamily::Ipv6 && !link.exists() =>
         {

@@ -1,4 +1,4 @@
-//! The seam between the engine and the kernel.
+//! The interface between the engine and the kernel.
 
 use crate::{Error, Events, HeldPort, Place, SandboxPath};
 use ipnet::IpNet;
@@ -11,12 +11,12 @@ use std::{
     time::Duration,
 };
 
-/// A route of the host, for finding a parent's own gateway and prefixes in use.
+/// A host route, used to find a parent's gateway and the prefixes in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostRoute {
-    /// The route.
+    /// The route's destination, gateway, source and metric.
     pub route: Route,
-    /// The index of the link that it leaves by.
+    /// The index of the outgoing link.
     pub link: u32,
 }
 
@@ -27,20 +27,20 @@ pub struct HostAddress {
     pub link: u32,
     /// The address with its prefix length.
     pub address: IpNet,
-    /// Whether it is the host's for some time only: a DHCP server or a router gave it.
+    /// Whether the address has a finite lifetime, as with DHCP or SLAAC.
     pub leased: bool,
 }
 
-/// A link that ops were carried out on.
+/// The link that [`Kernel::apply`] created or modified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Made {
-    /// Its index in its namespace.
+    /// The link's index in its namespace.
     pub index: u32,
-    /// Its name.
+    /// The link's name.
     pub name: String,
-    /// Its link-layer address, if that has six bytes.
+    /// The link's MAC address, if it has one.
     pub mac: Option<MacAddr>,
-    /// Its MTU in bytes.
+    /// The link's MTU in bytes.
     pub mtu: u32,
 }
 
@@ -50,240 +50,235 @@ impl From<&LinkInfo> for Made {
     }
 }
 
-/// What to tell the neighbours about a fresh link.
+/// A request to announce a new link's addresses to its LAN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announcement {
-    /// Where the link is.
+    /// The sandbox that contains the link.
     pub sandbox: SandboxPath,
-    /// Its name there.
+    /// The link's name in the sandbox.
     pub link: String,
-    /// Its index there.
+    /// The link's index in the sandbox.
     pub index: u32,
-    /// Its address.
+    /// The link's MAC address.
     pub mac: MacAddr,
-    /// Whom to announce.
+    /// The IP addresses to announce.
     pub addresses: Vec<IpAddr>,
-    /// How many times, 1 or more.
+    /// The number of rounds to send, at least 1.
     pub count: u32,
-    /// The time between two.
+    /// The interval between rounds.
     pub interval: Duration,
 }
 
-/// Whence to talk on the LAN of a link of the host.
+/// The interface through which the host sends probes or DHCP messages to a LAN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LanPlace {
-    /// The link.
+    /// The host link connected to the LAN.
     pub parent: LinkName,
-    /// Whether by a macvlan link beside its endpoints, which those hear too; otherwise by the link itself.
+    /// Whether to use a temporary macvlan link, which also reaches local endpoints, instead of the parent itself.
     pub beside: bool,
-    /// That macvlan link's MAC address. One that stays the same leaves one entry in the LAN's switches.
+    /// The temporary link's MAC address. A stable address occupies only one entry in the LAN's switches.
     pub mac: MacAddr,
 }
 
-/// A way to talk to DHCP servers on a LAN, by Ethernet frames from whatever MAC address they name. Dropped, it leaves
-/// nothing there.
+/// A socket that exchanges Ethernet frames with DHCP servers, using any source MAC address. Dropping it releases its
+/// temporary link.
 pub trait LanSocket: Send {
-    /// Sends a frame. One that is lost is no error, as on any LAN.
+    /// Sends a frame on a best-effort basis.
     fn send(&self, frame: &[u8]);
 
-    /// The next frame for a client of theirs: to everybody, to the MAC address that this talks by, or from the wire to
-    /// an endpoint's. None: none came for so long.
-    fn receive(&self, patience: Duration) -> Result<Option<Vec<u8>>, Error>;
+    /// Receives the next frame for a DHCP client: a broadcast, a frame to this socket's MAC address, or an incoming
+    /// frame to an endpoint. Returns `None` on timeout.
+    fn receive(&self, timeout: Duration) -> Result<Option<Vec<u8>>, Error>;
 }
 
-/// Somebody on a LAN who says that he has an address.
+/// A device on a LAN that claims an IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AddressOwner {
-    /// The address.
+    /// The claimed IP address.
     pub address: IpAddr,
-    /// His MAC address.
+    /// The device's MAC address.
     pub mac: MacAddr,
-    /// Whether he said so in an ARP reply. Other frames may have been sent unasked.
+    /// Whether the claim came in an ARP reply. Other frames may be unsolicited.
     pub arp_reply: bool,
 }
 
-/// A way to learn who has addresses on a LAN. Dropped, it leaves nothing there.
+/// Detects which addresses are in use on a LAN. Dropping it releases its temporary link.
 pub trait LanProber: Send + Sync {
-    /// Asks who has an address, and does not wait. Nobody's neighbour table changes by it.
+    /// Sends a probe for `address` without waiting. Probes do not change any neighbor cache.
     fn probe(&self, address: IpAddr);
 
-    /// Gives the LAN this much time to answer. A LAN in memory needs none.
+    /// Waits `time` for replies to arrive. The fake advances a virtual clock instead.
     fn wait(&self, time: Duration);
 
-    /// Who has answered a probe, or has sent other ARP or a neighbour advertisement, since the last call.
+    /// Returns the claims in all ARP packets and neighbor advertisements received since the last call.
     fn heard(&self) -> Vec<AddressOwner>;
 }
 
-/// How the host would send a packet to an address.
+/// The result of a route lookup on the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteTo {
-    /// The index of the link that it leaves by.
+    /// The index of the outgoing link.
     pub link: u32,
-    /// That link's name.
+    /// The name of the outgoing link.
     pub name: String,
-    /// The next hop; none: directly on the link.
+    /// The next hop, or `None` if the destination is on-link.
     pub via: Option<IpAddr>,
     /// The source address that the kernel would choose.
     pub source: Option<IpAddr>,
-    /// The largest packet in bytes: what the route says (its `mtu` metric, or a path MTU that was learnt), else the
-    /// link's MTU.
+    /// The MTU in bytes: the route's `mtu` metric or learned path MTU, or else the link's MTU.
     pub mtu: u32,
-    /// Whether the address is one of the host's own.
+    /// Whether the destination is one of the host's addresses.
     pub is_local: bool,
 }
 
-/// What the host's kernel is set to, as far as it concerns what is made here.
+/// The host's kernel settings that affect container networking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostSettings {
-    /// Whether it has IPv6: neither left out at boot nor switched off for all links.
+    /// Whether IPv6 is available, meaning that it is disabled neither at boot nor for all links.
     pub ipv6: bool,
-    /// How many IPv4 neighbours it keeps for all namespaces together (net.ipv4.neigh.default.gc_thresh3), if that is
-    /// shown here.
+    /// The IPv4 neighbor table limit shared by all namespaces (net.ipv4.neigh.default.gc_thresh3), or `None` if it is
+    /// not visible in the host namespace.
     pub neighbours: Option<u32>,
 }
 
-/// What keeps packets of a masqueraded bridge from leaving.
+/// The problems that prevent egress from a masqueraded bridge.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct WayOut {
-    /// What [`Kernel::masquerade`] would put back: tables of ours, exceptions in others' rules.
+    /// Descriptions of the tables, accept rules and sysctls that [`Kernel::masquerade`] would restore.
     pub missing: Vec<String>,
-    /// Others' rules that drop such packets and that only they can change, each in a line with what to do.
+    /// Descriptions of foreign rules that block egress and cannot be changed automatically, each with a hint.
     pub refused: Vec<String>,
 }
 
-/// A Linux kernel's links, addresses and routes: the real one, or a fake.
+/// Access to a real or fake kernel's links, addresses and routes.
 ///
-/// Calls block. They may be made from many threads at once.
+/// Methods block and may be called concurrently.
 pub trait Kernel: Send + Sync {
-    /// This boot's identity (`/proc/sys/kernel/random/boot_id`).
+    /// Returns the boot ID (`/proc/sys/kernel/random/boot_id`).
     fn boot_id(&self) -> &str;
 
-    /// The identity of the namespace behind a file. An error if it is no network namespace.
+    /// Returns the ID of the namespace at `path`. Fails if the file is not a network namespace.
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error>;
 
-    /// Whether a sandbox's path leads to its namespace still. An error if that can't be told.
+    /// Returns whether a sandbox's path still refers to its namespace. Fails if that cannot be determined.
     fn is_there(&self, sandbox: &SandboxPath) -> Result<bool, Error>;
 
-    /// Every network namespace that was watched here once ([`Kernel::watch_sandbox`]), by this process or one before,
-    /// and that a process is in or that is mounted on a file, each by one path. Reads all of `/proc`.
+    /// Lists the namespaces that this or an earlier process has watched ([`Kernel::watch_sandbox`]) and that still have
+    /// a process or a mount, with one path for each. Scans all of `/proc`.
     fn sandboxes(&self) -> Result<Vec<SandboxPath>, Error>;
 
-    /// The host's settings.
+    /// Reads the host's kernel settings.
     fn settings(&self) -> Result<HostSettings, Error>;
 
-    /// One link of the host by name; its cost does not depend on how many there are.
+    /// Looks up a host link by name in constant time.
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error>;
 
-    /// The name of the host's link with this alternative name, which may be longer than a name.
+    /// Resolves an alternative name, which may exceed the usual length limit, to the host link's primary name.
     fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error>;
 
-    /// All links of the host.
+    /// Lists all host links.
     fn host_links(&self) -> Result<Vec<LinkInfo>, Error>;
 
-    /// The macvlan and ipvlan links of the host on this link, by its index.
+    /// Lists the host's macvlan and ipvlan links whose parent has the index `link`.
     fn host_uppers(&self, link: u32) -> Result<Vec<LinkInfo>, Error>;
 
-    /// The addresses of one link of the host by its index, or of all.
+    /// Lists the addresses of the host link with index `link`, or of all links if `None`.
     fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error>;
 
-    /// The host's main routing table, v4 and v6; the routes by one link, or all.
+    /// Lists the IPv4 and IPv6 routes in the host's main table, optionally only those through `link`.
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error>;
 
-    /// What sysfs tells about a link of the host.
+    /// Reads a host link's hardware details from sysfs.
     fn hardware(&self, name: &LinkName) -> Hardware;
 
-    /// Whether the kernel can make links of this kind, loading the module if it may: tried out on a
-    /// link in a namespace of its own. The error is the kernel's reason.
+    /// Checks that the kernel supports a link kind by creating one in a temporary namespace. This may load a module.
     fn supports(&self, kind: &str) -> Result<(), Error>;
 
-    /// The links at a place that carry one of these tags, with what hangs on them; all links if
-    /// `tags` is none.
+    /// Returns the links in `place` with their addresses, routes and bridge state. If `tags` is given, returns only
+    /// links that have one of them.
     fn observe(&self, place: &Place, tags: Option<&[LinkTag]>) -> Result<Vec<SeenLink>, Error>;
 
-    /// Carries out `ops`, which concern the link with this tag, in order; stops at the first error,
-    /// which names the op and its place in the list. What was done before stays: the caller decides.
-    /// Returns the link as it is named and numbered now (none after a `DelLink`).
+    /// Applies `ops` in order to the link with `tag`, and returns the link, or `None` if it was deleted.
     ///
-    /// A `DelLink` is answered when the link is gone and announced gone (RTM_DELLINK), not 20 ms
-    /// later when the kernel's grace period is over. A link, or a namespace, that is not there counts
-    /// as deleted; in a namespace that is there although its path is not, the link is found by its tag.
+    /// Stops at the first error, which identifies the operation and its index. Earlier operations are not rolled back.
+    ///
+    /// `DelLink` returns on the RTM_DELLINK notification instead of waiting 20 ms for the RCU grace period. A missing
+    /// link or namespace counts as deleted. If the namespace outlives its path, the link is still deleted by tag.
     fn apply(&self, place: &Place, tag: LinkTag, ops: &[Op]) -> Result<Option<Made>, Error>;
 
-    /// Gratuitous ARP (RFC 5227 section 2.3) and unsolicited neighbour advertisements (RFC 9131)
-    /// from within the sandbox, in the background. Best effort: a sandbox that is gone meanwhile is no error.
+    /// Sends gratuitous ARP (RFC 5227 section 2.3) and unsolicited neighbor advertisements (RFC 9131) from the sandbox
+    /// in the background, on a best-effort basis.
     fn announce(&self, announcement: Announcement);
 
-    /// Asks to be told (by [`NamespaceGone`](crate::KernelEvent::NamespaceGone)) when this sandbox's namespace ends.
+    /// Requests a [`NamespaceGone`](crate::KernelEvent::NamespaceGone) event when the sandbox is destroyed.
     fn watch_sandbox(&self, sandbox: &SandboxPath) -> Result<(), Error>;
 
-    /// The changes from now on of the host and of what is watched, one subscriber each call; an overrun is an
-    /// event too.
+    /// Subscribes to future events from the host and from watched namespaces. Each call creates an independent stream,
+    /// which reports lost events as an overrun.
     fn events(&self) -> Result<Events, Error>;
 
-    /// Makes a network namespace of our own and mounts it on `path`, a file that this call makes, its directory
-    /// too. `lo` is up in it, it takes packets from anywhere (`rp_filter` 0), and if it `forwards`, that is IPv4 and
-    /// IPv6. One that is mounted there already is taken as it is; a plain file, left over from before a boot, is
-    /// replaced.
+    /// Creates a network namespace and bind-mounts it on `path`, creating the file and its directory.
+    ///
+    /// The namespace has `lo` up and `rp_filter` off. `forwards` enables IPv4 and IPv6 forwarding. A namespace already
+    /// mounted on `path` is reused unchanged, and a plain file left from an earlier boot is replaced.
     fn create_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error>;
 
-    /// Removes a namespace of our own: its links, then the mount and the file. None there is fine; a file that is
-    /// no network namespace is only unlinked.
+    /// Deletes a managed namespace's links, mount and file. Succeeds if `path` does not exist, and only unlinks a file
+    /// that is not a network namespace.
     fn remove_namespace(&self, path: &Path) -> Result<(), Error>;
 
-    /// The files in a directory of ours on which a network namespace is mounted, in order; none if there is no such
-    /// directory.
+    /// Lists the files in `directory` that are network namespace mounts, sorted. A missing directory counts as empty.
     fn namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error>;
 
-    /// The permanent entries of all VXLAN devices of an overlay: neighbours, and FDB entries with a vtep, but the
-    /// default destination (the FDB's MAC 0, which is `Vxlan::remote`).
+    /// Returns the permanent neighbor and FDB entries of an overlay's VXLAN devices, except the default destination
+    /// (the all-zero MAC address, configured by `Vxlan::remote`).
     fn peer_entries(&self, overlay: &SandboxPath) -> Result<BTreeSet<PeerEntry>, Error>;
 
-    /// How long ago packets last went to each MAC address in the forwarding tables of an overlay's VXLAN devices; to
-    /// one that none ever went to, since its entry was made.
+    /// Returns the time since a packet was last sent to each MAC address in an overlay's VXLAN FDBs. For an entry that
+    /// was never used, returns its age.
     fn idle_peers(&self, overlay: &SandboxPath) -> Result<BTreeMap<MacAddr, Duration>, Error>;
 
-    /// Carries out changes of an overlay's tables, in order. All are tried, even if one fails; the error is the
-    /// first failure, with its place in the list.
+    /// Applies neighbor and FDB changes to an overlay in order. Continues after a failure, and returns the first error
+    /// with its index.
     fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error>;
 
-    /// Asks to be told of what happens in an overlay: entries that go or change, links that go or become less, and
-    /// misses. Our own
-    /// changes are told, too. Asked again, it does nothing. It ends with the namespace.
+    /// Requests events for an overlay's entry changes, deleted or degraded links, and misses, including those caused by
+    /// this process. Idempotent. The watch lasts until the namespace is removed.
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error>;
 
-    /// How the host would reach an address; none if it would not.
+    /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;
 
-    /// Whether an address answers an ICMP echo request from the host within `timeout`. Several are sent.
+    /// Returns whether `address` replies to any of several ICMP echo requests within `timeout`.
     fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error>;
 
-    /// Begins to listen for the owners of addresses on a LAN.
+    /// Opens a prober that detects addresses in use on a LAN.
     fn probe_lan(&self, place: &LanPlace) -> Result<Box<dyn LanProber>, Error>;
 
-    /// Begins to talk to the DHCP servers of a LAN.
+    /// Opens a socket for DHCP on a LAN.
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error>;
 
-    /// Waits until the links are gone that [`Kernel::probe_lan`] and [`Kernel::join_lan`] made on a parent: they would
-    /// keep ipvlan and passthru off. The caller has dropped what those returned.
+    /// Waits for the deletion of the temporary links that [`Kernel::probe_lan`] and [`Kernel::join_lan`] created on
+    /// `parent`, because they conflict with ipvlan and passthru links. Drop the probers and sockets first.
     fn await_own_links(&self, parent: &LinkName);
 
-    /// Keeps a port of the host from its other programs; an error if one of them has it.
+    /// Reserves a host port. Fails if another process has bound it.
     fn hold_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<HeldPort>;
 
-    /// Sockets of the name server's at an address in the host's namespace or in one of our own, for UDP and for TCP.
-    /// Not in a sandbox, which they would keep alive.
+    /// Binds the DNS server's UDP and TCP sockets in the host or an overlay namespace. Do not pass a sandbox, because
+    /// the sockets would keep it alive.
     fn listen(&self, place: &Place, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)>;
 
-    /// Has packets from the bridge's prefixes leave with the host's own address, lets in the answers and what is for a
-    /// published port, and refuses what the rules do not allow. Forwarding is switched on if it is off, and then
-    /// nothing else is forwarded. Where Docker, firewalld or somebody else drops what is forwarded, an exception is
-    /// put in there. Replaces what was said about this bridge before; the same twice changes nothing.
+    /// Configures egress NAT for `bridge`, replacing any earlier configuration. Idempotent.
+    ///
+    /// Masquerades traffic from the bridge's prefixes, admits replies and published ports, and blocks what `rules`
+    /// forbids. If IP forwarding is off, enables it for the bridge only. Adds accept rules to other firewalls, such as
+    /// Docker's or firewalld's, that would drop the traffic.
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error>;
 
-    /// What is not as [`Kernel::masquerade`] leaves it, and what it can't help. Changes nothing.
+    /// Reports missing [`Kernel::masquerade`] configuration and foreign rules that block egress. Changes nothing.
     fn examine_way_out(&self, bridge: &LinkName, rules: &EgressRules) -> Result<WayOut, Error>;
 
-    /// Takes back all that [`Kernel::masquerade`] has set up for this bridge. Forwarding stays on if somebody else has
-    /// asked for it since. Nothing there is fine.
+    /// Reverts [`Kernel::masquerade`] for `bridge`. Idempotent. Forwarding stays on if other software has enabled it.
     fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error>;
 }

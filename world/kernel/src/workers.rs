@@ -1,17 +1,13 @@
-//! Threads for system calls that sit out one of the kernel's grace periods.
+//! A thread pool for system calls that block for an RCU grace period.
 
 use crate::{Error, namespace::Namespace};
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Condvar, Mutex, PoisonError},
-    thread,
-    time::Duration,
-};
+use parking_lot::{Condvar, Mutex};
+use std::{collections::VecDeque, sync::Arc, thread, time::Duration};
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// How long a thread without work stays.
-const IDLE: Duration = Duration::from_secs(5);
+/// How long an idle thread waits before exiting.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Queue {
@@ -24,28 +20,26 @@ struct Queue {
 struct Shared {
     queue: Mutex<Queue>,
     wake: Condvar,
-    /// Where the threads live. A new thread is born in its parent's namespace, and that may be a
-    /// sandbox at that moment, which it would keep alive.
+    /// The workers' namespace. A thread spawned from inside a sandbox would otherwise keep that sandbox alive.
     host: Arc<Namespace>,
 }
 
-/// A pool of threads that grows by need up to a bound and shrinks again.
+/// A thread pool that grows on demand up to a limit and shrinks when idle.
 pub(crate) struct Workers {
     shared: Arc<Shared>,
-    bound: usize,
+    max_threads: usize,
 }
 
 impl Workers {
-    pub(crate) fn new(host: Arc<Namespace>, bound: usize) -> Self {
-        Self { shared: Arc::new(Shared { queue: Mutex::default(), wake: Condvar::new(), host }), bound }
+    pub(crate) fn new(host: Arc<Namespace>, max_threads: usize) -> Self {
+        Self { shared: Arc::new(Shared { queue: Mutex::default(), wake: Condvar::new(), host }), max_threads }
     }
 
-    /// Runs `job` on a thread of the pool, at once unless all are busy. It runs here if no thread
-    /// can be had.
+    /// Runs `job` on a pool thread, queuing it if all are busy. Runs it inline if the pool is empty and spawning fails.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
-        let mut queue = self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.shared.queue.lock();
         queue.jobs.push_back(Box::new(job));
-        if queue.idle >= queue.jobs.len() || queue.threads >= self.bound {
+        if queue.idle >= queue.jobs.len() || queue.threads >= self.max_threads {
             drop(queue);
             self.shared.wake.notify_one();
             return;
@@ -54,7 +48,7 @@ impl Workers {
         drop(queue);
         let shared = Arc::clone(&self.shared);
         if thread::Builder::new().name("kernel-wait".into()).spawn(move || shared.work()).is_err() {
-            let mut queue = self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.shared.queue.lock();
             queue.threads -= 1;
             let job = (queue.threads == 0).then(|| queue.jobs.pop_back()).flatten();
             drop(queue);
@@ -67,7 +61,7 @@ impl Workers {
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner).closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.wake.notify_all();
     }
 }
@@ -77,20 +71,19 @@ impl Shared {
         if let Err(error) = self.enter_host() {
             tracing::error!(%error, "worker thread failed to enter the host network namespace");
         }
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         loop {
             if let Some(job) = queue.jobs.pop_front() {
                 drop(queue);
                 job();
-                queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+                queue = self.queue.lock();
                 continue;
             }
             if queue.closed {
                 break;
             }
             queue.idle += 1;
-            let (back, waited) = self.wake.wait_timeout(queue, IDLE).unwrap_or_else(PoisonError::into_inner);
-            queue = back;
+            let waited = self.wake.wait_for(&mut queue, IDLE_TIMEOUT);
             queue.idle -= 1;
             if waited.timed_out() && queue.jobs.is_empty() {
                 break;
@@ -100,6 +93,6 @@ impl Shared {
     }
 
     fn enter_host(&self) -> Result<(), Error> {
-        self.host.stay()
+        self.host.enter_permanently()
     }
 }

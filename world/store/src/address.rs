@@ -1,4 +1,4 @@
-//! Where a store is: `redb:PATH`, `etcd://HOST:PORT,…`, `consul://HOST:PORT,…`.
+//! Store addresses: `redb:PATH`, `etcd://HOST:PORT,...` and `consul://HOST:PORT,...`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,12 +6,11 @@ use std::str::FromStr;
 
 use crate::Error;
 
-/// What an address may look like, for messages.
-const FORMS: &str =
+/// The accepted address formats, for error messages.
+const FORMATS: &str =
     "redb:PATH, etcd://HOST:PORT[,HOST:PORT...] or consul://HOST:PORT[,HOST:PORT...] (etcds:// or consuls:// for TLS)";
 
-/// Where a store is. Read from text with [`FromStr`]; its [`Display`](fmt::Display) leaves a
-/// password out.
+/// The location of a store. Parse it with [`FromStr`]. Its [`Display`](fmt::Display) output omits credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
     /// A file on this host: `redb:PATH`.
@@ -22,21 +21,21 @@ pub enum Address {
     Consul(Servers),
 }
 
-/// The servers of one cluster.
+/// The servers of an etcd or Consul cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Servers {
-    /// All that are to be tried; never empty.
+    /// The servers to try. Never empty.
     pub endpoints: Vec<Endpoint>,
-    /// Whether the address asks for TLS.
+    /// Whether the scheme selects TLS (`etcds://` or `consuls://`).
     pub tls: bool,
-    /// `USER:PASSWORD@` before the first server.
+    /// The username and password from a `USER:PASSWORD@` prefix.
     pub login: Option<(String, String)>,
 }
 
-/// A server.
+/// The host and port of a store server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// A name or an address, without brackets.
+    /// A hostname or IP address. IPv6 addresses have no brackets.
     pub host: String,
     /// The TCP port.
     pub port: u16,
@@ -46,15 +45,15 @@ impl FromStr for Address {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Address, Error> {
-        let shown = shown(text);
-        let invalid = |reason: String| Error::Invalid { object: format!("store {shown:?}"), reason };
+        let redacted = redacted(text);
+        let invalid = |reason: String| Error::Invalid { object: format!("store {redacted:?}"), reason };
         if let Some(path) = text.strip_prefix("redb:") {
             if path.is_empty() {
                 return Err(invalid("missing file path; hint: use redb:PATH".to_owned()));
             }
             return Ok(Address::Redb(path.into()));
         }
-        let unknown = || invalid(format!("unrecognized address format; hint: use {FORMS}"));
+        let unknown = || invalid(format!("unrecognized address format; hint: use {FORMATS}"));
         let (scheme, rest) = text.split_once("://").ok_or_else(unknown)?;
         let (port, tls) = match scheme {
             "etcd" => (2379, false),
@@ -126,11 +125,11 @@ fn endpoint(text: &str, default: u16) -> Result<Endpoint, String> {
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
-/// The text without a password.
-fn shown(text: &str) -> String {
+/// Replaces any credentials in an unparsed address with `...`.
+fn redacted(text: &str) -> String {
     match (text.find("://"), text.rfind('@')) {
         (Some(begin), Some(end)) if begin < end => format!("{}://...{}", &text[..begin], &text[end..]),
-        // Without `://` it is no server's address, but what was meant to be one may hold a password.
+        // A mistyped address without `://` can still contain a password.
         (None, Some(end)) if !text.starts_with("redb:") => format!("...{}", &text[end..]),
         _ => text.to_owned(),
     }
@@ -154,7 +153,7 @@ impl fmt::Display for Servers {
 }
 
 impl fmt::Debug for Servers {
-    /// Without the password.
+    /// Omits the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.login.as_ref().map(|(user, _)| user);
         f.debug_struct("Servers")
@@ -185,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form() {
+    fn address_parses_all_schemes() {
         for (text, expected) in [
             ("redb:/var/lib/x", "redb:/var/lib/x"),
             ("etcd://a", "etcd://a:2379"),
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_and_how() {
+    fn invalid_address_is_rejected_without_leaking_password() {
         for text in [
             "",
             "redb:",

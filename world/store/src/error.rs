@@ -1,55 +1,54 @@
-//! What can go wrong.
+//! The error type shared by all backends.
 
 use std::path::PathBuf;
 
 use crate::{Condition, LeaseId};
 
-/// An operation on a store that failed. Nothing was changed, except where [`Error::unsettled`].
+/// A failed store operation. The store is unchanged unless [`Error::unsettled`] returns `true`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The first condition of a transaction that did not hold.
+    /// A condition of the transaction did not hold.
     #[error("transaction conflict: {condition}, but {}", presence(.found))]
     Conflict {
-        /// The condition.
+        /// The first condition that failed.
         condition: Condition,
-        /// The revision at which its key was last changed, `None` where there is no such key.
+        /// The revision of the key's last change, or `None` if the key does not exist.
         found: Option<u64>,
     },
-    /// The changes that a watch asked for are no longer kept: list afresh.
+    /// The history that a watch needs has been discarded. The caller must list again.
     #[error("history before revision {oldest} has been compacted")]
     Compacted {
-        /// The lowest revision after which a watch can begin.
+        /// The lowest revision from which a watch can resume.
         oldest: u64,
     },
-    /// A watch asked for a revision that the store has not reached, so it is not the store that it
-    /// was: list afresh.
+    /// The store was restored or replaced, so earlier revisions are no longer valid. The caller must list again.
     #[error("store revision went back from {asked} to {current}: the store was restored or replaced")]
     Receded {
-        /// The revision that the caller has seen.
+        /// The last revision that the caller observed.
         asked: u64,
-        /// The store's own.
+        /// The store's current revision.
         current: u64,
     },
-    /// The lease has ended, or never was.
+    /// The lease has expired, was revoked or never existed.
     #[error("lease {lease} does not exist or has expired")]
     NoLease {
-        /// The lease.
+        /// The ID of the missing lease.
         lease: LeaseId,
     },
-    /// The operation breaks a rule that holds for every backend, such as a limit of size.
+    /// The request or configuration is invalid, for example because it exceeds a size limit.
     #[error("{object}: {reason}")]
     Invalid {
-        /// The key or other thing that is at fault.
+        /// The offending key, option or other input.
         object: String,
-        /// The rule.
+        /// The rule that was violated.
         reason: String,
     },
-    /// The store's file can't be opened or made.
+    /// The store file cannot be opened or created.
     #[error("failed to open store {}: {reason}", .path.display())]
     Open {
-        /// The file.
+        /// Path of the file that could not be opened.
         path: PathBuf,
-        /// The kernel's reason.
+        /// The underlying error message.
         reason: String,
     },
     /// Another process has the store's file open.
@@ -58,47 +57,47 @@ pub enum Error {
         .path.display()
     )]
     Held {
-        /// The file.
+        /// Path of the locked file.
         path: PathBuf,
     },
-    /// The file is no store, or some other program's.
+    /// The file is not a Trunkline store or journal.
     #[error(
         "failed to open store {}: {reason}; hint: specify a different path; the file was not modified",
         .path.display()
     )]
     Foreign {
-        /// The file.
+        /// Path of the unrecognized file.
         path: PathBuf,
-        /// What it is instead.
+        /// The reason the file was rejected.
         reason: String,
     },
-    /// The file was a store and is damaged.
+    /// The store file is corrupt.
     #[error(
         "failed to open store {}: file is corrupt: {reason}; hint: restore it from a backup, or move it elsewhere to \
          start with an empty store",
         .path.display()
     )]
     Damaged {
-        /// The file.
+        /// Path of the corrupt file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the corruption.
         reason: String,
     },
-    /// There is no store in its file, but its journal is there: there was one.
+    /// The store file is missing or empty, but its journal shows that a store existed.
     #[error(
         "failed to open store {}: file is {found}, but its journal exists; hint: restore the file from a backup, or \
          remove {} to start with an empty store that has no record of running containers",
         .path.display(), .journal.display()
     )]
     Lost {
-        /// The file.
+        /// Path of the store file.
         path: PathBuf,
-        /// What was found in its place.
+        /// The state of the file: `"missing"` or `"empty"`.
         found: &'static str,
-        /// Its journal.
+        /// Path of the remaining journal.
         journal: PathBuf,
     },
-    /// The journal beside the store's file is needed and can't be used.
+    /// The journal is needed for crash recovery but is missing or unusable.
     #[error(
         "failed to recover recent commits from store journal {}: {reason}; hint: restore the journal from a backup, \
          or discard those commits with: echo lost > {}",
@@ -106,47 +105,47 @@ pub enum Error {
         .path.display()
     )]
     Journal {
-        /// The journal.
+        /// Path of the journal.
         path: PathBuf,
-        /// What was found.
+        /// The reason the journal cannot be used.
         reason: String,
     },
-    /// The file was written by a later version of this program.
+    /// The file was written by a newer version of Trunkline.
     #[error(
         "failed to open store {}: schema version {found} is newer than the latest supported version ({known}); hint: \
          upgrade Trunkline",
         .path.display()
     )]
     Schema {
-        /// The file.
+        /// Path of the store file.
         path: PathBuf,
-        /// The version in the file.
+        /// The schema version of the file.
         found: u64,
-        /// The latest version that this program knows.
+        /// The latest supported schema version.
         known: u64,
     },
-    /// The store could not do it now: out of reach, disk full, I/O error.
+    /// The operation was not performed, for example because the store is unreachable or the disk is full.
     #[error("{operation} {object}: {reason}")]
     Unavailable {
-        /// What was tried: `get`, `list`, `commit`...
+        /// The operation that failed, such as `get`, `list` or `commit`.
         operation: &'static str,
-        /// The key, prefix or store.
+        /// The key, prefix or store that the operation targeted.
         object: String,
-        /// Why, in the words of whoever refused.
+        /// The error message from the server or operating system.
         reason: String,
     },
-    /// The store failed between the request and its answer: the transaction took effect as a
-    /// whole or not at all, and reading tells which.
+    /// The outcome of a transaction is unknown. It was applied either completely or not at all, and a subsequent read
+    /// shows which.
     #[error("{operation} {object}: {reason} (the change may or may not have been applied)")]
     Unknown {
-        /// What was tried.
+        /// The operation that was attempted.
         operation: &'static str,
-        /// The key, prefix or store.
+        /// The key, prefix or store that the operation targeted.
         object: String,
-        /// Why there is no answer.
+        /// The reason no result was received.
         reason: String,
     },
-    /// The process that asked counts as killed ([`crate::fake::FaultyStore`]).
+    /// A simulated crash of the calling process. Only `fake::FaultyStore` returns this.
     #[error("killed by fault injection")]
     Killed,
     /// The store was closed.
@@ -155,17 +154,17 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether a transaction lost against another one: read again and decide anew.
+    /// Returns whether a transaction condition failed. The caller should read again before it retries.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Error::Conflict { .. })
     }
 
-    /// Whether a watch has to begin anew with a list.
+    /// Returns whether the caller must list again before it starts a new watch.
     pub fn needs_list(&self) -> bool {
         matches!(self, Error::Compacted { .. } | Error::Receded { .. })
     }
 
-    /// Whether the transaction may have taken effect in spite of the error.
+    /// Returns whether the transaction may have been applied despite the error.
     pub fn unsettled(&self) -> bool {
         matches!(self, Error::Unknown { .. } | Error::Killed)
     }

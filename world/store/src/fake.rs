@@ -1,18 +1,19 @@
-//! A store that fails on purpose, for tests of what its user does then.
+//! Fault injection for testing how callers handle store failures.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::{Capabilities, Change, Entry, Error, Health, LeaseId, Pending, Store, Txn, Watch};
 
-const AWAY: &str = "injected outage";
+const OUTAGE_REASON: &str = "injected outage";
 
-/// Wraps a store and counts the operations on it (`get`, `list`, `submit`) as steps, the first
-/// being 1. At a step of the test's choice the operation fails or the process counts as killed.
+/// A store wrapper that injects a failure or simulates a crash at a chosen step. Each `get`, `list` or `submit` is one
+/// step, numbered from 1.
 ///
-/// A test of recovery runs its scenario once to learn [`steps`](FaultyStore::steps), then once
-/// for each step and fault, with a fresh engine over the same store after
-/// [`reset`](FaultyStore::reset).
+/// A recovery test runs its scenario once to count the [`steps`](FaultyStore::steps), then once per step and fault.
+/// After each fault it calls [`reset`](FaultyStore::reset) and starts a new engine on the same store.
 #[derive(Debug)]
 pub struct FaultyStore {
     inner: Arc<dyn Store>,
@@ -24,94 +25,88 @@ struct State {
     log: Vec<String>,
     fault: Option<(usize, Fault)>,
     killed: bool,
-    /// Since when the store has been out of reach.
-    away: Option<Instant>,
+    /// Start of the simulated outage, if one is in progress.
+    outage_since: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Fail,
-    LoseAnswer,
+    LoseResponse,
     Kill,
 }
 
 impl FaultyStore {
-    /// Without any fault at first.
+    /// Wraps `inner` with no fault configured.
     pub fn new(inner: Arc<dyn Store>) -> FaultyStore {
         FaultyStore { inner, state: Arc::default() }
     }
 
-    /// The operations so far, those that failed included.
+    /// Returns the number of steps so far, including failed ones.
     pub fn steps(&self) -> usize {
-        self.lock().log.len()
+        self.state.lock().log.len()
     }
 
-    /// The operations so far in words, to name the step at which a test went wrong.
+    /// Returns a description of each step so far, for test failure messages.
     pub fn log(&self) -> Vec<String> {
-        self.lock().log.clone()
+        self.state.lock().log.clone()
     }
 
-    /// Step `n` fails with [`Error::Unavailable`]; nothing is changed by it. Later ones work.
+    /// Makes step `n` fail with [`Error::Unavailable`] without changing the store. Later steps succeed.
     pub fn fail_at(&self, n: usize) {
-        self.lock().fault = Some((n, Fault::Fail));
+        self.state.lock().fault = Some((n, Fault::Fail));
     }
 
-    /// The process dies at step `n` after the operation took effect: it and everything later
-    /// fails with [`Error::Killed`].
+    /// Simulates a crash after step `n` is applied. That step and all later operations return [`Error::Killed`].
     pub fn lose_answer_at(&self, n: usize) {
-        self.lock().fault = Some((n, Fault::LoseAnswer));
+        self.state.lock().fault = Some((n, Fault::LoseResponse));
     }
 
-    /// The process dies at step `n` before the operation took effect: it and everything later
-    /// fails with [`Error::Killed`].
+    /// Simulates a crash before step `n` is applied. That step and all later operations return [`Error::Killed`].
     pub fn kill_at(&self, n: usize) {
-        self.lock().fault = Some((n, Fault::Kill));
+        self.state.lock().fault = Some((n, Fault::Kill));
     }
 
-    /// The process dies now: between two steps.
+    /// Simulates an immediate crash. All later operations return [`Error::Killed`].
     pub fn kill(&self) {
-        self.lock().killed = true;
+        self.state.lock().killed = true;
     }
 
-    /// Takes the store out of reach: every operation fails with [`Error::Unavailable`], and is no
-    /// step; watches stay silent about it. Or gives it back.
-    pub fn set_away(&self, away: bool) {
-        let mut state = self.lock();
-        state.away = if away { Some(state.away.unwrap_or_else(Instant::now)) } else { None };
+    /// Starts or ends a simulated outage. During an outage, operations fail with [`Error::Unavailable`] and do not
+    /// count as steps. Existing watches are unaffected.
+    pub fn set_away(&self, unreachable: bool) {
+        let mut state = self.state.lock();
+        state.outage_since = if unreachable { Some(state.outage_since.unwrap_or_else(Instant::now)) } else { None };
     }
 
-    /// Whether the process counts as killed.
+    /// Returns whether a simulated crash has occurred.
     pub fn killed(&self) -> bool {
-        self.lock().killed
+        self.state.lock().killed
     }
 
-    /// A new process over the same store: no fault, no step so far.
+    /// Simulates a restart by clearing all faults and the step count. The stored data is kept.
     pub fn reset(&self) {
-        *self.lock() = State::default();
+        *self.state.lock() = State::default();
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
-    }
-
-    /// Counts a step. Tells whether its answer is to be lost.
+    /// Records a step and applies any fault configured for it. Returns `true` if its response must be dropped.
     fn step(&self, operation: &'static str, object: String) -> Result<bool, Error> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.killed {
             return Err(Error::Killed);
         }
-        if state.away.is_some() {
-            return Err(Error::Unavailable { operation, object, reason: AWAY.to_owned() });
+        if state.outage_since.is_some() {
+            return Err(Error::Unavailable { operation, object, reason: OUTAGE_REASON.to_owned() });
         }
         state.log.push(format!("{operation} {object}"));
-        let here = state.log.len();
+        let step = state.log.len();
         match state.fault {
-            Some((n, Fault::Fail)) if n == here => {
+            Some((n, Fault::Fail)) if n == step => {
                 Err(Error::Unavailable { operation, object, reason: format!("injected fault at step {n}") })
             }
-            Some((n, fault)) if n == here => {
+            Some((n, fault)) if n == step => {
                 state.killed = true;
-                if fault == Fault::LoseAnswer { Ok(true) } else { Err(Error::Killed) }
+                if fault == Fault::LoseResponse { Ok(true) } else { Err(Error::Killed) }
             }
             _ => Ok(false),
         }
@@ -130,12 +125,12 @@ impl FaultyStore {
     }
 
     fn alive(&self, operation: &'static str, object: &str) -> Result<&dyn Store, Error> {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.killed {
             return Err(Error::Killed);
         }
-        if state.away.is_some() {
-            let (object, reason) = (object.to_owned(), AWAY.to_owned());
+        if state.outage_since.is_some() {
+            let (object, reason) = (object.to_owned(), OUTAGE_REASON.to_owned());
             return Err(Error::Unavailable { operation, object, reason });
         }
         Ok(&*self.inner)
@@ -155,15 +150,15 @@ impl Store for FaultyStore {
         match self.step("submit", describe(&txn)) {
             Err(error) => Pending::ready(Err(error)),
             Ok(true) => {
-                // It is in the store before the next process looks, whatever came of it.
+                // Wait, so that the transaction has finished before the restarted caller reads the store.
                 let _ = self.inner.submit(txn).wait();
                 Pending::ready(Err(Error::Killed))
             }
             Ok(false) => {
                 let state = Arc::clone(&self.state);
-                // A process that is killed before it waits gets no answer either.
+                // A caller that crashes between `submit` and `wait` must not see the result.
                 let pending = self.inner.submit(txn);
-                pending.then(move |outcome| if lock(&state).killed { Err(Error::Killed) } else { outcome })
+                pending.then(move |outcome| if state.lock().killed { Err(Error::Killed) } else { outcome })
             }
         }
     }
@@ -186,19 +181,15 @@ impl Store for FaultyStore {
 
     fn health(&self) -> Health {
         let health = self.inner.health();
-        match self.lock().away {
+        match self.state.lock().outage_since {
             None => health,
-            Some(since) => Health { reachable: false, since, error: Some(AWAY.to_owned()), ..health },
+            Some(since) => Health { reachable: false, since, error: Some(OUTAGE_REASON.to_owned()), ..health },
         }
     }
 
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn describe(txn: &Txn) -> String {
@@ -214,7 +205,7 @@ mod tests {
     use super::*;
     use crate::Redb;
 
-    fn rig() -> (Arc<dyn Store>, FaultyStore) {
+    fn fixture() -> (Arc<dyn Store>, FaultyStore) {
         let inner: Arc<dyn Store> = Arc::new(Redb::in_memory().unwrap());
         (Arc::clone(&inner), FaultyStore::new(inner))
     }
@@ -223,25 +214,25 @@ mod tests {
         Txn::new().put(key, "")
     }
 
-    fn is_there(store: &dyn Store, key: &str) -> bool {
+    fn exists(store: &dyn Store, key: &str) -> bool {
         store.get(key).unwrap().is_some()
     }
 
     #[test]
-    fn without_a_fault_it_is_the_store() {
-        crate::conformance::run(|| Arc::new(rig().1));
+    fn passes_conformance_suite_without_faults() {
+        crate::conformance::run(|| Arc::new(fixture().1));
     }
 
     #[test]
-    fn one_step_fails_and_changes_nothing() {
-        let (inner, store) = rig();
+    fn failed_step_leaves_store_unchanged() {
+        let (inner, store) = fixture();
         store.fail_at(2);
         store.commit(put("a")).unwrap();
         let error = store.commit(put("b").delete("a")).unwrap_err();
         assert_eq!(error.to_string(), "submit put b, delete a: injected fault at step 2");
         assert!(!error.unsettled());
         store.commit(put("c")).unwrap();
-        assert!(is_there(&*inner, "a") && !is_there(&*inner, "b") && is_there(&*inner, "c"));
+        assert!(exists(&*inner, "a") && !exists(&*inner, "b") && exists(&*inner, "c"));
         assert_eq!(store.log(), ["submit put a", "submit put b, delete a", "submit put c"]);
         store.fail_at(4);
         assert!(matches!(store.get("a"), Err(Error::Unavailable { .. })));
@@ -251,9 +242,9 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_before_or_after_a_commit() {
-        for (after, there) in [(false, false), (true, true)] {
-            let (inner, store) = rig();
+    fn crash_keeps_only_transactions_already_applied() {
+        for (after, applied) in [(false, false), (true, true)] {
+            let (inner, store) = fixture();
             if after {
                 store.lose_answer_at(2)
             } else {
@@ -261,16 +252,16 @@ mod tests {
             }
             let early = store.submit(put("early"));
             assert_eq!(store.commit(put("a")), Err(Error::Killed));
-            assert_eq!(early.wait(), Err(Error::Killed), "nobody is left to wait");
+            assert_eq!(early.wait(), Err(Error::Killed), "a crash must also fail pending transactions");
             assert_eq!(store.get("a"), Err(Error::Killed));
             assert_eq!(store.commit(put("b")), Err(Error::Killed));
             assert_eq!(store.grant(Duration::from_secs(1)), Err(Error::Killed));
             assert!(matches!(store.watch("", None), Err(Error::Killed)));
             assert!(store.killed());
-            assert_eq!(store.steps(), 2, "what comes after death is no step");
+            assert_eq!(store.steps(), 2, "operations after a crash must not count as steps");
             store.reset();
-            assert_eq!(is_there(&store, "a"), there);
-            assert!(is_there(&*inner, "early") && !is_there(&*inner, "b"));
+            assert_eq!(exists(&store, "a"), applied);
+            assert!(exists(&*inner, "early") && !exists(&*inner, "b"));
             assert_eq!(store.steps(), 1);
         }
     }

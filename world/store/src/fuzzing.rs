@@ -1,20 +1,19 @@
-//! The readers of servers' answers and of the journal, open to the fuzz targets.
+//! Entry points that expose the private response and journal decoders to the fuzz targets.
 
-use crate::redb::journal;
-use crate::{consul, etcd};
+use crate::{consul, etcd, redb};
 
-/// Bytes as each of etcd's answers, and as pieces of a gRPC stream.
+/// Decodes `bytes` as a gRPC stream and as each etcd response type.
 pub fn etcd(bytes: &[u8]) {
-    etcd::read_all(bytes);
+    etcd::fuzz_decoders(bytes);
 }
 
-/// Bytes as each of Consul's answers.
+/// Decodes `bytes` as each Consul response type.
 pub fn consul(bytes: &[u8]) {
-    consul::read_all(bytes);
+    consul::fuzz_decoders(bytes);
 }
 
-/// Bytes as what a record of the journal carries, and as a whole journal.
+/// Decodes `bytes` as the body of a journal record and as a sequence of records.
 pub fn journal(bytes: &[u8]) {
-    journal::read_body(bytes);
-    journal::read_records(bytes);
+    redb::fuzz_body(bytes);
+    redb::fuzz_records(bytes);
 }

@@ -1,16 +1,16 @@
-//! Whether a store can be reached right now.
+//! Store reachability.
 
 use std::time::Instant;
 
-/// What a backend knows without asking: [`Store::health`](crate::Store::health).
+/// The last known state of a backend, returned by [`Store::health`](crate::Store::health).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// Whether the store answered when it was last asked. A store on servers is asked every second.
+    /// Whether the last health check succeeded. Remote stores are probed every second.
     pub reachable: bool,
-    /// Since when without interruption it has been so.
+    /// The time at which `reachable` last changed.
     pub since: Instant,
-    /// The server that answers, or all that were tried; a file's name.
+    /// The connected server, all servers if none is reachable, or the path of the store file.
     pub endpoint: String,
-    /// Why it can't be reached; `None` too when it has not been tried yet.
+    /// The reason the store is unreachable. `None` if it is reachable or the first attempt has not finished.
     pub error: Option<String>,
 }

@@ -1,17 +1,19 @@
-//! The last changes of a store in this process, which its watches read.
+//! A bounded in-memory log of recent changes, which backs the embedded store's watches.
 //!
-//! Watches are places in one shared history, so a slow one costs no memory of its own; when the
-//! history has moved past its place it learns that, and lists afresh.
+//! Each watch is only a cursor into the shared log, so a slow watch uses no extra memory. A watch that falls behind the
+//! start of the log gets [`Error::Compacted`].
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::{Batch, Error, Event, EventKind, Feed, Scope};
 
-/// Events that are kept. A whole transaction is dropped at a time.
+/// Maximum number of retained events. Transactions are evicted whole.
 pub(crate) const MAX_EVENTS: usize = 4096;
-/// Bytes of keys and values that are kept.
+/// Maximum total size of retained keys and values.
 const MAX_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -25,26 +27,26 @@ struct State {
     batches: VecDeque<Batch>,
     events: usize,
     bytes: usize,
-    /// Everything later than this revision is in `batches`.
+    /// `batches` holds every change after this revision.
     oldest: u64,
     current: u64,
     closed: bool,
 }
 
 impl History {
-    /// The history of a store that is at `revision`, of which nothing earlier is known.
+    /// Creates an empty history for a store that is at `revision`.
     pub(crate) fn new(revision: u64) -> History {
         let state =
             State { batches: VecDeque::new(), events: 0, bytes: 0, oldest: revision, current: revision, closed: false };
         History { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Adds what was committed, in the order of the revisions, and wakes the watches.
+    /// Appends committed batches, which must be in revision order, and wakes all watches.
     pub(crate) fn publish(&self, batches: Vec<Batch>) {
         if batches.is_empty() {
             return;
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for batch in batches {
             state.push(batch);
         }
@@ -52,10 +54,9 @@ impl History {
         self.changed.notify_all();
     }
 
-    /// Begins anew at `revision`, when changes were made that this history did not see. Watches
-    /// whose place is earlier get [`Error::Compacted`].
+    /// Clears the history after it has missed changes. Watches positioned before `revision` get [`Error::Compacted`].
     pub(crate) fn restart(&self, revision: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.batches.clear();
         (state.events, state.bytes) = (0, 0);
         (state.oldest, state.current) = (revision, revision);
@@ -63,44 +64,42 @@ impl History {
         self.changed.notify_all();
     }
 
-    /// Ends the watches.
+    /// Makes each watch return [`Error::Closed`] once it has read the remaining changes.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.changed.notify_all();
     }
 
     pub(crate) fn revision(&self) -> u64 {
-        self.lock().current
+        self.state.lock().current
     }
 
-    /// A place in the history, after revision `after` (`None`: at its end). The store itself may
-    /// already be at a later revision, `reached`: what is committed is published a moment later.
-    pub(crate) fn follow(
+    /// Starts a watch after revision `after`, or at the end of the history if `after` is `None`.
+    ///
+    /// Commits are published shortly after they become readable, so `store_revision` is called before a revision is
+    /// rejected as being in the future.
+    pub(crate) fn subscribe(
         self: &Arc<Self>,
         prefix: &str,
         after: Option<u64>,
-        reached: impl FnOnce() -> Result<u64, Error>,
-    ) -> Result<Follower, Error> {
+        store_revision: impl FnOnce() -> Result<u64, Error>,
+    ) -> Result<HistoryFeed, Error> {
         if let Some(asked) = after
             && asked > self.revision()
         {
-            let current = reached()?;
+            let current = store_revision()?;
             if asked > current {
                 return Err(Error::Receded { asked, current });
             }
         }
-        let state = self.lock();
-        let place = after.unwrap_or(state.current);
-        if place < state.oldest {
+        let state = self.state.lock();
+        let cursor = after.unwrap_or(state.current);
+        if cursor < state.oldest {
             return Err(Error::Compacted { oldest: state.oldest });
         }
         drop(state);
-        let places = Mutex::new(vec![(prefix.to_owned(), place)]);
-        Ok(Follower(Arc::new(Places { history: Arc::clone(self), places })))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let cursors = Mutex::new(vec![(prefix.to_owned(), cursor)]);
+        Ok(HistoryFeed(Arc::new(Cursors { history: Arc::clone(self), cursors })))
     }
 }
 
@@ -118,14 +117,14 @@ impl State {
         }
     }
 
-    /// The first batch with a key below a prefix that is later than its place. Moves the places along.
-    fn find(&self, places: &mut [(String, u64)]) -> Option<Batch> {
-        let begin = self.batches.partition_point(|batch| batch.revision <= earliest(places));
+    /// Returns the next batch that has unread events under a watched prefix, and advances the cursors past it.
+    fn find(&self, cursors: &mut [(String, u64)]) -> Option<Batch> {
+        let begin = self.batches.partition_point(|batch| batch.revision <= earliest(cursors));
         for batch in self.batches.range(begin..) {
-            let later = |place: u64| place < batch.revision;
-            let new = |e: &&Event| places.iter().any(|(prefix, place)| later(*place) && e.key.starts_with(prefix));
+            let later = |cursor: u64| cursor < batch.revision;
+            let new = |e: &&Event| cursors.iter().any(|(prefix, cursor)| later(*cursor) && e.key.starts_with(prefix));
             let events: Vec<Event> = batch.events.iter().filter(new).cloned().collect();
-            places.iter_mut().for_each(|(_, place)| *place = (*place).max(batch.revision));
+            cursors.iter_mut().for_each(|(_, cursor)| *cursor = (*cursor).max(batch.revision));
             if !events.is_empty() {
                 return Some(Batch { revision: batch.revision, events });
             }
@@ -134,8 +133,8 @@ impl State {
     }
 }
 
-fn earliest(places: &[(String, u64)]) -> u64 {
-    places.iter().map(|(_, place)| *place).min().unwrap_or_default()
+fn earliest(cursors: &[(String, u64)]) -> u64 {
+    cursors.iter().map(|(_, cursor)| *cursor).min().unwrap_or_default()
 }
 
 fn size(batch: &Batch) -> usize {
@@ -146,60 +145,48 @@ fn size(batch: &Batch) -> usize {
     batch.events.iter().map(bytes).sum()
 }
 
-/// Up to where a watch has seen the history, by prefix.
+/// The last revision that a watch has read, for each of its prefixes.
 #[derive(Debug)]
-struct Places {
+struct Cursors {
     history: Arc<History>,
-    places: Mutex<Vec<(String, u64)>>,
+    cursors: Mutex<Vec<(String, u64)>>,
 }
 
-impl Places {
-    fn lock(&self) -> MutexGuard<'_, Vec<(String, u64)>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Scope for Places {
+impl Scope for Cursors {
     fn add(&self, prefix: &str, after: u64) {
-        self.lock().push((prefix.to_owned(), after));
-        // Whoever has looked at the places already waits by the time that he has let the history go.
-        drop(self.history.lock());
+        self.cursors.lock().push((prefix.to_owned(), after));
+        // Avoid a lost wakeup: a reader that saw the old cursors holds the history lock until it starts waiting.
+        drop(self.history.state.lock());
         self.history.changed.notify_all();
     }
 }
 
-/// A watch over the history.
-pub(crate) struct Follower(Arc<Places>);
+/// A [`Feed`] that reads from a [`History`].
+pub(crate) struct HistoryFeed(Arc<Cursors>);
 
-impl Feed for Follower {
-    fn next(&mut self, patience: Option<Duration>) -> Result<Option<Batch>, Error> {
-        // A patience beyond the clock's range is for ever.
-        let deadline = patience.and_then(|patience| Instant::now().checked_add(patience));
+impl Feed for HistoryFeed {
+    fn next(&mut self, timeout: Option<Duration>) -> Result<Option<Batch>, Error> {
+        // A timeout that overflows `Instant` means no deadline.
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let history = &self.0.history;
-        let mut state = history.lock();
+        let mut state = history.state.lock();
         loop {
-            let mut places = self.0.lock();
-            if earliest(&places) < state.oldest {
+            let mut cursors = self.0.cursors.lock();
+            if earliest(&cursors) < state.oldest {
                 return Err(Error::Compacted { oldest: state.oldest });
             }
-            if let Some(batch) = state.find(&mut places) {
+            if let Some(batch) = state.find(&mut cursors) {
                 return Ok(Some(batch));
             }
-            drop(places);
+            drop(cursors);
             if state.closed {
                 return Err(Error::Closed);
             }
-            state = match deadline {
-                None => history.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
-                Some(deadline) => {
-                    let left = deadline.saturating_duration_since(Instant::now());
-                    if left.is_zero() {
-                        return Ok(None);
-                    }
-                    let waited = history.changed.wait_timeout(state, left);
-                    waited.unwrap_or_else(PoisonError::into_inner).0
-                }
-            };
+            match deadline {
+                None => history.changed.wait(&mut state),
+                Some(deadline) if Instant::now() >= deadline => return Ok(None),
+                Some(deadline) => _ = history.changed.wait_until(&mut state, deadline),
+            }
         }
     }
 

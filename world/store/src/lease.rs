@@ -1,13 +1,14 @@
-//! Leases, and the clock of those that this process keeps itself.
+//! Lease IDs, and lease expiry for the embedded store.
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::Error;
 
-/// Names a lease: etcd's 64-bit number, or the UUID of a Consul session.
+/// A lease ID, wide enough for both etcd's 64-bit IDs and Consul's session UUIDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaseId(pub u128);
 
@@ -17,8 +18,7 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// The leases of a backend without leases of its own. They live as long as the process; which keys
-/// hang on them is the backend's to keep.
+/// In-memory lease deadlines for a backend without native leases. The backend tracks which keys belong to each lease.
 #[derive(Debug, Default)]
 pub(crate) struct Leases(Mutex<State>);
 
@@ -32,8 +32,8 @@ struct State {
 struct Lease {
     ttl: Duration,
     deadline: Instant,
-    /// Its keys are being deleted: too late to keep it alive or to hang a key on it.
-    ending: bool,
+    /// The lease's keys are being deleted, so it can no longer be renewed or attached to a key.
+    expiring: bool,
 }
 
 impl Leases {
@@ -43,37 +43,37 @@ impl Leases {
             return Err(invalid("TTL must be greater than zero"));
         }
         let deadline = now.checked_add(ttl).ok_or_else(|| invalid("TTL is too long"))?;
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.granted += 1;
         let id = LeaseId(state.granted);
-        state.leases.insert(id, Lease { ttl, deadline, ending: false });
+        state.leases.insert(id, Lease { ttl, deadline, expiring: false });
         Ok(id)
     }
 
     pub(crate) fn keep_alive(&self, id: LeaseId, now: Instant) -> Result<(), Error> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let lease = state.alive_mut(id)?;
         lease.deadline = now.checked_add(lease.ttl).unwrap_or(lease.deadline);
         Ok(())
     }
 
     pub(crate) fn is_alive(&self, id: LeaseId) -> bool {
-        self.lock().alive_mut(id).is_ok()
+        self.0.lock().alive_mut(id).is_ok()
     }
 
-    /// Marks the lease as ending.
+    /// Marks a lease as expiring. Fails with [`Error::NoLease`] if it is unknown or already expiring.
     pub(crate) fn end(&self, id: LeaseId) -> Result<(), Error> {
-        self.lock().alive_mut(id)?.ending = true;
+        self.0.lock().alive_mut(id)?.expiring = true;
         Ok(())
     }
 
-    /// Marks the leases whose time is over as ending, and names them.
+    /// Marks all leases past their deadline as expiring and returns their IDs.
     pub(crate) fn due(&self, now: Instant) -> Vec<LeaseId> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let mut due = Vec::new();
         for (id, lease) in &mut state.leases {
-            if !lease.ending && lease.deadline <= now {
-                lease.ending = true;
+            if !lease.expiring && lease.deadline <= now {
+                lease.expiring = true;
                 due.push(*id);
             }
         }
@@ -81,39 +81,34 @@ impl Leases {
         due
     }
 
-    /// When the next lease ends.
+    /// Returns the earliest deadline of any live lease.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let state = self.lock();
-        state.leases.values().filter(|lease| !lease.ending).map(|lease| lease.deadline).min()
+        let state = self.0.lock();
+        state.leases.values().filter(|lease| !lease.expiring).map(|lease| lease.deadline).min()
     }
 
-    /// Forgets leases whose keys are gone.
-    pub(crate) fn forget(&self, ids: &[LeaseId]) {
-        let mut state = self.lock();
+    /// Removes leases whose keys have been deleted.
+    pub(crate) fn remove(&self, ids: &[LeaseId]) {
+        let mut state = self.0.lock();
         for id in ids {
             state.leases.remove(id);
         }
     }
 
-    /// Takes the end of leases back, because their keys could not be deleted: it is tried again at
-    /// `retry`.
-    pub(crate) fn put_off(&self, ids: &[LeaseId], retry: Instant) {
-        let mut state = self.lock();
+    /// Reactivates leases whose keys could not be deleted, so that they expire again at `retry`.
+    pub(crate) fn postpone(&self, ids: &[LeaseId], retry: Instant) {
+        let mut state = self.0.lock();
         for id in ids {
             if let Some(lease) = state.leases.get_mut(id) {
-                (lease.ending, lease.deadline) = (false, retry);
+                (lease.expiring, lease.deadline) = (false, retry);
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
     fn alive_mut(&mut self, id: LeaseId) -> Result<&mut Lease, Error> {
-        self.leases.get_mut(&id).filter(|lease| !lease.ending).ok_or(Error::NoLease { lease: id })
+        self.leases.get_mut(&id).filter(|lease| !lease.expiring).ok_or(Error::NoLease { lease: id })
     }
 }
 
@@ -122,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_ends_once_and_its_end_can_be_put_off() {
+    fn lease_expiry_is_reported_once_and_can_be_postponed() {
         let leases = Leases::default();
         let start = Instant::now();
         let second = Duration::from_secs(1);
@@ -131,12 +126,12 @@ mod tests {
         leases.keep_alive(id, start + second / 2).unwrap();
         assert!(leases.due(start + second).is_empty());
         assert_eq!(leases.due(start + second * 2), [id]);
-        assert!(leases.due(start + second * 2).is_empty(), "it is named once");
+        assert!(leases.due(start + second * 2).is_empty(), "an expiry must be reported only once");
         assert_eq!(leases.keep_alive(id, start), Err(Error::NoLease { lease: id }));
-        leases.put_off(&[id], start + second * 3);
+        leases.postpone(&[id], start + second * 3);
         assert!(leases.is_alive(id));
         assert_eq!(leases.due(start + second * 3), [id]);
-        leases.forget(&[id]);
+        leases.remove(&[id]);
         assert_eq!(leases.next_deadline(), None);
     }
 }

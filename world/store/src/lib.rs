@@ -1,23 +1,20 @@
-//! Where networks, endpoints and address claims are kept: one trait over key-value stores.
+//! Key-value storage for networks, endpoints and address claims.
 //!
-//! [`Store`] is what the engine sees: keys and values, transactions that compare and set, watches
-//! resumed from a revision, and leases. Behind it stands [`Redb`], a file and its journal on this host,
-//! the default; etcd and Consul take the same place when several hosts share a store, each behind what
-//! [`open`] returns. What one of them cannot do is not in the trait, or is told by [`Capabilities`].
+//! The [`Store`] trait provides compare-and-set transactions, resumable watches and leases. The default backend is
+//! [`Redb`], a file on the local host. Clusters use etcd or Consul. [`open`] selects the backend from an address, and
+//! [`Capabilities`] describes how the backends differ.
 //!
-//! - **Keys** are UTF-8 paths with `/` between their parts, relative to the store's prefix; a
-//!   trailing `/` is part of the key. **Values** are bytes; the engine keeps JSON in them.
-//! - **Revisions** count up by transaction: everything that a transaction changed carries the
-//!   transaction's revision, and no other change does.
-//! - **Transactions** are all or nothing. [`Store::submit`] returns before the transaction is
-//!   durable, so that the caller's work in the kernel overlaps the disk's; [`Pending::wait`] tells
-//!   how it ended. Concurrent transactions share their durable commits.
-//! - **Watches** give the changes below a prefix, a transaction at a time. The history is bounded:
-//!   who asks for more gets [`Error::Compacted`] and lists afresh.
-//! - **Leases** end when nobody keeps them alive, and take their keys along.
+//! - **Keys** are slash-separated UTF-8 paths, relative to the store's prefix. A trailing `/` is part of the key.
+//!   **Values** are arbitrary bytes.
+//! - **Revisions** increase with each transaction. All keys changed by a transaction share its unique revision.
+//! - **Transactions** are atomic. [`Store::submit`] returns before the transaction is durable, so the caller can do
+//!   other work during the disk write. [`Pending::wait`] returns the result.
+//! - **Watches** deliver the changes under a prefix, one transaction at a time. History is bounded: a watcher that
+//!   falls too far behind gets [`Error::Compacted`] and must list again.
+//! - **Leases** expire unless they are renewed. Their keys are then deleted.
 //!
-//! [`fake::FaultyStore`] fails or dies at a chosen operation, for tests of recovery; with the
-//! feature `conformance`, `conformance::run` is the suite that every backend passes.
+//! The features `fake` (fault injection), `conformance` (the test suite for backends) and `fuzzing` (entry points for
+//! fuzz targets) each enable the module of the same name. They are for tests only.
 //!
 //! ```
 //! use store::{Error, Redb, Store, Txn};
@@ -40,8 +37,9 @@ pub mod conformance;
 mod consul;
 mod error;
 mod etcd;
+#[cfg(any(test, feature = "fake"))]
 pub mod fake;
-#[doc(hidden)]
+#[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod health;
 mod history;
@@ -61,7 +59,7 @@ pub use crate::error::Error;
 pub use crate::health::Health;
 pub use crate::lease::LeaseId;
 pub use crate::open::{DEFAULT_PREFIX, DEFAULT_TIMEOUT, Options, open};
-pub use crate::pending::{Answer, Pending};
+pub use crate::pending::{Pending, Responder};
 pub use crate::redb::Redb;
 pub use crate::store::{Capabilities, Store};
 pub use crate::txn::{Change, Commit, Condition, Entry, MAX_BYTES, MAX_KEY, MAX_OPERATIONS, Txn};

@@ -1,4 +1,4 @@
-//! Opening the store that an address names.
+//! Backend selection and connection options.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,31 +7,29 @@ use std::time::Duration;
 
 use crate::{Address, Error, Redb, Store, consul, etcd};
 
-/// Where keys of a shared store begin unless the operator says otherwise.
+/// The default key prefix in a shared store.
 pub const DEFAULT_PREFIX: &str = "trunkline/v1";
-/// How long an operation on a shared store may take.
+/// The default timeout for an operation on a shared store.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What goes with an address.
+/// Connection options for etcd and Consul.
 #[derive(Clone)]
 pub struct Options {
-    /// What every key of a shared store begins with, without its last `/`. A file has no prefix.
+    /// The prefix of all keys in a shared store, without a trailing `/`. The embedded store ignores it.
     pub prefix: String,
-    /// The certificates of the authorities that servers are verified against (PEM). Asks for TLS.
-    /// Without it: those that the machine trusts.
+    /// PEM file of CA certificates for verifying servers. Setting it enables TLS. Defaults to the system's CA bundle.
     pub ca: Option<PathBuf>,
-    /// The certificate by which the servers know us (PEM). Asks for TLS.
+    /// PEM file with the client certificate. Setting it enables TLS.
     pub cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// PEM file with the private key of the client certificate.
     pub key: Option<PathBuf>,
-    /// etcd's user and password; one in the address goes before it.
+    /// The etcd username and password. Credentials in the address take precedence.
     pub login: Option<(String, String)>,
     /// Consul's ACL token.
     pub token: Option<String>,
-    /// The file that password or token came from: it is read again, as they may be renewed there.
+    /// The file that contains the password or token. It is reread so that the secret can be rotated.
     pub secret_file: Option<PathBuf>,
-    /// How long an operation may take altogether. A server that gives no answer for two fifths of
-    /// it is given up for another one.
+    /// Total timeout for an operation. The client fails over if a server does not respond within 40% of this.
     pub timeout: Duration,
 }
 
@@ -51,7 +49,7 @@ impl Default for Options {
 }
 
 impl fmt::Debug for Options {
-    /// Without what is secret.
+    /// Omits the password and token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
             .field("prefix", &self.prefix)
@@ -67,10 +65,10 @@ impl fmt::Debug for Options {
 
 /// Opens the store at `address`.
 ///
-/// A file is opened, and made where there is none ([`Redb::open`]). Servers are connected to in the
-/// background, and need not be there yet: [`Store::health`] tells whether they are, and an
-/// operation that can't be done fails within [`Options::timeout`]. What is wrong with the options
-/// themselves, such as a certificate that can't be read, is [`Error::Invalid`] at once.
+/// A store file is created if it does not exist (see [`Redb::open`]). Remote stores connect in the background and need
+/// not be reachable yet: [`Store::health`] reports their state, and operations fail within [`Options::timeout`].
+///
+/// Returns [`Error::Invalid`] if the options are unusable, for example if a certificate cannot be read.
 pub fn open(address: &Address, options: &Options) -> Result<Arc<dyn Store>, Error> {
     let shared = !matches!(address, Address::Redb(_));
     let tls = options.ca.is_some() || options.cert.is_some() || options.key.is_some();

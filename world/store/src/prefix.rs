@@ -1,16 +1,16 @@
-//! The part of a shared store that is ours.
+//! Confines Trunkline's keys to one prefix of a shared store.
 
 use crate::Error;
 
-/// Every key of ours begins with it; nothing else is read or written.
+/// The prefix of every key that this client reads or writes.
 #[derive(Debug, Clone)]
 pub(crate) struct Prefix(String);
 
-/// Below it lies what the backend keeps for itself. Keys of callers begin with no dot.
-pub(crate) const OWN: char = '.';
+/// First character of the keys that backends use internally. Callers' keys cannot start with it.
+pub(crate) const INTERNAL_MARKER: char = '.';
 
 impl Prefix {
-    /// `trunkline/v1` and `trunkline/v1/` are the same; empty is the whole store.
+    /// Validates a prefix. A trailing `/` is optional, and an empty prefix selects the whole store.
     pub(crate) fn new(text: &str) -> Result<Prefix, Error> {
         let text = text.strip_suffix('/').unwrap_or(text);
         let bad = text.starts_with('/') || text.ends_with('/') || text.contains("//") || text.len() > 128;
@@ -21,14 +21,14 @@ impl Prefix {
         Ok(Prefix(if text.is_empty() { String::new() } else { format!("{text}/") }))
     }
 
-    /// The key as the server knows it.
+    /// Prepends the prefix to `key`.
     pub(crate) fn full(&self, key: &str) -> String {
         format!("{}{key}", self.0)
     }
 
-    /// A server's key as the caller knows it; `None` for what is not theirs.
+    /// Removes the prefix from `key`. Returns `None` for internal keys and keys outside the prefix.
     pub(crate) fn strip(&self, key: &str) -> Option<String> {
-        key.strip_prefix(&self.0).filter(|key| !key.is_empty() && !key.starts_with(OWN)).map(str::to_owned)
+        key.strip_prefix(&self.0).filter(|key| !key.is_empty() && !key.starts_with(INTERNAL_MARKER)).map(str::to_owned)
     }
 }
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_to_and_fro() {
+    fn prefix_is_validated_added_and_stripped() {
         for text in ["a/b", "a/b/"] {
             let prefix = Prefix::new(text).unwrap();
             assert_eq!(prefix.full("n/1/"), "a/b/n/1/");

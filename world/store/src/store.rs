@@ -1,67 +1,62 @@
-//! The trait.
+//! The [`Store`] trait that all backends implement.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::{Commit, Entry, Error, Health, LeaseId, Pending, Txn, Watch};
 
-/// A key-value store. Calls block; one value serves any number of threads.
+/// A key-value store with a blocking API that can be shared between threads.
 pub trait Store: fmt::Debug + Send + Sync {
-    /// The entry at `key`, `None` where there is none. Sees every transaction whose
-    /// [`Pending::wait`] has returned, and never a part of one.
+    /// Returns the entry at `key`, or `None` if it does not exist. Reflects every transaction whose [`Pending::wait`]
+    /// has returned, and never part of a transaction.
     fn get(&self, key: &str) -> Result<Option<Entry>, Error>;
 
-    /// Every entry whose key starts with `prefix` (empty: all), in the order of the keys' bytes,
-    /// and the store's revision at that moment, from which [`watch`](Store::watch) goes on.
+    /// Returns all entries under `prefix` in bytewise key order, and a revision from which [`watch`](Store::watch) can
+    /// resume. An empty prefix matches every key.
     fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error>;
 
-    /// Hands a transaction over and returns at once. Transactions take effect in the order in
-    /// which one thread submits them. The transaction runs its course whether or not the
-    /// [`Pending`] is waited for.
+    /// Submits a transaction without blocking. Transactions from one thread are applied in submission order, even if
+    /// the [`Pending`] is dropped.
     fn submit(&self, txn: Txn) -> Pending;
 
-    /// [`submit`](Store::submit) and [`Pending::wait`].
+    /// Submits a transaction and blocks until it is durable or has failed.
     fn commit(&self, txn: Txn) -> Result<Commit, Error> {
         self.submit(txn).wait()
     }
 
-    /// The changes to keys that start with `prefix`, of every revision later than `after`: the
-    /// revision of a [`list`](Store::list), of a [`Commit`], or of the last [`Batch`](crate::Batch)
-    /// that was received. `None`: from now on.
+    /// Watches the keys under `prefix` for changes after revision `after`, or from now on if it is `None`. The revision
+    /// comes from a [`list`](Store::list), a [`Commit`] or a [`Batch`](crate::Batch).
     ///
-    /// [`Error::Compacted`] when the changes since are no longer kept, [`Error::Receded`] when the
-    /// store has not reached that revision (it was restored from a copy): list afresh.
+    /// Fails with [`Error::Compacted`] if those changes have been discarded, or with [`Error::Receded`] if the store
+    /// was restored to an earlier revision. In both cases the caller must list again.
     fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error>;
 
-    /// A new lease that ends `ttl` after the last [`keep_alive`](Store::keep_alive). A backend
-    /// raises a `ttl` below its [`Capabilities::least_ttl`].
+    /// Creates a lease that expires `ttl` after its last [`keep_alive`](Store::keep_alive). A `ttl` below
+    /// [`Capabilities::min_ttl`] is rounded up.
     fn grant(&self, ttl: Duration) -> Result<LeaseId, Error>;
 
-    /// Lets the lease's time begin anew. [`Error::NoLease`] when it has ended.
+    /// Renews a lease for its full TTL. Fails with [`Error::NoLease`] if it has expired.
     fn keep_alive(&self, lease: LeaseId) -> Result<(), Error>;
 
-    /// Ends the lease: its keys are deleted, durably, before this returns. [`Error::NoLease`]
-    /// when it had ended before.
+    /// Revokes a lease and durably deletes its keys before returning. Fails with [`Error::NoLease`] if it has expired.
     fn revoke(&self, lease: LeaseId) -> Result<(), Error>;
 
-    /// Whether the store can be reached right now, as far as is known. Never waits: fit to be
-    /// asked before each operation, to refuse at once what needs the store.
+    /// Returns the last known reachability. Never blocks, so callers can check it before each operation to fail fast.
     fn health(&self) -> Health;
 
-    /// In what the backend differs from others.
+    /// Returns the optional features and limits of this backend.
     fn capabilities(&self) -> Capabilities;
 }
 
-/// What callers may expect of one backend and not of another.
+/// The features and limits that differ between backends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capabilities {
-    /// A watch gives every change of every transaction, one by one. Where false (Consul, whose
-    /// watches are repeated lists), changes in quick succession come as one batch with each key's
-    /// last state; batches hold whole transactions either way.
+    /// Whether watches deliver each transaction separately. If `false` (Consul), rapid changes are coalesced into one
+    /// batch with the final state of each key. A transaction is never split across batches.
     pub every_change: bool,
-    /// A watch takes further prefixes in while it is read ([`Watch::scope`]). Where false, every watch costs the
-    /// server a list of its whole prefix at each change: one of everything is cheaper there than several of parts.
+    /// Whether prefixes can be added to a running watch with [`Watch::scope`]. If `false`, the server lists a watch's
+    /// whole prefix on each change, and one broad watch is cheaper than several narrow ones.
     pub several_prefixes: bool,
-    /// The shortest time to live of a lease (Consul's sessions: 10 s).
-    pub least_ttl: Duration,
+    /// The minimum lease TTL, such as 10 s for Consul sessions.
+    pub min_ttl: Duration,
 }

@@ -1,6 +1,6 @@
-//! A store's records as lines of JSON, out of one store and into another.
+//! Exports and imports store contents as JSON Lines.
 //!
-//! The first line says what the file is and its version; each other line is an entry:
+//! The first line is a header with the format version. Each following line is one entry:
 //!
 //! ```text
 //! {"trunkline_store":1}
@@ -8,8 +8,8 @@
 //! {"key":"x","base64":"/w=="}
 //! ```
 //!
-//! A value that is JSON stands as it is, for people and their tools; any other in base64. Keys that
-//! hang on a lease are not written: they belong to processes that live now, which set them again.
+//! JSON values are embedded verbatim for readability, and other values are base64-encoded. Leased keys
+//! are omitted because the running processes that own them write them again.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
@@ -21,12 +21,12 @@ use serde_json::value::RawValue;
 
 use crate::{Change, Entry, Error, MAX_BYTES, MAX_OPERATIONS, Store, Txn};
 
-/// The version of the file's form that is written, and the latest that is read.
+/// The version of the export format.
 pub const SCHEMA: u64 = 1;
-/// How much of what the store has another of is named.
-const SHOWN: usize = 20;
-/// Bytes of a line at most: a value in base64 and its key.
-const MAX_LINE: u64 = 2 * MAX_BYTES as u64;
+/// Maximum number of conflicting records listed in an error message.
+const MAX_LISTED_CONFLICTS: usize = 20;
+/// Maximum line length in bytes, enough for a key and the largest value in base64.
+const MAX_LINE_BYTES: u64 = 2 * MAX_BYTES as u64;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -44,60 +44,63 @@ struct Line<'a> {
     base64: Option<String>,
 }
 
-/// What an import did.
+/// A summary of the changes made by an import.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Imported {
-    /// Entries that are there now and were not before, or with another value.
+    /// Number of entries created or overwritten.
     pub written: usize,
-    /// Entries that were there already, with the same value.
+    /// Number of entries that already had the imported value.
     pub same: usize,
-    /// Entries that were there and are not in the file.
+    /// Number of entries deleted because they are not in the file.
     pub removed: usize,
-    /// The store's revision after the last change, 0 without one.
+    /// The store's revision after the last change, or 0 if nothing changed.
     pub revision: u64,
 }
 
-/// How an import treats a store that holds something.
+/// Controls how an import treats existing entries.
 #[derive(Debug, Clone, Copy)]
 pub enum Into {
-    /// It is refused, unless all that is there is in the file with the same value: an import that
-    /// was cut short can be repeated.
+    /// Requires an empty store. Entries identical to the file's are allowed, so an interrupted import can be rerun.
     Empty,
-    /// Entries of the file replace those of the same key, the others stay.
+    /// Overwrites the keys that are in the file and keeps all others.
     Merge {
-        /// Says of a key what it belongs to, in words, if that has one owner: it is refused where the store has
-        /// another value for it. None: it may be replaced.
+        /// Returns a description of the key's owner if the key must not be overwritten with a different value, or
+        /// `None` if it may be.
         owned: fn(&str) -> Option<String>,
     },
-    /// Of the keys that `replaced` names, the store has afterwards those of the file alone.
+    /// Writes the file's entries and deletes selected keys that are not in the file.
     Replace {
-        /// Whether a key that the file lacks is removed.
+        /// Returns whether to delete a key that is not in the file.
         replaced: fn(&str) -> bool,
     },
 }
 
 impl Into {
-    /// Refuses a store that an import would not leave right.
-    fn check(self, there: &BTreeMap<String, (Vec<u8>, u64)>, entries: &BTreeMap<String, Vec<u8>>) -> Result<(), Error> {
+    /// Fails if the store's existing entries conflict with the import in this mode.
+    fn check(
+        self,
+        existing: &BTreeMap<String, (Vec<u8>, u64)>,
+        entries: &BTreeMap<String, Vec<u8>>,
+    ) -> Result<(), Error> {
         let differs = |(key, (value, _)): &(&String, &(Vec<u8>, u64))| entries.get(*key) != Some(value);
         match self {
             Self::Replace { .. } => Ok(()),
-            Self::Empty => there.iter().find(differs).map_or(Ok(()), |(key, _)| {
+            Self::Empty => existing.iter().find(differs).map_or(Ok(()), |(key, _)| {
                 let reason =
                     "the store already contains different data; hint: import into an empty store, or use --merge"
                         .to_owned();
                 Err(Error::Invalid { object: key.clone(), reason })
             }),
             Self::Merge { owned } => {
-                let both = there.iter().filter(|(key, _)| entries.contains_key(*key)).filter(differs);
+                let both = existing.iter().filter(|(key, _)| entries.contains_key(*key)).filter(differs);
                 let mut owned: Vec<String> = both.filter_map(|(key, _)| owned(key)).collect();
                 owned.sort();
                 owned.dedup();
                 if owned.is_empty() {
                     return Ok(());
                 }
-                let more = owned.len().saturating_sub(SHOWN);
-                owned.truncate(SHOWN);
+                let more = owned.len().saturating_sub(MAX_LISTED_CONFLICTS);
+                owned.truncate(MAX_LISTED_CONFLICTS);
                 owned.extend((more > 0).then(|| format!("{more} more")));
                 let reason = "conflicting records already exist; hint: remove them from one of the stores first";
                 Err(Error::Invalid { object: owned.join(", "), reason: reason.to_owned() })
@@ -106,10 +109,10 @@ impl Into {
     }
 }
 
-/// Writes all entries below `prefix` (empty: all) but those that `leased` names, and returns how
-/// many and the revision that they are of. What goes on meanwhile is not in it.
+/// Writes a consistent snapshot of the entries under `prefix`. Returns the entry count and the snapshot's revision.
 ///
-/// Which keys hang on leases no store can tell; the caller knows.
+/// Keys for which `leased` returns `true` are skipped. The caller must identify them, because [`Store`] does not report
+/// which keys have a lease.
 pub fn export(
     store: &dyn Store,
     prefix: &str,
@@ -121,7 +124,7 @@ pub fn export(
     Ok((written, revision))
 }
 
-/// Writes these entries as [`export`] does; how many.
+/// Writes `entries` in the export format and returns how many were written.
 pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result<usize, Error> {
     let failed = |reason: String| Error::Unavailable { operation: "write", object: "export".to_owned(), reason };
     let header =
@@ -130,7 +133,7 @@ pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result
     let mut written = 0;
     for Entry { key, value, .. } in entries {
         let json = std::str::from_utf8(&value).ok().filter(|text| !text.contains(['\n', '\r']));
-        // As it stands, byte for byte: spaces around it would be lost, and null reads as no value.
+        // Embed only JSON that round-trips exactly: surrounding whitespace is lost, and `null` reads as absent.
         let plain = |raw: &&RawValue, text: &str| raw.get() == text && text != "null";
         let json = json.and_then(|text| serde_json::from_str::<&RawValue>(text).ok().filter(|raw| plain(raw, text)));
         let base64 = if json.is_none() { Some(STANDARD.encode(&value)) } else { None };
@@ -143,9 +146,10 @@ pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result
     Ok(written)
 }
 
-/// Reads what [`export`] wrote. Nothing is changed where the file is not right from end to end, or
-/// the store is not as `into` wants it; then the entries are set in as few transactions as their
-/// sizes allow, each on the condition that its keys are as they were found.
+/// Imports the output of [`export`].
+///
+/// Changes nothing if the file is invalid or conflicts with the store in mode `into`. Large imports use several
+/// transactions, each of which fails if its keys were modified concurrently.
 pub fn import(store: &dyn Store, into: Into, from: impl BufRead) -> Result<Imported, Error> {
     import_validated(store, into, from, |_, _| Ok(()))
 }
@@ -159,19 +163,19 @@ pub fn import_validated(
 ) -> Result<Imported, Error> {
     let entries = read(from)?;
     entries.iter().try_for_each(|(key, value)| validate(key, value))?;
-    let (there, _) = store.list("")?;
-    let there: BTreeMap<String, (Vec<u8>, u64)> =
-        there.into_iter().map(|entry| (entry.key, (entry.value, entry.revision))).collect();
-    into.check(&there, &entries)?;
+    let (existing, _) = store.list("")?;
+    let existing: BTreeMap<String, (Vec<u8>, u64)> =
+        existing.into_iter().map(|entry| (entry.key, (entry.value, entry.revision))).collect();
+    into.check(&existing, &entries)?;
     let mut imported = Imported::default();
     let mut changes = Vec::new();
     if let Into::Replace { replaced } = into {
-        let gone = there.iter().filter(|(key, _)| replaced(key) && !entries.contains_key(*key));
-        changes.extend(gone.map(|(key, _)| (key.clone(), None)));
+        let stale = existing.iter().filter(|(key, _)| replaced(key) && !entries.contains_key(*key));
+        changes.extend(stale.map(|(key, _)| (key.clone(), None)));
         imported.removed = changes.len();
     }
     for (key, value) in entries {
-        match there.get(&key) {
+        match existing.get(&key) {
             Some((found, _)) if *found == value => imported.same += 1,
             _ => changes.push((key, Some(value))),
         }
@@ -184,7 +188,7 @@ pub fn import_validated(
             imported.revision = store.commit(std::mem::take(&mut txn))?.revision;
             bytes = 0;
         }
-        txn = match there.get(&key) {
+        txn = match existing.get(&key) {
             Some((_, revision)) => txn.unchanged(key.as_str(), *revision),
             None => txn.absent(key.as_str()),
         };
@@ -200,31 +204,31 @@ pub fn import_validated(
     Ok(imported)
 }
 
-/// The entries of a file.
+/// Parses and validates an export file.
 fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut entries = BTreeMap::new();
     let mut text = String::new();
     for number in 1.. {
         let invalid = |reason: String| Error::Invalid { object: format!("line {number}"), reason };
         text.clear();
-        // Limited, so that what is no export can't fill the memory as one line.
-        let length = std::io::Read::take(&mut from, MAX_LINE).read_line(&mut text);
+        // Bound the line length so that arbitrary input cannot exhaust memory.
+        let length = std::io::Read::take(&mut from, MAX_LINE_BYTES).read_line(&mut text);
         match length.map_err(|error| invalid(error.to_string()))? as u64 {
             0 if number == 1 => return Err(invalid("input is empty, expected a store export header".to_owned())),
             0 => break,
-            MAX_LINE => return Err(invalid(format!("exceeds the limit of {MAX_LINE} bytes"))),
+            MAX_LINE_BYTES => return Err(invalid(format!("exceeds the limit of {MAX_LINE_BYTES} bytes"))),
             _ => {}
         }
         if number == 1 {
             let header: Header = serde_json::from_str(&text)
-                .map_err(|error| invalid(format!("invalid store export header: {}", words(&error))))?;
+                .map_err(|error| invalid(format!("invalid store export header: {}", sanitized_message(&error))))?;
             if header.trunkline_store != SCHEMA {
                 let found = header.trunkline_store;
                 return Err(invalid(format!("unsupported export version {found} (expected {SCHEMA})")));
             }
             continue;
         }
-        let line: Line<'_> = serde_json::from_str(&text).map_err(|error| invalid(words(&error)))?;
+        let line: Line<'_> = serde_json::from_str(&text).map_err(|error| invalid(sanitized_message(&error)))?;
         let value = match (line.value, line.base64) {
             (Some(json), None) => json.get().as_bytes().to_vec(),
             (None, Some(text)) => STANDARD.decode(text).map_err(|error| invalid(error.to_string()))?,
@@ -239,8 +243,8 @@ fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     Ok(entries)
 }
 
-/// serde's words, which repeat the file's, on one line.
-fn words(error: &serde_json::Error) -> String {
+/// Formats a parse error with control characters replaced, because it can quote the input.
+fn sanitized_message(error: &serde_json::Error) -> String {
     let text = error.to_string();
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
@@ -277,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn there_and_back() {
+    fn export_and_import_round_trip() {
         let from = filled();
         let file = exported(&from);
         assert!(file.starts_with(b"{\"trunkline_store\":1}\n"));
@@ -287,18 +291,18 @@ mod tests {
         let mut expected = contents(&from);
         expected.retain(|(key, _)| key != "host/1");
         assert_eq!(contents(&to), expected);
-        // Again changes nothing.
+        // Repeating the import changes nothing.
         let (before, again) = (to.list("").unwrap(), import(&to, Into::Empty, &file[..]).unwrap());
         assert_eq!((again.written, again.same), (0, 108));
         assert_eq!(to.list("").unwrap(), before);
-        // And one that was cut short goes on.
+        // An interrupted import can be resumed.
         to.commit(Txn::new().delete("odd/0").delete("large")).unwrap();
         assert_eq!(import(&to, Into::Empty, &file[..]).unwrap().written, 2);
         assert_eq!(contents(&to), expected);
     }
 
     #[test]
-    fn a_store_that_holds_something() {
+    fn import_into_nonempty_store_requires_merge() {
         let file = exported(&filled());
         for (key, value) in [("other", "x"), ("odd/4", "{}")] {
             let to = Redb::in_memory().unwrap();
@@ -314,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_one_owner_is_not_taken_from_it() {
+    fn merge_rejects_conflicting_owned_keys() {
         let file = exported(&filled());
         let to = Redb::in_memory().unwrap();
         to.commit(Txn::new().put("network/7/", "another").put("other", "x")).unwrap();
@@ -327,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_becomes_what_the_file_says() {
+    fn replace_deletes_selected_keys_missing_from_file() {
         let to = filled();
         let file = exported(&to);
         to.commit(Txn::new().delete("network/3/").put("network/4/", "later").put("network/x/", "new").put("own", "x"))
@@ -342,11 +346,11 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_not_right_change_nothing() {
+    fn import_of_invalid_file_changes_nothing() {
         let to = Redb::in_memory().unwrap();
         let header = "{\"trunkline_store\":1}\n";
         let good = "{\"key\":\"a\",\"value\":1}\n";
-        for (file, says) in [
+        for (file, expected) in [
             (String::new(), "line 1: input is empty"),
             ("[]\n".to_owned(), "line 1: invalid store export header"),
             ("{\"trunkline_store\":2}\n".to_owned(), "version 2"),
@@ -358,7 +362,7 @@ mod tests {
             (format!("{header}{}", "x".repeat(3 * MAX_BYTES)), "line 2: exceeds"),
         ] {
             let error = import(&to, MERGE, file.as_bytes()).unwrap_err().to_string();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected), "{error}");
             assert!(contents(&to).is_empty());
         }
         assert_eq!(import(&to, Into::Empty, header.as_bytes()).unwrap(), Imported::default());

@@ -1,51 +1,52 @@
-//! Entries, conditions, changes.
+//! Transactions, and the limits that apply to them on every backend.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::{Error, LeaseId};
 
-/// The longest key, in bytes.
+/// Maximum key length in bytes.
 pub const MAX_KEY: usize = 512;
-/// The most conditions and changes that a transaction may have together: Consul takes 64
-/// operations, and a change may need two (`consul/txn.rs`), etcd 128. The limit holds on every
-/// backend, so that what works on one host's file works on a shared store.
+/// Maximum combined number of conditions and changes in a transaction.
+///
+/// Consul allows 64 operations and needs up to two per change; etcd allows 128. The embedded store enforces the same
+/// limit so that code that works on one host also works in a cluster.
 pub const MAX_OPERATIONS: usize = 30;
-/// The most bytes of keys and values in a transaction: Consul refuses a request above 512 KiB
-/// (`txn_max_req_len`), in which values stand in base64.
+/// Maximum total size of the keys and values in a transaction. Consul rejects requests over 512 KiB
+/// (`txn_max_req_len`), and values grow when they are base64-encoded.
 pub const MAX_BYTES: usize = 256 * 1024;
 
-/// A key, its value, and when it was last changed.
+/// A stored key-value pair and its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The key.
+    /// The key, relative to the store's prefix.
     pub key: String,
-    /// The value.
+    /// The stored bytes.
     pub value: Vec<u8>,
-    /// The revision of the transaction that wrote it.
+    /// The revision of the transaction that last wrote the key.
     pub revision: u64,
 }
 
-/// What must hold for a transaction to take effect.
+/// A precondition of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// There is no such key.
+    /// The key must not exist.
     Absent(String),
-    /// There is such a key.
+    /// The key must exist.
     Exists(String),
-    /// The key was last changed by the transaction of this revision.
+    /// The key must have been last written at this revision.
     Revision(String, u64),
 }
 
 impl Condition {
-    /// The key that it is about.
+    /// Returns the key that the condition tests.
     pub fn key(&self) -> &str {
         match self {
             Condition::Absent(key) | Condition::Exists(key) | Condition::Revision(key, _) => key,
         }
     }
 
-    /// Whether it holds for a key that was last changed at `found` (`None`: no such key).
+    /// Evaluates the condition. `found` is the key's revision, or `None` if the key does not exist.
     pub fn holds(&self, found: Option<u64>) -> bool {
         match self {
             Condition::Absent(_) => found.is_none(),
@@ -65,24 +66,24 @@ impl fmt::Display for Condition {
     }
 }
 
-/// One change of a transaction.
+/// A write operation in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Sets a key. It takes the lease named here, and loses one that it had before.
+    /// Sets a key, replacing both its value and its lease.
     Put {
-        /// The key.
+        /// The key to set.
         key: String,
-        /// The value.
+        /// The new value.
         value: Vec<u8>,
-        /// The lease with which the key vanishes.
+        /// If set, the key is deleted when this lease expires or is revoked.
         lease: Option<LeaseId>,
     },
-    /// Removes a key; no change where there is none.
+    /// Deletes a key if it exists.
     Delete(String),
 }
 
 impl Change {
-    /// The key that it changes.
+    /// Returns the key being changed.
     pub fn key(&self) -> &str {
         match self {
             Change::Put { key, .. } | Change::Delete(key) => key,
@@ -90,66 +91,65 @@ impl Change {
     }
 }
 
-/// Conditions, and the changes that are made when all of them hold: all of the changes or none.
+/// A set of changes that is applied atomically if all conditions hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Txn {
-    /// Looked at in this order; the first that fails is reported.
+    /// Preconditions, evaluated in order. The first failure is reported.
     pub conditions: Vec<Condition>,
-    /// Made together. A key may occur once (etcd's rule).
+    /// The changes to apply. Each key may appear only once, as etcd requires.
     pub changes: Vec<Change>,
 }
 
 impl Txn {
-    /// A transaction without conditions and changes.
+    /// Creates an empty transaction.
     pub fn new() -> Txn {
         Txn::default()
     }
 
-    /// Adds the condition that there is no such key.
+    /// Requires that `key` does not exist.
     #[must_use]
     pub fn absent(mut self, key: impl Into<String>) -> Txn {
         self.conditions.push(Condition::Absent(key.into()));
         self
     }
 
-    /// Adds the condition that there is such a key.
+    /// Requires that `key` exists.
     #[must_use]
     pub fn exists(mut self, key: impl Into<String>) -> Txn {
         self.conditions.push(Condition::Exists(key.into()));
         self
     }
 
-    /// Adds the condition that the key was last changed at `revision`.
+    /// Requires that `key` was last written at `revision`.
     #[must_use]
     pub fn unchanged(mut self, key: impl Into<String>, revision: u64) -> Txn {
         self.conditions.push(Condition::Revision(key.into(), revision));
         self
     }
 
-    /// Adds a key to set.
+    /// Sets `key` to `value` without a lease.
     #[must_use]
     pub fn put(mut self, key: impl Into<String>, value: impl Into<Vec<u8>>) -> Txn {
         self.changes.push(Change::Put { key: key.into(), value: value.into(), lease: None });
         self
     }
 
-    /// Adds a key to set that vanishes with `lease`.
+    /// Sets `key` to `value` and attaches it to `lease`.
     #[must_use]
     pub fn put_leased(mut self, key: impl Into<String>, value: impl Into<Vec<u8>>, lease: LeaseId) -> Txn {
         self.changes.push(Change::Put { key: key.into(), value: value.into(), lease: Some(lease) });
         self
     }
 
-    /// Adds a key to remove.
+    /// Deletes `key` if it exists.
     #[must_use]
     pub fn delete(mut self, key: impl Into<String>) -> Txn {
         self.changes.push(Change::Delete(key.into()));
         self
     }
 
-    /// Checks the rules that hold on every backend: well-formed keys, [`MAX_KEY`],
-    /// [`MAX_OPERATIONS`], [`MAX_BYTES`], no key changed twice. Backends call it in
-    /// [`Store::submit`](crate::Store::submit).
+    /// Returns [`Error::Invalid`] if a key is malformed or changed twice, or if the transaction exceeds [`MAX_KEY`],
+    /// [`MAX_OPERATIONS`] or [`MAX_BYTES`]. Backends call this in [`Store::submit`](crate::Store::submit).
     pub fn validate(&self) -> Result<(), Error> {
         let invalid = |reason: String| Error::Invalid { object: "transaction".to_owned(), reason };
         let operations = self.conditions.len() + self.changes.len();
@@ -178,18 +178,18 @@ impl Txn {
     }
 }
 
-/// A transaction that took effect and is durable.
+/// The result of a durably committed transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Commit {
-    /// The revision of the keys that it changed; the store's revision when it changed none.
+    /// The revision of the changed keys, or the store's current revision if nothing changed.
     pub revision: u64,
 }
 
-/// Refuses keys that some backend could not keep or name in a URL. Every attach has some ten of them looked at.
+/// Rejects keys that a backend could not store or use in a URL. This runs about ten times per attach.
 fn validate_key(key: &str) -> Result<(), Error> {
-    // What ends with a slash has no part behind it.
+    // A trailing slash does not count as an empty segment.
     let mut parts = key.strip_suffix('/').unwrap_or(key).split('/');
-    // All bytes are looked at whatever is among them: then many are looked at in one step.
+    // Unlike `all`, `fold` does not short-circuit, so the compiler can vectorize it.
     let is_plain = key.bytes().fold(true, |plain, byte| plain & (b' '..=b'~').contains(&byte));
     let reason = if key.is_empty() {
         "key must not be empty".to_owned()
@@ -198,7 +198,7 @@ fn validate_key(key: &str) -> Result<(), Error> {
     } else if key.starts_with(['/', '.']) || parts.clone().any(str::is_empty) {
         "key must not start with '/' or '.' or contain an empty segment".to_owned()
     } else if parts.any(|part| part == "." || part == "..") {
-        // In a URL they would be taken as directions.
+        // URL normalization would resolve these as relative path segments.
         "key must not contain a '.' or '..' segment".to_owned()
     } else if !is_plain && key.chars().any(char::is_control) {
         "key must not contain control characters".to_owned()
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_no_backend_should_see() {
+    fn validate_rejects_malformed_keys() {
         for key in ["", "/", "/a", ".a", "a//b", "a//", "a/../b", "a/.", "a\nb", "a\0", &"x".repeat(MAX_KEY + 1)] {
             assert!(matches!(Txn::new().put(key, "").validate(), Err(Error::Invalid { .. })), "{key:?}");
             assert!(matches!(Txn::new().absent(key).validate(), Err(Error::Invalid { .. })), "{key:?}");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_a_transaction() {
+    fn validate_enforces_transaction_limits() {
         let puts = |n: usize| (0..n).fold(Txn::new(), |txn, i| txn.put(format!("k{i}"), ""));
         assert_eq!(puts(MAX_OPERATIONS).validate(), Ok(()));
         assert!(puts(MAX_OPERATIONS).absent("k0").validate().is_err());
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_names_the_key_and_what_was_found() {
+    fn conflict_message_includes_key_and_actual_state() {
         let text = |condition: Condition, found| Error::Conflict { condition, found }.to_string();
         assert_eq!(
             text(Condition::Absent("a/b".into()), Some(7)),

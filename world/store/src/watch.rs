@@ -1,4 +1,4 @@
-//! Watches: the changes below a prefix, a transaction at a time.
+//! Watches, which stream the changes under a key prefix.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,85 +6,83 @@ use std::time::{Duration, Instant};
 
 use crate::Error;
 
-/// One key's change.
+/// A change to one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The key.
+    /// The key that changed.
     pub key: String,
-    /// What became of it.
+    /// Whether the key was set or deleted.
     pub kind: EventKind,
-    /// The revision of the transaction that changed it.
+    /// The revision of the transaction that made the change.
     pub revision: u64,
 }
 
-/// What became of a key.
+/// The type of change made to a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
-    /// It was set to this value.
+    /// The key was set to this value.
     Put(Vec<u8>),
-    /// It was removed, or its lease ended.
+    /// The key was deleted or its lease expired.
     Delete,
 }
 
-/// The changes that one transaction made below a watched prefix, in the transaction's order.
-/// Where a backend's watch lacks [`every_change`](crate::Capabilities::every_change), those of
-/// several transactions.
+/// The changes that one transaction made under a watched prefix, in order. Backends without
+/// [`every_change`](crate::Capabilities::every_change) may combine several transactions in one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The revision up to which the watch has now seen everything: where to resume.
+    /// The revision from which to resume the watch after this batch.
     pub revision: u64,
-    /// Never empty.
+    /// The changes in this batch. Never empty.
     pub events: Vec<Event>,
 }
 
-/// Where a backend's watch gets its batches from.
+/// The backend-specific source of batches for a [`Watch`].
 pub trait Feed: Send {
-    /// The next batch, waiting for it as long as `patience` says (`None`: for ever; zero: not at
-    /// all). `Ok(None)` when there was none in that time.
-    fn next(&mut self, patience: Option<Duration>) -> Result<Option<Batch>, Error>;
+    /// Waits for the next batch. Returns `Ok(None)` if `timeout` elapses. A timeout of `None` waits indefinitely.
+    fn next(&mut self, timeout: Option<Duration>) -> Result<Option<Batch>, Error>;
 
-    /// Since when it has had no connection to where the changes come from; `None` while it has.
-    fn away_since(&self) -> Option<Instant> {
+    /// Returns when the feed lost its connection, or `None` if it is connected.
+    fn disconnected_since(&self) -> Option<Instant> {
         None
     }
 
-    /// [`Watch::scope`].
+    /// Returns a handle for adding prefixes, if the backend supports that. See [`Watch::scope`].
     fn scope(&self) -> Option<Arc<dyn Scope>> {
         None
     }
 }
 
-/// What a watch looks at. Other threads may widen it while one reads the watch.
+/// The set of prefixes covered by a watch. It can be extended while another thread reads the watch.
 pub trait Scope: fmt::Debug + Send + Sync {
-    /// From now on the watch gives the changes below this prefix, too, of every revision later than `after`: that of
-    /// a [`list`](crate::Store::list). The prefix must not begin with one that is watched already, nor one of those
-    /// with it, or changes come twice.
+    /// Extends the watch to changes under `prefix` after revision `after`, which comes from a
+    /// [`list`](crate::Store::list). Prefixes must not overlap, or changes may be delivered twice.
     fn add(&self, prefix: &str, after: u64);
 }
 
-/// Receives the changes below a prefix, in the order of their revisions. Dropping it ends it.
+/// Receives the changes under a prefix in revision order. Dropping it cancels the watch.
 ///
-/// An error ends it too: [`Error::Compacted`] when the receiver was slower than the history is
-/// long or the store lost its place, [`Error::Closed`] when the store was closed.
+/// Errors are permanent. [`Error::Compacted`] means that changes were discarded before they could be delivered, and
+/// [`Error::Closed`] that the store was closed.
 pub struct Watch {
     feed: Box<dyn Feed>,
     ended: Option<Error>,
 }
 
 impl Watch {
-    /// By which further prefixes are added. The changes below each come in the order of their revisions, those of one
-    /// that was added late may be older than what came before. `None` where the backend lacks
+    /// Returns a handle for adding prefixes, or `None` if the backend lacks
     /// [`several_prefixes`](crate::Capabilities::several_prefixes).
+    ///
+    /// Revision order holds only per prefix: a newly added prefix can deliver changes older than ones already received.
     pub fn scope(&self) -> Option<Arc<dyn Scope>> {
         self.feed.scope()
     }
 
-    /// A watch over a backend's feed.
+    /// Creates a watch that reads from `feed`.
     pub fn new(feed: impl Feed + 'static) -> Watch {
         Watch { feed: Box::new(feed), ended: None }
     }
 
-    /// Blocks until there is a batch.
+    /// Blocks until the next batch arrives.
     pub fn recv(&mut self) -> Result<Batch, Error> {
         loop {
             if let Some(batch) = self.next_within(None)? {
@@ -93,31 +91,31 @@ impl Watch {
         }
     }
 
-    /// Waits no longer than `timeout`; `None` when there was no batch in that time.
+    /// Waits for the next batch. Returns `None` if `timeout` elapses first.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Batch>, Error> {
         self.next_within(Some(timeout))
     }
 
-    /// A batch that is there already.
+    /// Returns the next batch without blocking, or `None` if none is ready.
     pub fn try_recv(&mut self) -> Result<Option<Batch>, Error> {
         self.next_within(Some(Duration::ZERO))
     }
 
-    /// Since when the store's server has been out of reach for this watch; it goes on where it was
-    /// once the server is back. `None` while changes come in, and for a watch that has ended.
-    pub fn away_since(&self) -> Option<Instant> {
-        if self.ended.is_some() { None } else { self.feed.away_since() }
+    /// Returns when the watch lost its connection, or `None` if it is connected or has ended. A disconnected watch
+    /// resumes automatically from its last revision.
+    pub fn disconnected_since(&self) -> Option<Instant> {
+        if self.ended.is_some() { None } else { self.feed.disconnected_since() }
     }
 
-    fn next_within(&mut self, patience: Option<Duration>) -> Result<Option<Batch>, Error> {
+    fn next_within(&mut self, timeout: Option<Duration>) -> Result<Option<Batch>, Error> {
         if let Some(error) = &self.ended {
             return Err(error.clone());
         }
-        self.feed.next(patience).inspect_err(|error| self.ended = Some(error.clone()))
+        self.feed.next(timeout).inspect_err(|error| self.ended = Some(error.clone()))
     }
 }
 
-/// Batches as they come; an error is the last item, and a closed store just ends it.
+/// Yields batches until the store is closed. Any other error is yielded as the last item.
 impl Iterator for Watch {
     type Item = Result<Batch, Error>;
 

@@ -1,44 +1,44 @@
-//! How a member is started.
+//! Gossip transport configuration.
 
 use serf::{Keyring, PORT, Secret, Tags, Timing};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-/// How a member is started.
+/// Configuration for [`crate::Transport::start`].
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The member's name, unique in the cluster.
     pub name: String,
-    /// Where it listens, TCP and UDP. Port 0 takes a free one.
+    /// Listen address for both TCP and UDP. Port 0 selects a free port.
     pub bind: SocketAddr,
-    /// Where others send to: None for where it listens; port 0 for the port it listens on.
+    /// Address advertised to other members. Defaults to the listen address; port 0 means the listen port.
     pub advertise: Option<SocketAddr>,
-    /// Members to join, as `host`, `host:port`, `[v6]:port`: asked again and again as long as they are not members.
+    /// Seed addresses (`host`, `host:port` or `[v6]:port`). Each is retried whenever it is not an alive member.
     pub join: Vec<String>,
-    /// Do not deliver events of before a join.
+    /// Whether to suppress user events that predate a join.
     pub ignore_old: bool,
-    /// The member's tags.
+    /// Key-value metadata to publish for this member.
     pub tags: Tags,
-    /// The cluster's label; empty for none.
+    /// Cluster label that all members must share. Empty disables labeling.
     pub label: String,
-    /// What the hosts of the cluster share, to know each other among those who may join and listen.
+    /// Shared secret that authenticates the cluster's hosts. Members without it can join only as listeners.
     pub secret: Option<Secret>,
-    /// Keys, for a cluster that encrypts. Those of `keyring_file` take their place once there are any.
+    /// Gossip encryption keys. Ignored if `keyring_file` exists.
     pub keyring: Option<Keyring>,
-    /// Where keys are kept, as `serf agent -keyring-file` keeps them; changed with the cluster's.
+    /// Path of a keyring in the format of `serf agent -keyring-file`. Rewritten on key rotation.
     pub keyring_file: Option<PathBuf>,
-    /// Where members and clocks are kept for the next start.
+    /// Path of the file that preserves members and Lamport clocks across restarts.
     pub snapshot: Option<PathBuf>,
-    /// Compress what is sent.
+    /// Whether to compress outgoing messages.
     pub compress: bool,
-    /// The longest user event, encoded, in bytes.
+    /// Maximum encoded size of an outgoing user event, in bytes.
     pub user_event_size: usize,
     /// Intervals and timeouts.
     pub timing: Timing,
 }
 
 impl Config {
-    /// A member of this name that listens on port 7946 of every IPv4 address.
+    /// Creates a default configuration that listens on `0.0.0.0:7946`.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),

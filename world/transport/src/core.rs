@@ -1,4 +1,4 @@
-//! A member with its sockets: whatever is done with it, what follows from that is done at once.
+//! Connects the Serf state machine to its sockets and event channels.
 
 use crate::event::{Answer, Event};
 use crate::sockets::{Sockets, canonical};
@@ -12,26 +12,26 @@ use std::sync::mpsc::{Sender, SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 
-/// Datagrams that are read before streams have their turn.
-const DATAGRAMS: usize = 512;
+/// Maximum datagrams read per loop iteration, so that UDP cannot starve TCP.
+const MAX_DATAGRAMS_PER_POLL: usize = 512;
 
-/// How long nobody is let in when the process has no descriptor left.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long to stop accepting connections after an error such as `EMFILE`.
+const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A member with its sockets.
+/// The Serf state machine and its I/O state, protected by one lock.
 pub(crate) struct Core {
     pub(crate) serf: Serf,
     pub(crate) sockets: Arc<Sockets>,
     streams: Streams,
-    /// Those that could not be joined when it was last tried: it is tried all the time, and told once.
+    /// Addresses whose last join attempt failed. Used to warn only once across retries.
     unreachable: BTreeSet<SocketAddr>,
     queries: BTreeMap<QueryId, Sender<Answer>>,
     events: SyncSender<Event>,
     missed: u64,
     start: Instant,
     buffer: Vec<u8>,
-    /// Until when no connection is accepted.
-    paused: Option<Duration>,
+    /// Time at which to resume accepting connections after an accept error.
+    accept_paused_until: Option<Duration>,
     pub(crate) keys_changed: bool,
     pub(crate) stopped: bool,
     pub(crate) send_failures: u64,
@@ -49,7 +49,7 @@ impl Core {
             missed: 0,
             start,
             buffer: vec![0; 1 << 16],
-            paused: None,
+            accept_paused_until: None,
             keys_changed: false,
             stopped: false,
             send_failures: 0,
@@ -64,27 +64,28 @@ impl Core {
         &self.streams
     }
 
-    pub(crate) fn listens(&self) -> bool {
-        self.paused.is_none()
+    pub(crate) fn is_accepting(&self) -> bool {
+        self.accept_paused_until.is_none()
     }
 
-    pub(crate) fn ask(&mut self, query: QueryId, answers: Sender<Answer>) {
-        self.queries.insert(query, answers);
+    pub(crate) fn register_query(&mut self, query: QueryId, replies: Sender<Answer>) {
+        self.queries.insert(query, replies);
     }
 
-    /// When something is to be done without anything coming in.
+    /// Returns the earliest timer deadline, relative to `start`.
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        [self.serf.poll_timeout(), self.streams.deadline(), self.paused].into_iter().flatten().min()
+        [self.serf.poll_timeout(), self.streams.deadline(), self.accept_paused_until].into_iter().flatten().min()
     }
 
-    /// What is due, and what follows without streams: fit for any thread, in whatever namespace it is.
+    /// Runs expired timers, sends datagrams and delivers events. Opens no sockets, so it is safe to call from any
+    /// network namespace.
     pub(crate) fn flush(&mut self) {
         let now = self.now();
         if self.serf.poll_timeout().is_some_and(|at| at <= now) {
             self.serf.handle_timeout(now);
         }
         while let Some(datagram) = self.serf.poll_transmit() {
-            // Lost, as datagrams may be; a full buffer, and a host that cannot be reached, are not told apart.
+            // Treat every send error as packet loss, which the protocol tolerates.
             if let Err(error) = self.sockets.send(datagram.to, &datagram.bytes) {
                 self.send_failures += 1;
                 debug!(to = %datagram.to, %error, "gossip: failed to send a datagram");
@@ -95,13 +96,13 @@ impl Core {
         }
     }
 
-    /// What is due, and everything that follows. A new stream belongs to the calling thread's namespace.
+    /// Runs [`Self::flush`] and all pending stream actions. New connections use the calling thread's network namespace.
     pub(crate) fn run(&mut self) {
         let now = self.now();
-        if self.paused.is_some_and(|until| until <= now) {
-            self.paused = None;
+        if self.accept_paused_until.is_some_and(|until| until <= now) {
+            self.accept_paused_until = None;
         }
-        self.streams.give_up(now);
+        self.streams.remove_expired(now);
         self.flush();
         while let Some(action) = self.serf.poll_stream() {
             match action {
@@ -121,9 +122,9 @@ impl Core {
             }
             serf::Event::User(event) => Event::User(event),
             serf::Event::Query(query) => Event::Query(query),
-            serf::Event::Ack { query, from } => return self.answer(query, Answer::Ack { from }),
+            serf::Event::Ack { query, from } => return self.deliver_reply(query, Answer::Ack { from }),
             serf::Event::Response { query, from, payload } => {
-                return self.answer(query, Answer::Response { from, payload });
+                return self.deliver_reply(query, Answer::Response { from, payload });
             }
             serf::Event::QueryFinished { query } => return drop(self.queries.remove(&query)),
             serf::Event::Joined { address, result: Ok(()) } => {
@@ -144,19 +145,19 @@ impl Core {
             }
             _ => return,
         };
-        self.tell(event);
+        self.emit(event);
     }
 
-    fn answer(&mut self, query: QueryId, answer: Answer) {
-        let wanted = self.queries.get(&query).is_some_and(|sender| sender.send(answer).is_ok());
-        if !wanted {
+    fn deliver_reply(&mut self, query: QueryId, reply: Answer) {
+        let delivered = self.queries.get(&query).is_some_and(|sender| sender.send(reply).is_ok());
+        if !delivered {
             self.queries.remove(&query);
             self.serf.cancel_query(query);
         }
     }
 
-    /// Passes an event on, without waiting for whoever takes it.
-    fn tell(&mut self, event: Event) {
+    /// Sends an event to the application without blocking. Overflow is reported later as [`Event::Missed`].
+    fn emit(&mut self, event: Event) {
         if self.missed > 0 && self.events.try_send(Event::Missed(self.missed)).is_ok() {
             self.missed = 0;
         }
@@ -172,14 +173,14 @@ impl Core {
 
     pub(crate) fn receive(&mut self) {
         let mut buffer = std::mem::take(&mut self.buffer);
-        for _ in 0..DATAGRAMS {
+        for _ in 0..MAX_DATAGRAMS_PER_POLL {
             match self.sockets.udp.recv_from(&mut buffer) {
                 Ok((length, from)) => {
                     let now = self.now();
                     self.serf.handle_datagram(now, canonical(from), &buffer[..length]);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                // What an earlier datagram met (ICMP) says nothing of this socket.
+                // Errors here come from ICMP replies to earlier datagrams. The socket is still usable.
                 Err(_) => {}
             }
         }
@@ -191,7 +192,7 @@ impl Core {
             match self.sockets.tcp.accept() {
                 Ok((socket, from)) => {
                     let now = self.now();
-                    if self.streams.has_room()
+                    if self.streams.has_capacity()
                         && socket.set_nonblocking(true).is_ok()
                         && let Some(id) = self.serf.handle_stream_accepted(now, canonical(from))
                     {
@@ -201,9 +202,9 @@ impl Core {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // No descriptors: the listener stays ready, and would keep the loop busy.
+                    // Back off: without free file descriptors the listener stays readable and the loop would spin.
                     warn!(%error, "gossip: failed to accept a connection");
-                    self.paused = Some(self.now() + PAUSE);
+                    self.accept_paused_until = Some(self.now() + ACCEPT_BACKOFF);
                     return;
                 }
             }

@@ -1,74 +1,74 @@
-//! Why a member cannot start, or do as asked.
+//! Gossip transport errors.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// Why a member cannot start, or do as asked.
+/// An error from starting or using a [`crate::Transport`].
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A socket that cannot be opened.
-    #[error("failed to listen for gossip on {address} ({protocol}): {source}{}", remedy(source))]
+    /// A gossip socket could not be bound.
+    #[error("failed to listen for gossip on {address} ({protocol}): {source}{}", bind_hint(source))]
     Bind {
         /// "TCP" or "UDP".
         protocol: &'static str,
-        /// Where it should listen.
+        /// Requested listen address.
         address: SocketAddr,
-        /// The kernel's reason.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// Bound to all addresses, and none is named for others to send to.
+    /// The listen address is a wildcard and no advertise address is configured.
     #[error(
         "gossip is bound to the wildcard address {bind} and has no advertise address; hint: set --advertise to an \
          address that other hosts can reach"
     )]
     NoAdvertise {
-        /// Where it listens.
+        /// The wildcard listen address.
         bind: SocketAddr,
     },
-    /// Something that the kernel refused.
+    /// A system call failed.
     #[error("gossip: failed to {operation}: {source}")]
     Kernel {
-        /// What was tried.
+        /// The failed operation, as a verb phrase.
         operation: &'static str,
-        /// The kernel's reason.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// A file that cannot be read or written.
+    /// The snapshot or keyring file could not be read or written.
     #[error("failed to {operation} {}: {source}", path.display())]
     File {
         /// "read" or "write".
         operation: &'static str,
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// The kernel's reason.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// A keyring file that holds no keyring.
+    /// The keyring file is not a non-empty JSON array of base64 keys.
     #[error("invalid keyring file {}: expected a JSON array of base64 keys, primary key first", path.display())]
     KeyringFile {
-        /// The file.
+        /// Path of the keyring file.
         path: PathBuf,
     },
-    /// An address to join that does not exist.
+    /// A join address could not be resolved.
     #[error("failed to resolve {address}: {source}")]
     Resolve {
-        /// What was given.
+        /// The address as configured.
         address: String,
-        /// The resolver's reason.
+        /// Error from the resolver.
         source: io::Error,
     },
-    /// The member refuses.
+    /// The Serf state machine rejected the operation.
     #[error("gossip: {0}")]
     Serf(#[from] serf::Error),
-    /// It was shut down.
+    /// The transport has been shut down.
     #[error("gossip has been shut down")]
     Stopped,
 }
 
-fn remedy(error: &io::Error) -> &'static str {
+fn bind_hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             "; hint: stop the process that is using the port, or choose a different port with --bind"

@@ -1,61 +1,61 @@
-//! What a member tells.
+//! Events and query replies delivered to the application.
 
 use serf::{Change, Member, Query, UserEvent};
 use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-/// News of the cluster.
+/// A cluster event, received on the channel returned by [`crate::Transport::start`].
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Event {
-    /// Something happened to a member; this one included.
+    /// The state of a member, possibly the local one, changed.
     Member {
-        /// What.
+        /// Type of the change.
         change: Change,
-        /// The member, as it is now.
+        /// State of the member after the change.
         member: Member,
     },
-    /// A user event; our own included.
+    /// A user event from any member, including the local one.
     User(UserEvent),
-    /// A query that is for this member; our own included. Answer with [`crate::Transport::respond`].
+    /// A query for this member, possibly issued locally. Reply with [`crate::Transport::respond`].
     Query(Query),
-    /// Another member claims our name.
+    /// Another member claims the local name.
     NameTaken {
-        /// Where that one is.
+        /// Address of the conflicting member.
         address: SocketAddr,
     },
-    /// We have left the cluster.
+    /// The local member finished leaving the cluster.
     Left,
-    /// Nobody took the events for a while, and so many were dropped: look at [`crate::Transport::members`] anew.
+    /// The channel overflowed and this many events were dropped. Call [`crate::Transport::members`] to resynchronize.
     Missed(u64),
 }
 
-/// One member's reaction to a query.
+/// A member's reply to a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// It arrived there.
+    /// The member acknowledged receipt of the query.
     Ack {
-        /// Where.
+        /// Name of the acknowledging member.
         from: String,
     },
-    /// An answer.
+    /// The member responded to the query.
     Response {
-        /// Who answers.
+        /// Name of the responding member.
         from: String,
-        /// The answer.
+        /// Response payload.
         payload: Vec<u8>,
     },
 }
 
-/// The answers to a query as they come; ends with the query's time. Dropped early, the query is forgotten.
+/// A blocking iterator over query replies that ends when the query times out. Dropping it discards further replies.
 #[derive(Debug)]
 pub struct Answers {
     pub(crate) receiver: Receiver<Answer>,
 }
 
 impl Answers {
-    /// The next answer, waiting so long at most. None at the query's end, and when there was none in that time.
+    /// Waits for the next reply. Returns `None` if `timeout` elapses or the query has finished.
     pub fn next_within(&self, timeout: Duration) -> Option<Answer> {
         self.receiver.recv_timeout(timeout).ok()
     }

@@ -1,4 +1,4 @@
-//! The files of a member: snapshot and keyring.
+//! Persistence of the snapshot and keyring.
 
 use crate::Error;
 use serf::{Keyring, Snapshot, base64, from_base64};
@@ -8,7 +8,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use tracing::warn;
 
-/// The snapshot of an earlier life. One that is damaged is as none: the member joins anew.
+/// Reads the snapshot. Returns `None` if it is missing or corrupt, so that the member starts without one.
 pub(crate) fn read_snapshot(path: &Path) -> Result<Option<Snapshot>, Error> {
     match fs::read(path) {
         Ok(bytes) => match Snapshot::decode(&bytes) {
@@ -23,7 +23,7 @@ pub(crate) fn read_snapshot(path: &Path) -> Result<Option<Snapshot>, Error> {
     }
 }
 
-/// The keys of a file, if it is there: a JSON array of base64, the primary one first.
+/// Reads a keyring file: a JSON array of base64 keys, primary key first. Returns `None` if the file is missing.
 pub(crate) fn read_keyring(path: &Path) -> Result<Option<Keyring>, Error> {
     let text = match fs::read(path) {
         Ok(text) => text,
@@ -38,7 +38,7 @@ pub(crate) fn read_keyring(path: &Path) -> Result<Option<Keyring>, Error> {
     parse_keyring(&text)?.map(Some).ok_or_else(|| Error::KeyringFile { path: path.to_owned() })
 }
 
-/// The keys of a file's text; none: it is no such text.
+/// Parses the contents of a keyring file. Returns `None` unless it is a non-empty JSON array of base64 strings.
 pub(crate) fn parse_keyring(text: &[u8]) -> Result<Option<Keyring>, serf::Error> {
     let Ok(keys) = serde_json::from_slice::<Vec<String>>(text) else { return Ok(None) };
     let mut keyring: Option<Keyring> = None;
@@ -56,13 +56,13 @@ pub(crate) fn write_keyring(path: &Path, keyring: &Keyring) -> Result<(), Error>
     write(path, &keyring_text(keyring))
 }
 
-/// The text of a file with these keys.
+/// Serializes a keyring in the keyring file format.
 pub(crate) fn keyring_text(keyring: &Keyring) -> Vec<u8> {
     let keys: Vec<String> = keyring.keys().map(base64).collect();
     serde_json::to_vec_pretty(&keys).unwrap_or_default()
 }
 
-/// Replaces a file, or leaves it as it was. Only its owner may read it.
+/// Replaces a file atomically and durably, with mode 0600.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let failed = |source| Error::File { operation: "write", path: path.to_owned(), source };
     let mut temporary = path.as_os_str().to_owned();
@@ -72,7 +72,7 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     file.write_all(bytes).map_err(failed)?;
     file.sync_all().map_err(failed)?;
     fs::rename(&temporary, path).map_err(failed)?;
-    // The name, too, is to outlive a power cut.
+    // Sync the directory so that the rename survives a power loss.
     match path.parent().map(File::open) {
         Some(Ok(directory)) => directory.sync_all().map_err(failed),
         _ => Ok(()),
@@ -84,15 +84,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keyring_files() {
+    fn keyring_file_round_trips_and_rejects_invalid_contents() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("keyring");
         assert!(read_keyring(&path).unwrap().is_none());
         let mut keyring = Keyring::new(&[1; 16]).unwrap();
         keyring.install(&[2; 32]).unwrap();
         write_keyring(&path, &keyring).unwrap();
-        let again = read_keyring(&path).unwrap().unwrap();
-        assert!(again.keys().eq(keyring.keys()));
+        let reloaded = read_keyring(&path).unwrap().unwrap();
+        assert!(reloaded.keys().eq(keyring.keys()));
         for wrong in ["", "[]", "{}", "[\"x\"]"] {
             write(&path, wrong.as_bytes()).unwrap();
             assert!(matches!(read_keyring(&path), Err(Error::KeyringFile { .. })), "{wrong}");
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_snapshots_are_none() {
+    fn corrupt_snapshot_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("snapshot");
         assert!(read_snapshot(&path).unwrap().is_none());

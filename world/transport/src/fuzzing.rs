@@ -1,17 +1,17 @@
-//! What reads the keyring's file, open to the fuzz targets. No part of the crate's interface.
+//! Exposes the keyring file codec to fuzz targets. Requires the `fuzzing` feature.
 
 use crate::files;
 use serf::{Error, Keyring};
 
-/// Reads a keyring's text; none: it is none.
+/// Parses the contents of a keyring file. Returns `None` if the format is invalid.
 ///
 /// # Errors
-/// A key of a wrong length, or too many.
+/// Fails if a key has an invalid length or there are too many keys.
 pub fn keyring(text: &[u8]) -> Result<Option<Keyring>, Error> {
     files::parse_keyring(text)
 }
 
-/// The text of a keyring.
+/// Serializes a keyring in the keyring file format.
 pub fn keyring_text(keyring: &Keyring) -> Vec<u8> {
     files::keyring_text(keyring)
 }

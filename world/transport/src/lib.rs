@@ -1,7 +1,7 @@
-//! The sockets and threads of a [`serf::Serf`]: a member of a cluster that a host runs, usable from any thread.
+//! Runs a [`serf::Serf`] state machine on real sockets, behind a thread-safe handle.
 //!
-//! No call waits for the network: datagrams are sent from the caller's thread or dropped, streams are carried by a
-//! thread of their own, and news come by a channel. Only [`Transport::leave`] waits, as long as it is told.
+//! Datagrams are sent without blocking from the calling thread, a background thread drives TCP, and events arrive on a
+//! channel. Only [`Transport::leave`] and name resolution in [`Transport::join`] wait for the network.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -30,7 +30,7 @@ mod core;
 mod error;
 mod event;
 mod files;
-#[doc(hidden)]
+#[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod run;
 mod sockets;
@@ -55,28 +55,29 @@ use std::sync::mpsc::{Receiver, channel, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Events that wait for whoever takes them.
-const EVENTS: usize = 16384;
+/// Number of events buffered for the application before new ones are dropped.
+const EVENT_CAPACITY: usize = 16384;
 
-/// Counters and gauges of a member.
+/// Gossip counters and gauges.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Those of the protocol.
+    /// Protocol-level metrics.
     pub serf: serf::Stats,
-    /// Datagrams that the kernel did not send.
+    /// Datagrams dropped because of a send error.
     pub send_failures: u64,
 }
 
-/// Entropy from the kernel; a block of it at a time.
-struct Kernel {
+/// A buffered random number source backed by getrandom(2).
+struct OsRandom {
     block: [u8; 256],
     used: usize,
 }
 
-impl Random for Kernel {
+impl Random for OsRandom {
     fn bits(&mut self) -> u64 {
         if self.used + 8 > self.block.len() {
-            // getrandom(2) cannot fail here: it was asked once at the start, and is never interrupted for so few bytes.
+            // getrandom(2) cannot fail here: it succeeded at startup, and reads of up to 256 bytes are never
+            // interrupted.
             self.used = if getrandom::fill(&mut self.block).is_ok() { 0 } else { self.block.len() - 8 };
         }
         let mut bytes = [0; 8];
@@ -86,7 +87,7 @@ impl Random for Kernel {
     }
 }
 
-/// A member of a cluster. Dropped, it stops without leaving: others will find that it failed.
+/// Handle to a running cluster member. Dropping it stops the member without leaving, so peers detect a failure.
 pub struct Transport {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -94,11 +95,12 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Starts a member, and gives its handle and the news.
+    /// Starts a member and returns its handle and event channel. Unreachable seeds are retried in the background.
     ///
-    /// Errors: [`Error::Bind`], [`Error::NoAdvertise`], [`Error::File`], [`Error::KeyringFile`], [`Error::Serf`] for
-    /// what is unfit in the configuration, [`Error::Kernel`]. A member that cannot be reached is none: it is tried
-    /// again and again.
+    /// # Errors
+    /// - [`Error::Bind`] or [`Error::Kernel`] if the sockets or threads cannot be set up.
+    /// - [`Error::File`] or [`Error::KeyringFile`] if the snapshot or keyring cannot be read.
+    /// - [`Error::NoAdvertise`] or [`Error::Serf`] if the configuration is invalid.
     pub fn start(config: Config) -> Result<(Self, Receiver<Event>), Error> {
         let sockets = Sockets::open(config.bind)?;
         let advertise = sockets.advertise(&config)?;
@@ -106,7 +108,7 @@ impl Transport {
             Some(path) => files::read_snapshot(path)?,
             None => None,
         };
-        let kept_keys = match &config.keyring_file {
+        let saved_keys = match &config.keyring_file {
             Some(path) => files::read_keyring(path)?,
             None => None,
         };
@@ -114,20 +116,20 @@ impl Transport {
             tags: config.tags.clone(),
             label: config.label.clone(),
             secret: config.secret.clone(),
-            keyring: kept_keys.or_else(|| config.keyring.clone()),
+            keyring: saved_keys.or_else(|| config.keyring.clone()),
             compress: config.compress,
             user_event_size: config.user_event_size,
             timing: config.timing.clone(),
             ..serf::Config::new(config.name.clone(), advertise)
         };
-        let mut random = Kernel { block: [0; 256], used: 0 };
+        let mut random = OsRandom { block: [0; 256], used: 0 };
         getrandom::fill(&mut random.block).map_err(|error| Error::Kernel {
             operation: "generate random numbers",
             source: std::io::Error::other(error.to_string()),
         })?;
         let start = Instant::now();
         let serf = Serf::new(Duration::ZERO, member, Box::new(random), snapshot.as_ref())?;
-        let (sender, events) = sync_channel(EVENTS);
+        let (sender, events) = sync_channel(EVENT_CAPACITY);
         let flags = EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK;
         let wake = eventfd(0, flags).map_err(Error::kernel("create an eventfd"))?;
         let shared = Arc::new(Shared::new(Core::new(serf, Arc::new(sockets), sender, start), wake));
@@ -140,7 +142,7 @@ impl Transport {
         self.thread("gossip", Shared::run)?;
         let (snapshot, keyring) = (config.snapshot, config.keyring_file);
         if snapshot.is_some() || keyring.is_some() {
-            self.thread("gossip-files", move |shared| shared.keep(snapshot, keyring))?;
+            self.thread("gossip-files", move |shared| shared.persist(snapshot, keyring))?;
         }
         if !config.join.is_empty() {
             self.thread("gossip-join", move |shared| shared.join(&config.join, config.ignore_old))?;
@@ -155,115 +157,125 @@ impl Transport {
         Ok(())
     }
 
-    /// Where others send to.
+    /// Returns the address advertised to other members.
     pub fn advertise(&self) -> SocketAddr {
         self.advertise
     }
 
-    /// Tells every member, this one included: at once to some, who pass it on. With `coalesce`, receivers may drop all
-    /// but the last of several of this name that come together. Gives its Lamport time.
+    /// Broadcasts an event to all members, including the local one, and returns its Lamport time. If `coalesce` is set,
+    /// receivers may drop all but the latest event in a burst with the same name.
     ///
-    /// Errors: [`Error::Serf`] when it is too long or we have left, [`Error::Stopped`].
+    /// # Errors
+    /// Fails if the event is too large, or this member has left or stopped.
     pub fn user_event(&self, name: &str, payload: &[u8], coalesce: bool) -> Result<u64, Error> {
         self.shared.with(|core, now| core.serf.user_event(now, name, payload, coalesce))
     }
 
-    /// Asks every member that the filters let through; the answers come as they come.
+    /// Sends a query to all members that match its filters and returns an iterator over the replies.
     ///
-    /// Errors: [`Error::Serf`] when it is too long, there are too many at once, or we have left; [`Error::Stopped`].
+    /// # Errors
+    /// Fails if the query is too large, too many queries are pending, or this member has left or stopped.
     pub fn query(&self, name: &str, payload: &[u8], options: &QueryOptions) -> Result<Answers, Error> {
-        self.ask(|serf, now| serf.query(now, name, payload, options))
+        self.start_query(|serf, now| serf.query(now, name, payload, options))
     }
 
-    fn ask(
+    fn start_query(
         &self,
-        ask: impl FnOnce(&mut Serf, Duration) -> Result<serf::QueryId, serf::Error>,
+        send: impl FnOnce(&mut Serf, Duration) -> Result<serf::QueryId, serf::Error>,
     ) -> Result<Answers, Error> {
         let (sender, receiver) = channel();
         self.shared.with(|core, now| {
-            let query = ask(&mut core.serf, now)?;
-            core.ask(query, sender);
+            let query = send(&mut core.serf, now)?;
+            core.register_query(query, sender);
             Ok(())
         })?;
         Ok(Answers { receiver })
     }
 
-    /// Answers a query.
+    /// Sends a response to a query.
     ///
-    /// Errors: [`Error::Serf`] when the query is over or the answer too long, [`Error::Stopped`].
+    /// # Errors
+    /// Fails if the query has expired, the response is too large, or this member has stopped.
     pub fn respond(&self, query: &Query, payload: &[u8]) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.respond(now, query, payload))
     }
 
-    /// Asks every member for a change of its keyring; each answers with a [`KeyResponse`].
+    /// Broadcasts a keyring operation. Each member replies with a [`KeyResponse`].
     ///
-    /// Errors: as [`Self::query`], and where there is no keyring.
+    /// # Errors
+    /// Fails if encryption is disabled, the key length is invalid, or [`Self::query`] would fail.
     pub fn change_keys(&self, change: KeyChange<'_>) -> Result<Answers, Error> {
-        self.ask(|serf, now| serf.change_keys(now, change))
+        self.start_query(|serf, now| serf.change_keys(now, change))
     }
 
-    /// Every member that is known, this one included, by name.
+    /// Returns all known members, including the local one, sorted by name.
     pub fn members(&self) -> Vec<Member> {
         self.shared.lock().serf.members()
     }
 
-    /// A member by its name.
+    /// Returns the named member, or `None` if it is unknown.
     pub fn member(&self, name: &str) -> Option<Member> {
         self.shared.lock().serf.member(name)
     }
 
-    /// Joins the cluster of these members, too; how it went shows in [`Self::members`] and the log.
+    /// Resolves `addresses`, which may block, and starts joining them. The outcome is logged and reflected in
+    /// [`Self::members`].
     ///
-    /// Errors: [`Error::Resolve`], which may take as long as the resolver does; [`Error::Serf`], [`Error::Stopped`].
+    /// # Errors
+    /// Fails if an address cannot be resolved, or this member has left or stopped.
     pub fn join(&self, addresses: &[String]) -> Result<(), Error> {
         let addresses = addresses.iter().map(|address| resolve(address)).collect::<Result<Vec<_>, _>>()?;
         self.shared.with(|core, now| core.serf.join(now, &addresses, false))
     }
 
-    /// Leaves the cluster, and waits for that so long at most (it takes 1 to 11 s). Whether all was said in time.
+    /// Leaves the cluster gracefully, which takes 1 to 11 s. Returns whether the leave completed within `timeout`.
     ///
-    /// Errors: [`Error::Stopped`].
+    /// # Errors
+    /// Returns [`Error::Stopped`] after shutdown.
     pub fn leave(&self, timeout: Duration) -> Result<bool, Error> {
         self.shared.with(|core, now| {
             core.serf.leave(now);
             Ok(())
         })?;
-        Ok(self.shared.wait_over(timeout, |core| core.serf.has_left()))
+        Ok(self.shared.wait_until(timeout, |core| core.serf.has_left()))
     }
 
-    /// Declares a failed member left, so that nobody tries to reach it any more; with `prune` it is forgotten at once.
+    /// Marks a failed member as left, which stops reconnection attempts. `prune` also removes it from the member list.
     ///
-    /// Errors: [`Error::Serf`] for a name that is not known, [`Error::Stopped`].
+    /// # Errors
+    /// Fails if `name` is unknown, or this member has left or stopped.
     pub fn force_leave(&self, name: &str, prune: bool) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.force_leave(now, name, prune))
     }
 
-    /// Gives this member other tags, and tells all.
+    /// Replaces the local member's tags and broadcasts the update.
     ///
-    /// Errors: [`Error::Serf`] when they are too long, [`Error::Stopped`].
+    /// # Errors
+    /// Fails if the tags are too large, or this member has left or stopped.
     pub fn set_tags(&self, tags: Tags) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.set_tags(now, tags))
     }
 
-    /// Takes another secret: those are hosts of the cluster who have it, too.
+    /// Replaces the cluster secret and re-authenticates all members.
     ///
-    /// Errors: [`Error::Serf`] when the tags with their signature are too long, [`Error::Stopped`].
+    /// # Errors
+    /// Fails if the signed tags are too large, or this member has left or stopped.
     pub fn set_secret(&self, secret: Secret) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.set_secret(now, Some(secret)))
     }
 
-    /// Whether a member has proved to be a host of this cluster, by the secret that they share.
+    /// Returns whether the named member is authenticated by the cluster secret.
     pub fn is_host(&self, name: &str) -> bool {
         self.shared.lock().serf.is_host(name)
     }
 
-    /// Counters and gauges.
+    /// Returns the current counters and gauges.
     pub fn stats(&self) -> Stats {
         let core = self.shared.lock();
         Stats { serf: core.serf.stats(), send_failures: core.send_failures }
     }
 
-    /// Stops, without leaving; the files are written a last time.
+    /// Stops the member without leaving the cluster, and saves pending snapshot and keyring changes.
     pub fn shutdown(self) {
         drop(self);
     }
@@ -272,10 +284,10 @@ impl Transport {
 impl Drop for Transport {
     fn drop(&mut self) {
         self.shared.lock().stopped = true;
-        self.shared.over.notify_all();
+        self.shared.finished.notify_all();
         self.shared.wake();
         for thread in self.threads.drain(..) {
-            // A resolver may take its time: that thread ends by itself.
+            // Do not wait for the join thread, which may be blocked on DNS. It exits on its own.
             if thread.thread().name() != Some("gossip-join") {
                 let _ = thread.join();
             }
@@ -283,7 +295,7 @@ impl Drop for Transport {
     }
 }
 
-/// The first address of `host`, `host:port`, `v4`, `v6`, `[v6]:port`.
+/// Resolves a hostname or IP address with an optional port (default 7946) and returns the first result.
 fn resolve(text: &str) -> Result<SocketAddr, Error> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
@@ -301,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_to_join() {
+    fn resolve_applies_default_port() {
         for (text, address) in [
             ("192.0.2.1", "192.0.2.1:7946"),
             ("192.0.2.1:1", "192.0.2.1:1"),
@@ -315,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_in_use_is_named() {
+    fn start_reports_unusable_bind_address() {
         let config = || Config { bind: "127.0.0.1:0".parse().unwrap(), ..Config::new("a") };
         let (first, _events) = Transport::start(config()).unwrap();
         let taken = Config { bind: first.advertise(), ..config() };
@@ -323,7 +335,7 @@ mod tests {
         let address = first.advertise();
         assert!(error.starts_with(&format!("failed to listen for gossip on {address} (TCP): ")), "{error}");
         assert!(error.ends_with("a different port with --bind"), "{error}");
-        let everywhere = Config { bind: "0.0.0.0:0".parse().unwrap(), ..config() };
-        assert!(matches!(Transport::start(everywhere), Err(Error::NoAdvertise { .. })));
+        let wildcard = Config { bind: "0.0.0.0:0".parse().unwrap(), ..config() };
+        assert!(matches!(Transport::start(wildcard), Err(Error::NoAdvertise { .. })));
     }
 }

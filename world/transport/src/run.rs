@@ -1,46 +1,45 @@
-//! The threads: one that waits for the sockets, one that keeps the files, one that joins.
+//! Background threads for socket I/O, persistence and join retries.
 
 use crate::core::Core;
 use crate::{Error, files, resolve};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{read, write};
 use serf::Status;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-/// How often it is looked whether something is to be written.
-const KEEP: Duration = Duration::from_millis(500);
+/// Interval at which the persistence and join threads check for changes. Also the retry delay after a poll error.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Between attempts to join, as long as nobody is known: from the first to the second.
-const ALONE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// Initial and maximum delay between join attempts while no peer is alive.
+const JOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
-/// Between attempts to reach those of the join list who are not members, when somebody is known.
-const ABSENT: Duration = Duration::from_secs(30);
+/// Interval between attempts to join missing seeds while at least one peer is alive.
+const REJOIN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the threads and the handle share.
+/// State shared by the background threads and the [`crate::Transport`] handle.
 pub(crate) struct Shared {
     core: Mutex<Core>,
-    /// Wakes the loop.
+    /// An eventfd that wakes the I/O thread.
     wake: OwnedFd,
-    /// Signalled when the member has stopped or left.
-    pub(crate) over: Condvar,
+    /// Signaled when the member has stopped or left.
+    pub(crate) finished: Condvar,
 }
 
 impl Shared {
     pub(crate) fn new(core: Core, wake: OwnedFd) -> Self {
-        Self { core: Mutex::new(core), wake, over: Condvar::new() }
+        Self { core: Mutex::new(core), wake, finished: Condvar::new() }
     }
 
-    /// Nothing in here panics, and nothing is half-done if it did.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 
-    /// Does something with the member, and at once what follows.
+    /// Runs `change` under the lock, then flushes the resulting datagrams and events.
     pub(crate) fn with<T>(
         &self,
         change: impl FnOnce(&mut Core, Duration) -> Result<T, serf::Error>,
@@ -53,32 +52,31 @@ impl Shared {
         let result = change(&mut core, now)?;
         core.flush();
         drop(core);
-        // Streams, and another time to wake.
+        // The I/O thread must perform any new stream actions and recompute its timeout.
         self.wake();
         Ok(result)
     }
 
     pub(crate) fn wake(&self) {
-        // It can only fail when it is awake already.
+        // The write fails only if the eventfd counter is full, in which case a wakeup is already pending.
         let _ = write(&self.wake, &1u64.to_ne_bytes());
     }
 
-    /// Waits until it is over; whether it is.
-    pub(crate) fn wait_over(&self, timeout: Duration, over: impl Fn(&Core) -> bool) -> bool {
-        let core = self.lock();
-        let result = self.over.wait_timeout_while(core, timeout, |core| !over(core) && !core.stopped);
-        let (core, _) = result.unwrap_or_else(PoisonError::into_inner);
-        over(&core)
+    /// Blocks until `condition` holds, the transport stops or `timeout` elapses. Returns whether `condition` holds.
+    pub(crate) fn wait_until(&self, timeout: Duration, condition: impl Fn(&Core) -> bool) -> bool {
+        let mut core = self.lock();
+        self.finished.wait_while_for(&mut core, |core| !condition(core) && !core.stopped, timeout);
+        condition(&core)
     }
 
-    /// The loop, until the member is stopped.
+    /// Runs the I/O loop until the transport stops.
     pub(crate) fn run(&self) {
         loop {
             let ready = match self.wait() {
                 Ok(ready) => ready,
                 Err(error) => {
                     warn!(%error, "gossip: failed to poll sockets");
-                    std::thread::sleep(KEEP);
+                    std::thread::sleep(CHECK_INTERVAL);
                     continue;
                 }
             };
@@ -95,7 +93,7 @@ impl Shared {
             ready.streams.into_iter().for_each(|id| core.stream_ready(id));
             core.run();
             if core.serf.has_left() {
-                self.over.notify_all();
+                self.finished.notify_all();
             }
         }
     }
@@ -108,7 +106,7 @@ impl Shared {
         let sockets = core.sockets.clone();
         let streams: Vec<_> = core.streams().interests().collect();
         let timeout = core.deadline().map(|at| at.saturating_sub(core.now()));
-        let accept = if core.listens() { PollFlags::IN } else { PollFlags::empty() };
+        let accept = if core.is_accepting() { PollFlags::IN } else { PollFlags::empty() };
         drop(core);
         let mut polled = vec![
             PollFd::new(&self.wake, PollFlags::IN),
@@ -129,20 +127,20 @@ impl Shared {
         Ok(Ready { udp: is_ready[1], tcp: is_ready[2], streams: streams.collect() })
     }
 
-    /// Writes snapshot and keyring when they change, until the member is stopped; then a last time.
-    pub(crate) fn keep(&self, snapshot: Option<PathBuf>, keyring: Option<PathBuf>) {
-        let (mut kept, mut stopped) = (None, false);
+    /// Saves the snapshot and keyring whenever they change, with a final check at shutdown.
+    pub(crate) fn persist(&self, snapshot: Option<PathBuf>, keyring: Option<PathBuf>) {
+        let (mut saved_revision, mut stopped) = (None, false);
         while !stopped {
-            stopped = self.wait_over(KEEP, |core| core.stopped);
+            stopped = self.wait_until(CHECK_INTERVAL, |core| core.stopped);
             let mut core = self.lock();
             let keys = core.keys_changed.then(|| core.serf.keyring().cloned()).flatten();
             core.keys_changed = false;
             let revision = core.serf.snapshot_revision();
-            let state = (kept != Some(revision) && snapshot.is_some()).then(|| core.serf.snapshot().encode());
+            let state = (saved_revision != Some(revision) && snapshot.is_some()).then(|| core.serf.snapshot().encode());
             drop(core);
             if let (Some(path), Some(bytes)) = (&snapshot, state) {
                 match files::write(path, &bytes) {
-                    Ok(()) => kept = Some(revision),
+                    Ok(()) => saved_revision = Some(revision),
                     Err(error) => warn!(%error, "gossip: failed to save the snapshot"),
                 }
             }
@@ -154,14 +152,14 @@ impl Shared {
         }
     }
 
-    /// Asks those of the list who are not members to let us in, again and again.
-    pub(crate) fn join(&self, list: &[String], ignore_old: bool) {
-        let mut pause = ALONE.0;
+    /// Repeatedly joins the seeds that are not alive members, until this member leaves or stops.
+    pub(crate) fn join(&self, seeds: &[String], ignore_old: bool) {
+        let mut delay = JOIN_BACKOFF.0;
         loop {
             let start = Instant::now();
             let addresses: Vec<SocketAddr> =
-                list.iter().filter_map(|address| resolve(address).inspect_err(|error| warn!(%error)).ok()).collect();
-            let tried = self.with(|core, now| {
+                seeds.iter().filter_map(|address| resolve(address).inspect_err(|error| warn!(%error)).ok()).collect();
+            let alive_count = self.with(|core, now| {
                 if core.serf.has_left() {
                     return Err(serf::Error::Left);
                 }
@@ -177,26 +175,26 @@ impl Shared {
                 core.serf.join(now, &absent, ignore_old)?;
                 Ok(present.len())
             });
-            pause = match tried {
-                // We ourselves are one.
-                Ok(0 | 1) => (pause * 2).min(ALONE.1),
-                Ok(_) => ABSENT,
+            delay = match alive_count {
+                // The count includes the local member, so there are no peers.
+                Ok(0 | 1) => (delay * 2).min(JOIN_BACKOFF.1),
+                Ok(_) => REJOIN_INTERVAL,
                 Err(_) => return,
             };
-            // A member found meanwhile, or lost: nothing hurries more than the shorter pause.
-            while start.elapsed() < pause {
-                if self.wait_over(KEEP.min(pause), |core| core.stopped || core.serf.has_left()) {
+            // Sleep in short steps so that losing the last peer switches back to fast retries.
+            while start.elapsed() < delay {
+                if self.wait_until(CHECK_INTERVAL.min(delay), |core| core.stopped || core.serf.has_left()) {
                     return;
                 }
-                if pause == ABSENT && self.lock().serf.count(Status::Alive) <= 1 {
-                    pause = ALONE.0;
+                if delay == REJOIN_INTERVAL && self.lock().serf.count(Status::Alive) <= 1 {
+                    delay = JOIN_BACKOFF.0;
                 }
             }
         }
     }
 }
 
-/// What the loop woke for.
+/// The sockets that poll(2) reported as ready.
 #[derive(Debug, Default)]
 struct Ready {
     udp: bool,

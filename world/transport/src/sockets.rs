@@ -1,17 +1,17 @@
-//! The sockets: where datagrams come and go, and streams begin.
+//! UDP and TCP socket setup.
 
 use crate::{Config, Error};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with, sockopt};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-/// What bursts may bring while the loop is busy, in bytes (the kernel may give less).
-const BUFFER: usize = 2 << 20;
+/// Requested UDP buffer size in bytes, to absorb bursts. The kernel may cap it.
+const UDP_BUFFER_BYTES: usize = 2 << 20;
 
-/// A free port that is taken before both protocols have it: how often another is tried.
-const TRIES: usize = 16;
+/// Number of attempts to find an ephemeral port that is free for both TCP and UDP.
+const BIND_ATTEMPTS: usize = 16;
 
-/// One port, both protocols.
+/// A UDP socket and a TCP listener bound to the same address.
 #[derive(Debug)]
 pub(crate) struct Sockets {
     pub(crate) udp: UdpSocket,
@@ -21,7 +21,7 @@ pub(crate) struct Sockets {
 
 impl Sockets {
     pub(crate) fn open(bind: SocketAddr) -> Result<Self, Error> {
-        let mut tries = TRIES;
+        let mut tries = BIND_ATTEMPTS;
         loop {
             tries -= 1;
             let failed = |protocol, address| move |source| Error::Bind { protocol, address, source };
@@ -33,14 +33,14 @@ impl Sockets {
             };
             tcp.set_nonblocking(true).map_err(Error::kernel("make a socket non-blocking"))?;
             udp.set_nonblocking(true).map_err(Error::kernel("make a socket non-blocking"))?;
-            // The default holds some hundred datagrams only: less will do, so an error is none.
-            let _ = sockopt::set_socket_recv_buffer_size(&udp, BUFFER);
-            let _ = sockopt::set_socket_send_buffer_size(&udp, BUFFER);
+            // The default buffers hold only a few hundred datagrams. Enlarging them is best effort.
+            let _ = sockopt::set_socket_recv_buffer_size(&udp, UDP_BUFFER_BYTES);
+            let _ = sockopt::set_socket_send_buffer_size(&udp, UDP_BUFFER_BYTES);
             return Ok(Self { udp, tcp, address });
         }
     }
 
-    /// Where others are to send to.
+    /// Returns the address to advertise, using the bound address for any part that is not configured.
     pub(crate) fn advertise(&self, config: &Config) -> Result<SocketAddr, Error> {
         let port = self.address.port();
         match config.advertise {
@@ -51,12 +51,12 @@ impl Sockets {
         }
     }
 
-    /// Sends a datagram, if it can be sent now.
+    /// Sends a datagram without blocking.
     pub(crate) fn send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
         self.udp.send_to(bytes, self.as_family(to)).map(drop)
     }
 
-    /// A socket of IPv6 reaches IPv4 by mapped addresses.
+    /// Converts an IPv4 destination to an IPv4-mapped address if the socket is IPv6.
     fn as_family(&self, to: SocketAddr) -> SocketAddr {
         match to.ip() {
             IpAddr::V4(v4) if self.address.is_ipv6() => SocketAddr::new(v4.to_ipv6_mapped().into(), to.port()),
@@ -65,12 +65,12 @@ impl Sockets {
     }
 }
 
-/// As members are known: IPv4 as IPv4.
+/// Converts an IPv4-mapped address to plain IPv4, the form used in the member list.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Starts a connection; it stands, or has failed, when the stream is writable.
+/// Starts a non-blocking connect. The stream becomes writable when the attempt succeeds or fails.
 pub(crate) fn start_connection(to: SocketAddr) -> io::Result<TcpStream> {
     let family = if to.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = socket_with(family, SocketType::STREAM, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None)?;

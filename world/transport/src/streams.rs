@@ -1,4 +1,4 @@
-//! TCP connections, none of which anybody waits for.
+//! Non-blocking TCP connections.
 
 use crate::sockets::start_connection;
 use rustix::event::PollFlags;
@@ -9,27 +9,27 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a connection that is over may take to bring its last bytes to the peer.
-const FLUSH: Duration = Duration::from_secs(10);
+/// Time allowed for a closing connection to send its remaining data.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is read from one connection before others have their turn, in bytes.
-const TURN: usize = 1 << 20;
+/// Maximum bytes read from one connection per loop iteration, for fairness.
+const MAX_READ_BYTES_PER_POLL: usize = 1 << 20;
 
-/// Connections at once, and what waits on them to be sent, in bytes. Beyond, nobody is let in: whoever asks for
-/// everything and reads nothing would fill the memory.
-const MOST: usize = 256;
-const MOST_UNSENT: usize = 16 << 20;
+/// Number of open connections at which incoming connections are rejected.
+const MAX_CONNECTIONS: usize = 256;
+/// Total send buffer size at which incoming connections are rejected. Without this limit, peers that request a
+/// push/pull and never read it could exhaust memory.
+const MAX_UNSENT_BYTES: usize = 16 << 20;
 
-/// A connection.
 #[derive(Debug)]
 struct Connection {
-    /// Shared with the thread that waits for it.
+    /// Shared so that the I/O thread can poll the socket without holding the lock.
     socket: Arc<TcpStream>,
     connecting: bool,
-    /// What is to be sent, from `sent` on.
+    /// Send buffer. The bytes from offset `sent` onward are still pending.
     bytes: Vec<u8>,
     sent: usize,
-    /// The member is done with it: it goes when all is sent, or at this time.
+    /// Deadline for flushing the send buffer, set once Serf has closed the stream.
     closing: Option<Duration>,
 }
 
@@ -45,7 +45,7 @@ impl Connection {
         interest
     }
 
-    /// Sends what can be sent; whether all is.
+    /// Writes pending data until the socket would block. Returns `true` if everything was written.
     fn flush(&mut self) -> io::Result<bool> {
         while self.sent < self.bytes.len() {
             match (&*self.socket).write(&self.bytes[self.sent..]) {
@@ -60,7 +60,7 @@ impl Connection {
     }
 }
 
-/// The connections of a member.
+/// All open TCP connections, indexed by stream ID.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     connections: BTreeMap<StreamId, Connection>,
@@ -74,10 +74,10 @@ impl Streams {
         }
     }
 
-    /// Whether another connection may come in.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Returns whether the connection and buffer limits allow another incoming connection.
+    pub(crate) fn has_capacity(&self) -> bool {
         let unsent: usize = self.connections.values().map(|connection| connection.bytes.len()).sum();
-        self.connections.len() < MOST && unsent < MOST_UNSENT
+        self.connections.len() < MAX_CONNECTIONS && unsent < MAX_UNSENT_BYTES
     }
 
     pub(crate) fn accepted(&mut self, id: StreamId, socket: TcpStream) {
@@ -85,18 +85,18 @@ impl Streams {
     }
 
     fn add(&mut self, id: StreamId, socket: TcpStream, connecting: bool) {
-        // A message in small pieces would wait for acknowledgements.
+        // Disable Nagle's algorithm so that small writes do not wait for ACKs.
         let _ = socket.set_nodelay(true);
         self.connections
             .insert(id, Connection { socket: Arc::new(socket), connecting, bytes: Vec::new(), sent: 0, closing: None });
     }
 
-    /// Sends as far as possible at once; the rest when the peer takes it.
+    /// Buffers `bytes` and writes as much as possible without blocking.
     pub(crate) fn send(&mut self, id: StreamId, bytes: Vec<u8>) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.bytes.extend(bytes);
             if !connection.connecting {
-                // What went wrong shows at the next readiness.
+                // A write error is handled at the next readiness event.
                 let _ = connection.flush();
             }
         }
@@ -104,7 +104,7 @@ impl Streams {
 
     pub(crate) fn close(&mut self, now: Duration, id: StreamId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.closing = Some(now + FLUSH);
+        connection.closing = Some(now + FLUSH_TIMEOUT);
         if connection.connecting || !matches!(connection.flush(), Ok(false)) {
             self.remove(id);
         }
@@ -112,33 +112,33 @@ impl Streams {
 
     fn remove(&mut self, id: StreamId) {
         if let Some(connection) = self.connections.remove(&id) {
-            // To send what is left and only then the end, also where the peer still sends: a close with unread bytes
-            // is a reset.
+            // Shut down the write side first so that queued data is followed by a FIN. Closing a socket with unread
+            // input sends a reset.
             let _ = connection.socket.shutdown(Shutdown::Write);
         }
     }
 
-    /// Each connection with what it waits for.
+    /// Returns each connection's socket and the poll events it is waiting for.
     pub(crate) fn interests(&self) -> impl Iterator<Item = (StreamId, Arc<TcpStream>, PollFlags)> {
         self.connections.iter().map(|(id, connection)| (*id, connection.socket.clone(), connection.interest()))
     }
 
-    /// When a connection is to be given up.
+    /// Returns the earliest flush deadline among closing connections.
     pub(crate) fn deadline(&self) -> Option<Duration> {
         self.connections.values().filter_map(|connection| connection.closing).min()
     }
 
-    pub(crate) fn give_up(&mut self, now: Duration) {
-        let late: Vec<_> = self
+    pub(crate) fn remove_expired(&mut self, now: Duration) {
+        let expired: Vec<_> = self
             .connections
             .iter()
             .filter(|(_, connection)| connection.closing.is_some_and(|until| until <= now))
             .map(|(id, _)| *id)
             .collect();
-        late.into_iter().for_each(|id| self.remove(id));
+        expired.into_iter().for_each(|id| self.remove(id));
     }
 
-    /// A connection is ready for something.
+    /// Handles a readiness event by completing the connect, writing or reading.
     pub(crate) fn ready(&mut self, serf: &mut Serf, now: Duration, id: StreamId, buffer: &mut [u8]) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.connecting {
@@ -171,7 +171,7 @@ impl Streams {
     }
 
     fn read(&mut self, serf: &mut Serf, now: Duration, id: StreamId, buffer: &mut [u8]) {
-        let mut budget = TURN;
+        let mut budget = MAX_READ_BYTES_PER_POLL;
         while let Some(connection) = self.connections.get_mut(&id) {
             match (&*connection.socket).read(buffer) {
                 Ok(0) => {
@@ -181,7 +181,7 @@ impl Streams {
                 Ok(n) => {
                     serf.handle_stream_data(now, id, &buffer[..n]);
                     budget = budget.saturating_sub(n);
-                    // A short read: there is no more. The rest after the others' turn.
+                    // Stop when a short read shows that the socket is drained, or yield when the budget is spent.
                     if n < buffer.len() || budget == 0 {
                         return;
                     }

@@ -1,24 +1,24 @@
-//! Does the network between two hosts carry overlays? Tested with what overlays send: VXLAN packets to VXLAN's port,
-//! small and as large as the links allow, and a transfer by TCP inside VXLAN that is compared.
+//! Tests whether the network between two hosts can carry overlay traffic. The test sends small and MTU-sized VXLAN
+//! probes, then verifies a TCP transfer through a real VXLAN tunnel.
 //!
-//! [`examine`] tests the way to one peer, where a [`Responder`] answers. What the two have to say to each other goes by
-//! queries of the gossip ([`QUERY`]), which therefore is tested, too. The responder sees VXLAN packets on a raw socket:
-//! that takes nothing away from the kernel's own VXLAN devices, and sees what the host's firewall lets in. The packets
-//! have a VNI that no network has by chance, and an Ethernet type for experiments, so that no device takes them up.
+//! [`examine`] runs the test against a peer's [`Responder`]. Control messages travel as gossip queries ([`QUERY`]),
+//! which tests gossip as well. The responder observes probes on a raw socket, which receives a copy of each packet that
+//! passes the firewall and does not interfere with VXLAN devices. Probes use the highest VNI and an experimental
+//! EtherType, so no device accepts them.
 
 #![forbid(unsafe_code)]
 
-mod examine;
+mod client;
 mod packet;
+mod protocol;
 mod responder;
 mod tunnel;
-mod words;
 
-pub use examine::{Outcome, Peer, examine, examine_port};
+pub use client::{Outcome, Peer, examine, examine_port};
 pub use plan::TestEnd;
+pub use protocol::{ReceivedProbe, Request, Start, read_request, read_seen};
 pub use responder::Responder;
-pub use tunnel::{Open, Tunnel};
-pub use words::{Begin, Request, Seen, read_request, read_seen};
+pub use tunnel::{OpenTunnel, Tunnel};
 
-/// The name of the query.
+/// Name of the gossip query that carries the test's control messages.
 pub const QUERY: &str = "trunkline-check";

@@ -1,50 +1,50 @@
-//! The packets of a test: VXLAN (RFC 7348) around an Ethernet frame that nobody takes.
+//! Probe packets: VXLAN (RFC 7348) carrying an Ethernet frame that no device accepts.
 
-use crate::words::Nonce;
+use crate::protocol::Nonce;
 use std::net::IpAddr;
 
-/// The flag that says that the VNI is valid.
+/// The VXLAN header's I flag, which marks the VNI as valid.
 const VNI_FLAG: u8 = 0x08;
 
-/// The last VNI there is: VNIs are given out from below.
+/// Probes use the highest VNI, because networks are allocated VNIs in ascending order.
 const VNI: [u8; 3] = [0xff; 3];
 
-/// An Ethernet type for local experiments (IEEE Std 802, "Local Experimental Ethertype 1").
-const TYPE: [u8; 2] = [0x88, 0xb5];
+/// Local Experimental EtherType 1 (IEEE Std 802).
+const ETHERTYPE: [u8; 2] = [0x88, 0xb5];
 
-const MARK: &[u8; 8] = b"trunkchk";
+const MAGIC: &[u8; 8] = b"trunkchk";
 const VXLAN_HEADER: usize = 8;
 const ETHERNET: usize = 14;
 const UDP: usize = 8;
 
-/// What a transfer carries, in bytes: some hundred full packets. No more is answered.
-pub(crate) const TRANSFER: usize = 256 * 1024;
+/// Size of the TCP transfer in bytes, and the most that a responder echoes.
+pub(crate) const TRANSFER_BYTES: usize = 256 * 1024;
 
-/// What is in front of a packet's own bytes: both marks.
-const LEAST: usize = VXLAN_HEADER + ETHERNET + MARK.len() + size_of::<Nonce>();
+/// Minimum UDP payload of a probe in bytes: the headers, magic value and nonce.
+const MIN_PAYLOAD_BYTES: usize = VXLAN_HEADER + ETHERNET + MAGIC.len() + size_of::<Nonce>();
 
-/// The header of IP without options.
+/// Returns the size in bytes of an IP header without options.
 fn ip_header(family: IpAddr) -> usize {
     if family.is_ipv4() { 20 } else { 40 }
 }
 
-/// The payload of a UDP packet that is, with IP's header, so many bytes long; at least as long as its marks need.
+/// Builds the UDP payload of a probe whose IP packet is `size` bytes long, or the minimum probe size if larger.
 pub(crate) fn payload(nonce: Nonce, to: IpAddr, size: u16) -> Vec<u8> {
-    let length = usize::from(size).saturating_sub(ip_header(to) + UDP).max(LEAST);
+    let length = usize::from(size).saturating_sub(ip_header(to) + UDP).max(MIN_PAYLOAD_BYTES);
     let mut payload = vec![VNI_FLAG, 0, 0, 0];
     payload.extend(VNI);
     payload.push(0);
-    // From and to locally administered addresses.
+    // Locally administered destination and source MAC addresses.
     payload.extend([2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2]);
-    payload.extend(TYPE);
-    payload.extend(MARK);
+    payload.extend(ETHERTYPE);
+    payload.extend(MAGIC);
     payload.extend(nonce.to_be_bytes());
     payload.resize(length, 0xa5);
     payload
 }
 
-/// Reads what a raw socket of UDP was given: the size of a packet of ours to this port, with all headers from IP's on.
-/// For IPv4 it is given the IP header, too; for IPv6 it is not.
+/// Returns the IP packet size of a probe received on a raw socket, or `None` if the packet does not match `port` and
+/// `nonce`. Raw sockets include the IP header for IPv4 but not for IPv6.
 pub(crate) fn read(bytes: &[u8], ipv4: bool, port: u16, nonce: Nonce) -> Option<u16> {
     let (header, udp) = match ipv4 {
         true => {
@@ -55,12 +55,12 @@ pub(crate) fn read(bytes: &[u8], ipv4: bool, port: u16, nonce: Nonce) -> Option<
     };
     let to = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
     let payload = udp.get(UDP..)?;
-    let marks = payload.get(VXLAN_HEADER + ETHERNET..LEAST)?;
-    let ours = to == port && marks[..MARK.len()] == *MARK && marks[MARK.len()..] == nonce.to_be_bytes();
-    ours.then(|| u16::try_from(header + udp.len()).ok()).flatten()
+    let marker = payload.get(VXLAN_HEADER + ETHERNET..MIN_PAYLOAD_BYTES)?;
+    let is_probe = to == port && marker[..MAGIC.len()] == *MAGIC && marker[MAGIC.len()..] == nonce.to_be_bytes();
+    is_probe.then(|| u16::try_from(header + udp.len()).ok()).flatten()
 }
 
-/// Bytes that are compared at the end of a transfer: none is like the next, and all follow from the nonce (xorshift64).
+/// Generates the pseudorandom transfer payload, using xorshift64 seeded with the nonce.
 pub(crate) fn pattern(nonce: Nonce, length: usize) -> Vec<u8> {
     let mut state = nonce | 1;
     let mut bytes = Vec::with_capacity(length + 8);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_those_on_the_wire() {
+    fn read_returns_ip_packet_size_of_matching_probes() {
         for to in ["192.0.2.1", "2001:db8::1"] {
             let to: IpAddr = to.parse().unwrap();
             for size in [128, 576, 1450, 1500, 9000] {
@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_is_read_or_not(bytes: Vec<u8>, ipv4: bool) {
+        fn read_never_panics_on_arbitrary_input(bytes: Vec<u8>, ipv4: bool) {
             let _ = read(&bytes, ipv4, 4789, 1);
         }
     }

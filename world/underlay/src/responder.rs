@@ -1,216 +1,216 @@
-//! The end that answers.
+//! Server side of the connectivity test.
 
-use crate::packet::{self, TRANSFER};
-use crate::tunnel::{self, Open, Tunnel};
-use crate::words::{Begin, Nonce, READY, Request, Seen, random, read_request, write_seen};
+use crate::packet::{self, TRANSFER_BYTES};
+use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, encode_results, random, read_request};
+use crate::tunnel::{self, OpenTunnel, Tunnel};
+use parking_lot::Mutex;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, connect, ipproto, recv, socket_with, sockopt};
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a test may take: then its sockets are closed, whoever still wants something.
-const LIFE: Duration = Duration::from_secs(20);
+/// Lifetime of a test session. Its sockets are closed afterward, even if the client has not finished.
+const SESSION_LIFETIME: Duration = Duration::from_secs(20);
 
-/// Tests at once, one for each host and port.
-const SESSIONS: usize = 16;
+/// Maximum number of concurrent sessions. Each tested host and port uses one.
+const MAX_SESSIONS: usize = 16;
 
-/// Tests that begin with one challenge, as long as the next one is not asked for.
-const TESTS: usize = 4096;
+/// Number of tests after which the next challenge request generates a new challenge.
+const MAX_TESTS_PER_CHALLENGE: usize = 4096;
 
-/// How long nothing may come by TCP.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// Accept, read and write timeout for the TCP transfer.
+const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Ethernet's largest packet, in bytes.
-const FULL: u32 = 1500;
+/// Standard Ethernet MTU in bytes.
+const ETHERNET_MTU: u32 = 1500;
 
-/// How often the sockets of a test are looked at.
-const TURN: Duration = Duration::from_millis(5);
+/// Interval between polls of a session's non-blocking sockets.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What arrived by now, of each test.
+/// Active sessions, shared with the threads that collect their probes.
 type Sessions = Arc<Mutex<Vec<Session>>>;
 
 #[derive(Debug)]
 struct Session {
-    begin: Begin,
-    /// Whether a transfer was asked for: it takes memory, and so there is one.
-    transfers: bool,
-    seen: BTreeSet<Seen>,
+    request: Start,
+    /// Whether the transfer has been requested. Each session allows only one, to bound memory use.
+    transfer_started: bool,
+    received: BTreeSet<ReceivedProbe>,
 }
 
-/// A random number of this responder, and the tests that have begun with it: none begins twice.
+/// A random challenge and the nonces already used with it, which together prevent replay.
 #[derive(Debug)]
 struct Challenge {
-    number: u64,
-    begun: BTreeSet<Nonce>,
+    value: u64,
+    used_nonces: BTreeSet<Nonce>,
 }
 
-/// Answers tests of other hosts.
+/// Serves connectivity tests started by other hosts.
 #[derive(Debug, Default)]
 pub struct Responder {
     sessions: Sessions,
-    /// The present one, and the one before: somebody may just have been told that.
+    /// The current challenge and the previous one, which a client may have received just before rotation.
     challenges: Mutex<VecDeque<Challenge>>,
 }
 
-fn lock(sessions: &Sessions) -> MutexGuard<'_, Vec<Session>> {
-    sessions.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Responder {
-    /// The answer to a query; `here` is this host's vtep, and `open` makes this end of a VXLAN link. None: it is no
-    /// request, or there are too many tests.
-    pub fn answer(&self, here: IpAddr, payload: &[u8], open: Open<'_>) -> Option<Vec<u8>> {
+    /// Handles a control query and returns the response payload. `open` creates the local end of the test tunnel.
+    ///
+    /// Returns `None` if the request is invalid or cannot be served, for example because too many tests are running.
+    pub fn answer(&self, local_vtep: IpAddr, payload: &[u8], open: OpenTunnel<'_>) -> Option<Vec<u8>> {
         match read_request(payload)? {
             Request::Challenge => Some(format!("{:016x}", self.challenge()?).into_bytes()),
-            Request::Begin(begin) => ready(self.begin(&begin)),
-            Request::Transfer(nonce) => ready(self.transfer(here, nonce, open)),
-            Request::Seen(nonce) => {
-                let sessions = lock(&self.sessions);
-                let session = sessions.iter().find(|session| session.begin.nonce == nonce)?;
-                Some(write_seen(session.seen.iter().copied()).into_bytes())
+            Request::Start(request) => ready(self.start_session(&request)),
+            Request::Transfer(nonce) => ready(self.transfer(local_vtep, nonce, open)),
+            Request::Results(nonce) => {
+                let sessions = self.sessions.lock();
+                let session = sessions.iter().find(|session| session.request.nonce == nonce)?;
+                Some(encode_results(session.received.iter().copied()).into_bytes())
             }
         }
     }
 
-    fn challenges(&self) -> MutexGuard<'_, VecDeque<Challenge>> {
-        self.challenges.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The present challenge's number. None: the kernel has no random numbers.
+    /// Returns the current challenge, rotating it if it is used up. Returns `None` if random number generation fails.
     fn challenge(&self) -> Option<u64> {
-        let mut challenges = self.challenges();
-        if challenges.back().is_none_or(|present| present.begun.len() >= TESTS) {
-            challenges.push_back(Challenge { number: random().ok()?, begun: BTreeSet::new() });
+        let mut challenges = self.challenges.lock();
+        if challenges.back().is_none_or(|current| current.used_nonces.len() >= MAX_TESTS_PER_CHALLENGE) {
+            challenges.push_back(Challenge { value: random().ok()?, used_nonces: BTreeSet::new() });
             if challenges.len() > 2 {
                 challenges.pop_front();
             }
         }
-        challenges.back().map(|present| present.number)
+        challenges.back().map(|current| current.value)
     }
 
-    /// Whether a test names a challenge of this responder, and has not begun before.
-    fn is_new(&self, begin: &Begin) -> bool {
-        let mut challenges = self.challenges();
-        let named = challenges.iter_mut().find(|challenge| challenge.number == begin.challenge);
-        named.is_some_and(|challenge| challenge.begun.insert(begin.nonce))
+    /// Records the request's nonce. Returns `false` if the challenge is unknown or the nonce was already used.
+    fn claim_nonce(&self, request: &Start) -> bool {
+        let mut challenges = self.challenges.lock();
+        let matching = challenges.iter_mut().find(|challenge| challenge.value == request.challenge);
+        matching.is_some_and(|challenge| challenge.used_nonces.insert(request.nonce))
     }
 
-    fn begin(&self, begin: &Begin) -> io::Result<()> {
-        // Asked again, when the answer got lost.
-        if lock(&self.sessions).iter().any(|session| session.begin.nonce == begin.nonce) {
+    fn start_session(&self, request: &Start) -> io::Result<()> {
+        // The client retries if a response is lost, so a duplicate request must succeed.
+        if self.sessions.lock().iter().any(|session| session.request.nonce == request.nonce) {
             return Ok(());
         }
-        if lock(&self.sessions).len() >= SESSIONS {
+        if self.sessions.lock().len() >= MAX_SESSIONS {
             return Err(io::Error::other("too many concurrent tests"));
         }
-        if !self.is_new(begin) {
+        if !self.claim_nonce(request) {
             return Err(io::Error::other("test request has expired or is for another host"));
         }
-        let raw = raw(begin.from)?;
-        lock(&self.sessions).push(Session { begin: begin.clone(), transfers: false, seen: BTreeSet::new() });
-        let (sessions, begin) = (Arc::clone(&self.sessions), begin.clone());
+        let raw = open_raw_socket(request.from)?;
+        self.sessions.lock().push(Session {
+            request: request.clone(),
+            transfer_started: false,
+            received: BTreeSet::new(),
+        });
+        let (sessions, request) = (Arc::clone(&self.sessions), request.clone());
         let started = thread::Builder::new().name("underlay-check".into()).spawn(move || {
-            attend(&sessions, &begin, &raw);
-            lock(&sessions).retain(|session| session.begin.nonce != begin.nonce);
+            collect_probes(&sessions, &request, &raw);
+            sessions.lock().retain(|session| session.request.nonce != request.nonce);
         });
         started.map(drop)
     }
 
-    /// Makes this end of a test's VXLAN link, and answers one transfer there.
-    fn transfer(&self, here: IpAddr, nonce: Nonce, open: Open<'_>) -> io::Result<()> {
-        let begin = {
-            let mut sessions = lock(&self.sessions);
-            let session = sessions.iter_mut().find(|session| session.begin.nonce == nonce);
+    /// Creates the local end of the test tunnel and spawns a thread to echo one transfer.
+    fn transfer(&self, local_vtep: IpAddr, nonce: Nonce, open: OpenTunnel<'_>) -> io::Result<()> {
+        let request = {
+            let mut sessions = self.sessions.lock();
+            let session = sessions.iter_mut().find(|session| session.request.nonce == nonce);
             let session = session.ok_or_else(|| io::Error::other("test not found"))?;
-            if std::mem::replace(&mut session.transfers, true) {
+            if std::mem::replace(&mut session.transfer_started, true) {
                 return Ok(());
             }
-            session.begin.clone()
+            session.request.clone()
         };
-        // The end that asks sends no packets larger than those that arrive, and takes no larger ones.
-        let end = tunnel::end(nonce, false, here, begin.from, begin.port, FULL)
+        // A fixed MTU is safe here, because the client's end limits packets in both directions to the measured path
+        // MTU.
+        let end = tunnel::end(nonce, false, local_vtep, request.from, request.port, ETHERNET_MTU)
             .ok_or_else(|| io::Error::other("failed to choose a VNI for the test"))?;
         let tunnel = open(&end).map_err(io::Error::other)?;
-        let listener = tunnel::inside(&tunnel.namespace, || {
-            let listener = TcpListener::bind(tunnel::answering())?;
+        let listener = tunnel::in_namespace(&tunnel.namespace, || {
+            let listener = TcpListener::bind(tunnel::responder_address())?;
             listener.set_nonblocking(true).map(|()| listener)
         })?;
-        let started =
-            thread::Builder::new().name("underlay-echo".into()).spawn(move || answer_one(&tunnel, &listener, nonce));
+        let started = thread::Builder::new()
+            .name("underlay-echo".into())
+            .spawn(move || serve_transfer(&tunnel, &listener, nonce));
         started.map(drop)
     }
 }
 
-fn ready(begun: io::Result<()>) -> Option<Vec<u8>> {
-    begun.inspect_err(|error| tracing::warn!(%error, "failed to start a connectivity test")).ok()?;
+fn ready(result: io::Result<()>) -> Option<Vec<u8>> {
+    result.inspect_err(|error| tracing::warn!(%error, "failed to start a connectivity test")).ok()?;
     Some(READY.to_vec())
 }
 
-/// Answers the first connection; whoever does not come in time has given up.
-fn answer_one(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
-    let until = Instant::now() + PATIENCE;
-    while Instant::now() < until {
+/// Echoes data on the first connection that arrives within [`IO_TIMEOUT`].
+fn serve_transfer(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
+    let deadline = Instant::now() + IO_TIMEOUT;
+    while Instant::now() < deadline {
         if let Ok((stream, _)) = listener.accept() {
             echo(stream, nonce);
             break;
         }
-        thread::sleep(TURN);
+        thread::sleep(POLL_INTERVAL);
     }
     tracing::debug!(namespace = %tunnel.namespace.display(), "connectivity test finished");
 }
 
-/// A socket that is given a copy of every UDP packet from this address that the firewall lets in.
-fn raw(from: IpAddr) -> io::Result<OwnedFd> {
+/// Opens a raw socket that receives a copy of every UDP packet from `from` that passes the firewall.
+fn open_raw_socket(from: IpAddr) -> io::Result<OwnedFd> {
     let family = if from.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = socket_with(family, SocketType::RAW, flags, Some(ipproto::UDP))?;
     connect(&socket, &SocketAddr::new(from, 0))?;
-    // The other host's overlays may be busy; less will do, so an error is none.
+    // The socket also receives the peer's regular overlay traffic, so enlarge the buffer (best effort).
     let _ = sockopt::set_socket_recv_buffer_size(&socket, 1 << 20);
     Ok(socket)
 }
 
-/// Collects what arrives until the test is over.
-fn attend(sessions: &Sessions, begin: &Begin, raw: &OwnedFd) {
-    let until = Instant::now() + LIFE;
+/// Records the sizes of arriving probes until the session expires.
+fn collect_probes(sessions: &Sessions, request: &Start, raw: &OwnedFd) {
+    let deadline = Instant::now() + SESSION_LIFETIME;
     let mut buffer = vec![0; 65_536];
-    while Instant::now() < until {
+    while Instant::now() < deadline {
         while let Ok((_, length)) = recv(raw, &mut buffer[..], RecvFlags::empty()) {
-            let ipv4 = begin.from.is_ipv4();
-            let size = packet::read(&buffer[..length.min(buffer.len())], ipv4, begin.port, begin.nonce);
+            let ipv4 = request.from.is_ipv4();
+            let size = packet::read(&buffer[..length.min(buffer.len())], ipv4, request.port, request.nonce);
             if let Some(size) = size
-                && let Some(session) = lock(sessions).iter_mut().find(|session| session.begin.nonce == begin.nonce)
+                && let Some(session) = sessions.lock().iter_mut().find(|session| session.request.nonce == request.nonce)
             {
-                session.seen.insert(Seen { size });
+                session.received.insert(ReceivedProbe { size });
             }
         }
-        thread::sleep(TURN);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Sends back what comes, after the nonce and the length; all of it within [`LIFE`].
+/// Reads a nonce, a length and a payload, then echoes the payload. Stops reading after [`SESSION_LIFETIME`].
 fn echo(mut stream: TcpStream, nonce: Nonce) {
     let mut work = || -> io::Result<()> {
         stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
-        let (mut mark, mut length) = ([0; 8], [0; 4]);
-        stream.read_exact(&mut mark)?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
+        let (mut received_nonce, mut length) = ([0; 8], [0; 4]);
+        stream.read_exact(&mut received_nonce)?;
         stream.read_exact(&mut length)?;
         let length = u32::from_be_bytes(length) as usize;
-        if mark != nonce.to_be_bytes() || length > TRANSFER {
+        if received_nonce != nonce.to_be_bytes() || length > TRANSFER_BYTES {
             return Ok(());
         }
         let mut bytes = vec![0; length];
-        let (until, mut have) = (Instant::now() + LIFE, 0);
-        while have < length && Instant::now() < until {
-            match stream.read(&mut bytes[have..])? {
+        let (deadline, mut filled) = (Instant::now() + SESSION_LIFETIME, 0);
+        while filled < length && Instant::now() < deadline {
+            match stream.read(&mut bytes[filled..])? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                more => have += more,
+                more => filled += more,
             }
         }
         stream.write_all(&bytes)

@@ -1,10 +1,9 @@
-//! The transfer inside VXLAN: over a link of the kernel's own, for network cards treat what it sends in ways of their
-//! own.
+//! Temporary VXLAN tunnel for the transfer test. It uses a real kernel device because NIC offloads treat that traffic
+//! differently from packets built in user space.
 //!
-//! Each end makes a VXLAN device, alone in a network namespace, where neither the host's addresses nor its firewall
-//! are in the way.
+//! Each end lives in its own network namespace, isolated from the host's addresses and firewall rules.
 
-use crate::words::Nonce;
+use crate::protocol::Nonce;
 use model::Vni;
 use plan::TestEnd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -16,47 +15,47 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-/// The addresses of who asks and who answers, in link-local space (RFC 3927): nothing else is on the link.
-const ENDS: [[u8; 4]; 2] = [[169, 254, 0, 1], [169, 254, 0, 2]];
+/// Link-local addresses (RFC 3927) of the client and the responder inside the tunnel.
+const ADDRESSES: [[u8; 4]; 2] = [[169, 254, 0, 1], [169, 254, 0, 2]];
 
-/// Where the answering end listens, in its namespace.
+/// TCP port on which the responder listens inside the tunnel.
 const PORT: u16 = 4789;
 
-/// VNIs are given out from below; these are the last but one of 16 parts. Each test has its own.
-const VNIS: u32 = 0xe0_0000;
+/// First VNI of the test range, far above the VNIs allocated to networks. The nonce supplies the low 20 bits.
+const VNI_BASE: u32 = 0xe0_0000;
 
-/// A VXLAN link's end that was made for a test.
+/// The local end of a temporary VXLAN tunnel.
 pub struct Tunnel {
-    /// The file of its namespace.
+    /// Path of the network namespace that contains the VXLAN device.
     pub namespace: PathBuf,
-    /// Removes it when it is dropped.
+    /// Guard that tears down the tunnel when dropped.
     pub guard: Box<dyn Any + Send>,
 }
 
-/// Makes one.
-pub type Open<'a> = &'a dyn Fn(&TestEnd) -> Result<Tunnel, String>;
+/// Callback that creates the local end of a test tunnel, or returns an error message.
+pub type OpenTunnel<'a> = &'a dyn Fn(&TestEnd) -> Result<Tunnel, String>;
 
-/// What the end at `local` is to be; `asks`: it begins the test.
+/// Returns the configuration for the local end of a test tunnel.
 pub(crate) fn end(
     nonce: Nonce,
-    asks: bool,
+    is_client: bool,
     local: IpAddr,
     remote: IpAddr,
     port: u16,
     path_mtu: u32,
 ) -> Option<TestEnd> {
-    let vni = Vni::try_from(VNIS | u32::try_from(nonce & 0x0f_ffff).ok()?).ok()?;
-    let address = format!("{}/30", IpAddr::from(ENDS[usize::from(!asks)])).parse().ok()?;
+    let vni = Vni::try_from(VNI_BASE | u32::try_from(nonce & 0x0f_ffff).ok()?).ok()?;
+    let address = format!("{}/30", IpAddr::from(ADDRESSES[usize::from(!is_client)])).parse().ok()?;
     Some(TestEnd { vni, port, local, remote, path_mtu, address })
 }
 
-/// Where the answering end listens.
-pub(crate) fn answering() -> SocketAddr {
-    (ENDS[1], PORT).into()
+/// Returns the responder's listen address inside the tunnel.
+pub(crate) fn responder_address() -> SocketAddr {
+    (ADDRESSES[1], PORT).into()
 }
 
-/// Does something in a network namespace, on a thread of its own, for this one stays where it is.
-pub(crate) fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+/// Runs `work` in a network namespace. Uses a temporary thread so that the caller's namespace is unchanged.
+pub(crate) fn in_namespace<T: Send>(namespace: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let file = File::open(namespace)?;
     thread::scope(|scope| {
         let enter_and_work = || {

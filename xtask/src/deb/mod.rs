@@ -1,4 +1,4 @@
-//! `cargo xtask deb`: a Debian package of the programs that `cargo xtask dist` builds. A tree of files, and dpkg-deb.
+//! `cargo xtask deb`: stages the shipped binaries and support files, and packages them with dpkg-deb.
 
 mod tree;
 
@@ -38,7 +38,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
     Ok(())
 }
 
-/// Packs the programs of a directory; the package's path.
+/// Packages the binaries in `programs` and returns the package's path.
 pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error> {
     let metadata = cargo::metadata()?;
     let architecture = process::output(process::command("dpkg").arg("--print-architecture"))?.trim().to_owned();
@@ -55,8 +55,8 @@ pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error>
     };
     let mut command = process::command("dpkg-deb");
     command.args(["--root-owner-group", compression, "--build"]).arg(tree.root()).arg(&package);
-    // The same sources make the same package: no time in it is later than the last change.
-    command.env("SOURCE_DATE_EPOCH", last_change()).stdout(std::process::Stdio::null());
+    // Clamp timestamps to the last commit so that the package is reproducible.
+    command.env("SOURCE_DATE_EPOCH", last_commit_time()).stdout(std::process::Stdio::null());
     process::status(&mut command).and_then(|status| match status.success() {
         true => Ok(()),
         false => Err(Error::Failed { command: "dpkg-deb --build".to_owned(), status }),
@@ -65,13 +65,14 @@ pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error>
     Ok(package)
 }
 
-/// When the sources were last changed, in seconds since 1970.
-fn last_change() -> String {
-    let told = process::output(process::command("git").args(["log", "-1", "--format=%ct"]).current_dir(cargo::root()));
-    told.ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).unwrap_or_else(|| "0".to_owned())
+/// Returns the Unix timestamp of the last commit, or 0 if Git cannot provide it.
+fn last_commit_time() -> String {
+    let output =
+        process::output(process::command("git").args(["log", "-1", "--format=%ct"]).current_dir(cargo::root()));
+    output.ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).unwrap_or_else(|| "0".to_owned())
 }
 
-/// The files that are installed.
+/// Adds the files to install to the staging directory.
 fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> {
     let packaging = metadata.workspace_root.join("packaging");
     let mut main = PathBuf::new();
@@ -89,13 +90,13 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
         tree.link("../../lib/trunkline/trunkline-netavark", &format!("usr/libexec/netavark/trunkline-{driver}"))?;
         tree.link("../trunkline-netavark", &format!("usr/lib/trunkline/netavark/trunkline-{driver}"))?;
     }
-    for (file, place) in [
+    for (file, destination) in [
         ("10-trunkline.network", "usr/lib/systemd/network"),
         ("10-trunkline-made.network", "usr/lib/systemd/network"),
         ("80-trunkline.rules", "usr/lib/udev/rules.d"),
         ("trunkline.conf", "usr/lib/NetworkManager/conf.d"),
     ] {
-        tree.copy(&packaging.join("network").join(file), &format!("{place}/{file}"), 0o644)?;
+        tree.copy(&packaging.join("network").join(file), &format!("{destination}/{file}"), 0o644)?;
     }
     tree.copy(&packaging.join("sysusers/trunkline.conf"), "usr/lib/sysusers.d/trunkline.conf", 0o644)?;
     for unit in files(&packaging.join("systemd"))? {
@@ -106,7 +107,7 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
     tree.copy(&packaging.join("trunkline.toml"), "etc/trunkline/trunkline.toml", 0o644)?;
     tree.copy(&packaging.join("debian/copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;
     tree.copy(&packaging.join("debian/lintian-overrides"), "usr/share/lintian/overrides/trunkline", 0o644)?;
-    tree.changelog(env!("CARGO_PKG_VERSION"), &last_change())?;
+    tree.changelog(env!("CARGO_PKG_VERSION"), &last_commit_time())?;
     for (shell, file) in [
         ("bash", "bash-completion/completions/trunkline"),
         ("zsh", "zsh/vendor-completions/_trunkline"),

@@ -1,4 +1,4 @@
-//! The files of a package before they are packed.
+//! Stages the contents of the Debian package.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -8,13 +8,13 @@ use super::Packing;
 use crate::error::Error;
 use crate::{cargo, process};
 
-/// A directory that is a package's root.
+/// The staging directory that becomes the package's root.
 pub(super) struct Tree {
     root: PathBuf,
 }
 
 impl Tree {
-    /// An empty one.
+    /// Creates an empty staging directory, replacing any existing one.
     pub(super) fn new(root: PathBuf) -> Result<Self, Error> {
         let _ = fs::remove_dir_all(&root);
         fs::create_dir_all(&root).map_err(Error::file("create", &root))?;
@@ -27,16 +27,17 @@ impl Tree {
         &self.root
     }
 
-    /// Where a file of the package is here, in a directory that is there.
-    fn place(&self, path: &str) -> Result<PathBuf, Error> {
-        let place = self.root.join(path);
-        let mut missing: Vec<&Path> = place.ancestors().skip(1).take_while(|directory| !directory.exists()).collect();
+    /// Returns the staging path for `path` and creates its parent directories.
+    fn destination(&self, path: &str) -> Result<PathBuf, Error> {
+        let destination = self.root.join(path);
+        let mut missing: Vec<&Path> =
+            destination.ancestors().skip(1).take_while(|directory| !directory.exists()).collect();
         while let Some(directory) = missing.pop() {
             fs::create_dir(directory).map_err(Error::file("create", directory))?;
-            // Whatever the mask of whoever builds it.
+            // Set the mode explicitly so that it does not depend on the umask.
             self.mode(directory, 0o755)?;
         }
-        Ok(place)
+        Ok(destination)
     }
 
     fn mode(&self, path: &Path, mode: u32) -> Result<(), Error> {
@@ -44,10 +45,10 @@ impl Tree {
     }
 
     pub(super) fn copy(&self, source: &Path, path: &str, mode: u32) -> Result<PathBuf, Error> {
-        let place = self.place(path)?;
-        fs::copy(source, &place).map_err(Error::file("copy", source))?;
-        self.mode(&place, mode)?;
-        Ok(place)
+        let destination = self.destination(path)?;
+        fs::copy(source, &destination).map_err(Error::file("copy", source))?;
+        self.mode(&destination, mode)?;
+        Ok(destination)
     }
 
     /// Copies a directory of non-executable files recursively.
@@ -64,15 +65,15 @@ impl Tree {
     }
 
     pub(super) fn write(&self, path: &str, text: &str, mode: u32) -> Result<PathBuf, Error> {
-        let place = self.place(path)?;
-        fs::write(&place, text).map_err(Error::file("write", &place))?;
-        self.mode(&place, mode)?;
-        Ok(place)
+        let destination = self.destination(path)?;
+        fs::write(&destination, text).map_err(Error::file("write", &destination))?;
+        self.mode(&destination, mode)?;
+        Ok(destination)
     }
 
     pub(super) fn link(&self, target: &str, path: &str) -> Result<(), Error> {
-        let place = self.place(path)?;
-        symlink(target, &place).map_err(Error::file("create", &place))
+        let destination = self.destination(path)?;
+        symlink(target, &destination).map_err(Error::file("create", &destination))
     }
 
     /// Generates the man pages and installs each one, compressed, in the directory for its section.
@@ -87,7 +88,7 @@ impl Tree {
         fs::remove_dir_all(&staging).map_err(Error::file("remove", &staging))
     }
 
-    /// Debian's own changelog: what changed for people stands in the project's.
+    /// Writes a minimal Debian changelog and installs the project's changelog as NEWS.md.
     pub(super) fn changelog(&self, version: &str, changed: &str) -> Result<(), Error> {
         let date = process::output(process::command("date").args(["-u", "-R", "-d", &format!("@{changed}")]))?;
         let text = format!(
@@ -97,11 +98,11 @@ impl Tree {
         );
         let path = "usr/share/doc/trunkline/changelog";
         compress(&self.write(path, &text, 0o644)?)?;
-        let news = self.copy(&cargo::root().join("CHANGELOG.md"), "usr/share/doc/trunkline/NEWS.md", 0o644)?;
-        compress(&news)
+        let release_notes = self.copy(&cargo::root().join("CHANGELOG.md"), "usr/share/doc/trunkline/NEWS.md", 0o644)?;
+        compress(&release_notes)
     }
 
-    /// What dpkg reads: description, scripts, checksums.
+    /// Writes the control file, maintainer scripts and checksums to `DEBIAN/`.
     pub(super) fn control(&self, version: &str, architecture: &str, packing: Packing) -> Result<(), Error> {
         let installed = process::output(process::command("du").args(["-sk", "--apparent-size"]).arg(&self.root))?;
         let kibibytes = installed.split_whitespace().next().unwrap_or("0");
@@ -126,7 +127,7 @@ impl Tree {
     }
 }
 
-/// `invalid` is nobody's domain (RFC 2606): there is no address yet, and dpkg wants one.
+/// dpkg requires an email address and the project has none yet, so this uses a reserved domain (RFC 2606).
 const MAINTAINER: &str = "Trunkline maintainers <maintainers@trunkline.invalid>";
 
 const DESCRIPTION: &str = "Description: LAN and multi-host networking for containers

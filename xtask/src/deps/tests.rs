@@ -28,8 +28,8 @@ fn workspace(packages: Vec<Package>) -> Metadata {
     Metadata { packages, target_directory: "/p/target".into(), workspace_root: "/p".into() }
 }
 
-/// What one more package with these dependencies breaks, in a workspace that has one crate of each layer.
-fn broken(directory: &str, dependencies: &[(&str, Option<&str>)]) -> Vec<String> {
+/// Returns the violations caused by adding a package to a workspace with one crate per layer.
+fn check(directory: &str, dependencies: &[(&str, Option<&str>)]) -> Vec<String> {
     let mut packages = vec![package(directory, dependencies)];
     for other in [
         "core/model",
@@ -49,30 +49,30 @@ fn broken(directory: &str, dependencies: &[(&str, Option<&str>)]) -> Vec<String>
         }
     }
     packages.push(package("world/store", &[("rustix", None)]));
-    directions(&workspace(packages))
+    layer_violations(&workspace(packages))
 }
 
 #[test]
-fn each_layer_may_use_those_below() {
+fn dependencies_on_lower_layers_are_allowed() {
     assert!(
-        broken("core/ipam", &[("core/model", None), ("serde", None), ("ipnet", None), ("proptest", Some("dev"))])
+        check("core/ipam", &[("core/model", None), ("serde", None), ("ipnet", None), ("proptest", Some("dev"))])
             .is_empty()
     );
-    assert!(broken("world/kernel", &[("core/model", None), ("libc", None), ("lab", Some("dev"))]).is_empty());
-    assert!(broken("engine", &[("core/model", None), ("world/kernel", None), ("tempfile", Some("dev"))]).is_empty());
-    assert!(broken("front/daemon", &[("engine", None), ("front/api", None), ("lab", Some("dev"))]).is_empty());
-    assert!(broken("front/docker", &[("engine", None), ("core/model", None)]).is_empty());
-    assert!(broken("front/daemon", &[("front/docker", None)]).is_empty());
-    assert!(!broken("front/docker", &[("front/daemon", None)]).is_empty());
-    assert!(broken("front/cni", &[("engine", None), ("core/model", None)]).is_empty());
-    assert!(broken("front/relay", &[("rustix", None), ("front/api", Some("dev")), ("lab", Some("dev"))]).is_empty());
-    assert!(broken("front/cli", &[("front/daemon", None), ("front/api", None), ("lab", Some("dev"))]).is_empty());
-    assert!(broken("lab", &[("world/kernel", None), ("core/model", None)]).is_empty());
-    assert!(broken("bench", &[("front/api", None), ("lab", None), ("rustix", Some("dev"))]).is_empty());
+    assert!(check("world/kernel", &[("core/model", None), ("libc", None), ("lab", Some("dev"))]).is_empty());
+    assert!(check("engine", &[("core/model", None), ("world/kernel", None), ("tempfile", Some("dev"))]).is_empty());
+    assert!(check("front/daemon", &[("engine", None), ("front/api", None), ("lab", Some("dev"))]).is_empty());
+    assert!(check("front/docker", &[("engine", None), ("core/model", None)]).is_empty());
+    assert!(check("front/daemon", &[("front/docker", None)]).is_empty());
+    assert!(!check("front/docker", &[("front/daemon", None)]).is_empty());
+    assert!(check("front/cni", &[("engine", None), ("core/model", None)]).is_empty());
+    assert!(check("front/relay", &[("rustix", None), ("front/api", Some("dev")), ("lab", Some("dev"))]).is_empty());
+    assert!(check("front/cli", &[("front/daemon", None), ("front/api", None), ("lab", Some("dev"))]).is_empty());
+    assert!(check("lab", &[("world/kernel", None), ("core/model", None)]).is_empty());
+    assert!(check("bench", &[("front/api", None), ("lab", None), ("rustix", Some("dev"))]).is_empty());
 }
 
 #[test]
-fn nothing_points_upwards_or_sideways() {
+fn upward_and_sibling_dependencies_are_rejected() {
     for (from, to) in [
         ("core/ipam", "world/kernel"),
         ("core/ipam", "lab"),
@@ -95,58 +95,58 @@ fn nothing_points_upwards_or_sideways() {
         ("bench", "xtask"),
         ("xtask", "core/model"),
     ] {
-        let violations = broken(from, &[(to, None)]);
+        let violations = check(from, &[(to, None)]);
         assert_eq!(violations.len(), 1, "{from} → {to}");
         assert!(violations[0].starts_with(&format!("{from} → {to}: ")), "{violations:?}");
     }
-    assert_eq!(broken("engine", &[("front/api", None)]), ["engine → front/api: engine must not depend on api"]);
+    assert_eq!(check("engine", &[("front/api", None)]), ["engine → front/api: engine must not depend on api"]);
 }
 
 #[test]
-fn tests_are_held_to_the_rules_too() {
-    assert_eq!(broken("core/ipam", &[("lab", Some("dev"))]).len(), 1);
+fn layer_rules_apply_to_dev_and_build_dependencies() {
+    assert_eq!(check("core/ipam", &[("lab", Some("dev"))]).len(), 1);
     assert_eq!(
-        broken("engine", &[("front/daemon", Some("dev"))]),
+        check("engine", &[("front/daemon", Some("dev"))]),
         ["engine → front/daemon: tests in engine must not depend on front"]
     );
     assert_eq!(
-        broken("core/ipam", &[("tempfile", Some("dev"))]),
+        check("core/ipam", &[("tempfile", Some("dev"))]),
         ["core/ipam → tempfile: core dev-dependencies are limited to proptest"]
     );
-    assert_eq!(broken("engine", &[("mockall", Some("dev"))]).len(), 1);
-    assert_eq!(broken("core/ipam", &[("core/model", Some("build")), ("cc", Some("build"))]).len(), 1);
+    assert_eq!(check("engine", &[("mockall", Some("dev"))]).len(), 1);
+    assert_eq!(check("core/ipam", &[("core/model", Some("build")), ("cc", Some("build"))]).len(), 1);
 }
 
 #[test]
-fn the_core_takes_little_from_elsewhere() {
-    let violations = broken("core/ipam", &[("serde_json", None), ("tokio", None)]);
+fn core_dependencies_are_limited_to_allowlist() {
+    let violations = check("core/ipam", &[("serde_json", None), ("tokio", None)]);
     assert!(violations[1].starts_with("core/ipam → tokio: external dependencies of core crates"), "{violations:?}");
     assert_eq!(violations.len(), 2);
 }
 
 #[test]
-fn what_is_started_for_each_container_stays_small() {
-    assert_eq!(broken("front/relay", &[("serde_json", None), ("ipnet", None)]).len(), 1);
-    assert!(broken("front/netavark", &[("front/api", None), ("core/model", None), ("serde_json", None)]).is_empty());
-    assert!(broken("front/netavark", &[("lab", Some("dev")), ("tempfile", Some("dev"))]).is_empty());
+fn plugin_dependencies_are_limited_to_allowlist() {
+    assert_eq!(check("front/relay", &[("serde_json", None), ("ipnet", None)]).len(), 1);
+    assert!(check("front/netavark", &[("front/api", None), ("core/model", None), ("serde_json", None)]).is_empty());
+    assert!(check("front/netavark", &[("lab", Some("dev")), ("tempfile", Some("dev"))]).is_empty());
     for (directory, name) in [("front/netavark", "tokio"), ("front/api", "tokio"), ("front/api", "hyper")] {
-        let violations = broken(directory, &[(name, None)]);
+        let violations = check(directory, &[(name, None)]);
         assert_eq!(violations.len(), 1, "{directory}");
         assert!(violations[0].contains("per-container plugins"), "{violations:?}");
     }
 }
 
 #[test]
-fn a_crate_without_a_layer_and_a_path_outside_are_named() {
-    assert_eq!(broken("extra", &[]), ["extra: extra has no layer; hint: add it to xtask/src/deps.rs"]);
+fn unknown_layer_and_external_path_are_reported() {
+    assert_eq!(check("extra", &[]), ["extra: extra has no layer; hint: add it to xtask/src/deps.rs"]);
     assert_eq!(
-        broken("engine", &[("../elsewhere", None)]),
+        check("engine", &[("../elsewhere", None)]),
         ["engine → ../elsewhere: path dependency is outside the workspace"]
     );
 }
 
 #[test]
-fn unsafe_is_forbidden_but_where_the_kernel_is_spoken_to() {
+fn unsafe_code_is_forbidden_outside_allowlist() {
     let metadata = workspace(vec![package("world/kernel", &[]), package("engine", &[]), package("core/model", &[])]);
     let sources = |path: &Path| {
         Ok(if path.starts_with("/p/core") {
@@ -157,9 +157,9 @@ fn unsafe_is_forbidden_but_where_the_kernel_is_spoken_to() {
         .to_owned())
     };
     assert_eq!(unsafe_code(&metadata, sources).unwrap(), ["engine: target engine is missing #![forbid(unsafe_code)]"]);
-    // The relay's program may, and its library may not.
+    // The CNI shim may use unsafe code in its binary but not in its library.
     let mut relay = package("front/relay", &[]);
     relay.targets.push(Target { name: "program".into(), kind: vec!["bin".into()], ..relay.targets[0].clone() });
-    let told = unsafe_code(&workspace(vec![relay]), sources).unwrap();
-    assert_eq!(told, ["front/relay: target front_relay is missing #![forbid(unsafe_code)]"]);
+    let violations = unsafe_code(&workspace(vec![relay]), sources).unwrap();
+    assert_eq!(violations, ["front/relay: target front_relay is missing #![forbid(unsafe_code)]"]);
 }

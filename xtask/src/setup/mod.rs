@@ -7,14 +7,14 @@ mod unpacked;
 use std::path::Path;
 
 use crate::error::Error;
-use crate::{process, trees, vm};
+use crate::{process, rootfs, vm};
 
 /// Installs the dependencies of every xtask command.
 pub(crate) fn everything() -> Result<(), Error> {
     require_root_on_debian("installs packages")?;
     packages::install(&[packages::BUILD, packages::BENCHMARKS])?;
     for_tests()?;
-    trees::newest()?;
+    rootfs::newest()?;
     [cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
 
@@ -64,5 +64,5 @@ fn install_peers() -> Result<(), Error> {
     // Debian 13 moved the client out of docker.io, so it can only be missing there.
     packages::install(&[&[("/usr/bin/docker", "docker-cli")]])?;
     unpacked::consul()?;
-    trees::install()
+    rootfs::install()
 }

@@ -15,7 +15,7 @@ use std::time::Instant;
 use crate::error::Error;
 use crate::progress::{self, phase};
 use crate::setup::{self, packages};
-use crate::{probe, trees, vm};
+use crate::{probe, rootfs, vm};
 
 use build::Build;
 use output::Tally;
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let queues = if args.extended {
         suite::extended(&upgrade::build_old_version(upgrade::BASELINE)?)
     } else {
-        let latest_runtimes = (!args.skip_latest_runtimes).then(trees::newest).transpose()?;
+        let latest_runtimes = (!args.skip_latest_runtimes).then(rootfs::newest).transpose()?;
         let kernels = match args.vm_kernel.as_slice() {
             [] if probe::full_kernel()? => Vec::new(),
             [] => vm::KERNELS.map(str::to_owned).into(),
@@ -85,7 +85,7 @@ fn prepare(latest_runtimes: bool) -> Result<Build, Error> {
     setup::require_root_on_debian("installs packages and creates network namespaces and virtual machines")?;
     setup::require_namespaces()?;
     packages::install(&[packages::BUILD])?;
-    let install = || setup::for_tests().and_then(|()| latest_runtimes.then(trees::newest).transpose());
+    let install = || setup::for_tests().and_then(|()| latest_runtimes.then(rootfs::newest).transpose());
     let (installed, build) = progress::join(install, || phase("Building the tests", Build::new));
     installed.and(build)
 }

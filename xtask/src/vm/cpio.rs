@@ -1,7 +1,7 @@
 //! An initramfs is a cpio archive in the "newc" format (the kernel's
 //! Documentation/driver-api/early-userspace/buffer-format.rst).
 
-/// An archive in the making.
+/// A builder for a cpio archive.
 pub(super) struct Archive {
     bytes: Vec<u8>,
     entries: u32,
@@ -15,7 +15,7 @@ impl Archive {
         Archive { bytes: Vec::new(), entries: 0 }
     }
 
-    /// Adds a directory. Parents come before what is in them.
+    /// Adds a directory. It must be added before its contents.
     pub(super) fn directory(&mut self, path: &str) {
         self.entry(path, DIRECTORY, &[]);
     }
@@ -25,7 +25,7 @@ impl Archive {
         self.entry(path, PROGRAM, contents);
     }
 
-    /// The finished archive.
+    /// Appends the trailer and returns the archive.
     pub(super) fn finish(mut self) -> Vec<u8> {
         self.entries = 0;
         self.entry("TRAILER!!!", 0, &[]);
@@ -49,7 +49,7 @@ impl Archive {
         self.pad();
     }
 
-    /// Header with name, and contents, each end on a multiple of four.
+    /// Pads to a 4-byte boundary, as required after each name and each file's contents.
     fn pad(&mut self) {
         self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_110_bytes_and_everything_is_aligned() {
+    fn archive_has_110_byte_headers_and_aligned_entries() {
         let mut archive = Archive::new();
         archive.directory("bin");
         archive.file("init", b"hello");

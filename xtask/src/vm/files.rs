@@ -1,4 +1,4 @@
-//! Directories that go when the process does, and the initramfs.
+//! Creates a virtual machine's temporary directory and initramfs.
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File};
@@ -14,16 +14,16 @@ use crate::process;
 
 const BUSYBOX: &str = "/bin/busybox";
 
-/// Modules that the guest needs before it has a root, in the order that their dependencies allow.
+/// The modules that the guest needs to mount its root, in load order.
 const EARLY_MODULES: [&str; 4] = ["virtio_pci", "virtio_console", "virtiofs", "overlay"];
 
-/// 64 random bits, from the seed that the standard library takes for its hash maps.
+/// Returns 64 random bits, derived from the standard library's hash seed.
 pub(super) fn random() -> u64 {
     RandomState::new().hash_one(0)
 }
 
-/// A private directory that is removed at the end, also when this process is killed: a small process waits for the
-/// end of the pipe that only this one holds open.
+/// A private temporary directory. A child process removes it when its stdin closes, so cleanup happens even if this
+/// process is killed.
 pub(super) struct RunDir {
     path: PathBuf,
     remover: Child,
@@ -31,7 +31,7 @@ pub(super) struct RunDir {
 
 impl RunDir {
     pub(super) fn new() -> Result<RunDir, Error> {
-        // A kernel command line has no quoting worth the name.
+        // The path goes on the kernel command line, so it must not contain whitespace.
         let temp = Some(std::env::temp_dir()).filter(|dir| !dir.to_string_lossy().contains(char::is_whitespace));
         let path = temp.unwrap_or_else(|| "/tmp".into()).join(format!("trunkline-vm-{:016x}", random()));
         fs::DirBuilder::new().mode(0o700).create(&path).map_err(Error::file("create", &path))?;
@@ -46,22 +46,22 @@ impl RunDir {
         &self.path
     }
 
-    /// A file in it.
+    /// Returns the path of a file in this directory.
     pub(super) fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
-    /// Writes a file in it.
+    /// Writes a file in this directory.
     pub(super) fn write(&self, name: &str, contents: impl AsRef<[u8]>) -> Result<(), Error> {
         fs::write(self.file(name), contents).map_err(Error::file("write", self.file(name)))
     }
 
-    /// Makes an empty file in it.
+    /// Creates an empty file in this directory.
     pub(super) fn create(&self, name: &str) -> Result<File, Error> {
         File::create(self.file(name)).map_err(Error::file("create", self.file(name)))
     }
 
-    /// The last lines of a file in it, for an error.
+    /// Returns the last lines of a file in this directory, for error messages.
     pub(super) fn tail(&self, name: &str, lines: usize) -> String {
         let text = fs::read(self.file(name)).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
@@ -73,18 +73,18 @@ impl RunDir {
 impl Drop for RunDir {
     fn drop(&mut self) {
         drop(self.remover.stdin.take());
-        // Nothing can be done about a failure here; the directory lies in the place for temporary files.
+        // A failure only leaves a temporary directory behind.
         let _ = self.remover.wait();
     }
 }
 
-/// Whether there is a busybox that runs without this machine's libraries. ldd fails for a program without any.
+/// Returns whether a statically linked BusyBox is installed. `ldd` fails on static binaries.
 pub(super) fn busybox_is_static() -> bool {
     let ldd = |file| process::command("ldd").arg(file).stdout(Stdio::null()).stderr(Stdio::null()).status();
     Path::new(BUSYBOX).exists() && ldd(BUSYBOX).is_ok_and(|status| !status.success())
 }
 
-/// The initramfs: busybox, the early modules with all they depend on, and the script that mounts the root.
+/// Builds an initramfs with BusyBox, the early modules and their dependencies, and the init script.
 pub(super) fn initramfs(kernel: &Kernel) -> Result<Vec<u8>, Error> {
     let mut archive = Archive::new();
     let mut names = String::new();

@@ -1,4 +1,4 @@
-//! One run: boot, watch the command, bring home its output and exit code.
+//! Boots a guest, runs one command, and collects its output and exit code.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use super::files::{self, RunDir};
 use super::kernel::Kernel;
-use super::qemu::{self, Ended};
+use super::qemu::{self, KillOnDrop};
 use super::share::{self, Cache};
 use super::streams::copy_until;
 use super::{Accel, Job};
 use crate::error::Error;
 use crate::process;
 
-/// How long a boot may take before it counts as failed and the next is tried.
-const BOOT: Duration = Duration::from_secs(90);
+/// The time limit for one boot attempt.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Where the command's streams go.
+/// The destinations for the guest command's stdout and stderr.
 pub(crate) struct Output {
     pub(crate) out: Box<dyn Write + Send>,
     pub(crate) err: Box<dyn Write + Send>,
@@ -34,7 +34,7 @@ pub(crate) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
         prepare(&run, job, &kernel)?;
         let started = Instant::now();
         let mut machine = Machine::start(&run, job, &kernel, accel)?;
-        match machine.wait_for_boot(BOOT) {
+        match machine.wait_for_boot(BOOT_TIMEOUT) {
             Some(up) => {
                 let booted = started.elapsed();
                 let report = machine.finish(job, &run, output)?;
@@ -49,7 +49,7 @@ pub(crate) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
                 return Ok(report.code);
             }
             None => {
-                // The trace of a panic tells where in the kernel; what led to it stands before.
+                // Drop the panic's call trace, because the cause is logged before it.
                 let lines = [run.tail("console", 80), run.tail("qemu.log", 5)].join("\n");
                 console = lines.split("Call Trace:").next().unwrap_or_default().trim().to_owned();
                 eprintln!("vm: failed to boot");
@@ -59,7 +59,7 @@ pub(crate) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
     Err(Error::Boot { console })
 }
 
-/// Writes what the guest's scripts read.
+/// Writes the initramfs and the input files for the guest scripts.
 fn prepare(run: &RunDir, job: &Job, kernel: &Kernel) -> Result<(), Error> {
     run.write("initramfs", files::initramfs(kernel)?)?;
     run.write("guest.sh", include_bytes!("guest.sh"))?;
@@ -70,12 +70,12 @@ fn prepare(run: &RunDir, job: &Job, kernel: &Kernel) -> Result<(), Error> {
     run.write("command", script(job))
 }
 
-/// What ends each of the command's streams; nothing that a command could print by chance.
+/// Returns the end-of-stream marker, which a command will not print by accident.
 fn trailer(run: &RunDir) -> Vec<u8> {
     format!("\0end of {}\0", run.path().display()).into_bytes()
 }
 
-/// The command as a shell script: its directory, its whole environment, its words.
+/// Builds a shell script that runs the job's command with its working directory and environment.
 fn script(job: &Job) -> String {
     let mut env: BTreeMap<String, String> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -93,25 +93,25 @@ fn script(job: &Job) -> String {
     script
 }
 
-/// One word of a shell.
+/// Quotes a string as one shell argument.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// How the command ended.
+/// The guest's report that the command has exited.
 struct Report {
     code: u8,
-    /// The guest's age in seconds at that moment.
+    /// The guest's uptime when the command exited, in seconds.
     uptime: f64,
 }
 
-/// A guest in the making or running. The processes end with this value.
+/// A booting or running guest. Dropping it kills QEMU and virtiofsd.
 struct Machine {
-    qemu: Ended,
+    qemu: KillOnDrop,
     listeners: Vec<UnixListener>,
     ports: Vec<UnixStream>,
     control: Option<Receiver<String>>,
-    _shares: Vec<Ended>,
+    _shares: Vec<KillOnDrop>,
 }
 
 impl Machine {
@@ -131,7 +131,7 @@ impl Machine {
         Ok(Machine { qemu, listeners, ports: Vec::new(), control: None, _shares: shares })
     }
 
-    /// Waits until the guest says that it is up; the answer is its age in seconds then. None: it never came.
+    /// Waits until the guest is ready and returns its uptime in seconds. Returns `None` if the boot fails or times out.
     fn wait_for_boot(&mut self, limit: Duration) -> Option<f64> {
         let deadline = Instant::now() + limit;
         while self.ports.len() < self.listeners.len() {
@@ -160,7 +160,7 @@ impl Machine {
         ready.strip_prefix("ready ")?.split_whitespace().nth(1)?.parse().ok()
     }
 
-    /// Passes the command's output on until it has ended.
+    /// Forwards the command's output until it exits.
     fn finish(mut self, job: &Job, run: &RunDir, output: Output) -> Result<Report, Error> {
         let mut copies: Vec<JoinHandle<std::io::Result<bool>>> = Vec::new();
         for (stream, mut to) in self.ports.drain(..).zip([output.out, output.err]) {
@@ -184,7 +184,7 @@ impl Machine {
             drop(self);
         }
         for copy in copies {
-            // A failed write, as when this process's reader has gone, ends the copy, not the command.
+            // A write error, such as a closed pipe, does not affect the command's result.
             let _ = copy.join();
         }
         report
@@ -192,7 +192,7 @@ impl Machine {
 }
 
 impl Report {
-    /// "done CODE UPTIME"
+    /// Parses a control line of the form `done CODE UPTIME`.
     fn parse(line: &str) -> Option<Report> {
         let mut words = line.strip_prefix("done ")?.split_whitespace();
         Some(Report { code: words.next()?.parse().ok()?, uptime: words.next()?.parse().ok()? })
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_survives_the_shell() {
+    fn script_quotes_special_characters() {
         let mut job = Job::new("6.1", "/it's here".as_ref(), vec!["printf".into(), "%s|".into(), "a b'c\n$d".into()]);
         job.env.push(("ODD-NAME".into(), "x'y".into()));
         job.directory = "/".into();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guest_reports_code_and_uptime() {
+    fn report_parses_exit_code_and_uptime() {
         let report = Report::parse("done 42 3.25").unwrap();
         assert_eq!((report.code, report.uptime), (42, 3.25));
         assert!(Report::parse("done").is_none());

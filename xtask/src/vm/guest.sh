@@ -1,7 +1,9 @@
-# PID 1 of the guest once its root is there. $1: the run's directory on the host, which holds
-#   modules  where the kernel's modules are      mounts   tag and directory of each read-write share
-#   command  the command, as a shell script      trailer  what ends the command's two streams
-# When it ends, the kernel panics and qemu with it: the host takes that for a failure unless "done" came before.
+# Runs as the guest's PID 1 after the root is mounted. $1 is the host's run directory, which contains:
+# - modules: the path of the kernel modules
+# - mounts: the tag and directory of each read-write share
+# - command: the shell script to run
+# - trailer: the marker that ends stdout and stderr
+# If this script exits, the kernel panics and QEMU exits. The host treats that as a failure unless it received "done".
 run=$1
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
 exec </dev/null
@@ -41,7 +43,7 @@ code=$?
 
 read -r end _ </proc/uptime
 read -r taint </proc/sys/kernel/tainted
-# 128: the kernel oopsed, 512: it warned. The command may have passed all the same; its output must show it.
+# Report kernel oopses (taint 128) and warnings (taint 512), even if the command succeeded.
 [ $((taint & (128 | 512))) = 0 ] || {
 	echo "the guest's kernel warned or oopsed (taint $taint):"
 	dmesg | grep -aE -A25 'WARNING:|BUG:|Oops|general protection' | head -60
@@ -51,4 +53,4 @@ sync
 cat "$run/trailer" >&8
 cat "$run/trailer" >&9
 echo "done $code $end" >&7
-exec sleep 1000000 # the host ends qemu once it has read both streams to their trailers
+exec sleep 1000000 # The host kills QEMU after reading both trailers.

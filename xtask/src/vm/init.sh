@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# The initramfs's PID 1: puts this machine's root, read-only, under a tmpfs overlay and goes on in it.
+# Runs as PID 1 in the initramfs. Mounts the host's root read-only under a tmpfs overlay and switches to it.
 export PATH=/bin
 /bin/busybox mkdir -p /proc /sys /dev /new
 /bin/busybox --install -s /bin

@@ -1,4 +1,4 @@
-//! Debian's cloud kernels, fetched once into the cache and unpacked there.
+//! Downloads and caches Debian cloud kernels. Package names change with each security update, so they are looked up.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,18 +8,18 @@ use super::files;
 use crate::error::Error;
 use crate::{apt, process};
 
-/// Which Debian release carries a series as its own, for machines whose package lists have none of it.
-const HOMES: [(&str, &str); 2] = [("6.1", "bookworm"), ("6.12", "trixie")];
+/// The Debian release that ships each kernel series, used if the host's package lists lack the series.
+const RELEASES: [(&str, &str); 2] = [("6.1", "bookworm"), ("6.12", "trixie")];
 
 /// An unpacked kernel.
 pub(super) struct Kernel {
     dir: PathBuf,
-    /// As `uname -r` gives it.
+    /// The kernel release, as printed by `uname -r`.
     pub(super) release: String,
 }
 
 impl Kernel {
-    /// The newest kernel of a series that Debian has, from the cache where it has been used before.
+    /// Returns the cached kernel of a series, or downloads the newest one.
     pub(super) fn prepare(series: &str) -> Result<Kernel, Error> {
         if series.is_empty() || !series.chars().all(|c| c.is_ascii_digit() || c == '.') {
             return Err(Error::Usage(format!("invalid kernel {series:?}: expected a series such as 6.12")));
@@ -40,17 +40,17 @@ impl Kernel {
         Ok(Kernel { dir, release })
     }
 
-    /// The compressed image that a boot loader takes.
+    /// Returns the path of the compressed kernel image.
     pub(super) fn image(&self) -> PathBuf {
         self.dir.join(format!("boot/vmlinuz-{}", self.release))
     }
 
-    /// The directory that holds the release's directory of modules.
+    /// Returns the path of the unpacked `lib/modules` directory.
     pub(super) fn modules(&self) -> PathBuf {
         self.dir.join("lib/modules")
     }
 
-    /// The files to load for a module, dependencies first. Empty for one that is built in.
+    /// Returns the files to load for a module, dependencies first. The list is empty for a built-in module.
     pub(super) fn module_files(&self, module: &str) -> Result<Vec<PathBuf>, Error> {
         let mut command = process::command("modprobe");
         command.arg("-d").arg(&self.dir).args(["-S", &self.release, "-D", module]);
@@ -63,7 +63,7 @@ impl Kernel {
 /// Downloads and unpacks the series' newest kernel into `scratch/root`.
 fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
     if !download_from(&[], series, scratch)? {
-        // Lists that are missing or old; a user who is not root goes on to lists of their own.
+        // The package lists may be missing or stale. Only root can update them; other users fall back to private lists.
         let renewed = process::is_root() && apt::get(&[], &["update"]).is_ok() && download_from(&[], series, scratch)?;
         if !renewed {
             let options = private_lists(series, cache)?;
@@ -81,28 +81,27 @@ fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
     process::run(process::command("depmod").arg("-b").arg(&root).arg(&release))
 }
 
-/// Downloads the newest package of the series that the lists name; false when there is none that can be had.
+/// Downloads the newest listed package of the series. Returns `false` if none is available.
 fn download_from(options: &[String], series: &str, dir: &Path) -> Result<bool, Error> {
     let pattern = format!("^linux-image-{}\\.[^ ]*-cloud-amd64(-unsigned)?$", series.replace('.', "\\."));
     let mut packages = apt::search(options, &pattern)?;
     packages.sort_by_key(|package| std::cmp::Reverse(apt::version_key(package)));
     let Some(newest) = packages.first() else { return Ok(false) };
     eprintln!("+ apt-get download {newest}");
-    // Old lists name packages that the mirror has replaced: the caller renews them.
+    // Stale lists can name packages that the mirror no longer has. The caller then updates them.
     Ok(apt::download(options, newest, dir).is_ok())
 }
 
-/// apt's settings for lists of our own, of the release that carries the series: the machine's stay as they are.
+/// Returns apt options for private package lists of the release that ships `series`.
 fn private_lists(series: &str, cache: &Path) -> Result<Vec<String>, Error> {
-    let Some((_, suite)) = HOMES.iter().find(|(known, _)| *known == series) else {
+    let Some((_, suite)) = RELEASES.iter().find(|(known, _)| *known == series) else {
         let reason = "it is not in this machine's package lists".to_owned();
         return Err(Error::NoKernel { series: series.to_owned(), reason });
     };
     apt::private_lists(suite, cache)
 }
 
-/// Takes the image and the modules out of the package in `dir`; the modules uncompressed, so that no guest has to do
-/// it.
+/// Extracts the kernel image and modules from the package in `dir`. Decompresses the modules so that guests need not.
 fn unpack(dir: &Path, root: &Path) -> Result<(), Error> {
     let script = r#"
         set -e -o pipefail
@@ -131,7 +130,7 @@ mod tests {
     use crate::apt::version_key;
 
     #[test]
-    fn packages_are_ordered_by_their_numbers() {
+    fn kernel_packages_sort_by_numeric_version() {
         let older = ["linux-image-6.1.0-9-cloud-amd64", "linux-image-6.12.9+deb12-cloud-amd64-unsigned"];
         let newer = ["linux-image-6.1.0-56-cloud-amd64", "linux-image-6.12.117+deb12-cloud-amd64-unsigned"];
         for (older, newer) in older.iter().zip(newer) {

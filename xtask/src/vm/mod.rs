@@ -1,8 +1,7 @@
-//! `cargo xtask vm`: a throw-away virtual machine that sees this machine's files and runs one command as root.
+//! `cargo xtask vm`: runs one command as root in a temporary virtual machine.
 //!
-//! The guest's root is this machine's, shared read-only by virtiofs under an overlay in memory, so that every program
-//! and test binary is there under its own path. What the command writes is lost, but for the directories given
-//! with `--rw`.
+//! The guest mounts the host's root read-only through virtiofs, under an in-memory overlay, so every binary keeps its
+//! path. Writes are discarded, except in `--rw` directories.
 
 mod cpio;
 mod files;
@@ -20,7 +19,7 @@ use crate::{apt, probe, process, setup};
 
 pub(crate) use guest::{Output, boot_and_run};
 
-/// The kernel series that everything is tested with, the usual one first.
+/// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
 
 /// Enough for Docker and its containers. Unused guest memory costs nothing.
@@ -69,39 +68,38 @@ pub(crate) struct Args {
     command: Vec<String>,
 }
 
-/// What to run, and in what machine.
+/// A command and the configuration of the virtual machine that runs it.
 #[derive(Clone)]
 pub(crate) struct Job {
-    /// "6.1", "6.12".
+    /// The kernel series, such as "6.12".
     pub(crate) kernel: String,
-    /// Directories in which writes are kept.
+    /// The host directories to share read-write.
     pub(crate) rw: Vec<PathBuf>,
-    /// MiB.
+    /// The guest's memory, in MiB.
     pub(crate) memory: u32,
-    /// Virtual processors.
-    pub(crate) processors: u32,
-    /// Words for the kernel's command line, besides ours.
+    /// The number of virtual CPUs.
+    pub(crate) cpus: u32,
+    /// Extra kernel parameters.
     pub(crate) append: String,
-    /// Variables set over this process's own environment.
+    /// Environment variables that extend or override the inherited ones.
     pub(crate) env: Vec<(String, String)>,
-    /// Seconds the command may take; None: as long as it wants.
+    /// The command's time limit in seconds, or `None` for no limit.
     pub(crate) timeout: Option<u64>,
-    /// TCG or KVM.
     pub(crate) accel: Accel,
-    /// Where the command runs.
+    /// The command's working directory.
     pub(crate) directory: PathBuf,
     /// The program and its arguments.
     pub(crate) command: Vec<String>,
 }
 
 impl Job {
-    /// The command in `directory`, in a machine of the usual size.
+    /// Creates a job that runs `command` in `directory` with the default machine configuration.
     pub(crate) fn new(kernel: &str, directory: &Path, command: Vec<String>) -> Job {
         Job {
             kernel: kernel.to_owned(),
             rw: Vec::new(),
             memory: DEFAULT_MEMORY_MIB,
-            processors: 1,
+            cpus: 1,
             append: String::new(),
             env: Vec::new(),
             timeout: None,
@@ -112,7 +110,7 @@ impl Job {
     }
 }
 
-/// Runs the command line's command and returns its exit code.
+/// Runs the requested command in a virtual machine and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
     let mut job = Job::new(&args.kernel, &directory, args.command.clone());
@@ -128,7 +126,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
             _ => return Err(Error::Usage(format!("invalid --env {pair:?}: expected NAME=VALUE"))),
         }
     }
-    (job.memory, job.processors, job.timeout, job.accel) = (args.mem, args.smp, args.timeout, args.accel);
+    (job.memory, job.cpus, job.timeout, job.accel) = (args.mem, args.smp, args.timeout, args.accel);
     job.append.clone_from(&args.append);
     run_here(&job)
 }
@@ -161,7 +159,7 @@ pub(crate) fn run_here(job: &Job) -> Result<u8, Error> {
     boot_and_run(job, Output { out, err })
 }
 
-/// Installs what a virtual machine needs and is missing here.
+/// Installs any missing packages needed to run a virtual machine.
 pub(crate) fn install_programs() -> Result<(), Error> {
     if !cfg!(target_arch = "x86_64") {
         return Err(Error::Usage("the virtual machine requires an x86_64 host".to_owned()));
@@ -177,7 +175,7 @@ pub(crate) fn install_programs() -> Result<(), Error> {
         }
     }
     if share::server().is_none() {
-        // Debian 12 has it inside qemu's own package; from 13 on it is one of its own.
+        // virtiofsd is part of QEMU in Debian 12 and a separate package since Debian 13.
         missing.push(if apt::exists("virtiofsd") { "virtiofsd" } else { "qemu-system-common" });
     }
     if !files::busybox_is_static() {

@@ -1,4 +1,4 @@
-//! virtiofsd: one process for each directory that the guest sees.
+//! Shares host directories with the guest, using one virtiofsd process for each.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -6,38 +6,38 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::files::RunDir;
-use super::qemu::Ended;
+use super::qemu::KillOnDrop;
 use crate::error::Error;
 use crate::process;
 
-/// How long a virtiofsd may take to make its socket.
-const START: Duration = Duration::from_secs(10);
+/// The time limit for virtiofsd to create its socket.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where the one in Rust is (Debian 13), then the one in C (Debian 12). Debian 13 has a link in the place of the
-/// latter, so the order tells them apart.
+/// The paths of the Rust virtiofsd (Debian 13), then the C one (Debian 12). Order matters because Debian 13 has a
+/// symlink at the old path.
 const SERVERS: [&str; 3] = ["/usr/libexec/virtiofsd", "/usr/bin/virtiofsd", "/usr/lib/qemu/virtiofsd"];
 
-/// The virtiofsd of this machine.
+/// Returns the path of virtiofsd, or `None` if it is not installed.
 pub(super) fn server() -> Option<PathBuf> {
     SERVERS.iter().map(PathBuf::from).find(|path| path.exists())
 }
 
-/// How long the guest may take a file's contents for unchanged.
+/// The guest's caching policy for a shared directory.
 #[derive(Clone, Copy)]
 pub(super) enum Cache {
-    /// For ever: the shared root, which the guest only reads.
+    /// Cache indefinitely. Used for the read-only root.
     Always,
-    /// Not at all: both sides write.
+    /// Do not cache. Used for directories that both host and guest write to.
     Never,
 }
 
-/// Starts a virtiofsd for `dir` behind the socket `name` in the run's directory.
-pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Result<Ended, Error> {
+/// Starts a virtiofsd that serves `dir` on the socket `name` in the run directory.
+pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Result<KillOnDrop, Error> {
     let socket = run.file(name);
     let server = server().unwrap_or_else(|| SERVERS[0].into());
-    let mut command = dying_with_us();
+    let mut command = with_parent_death_signal();
     command.arg(&server);
-    // sandbox=chroot: its own choice, a namespace, wants pivot_root, which a machine without an initramfs root refuses.
+    // Use the chroot sandbox, because the default namespace sandbox needs pivot_root, which fails on some hosts.
     if server.starts_with("/usr/lib/qemu") {
         let cache = if matches!(cache, Cache::Always) { "cache=always" } else { "cache=none" };
         let source = format!("source={}", dir.display());
@@ -50,9 +50,9 @@ pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Resul
         command.args([cache, "--sandbox=chroot", "--xattr", "--no-announce-submounts"]);
     }
     let log = run.create(&format!("{name}.log"))?;
-    let log_too = log.try_clone().map_err(Error::file("copy", &socket))?;
-    command.stdin(std::process::Stdio::null()).stdout(log).stderr(log_too);
-    let mut child = Ended(command.spawn().map_err(process::start_error(&command))?);
+    let stderr_log = log.try_clone().map_err(Error::file("copy", &socket))?;
+    command.stdin(std::process::Stdio::null()).stdout(log).stderr(stderr_log);
+    let mut child = KillOnDrop(command.spawn().map_err(process::start_error(&command))?);
     wait_for(&socket, &mut child.0).map_err(|reason| Error::UnexpectedOutput {
         program: "virtiofsd",
         reason: format!("{reason}: {}", run.tail(&format!("{name}.log"), 5)),
@@ -60,8 +60,8 @@ pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Resul
     Ok(child)
 }
 
-/// What the command's further words name is killed when the thread that starts it is gone, however that came about.
-pub(super) fn dying_with_us() -> Command {
+/// Returns a wrapper command. The command given as its arguments is killed when the spawning thread exits.
+pub(super) fn with_parent_death_signal() -> Command {
     let mut command = process::command("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]);
     command
@@ -73,7 +73,7 @@ fn wait_for(socket: &Path, server: &mut Child) -> Result<(), &'static str> {
         if !matches!(server.try_wait(), Ok(None)) {
             return Err("it exited immediately");
         }
-        if start.elapsed() > START {
+        if start.elapsed() > START_TIMEOUT {
             return Err("it did not create its socket");
         }
         sleep(Duration::from_millis(5));

@@ -1,7 +1,6 @@
-//! The command's output on its way out of the guest.
+//! Forwards a command's output from the guest.
 //!
-//! The end of a stream is marked by a trailer: what the guest has written may still wait in qemu when the command has
-//! ended, so the host goes on reading until the mark has come.
+//! QEMU may still hold buffered output when the command exits, so the host reads each stream up to a trailer.
 
 use std::io::{Read, Write};
 
@@ -14,7 +13,7 @@ pub(super) fn copy_until(mut from: impl Read, to: &mut dyn Write, trailer: &[u8]
         let count = match from.read(&mut buffer) {
             Ok(count) => count,
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-            // qemu is gone: the same as the end.
+            // Treat QEMU's exit as the end of the stream.
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
             Err(error) => return Err(error),
         };
@@ -40,7 +39,7 @@ pub(super) fn copy_until(mut from: impl Read, to: &mut dyn Write, trailer: &[u8]
 mod tests {
     use super::*;
 
-    /// Gives one chunk a read, as a socket does.
+    /// A reader that returns one chunk per call, like a socket.
     struct Chunks(Vec<&'static [u8]>);
 
     impl Read for Chunks {
@@ -61,14 +60,14 @@ mod tests {
     }
 
     #[test]
-    fn the_trailer_is_found_whole_or_in_pieces_and_not_passed_on() {
+    fn copy_strips_trailer_even_when_split_across_reads() {
         assert_eq!(copied(&[b"one\n\0end\0"]), (b"one\n".to_vec(), true));
         assert_eq!(copied(&[b"one\n\0e", b"nd", b"\0", b"later"]), (b"one\n".to_vec(), true));
         assert_eq!(copied(&[b"\0end\0"]), (vec![], true));
     }
 
     #[test]
-    fn what_only_looks_like_a_trailer_is_passed_on() {
+    fn copy_forwards_partial_trailer_matches() {
         assert_eq!(copied(&[b"a\0e", b"x\0end", b"!"]), (b"a\0ex\0end!".to_vec(), false));
         assert_eq!(copied(&[b"a\0\0end\0"]), (b"a\0".to_vec(), true));
     }

@@ -1,118 +1,118 @@
-//! What a client says, and what servers answer.
+//! Encoding of DHCPv6 client messages and parsing of server replies.
 
-use super::{CLIENT, SERVER};
+use super::{CLIENT_PORT, SERVER_PORT};
 use dhcproto::Encodable;
 use dhcproto::v6::{DhcpOption, DhcpOptions, IAAddr, IANA, MessageType, ORO, OptionCode, UnknownOption};
 use model::{Lease6, LeaseClient, MacAddr};
 use std::net::Ipv6Addr;
 
-/// All_DHCP_Relay_Agents_and_Servers.
-const SERVERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
+/// The `All_DHCP_Relay_Agents_and_Servers` multicast address (RFC 8415 section 7.1).
+const ALL_SERVERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
 
-/// The longest host name that DNS takes as one label.
-const LABEL: usize = 63;
+/// The maximum length of a DNS label, in bytes.
+const MAX_LABEL_LEN: usize = 63;
 
-/// A question: to one server, about one address, or to all about any.
-pub(super) struct Question<'a> {
+/// A DHCPv6 client message, optionally for a specific server and address.
+pub(super) struct ClientMessage<'a> {
     pub(super) kind: MessageType,
     pub(super) xid: [u8; 3],
-    /// For how many hundredths of a second it has been asked.
+    /// Time since the first transmission, in hundredths of a second.
     pub(super) elapsed: u16,
     pub(super) server: Option<&'a [u8]>,
     pub(super) address: Option<Ipv6Addr>,
 }
 
-impl Question<'_> {
-    /// Its frame.
+impl ClientMessage<'_> {
+    /// Encodes the message as an Ethernet frame.
     pub(super) fn frame(&self, client: &LeaseClient) -> Vec<u8> {
         let addresses = self.address.map(|addr| {
             DhcpOption::IAAddr(IAAddr { addr, preferred_life: 0, valid_life: 0, opts: DhcpOptions::new() })
         });
         let association = IANA { id: association(client), t1: 0, t2: 0, opts: addresses.into_iter().collect() };
         let mut options = vec![
-            DhcpOption::ClientId(identifier(client)),
+            DhcpOption::ClientId(client_duid(client)),
             DhcpOption::ElapsedTime(self.elapsed),
             DhcpOption::IANA(association),
         ];
         options.extend(self.server.map(|server| DhcpOption::ServerId(server.to_vec())));
         if self.kind != MessageType::Release {
-            // RFC 8415 section 18.2.1 demands it.
+            // Clients must request `SOL_MAX_RT` (RFC 8415 section 18.2.1).
             options.push(DhcpOption::ORO(ORO { opts: vec![OptionCode::SolMaxRt] }));
             options.extend(client.hostname.as_deref().and_then(name));
         }
         let options: DhcpOptions = options.into_iter().collect();
         let mut message = vec![u8::from(self.kind)];
         message.extend(self.xid);
-        // It fails for values that are too long, and none is.
+        // Encoding fails only for oversized options, which are never built here.
         message.extend(options.to_vec().unwrap_or_default());
-        packet::udp_multicast(client.mac, link_local(client.mac), SERVERS, [CLIENT, SERVER], &message)
+        packet::udp_multicast(client.mac, link_local(client.mac), ALL_SERVERS, [CLIENT_PORT, SERVER_PORT], &message)
     }
 }
 
-/// The frame that gives a lease back. Its answer is not waited for.
+/// Builds a Release frame for `lease`. The client does not wait for the reply.
 pub fn release(lease: &Lease6, xid: [u8; 3]) -> Vec<u8> {
     let (server, address) = (Some(&lease.server.0[..]), Some(lease.address));
-    Question { kind: MessageType::Release, xid, elapsed: 0, server, address }.frame(&lease.client)
+    ClientMessage { kind: MessageType::Release, xid, elapsed: 0, server, address }.frame(&lease.client)
 }
 
-/// A DUID of the link-layer kind (RFC 8415 section 11.4): it stays the same for as long as the MAC address does.
-fn identifier(client: &LeaseClient) -> Vec<u8> {
+/// Returns the client's DUID-LL (RFC 8415 section 11.4), which is derived from its MAC address.
+fn client_duid(client: &LeaseClient) -> Vec<u8> {
     [&[0, 3, 0, 1], &client.id.0[..]].concat()
 }
 
-/// The association's identifier, which has to be told from the client's others alone.
+/// Returns the identity association ID (IAID), which only needs to be unique per client.
 fn association(client: &LeaseClient) -> u32 {
     let [_, _, last @ ..] = client.id.0;
     u32::from_be_bytes(last)
 }
 
-/// The name, for servers that register it in DNS (RFC 4704: a partial name has no end).
+/// Builds the Client FQDN option for DNS registration. A partial name has no terminating root label (RFC 4704).
 fn name(name: &str) -> Option<DhcpOption> {
-    let fitting = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-    let label: String = name.chars().map(fitting).take(LABEL).collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+    let label: String = name.chars().map(sanitize).take(MAX_LABEL_LEN).collect();
     let label = label.trim_matches('-');
     let data = [&[0, label.len() as u8], label.as_bytes()].concat();
     (!label.is_empty()).then(|| DhcpOption::Unknown(UnknownOption::new(OptionCode::ClientFqdn, data)))
 }
 
-/// The address that the kernel gives a link by its MAC address (RFC 4291 appendix A).
+/// Returns the EUI-64 link-local address that the kernel derives from a MAC address (RFC 4291 appendix A).
 fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> Ipv6Addr {
     let pair = |high, low| u16::from_be_bytes([high, low]);
     Ipv6Addr::new(0xfe80, 0, 0, 0, pair(a ^ 2, b), pair(c, 0xff), pair(0xfe, d), pair(e, f))
 }
 
-/// The kinds of answer.
+/// The message type of a server reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// An address that may be asked for.
+    /// The response to a Solicit.
     Advertise,
-    /// The answer to any other question.
+    /// The response to any client message other than a Solicit.
     Reply,
 }
 
-/// An answer as it was read.
+/// A parsed DHCPv6 server message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// What it says.
+    /// The message type.
     pub kind: Kind,
-    /// Which question it answers.
+    /// The transaction ID.
     pub xid: [u8; 3],
-    /// Whom it is for.
+    /// The client's DUID.
     pub client: Vec<u8>,
-    /// Who says so.
+    /// The server's DUID.
     pub server: Vec<u8>,
-    /// The address and for how many seconds it is valid.
+    /// The assigned address and its valid lifetime in seconds.
     pub address: Option<(Ipv6Addr, u32)>,
-    /// After how many seconds it is to be renewed; 0: the client may choose.
+    /// The renewal time T1 in seconds. 0 lets the client choose.
     pub renew_after: u32,
-    /// Why there is none, in the server's words.
+    /// The server's status message, if it reported an error.
     pub reason: Option<String>,
 }
 
 impl Reply {
-    /// Reads a frame. None: it is no answer of a DHCPv6 server.
+    /// Parses an Ethernet frame. Returns `None` if it is not a DHCPv6 server reply.
     pub fn read(frame: &[u8]) -> Option<Self> {
-        let message = packet::udp_payload(frame, CLIENT)?;
+        let message = packet::udp_payload(frame, CLIENT_PORT)?;
         let kind = match MessageType::from(*message.first()?) {
             MessageType::Advertise => Kind::Advertise,
             MessageType::Reply => Kind::Reply,
@@ -121,12 +121,12 @@ impl Reply {
         let xid = message.get(1..4)?.try_into().ok()?;
         let mut reply =
             Self { kind, xid, client: Vec::new(), server: Vec::new(), address: None, renew_after: 0, reason: None };
-        // By hand: the library subtracts lengths that it has not looked at.
+        // Parse the options manually because dhcproto subtracts from length fields without validating them.
         for (code, value) in options(message.get(4..)?) {
             match code {
                 OptionCode::ClientId => reply.client = value.to_vec(),
                 OptionCode::ServerId => reply.server = value.to_vec(),
-                OptionCode::StatusCode => reply.note_status(value),
+                OptionCode::StatusCode => reply.record_status(value),
                 OptionCode::IANA => reply.read_association(value),
                 _ => {}
             }
@@ -134,7 +134,7 @@ impl Reply {
         (!reply.client.is_empty() && !reply.server.is_empty()).then_some(reply)
     }
 
-    /// Section 21.4: identifier, T1, T2 and options.
+    /// Parses an `IA_NA` option: IAID, T1, T2 and nested options (RFC 8415 section 21.4).
     fn read_association(&mut self, value: &[u8]) {
         self.renew_after = be32(value, 4).unwrap_or_default();
         for (code, value) in options(value.get(12..).unwrap_or_default()) {
@@ -143,14 +143,14 @@ impl Reply {
                 (OptionCode::IAAddr, Some(octets), Some(valid)) if valid > 0 => {
                     self.address = Some((octets.into(), valid)).filter(|(address, _)| is_host(*address));
                 }
-                (OptionCode::StatusCode, ..) => self.note_status(value),
+                (OptionCode::StatusCode, ..) => self.record_status(value),
                 _ => {}
             }
         }
     }
 
-    /// Section 21.13: 0 is success.
-    fn note_status(&mut self, value: &[u8]) {
+    /// Records the message of a Status Code option unless it indicates success (RFC 8415 section 21.13).
+    fn record_status(&mut self, value: &[u8]) {
         if let Some((code, text)) = value.split_first_chunk::<2>().filter(|(code, _)| **code != [0, 0]) {
             let text = String::from_utf8_lossy(text).escape_debug().to_string();
             let code = u16::from_be_bytes(*code);
@@ -158,13 +158,13 @@ impl Reply {
         }
     }
 
-    /// Whether it is for this client and its question.
-    pub(super) fn answers(&self, client: &LeaseClient, xid: [u8; 3]) -> bool {
-        self.xid == xid && self.client == identifier(client)
+    /// Returns whether the reply is for the given client and transaction.
+    pub(super) fn matches(&self, client: &LeaseClient, xid: [u8; 3]) -> bool {
+        self.xid == xid && self.client == client_duid(client)
     }
 }
 
-/// The options of a message, or within one; what is cut off is left out.
+/// Iterates over encoded options, stopping at the first truncated one.
 fn options(mut bytes: &[u8]) -> impl Iterator<Item = (OptionCode, &[u8])> {
     std::iter::from_fn(move || {
         let (head, rest) = bytes.split_first_chunk::<4>()?;

@@ -1,9 +1,10 @@
-//! The same for IPv6 (RFC 8415): one address for an endpoint whose router says that a server has them.
+//! A DHCPv6 client (RFC 8415) that leases one address when the router advertises managed configuration.
 //!
-//! The endpoint is up by then, and everything is asked from its own MAC and link-local address. Servers answer to that
-//! address, so that the frames go to the endpoint's link, and are heard on the way.
+//! The endpoint is already up, so requests use its MAC and link-local addresses. Replies are addressed to the endpoint
+//! and are captured on their way to its interface.
 
 mod exchange;
+#[cfg(feature = "fake")]
 pub mod fake;
 mod message;
 
@@ -11,6 +12,6 @@ pub use exchange::{Exchange, Goal, Outcome};
 pub use message::{Kind, Reply, release};
 
 /// The port that clients listen on.
-const CLIENT: u16 = 546;
+const CLIENT_PORT: u16 = 546;
 /// The port that servers and relays listen on.
-const SERVER: u16 = 547;
+const SERVER_PORT: u16 = 547;

@@ -1,6 +1,6 @@
 //! Stable codes for errors and findings, and the convention for hints.
 //!
-//! Messages are for people and may change. Scripts and tests match on codes, so a code is never renamed or reused.
+//! Message text may change. Scripts and tests match on codes, so a code is never renamed or reused.
 
 /// Defines an enum of codes. Each entry is `Variant = "snake_case", "Summary.", "Fix.";`.
 macro_rules! codes {

@@ -1,4 +1,4 @@
-//! The options of an overlay.
+//! Parsing and validation of overlay options.
 
 use super::{number, parsed, value_error};
 use crate::network::Settings;
@@ -6,9 +6,9 @@ use crate::{Driver, Error, Parent, Resolution, Vni};
 use std::net::IpAddr;
 
 /// The UDP port that IANA assigned to VXLAN.
-const PORT: u16 = 4789;
+const DEFAULT_VXLAN_PORT: u16 = 4789;
 
-/// Reads the driver's own options.
+/// Parses the `remote`, `group`, `peers` and `vxlan_port` options.
 pub(super) fn driver<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Driver, Error> {
     let resolution = match (get("remote"), get("group")) {
         (None, None) => Resolution::Store,
@@ -23,7 +23,8 @@ pub(super) fn driver<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Drive
     if resolution != Resolution::Store && get("peers").is_some() {
         return Err(Error::Options("option peers cannot be combined with remote or group".into()));
     }
-    let port = number("vxlan_port", get, 1..=65_535)?.and_then(|port| u16::try_from(port).ok()).unwrap_or(PORT);
+    let port =
+        number("vxlan_port", get, 1..=65_535)?.and_then(|port| u16::try_from(port).ok()).unwrap_or(DEFAULT_VXLAN_PORT);
     Ok(Driver::Overlay { peers: parsed(get("peers"))?, port, resolution })
 }
 
@@ -33,12 +34,13 @@ fn address(option: &str, text: &str, multicast: bool) -> Result<IpAddr, Error> {
     } else {
         "the IP address of another host, such as 192.168.56.12"
     };
-    let fits = |a: &IpAddr| a.is_multicast() == multicast && !a.is_unspecified() && !a.is_loopback();
-    text.parse().ok().filter(fits).ok_or_else(|| value_error(option, text, expected))
+    let is_valid = |a: &IpAddr| a.is_multicast() == multicast && !a.is_unspecified() && !a.is_loopback();
+    text.parse().ok().filter(is_valid).ok_or_else(|| value_error(option, text, expected))
 }
 
-/// Reads the VNI. Docker has one for each subnet; here one segment carries all subnets of a network, so that the
-/// rest of a list is not needed.
+/// Parses `vxlanid_list` and returns the first VNI.
+///
+/// Docker uses one VNI per subnet, but Trunkline uses one per network, so additional entries produce a warning.
 pub(super) fn vni(list: Option<&str>, warnings: &mut Vec<String>) -> Result<Option<Vni>, Error> {
     let Some(list) = list.filter(|text| !text.is_empty()) else { return Ok(None) };
     let all = list.split(',').map(|text| text.trim().parse()).collect::<Result<Vec<Vni>, Error>>()?;
@@ -49,7 +51,7 @@ pub(super) fn vni(list: Option<&str>, warnings: &mut Vec<String>) -> Result<Opti
     Ok(first)
 }
 
-/// What the options must be together.
+/// Checks that the `remote`, `group`, `parent` and `vxlanid_list` options are consistent.
 pub(super) fn check(settings: &Settings, parent: &Parent, vni: Option<Vni>) -> Result<(), Error> {
     let Driver::Overlay { resolution, .. } = settings.driver else { return Ok(()) };
     match (resolution, parent) {

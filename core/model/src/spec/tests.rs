@@ -10,14 +10,14 @@ fn spec(driver: &str, options: &[(&str, &str)]) -> NetworkSpec {
     }
 }
 
-fn with(mut spec: NetworkSpec, subnets: &[&str], gateways: &[&str], ranges: &[&str]) -> NetworkSpec {
+fn with_ipam(mut spec: NetworkSpec, subnets: &[&str], gateways: &[&str], ranges: &[&str]) -> NetworkSpec {
     let owned = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect();
     (spec.subnets, spec.gateways, spec.ip_ranges) = (owned(subnets), owned(gateways), owned(ranges));
     spec
 }
 
 #[test]
-fn test_set_macvlan_mode() {
+fn macvlan_mode_is_parsed_and_validated() {
     for (text, mode) in [
         ("bridge", MacvlanMode::Bridge),
         ("private", MacvlanMode::Private),
@@ -36,7 +36,7 @@ fn test_set_macvlan_mode() {
 }
 
 #[test]
-fn test_set_ipvlan_mode_and_flag() {
+fn ipvlan_mode_and_flag_are_parsed_and_validated() {
     let resolved = spec("ipvlan", &[("ipvlan_mode", "l3s"), ("ipvlan_flag", "vepa")]).resolve().unwrap();
     assert_eq!(resolved.settings.driver, Driver::Ipvlan { mode: IpvlanMode::L3s, flag: IpvlanFlag::Vepa });
     assert!(spec("ipvlan", &[("ipvlan_mode", "l4")]).resolve().is_err());
@@ -44,7 +44,7 @@ fn test_set_ipvlan_mode_and_flag() {
 }
 
 #[test]
-fn test_validate_link() {
+fn loopback_parent_is_rejected() {
     for options in [&[("parent", "lo")][..], &[("parent", "lo.10")], &[("parent", "lo"), ("vlan", "10")]] {
         let error = spec("macvlan", options).resolve().unwrap_err();
         assert!(matches!(error, Error::LoopbackParent { .. }), "{options:?}: {error}");
@@ -52,31 +52,31 @@ fn test_validate_link() {
 }
 
 #[test]
-fn no_parent_no_subnet() {
+fn network_without_parent_gets_default_ipv4_subnet() {
     let resolved = spec("macvlan", &[]).resolve().unwrap();
     assert!(resolved.default_ipv4 && !resolved.default_ipv6);
     assert_eq!(resolved.parent, Parent::None);
 }
 
 #[test]
-fn a_parent_without_a_subnet_gives_links_without_addresses() {
+fn network_with_parent_gets_no_default_ipv4_subnet() {
     for options in [&[("parent", "eth0")][..], &[("parent", "eth0"), ("accept_ra", "true")]] {
         let resolved = NetworkSpec { ipv6: options.len() > 1, ..spec("macvlan", options) }.resolve().unwrap();
         assert!(!resolved.default_ipv4 && !resolved.default_ipv6 && resolved.subnets.is_empty());
     }
-    let wanted = NetworkSpec { ipv6: true, ..spec("macvlan", &[("parent", "eth0")]) };
-    assert!(wanted.resolve().unwrap().default_ipv6);
+    let with_ipv6 = NetworkSpec { ipv6: true, ..spec("macvlan", &[("parent", "eth0")]) };
+    assert!(with_ipv6.resolve().unwrap().default_ipv6);
     assert!(spec("overlay", &[]).resolve().unwrap().default_ipv4);
 }
 
 #[test]
-fn gateways_outside_their_subnets() {
+fn gateway_outside_subnet_requires_onlink_unless_plausible() {
     let base = || spec("macvlan", &[("parent", "eth0")]);
     let gateways = |spec: NetworkSpec| -> Vec<Option<std::net::IpAddr>> {
         spec.resolve().unwrap().subnets.iter().map(|s| s.gateway).collect()
     };
     let at = |text: &str| Some(text.parse::<std::net::IpAddr>().unwrap());
-    let two = with(base(), &["192.0.2.0/24", "2001:db8:1::/64"], &["fe80::1", "192.0.2.1"], &[]);
+    let two = with_ipam(base(), &["192.0.2.0/24", "2001:db8:1::/64"], &["fe80::1", "192.0.2.1"], &[]);
     assert_eq!(gateways(two), [at("192.0.2.1"), at("fe80::1")]);
     for (subnet, gateway) in [
         ("203.0.113.10/32", "192.0.2.1"),
@@ -85,21 +85,21 @@ fn gateways_outside_their_subnets() {
         ("192.0.2.128/25", "192.0.2.1"),
         ("2001:db8:0:0:8000::/65", "2001:db8::1"),
     ] {
-        assert_eq!(gateways(with(base(), &[subnet], &[gateway], &[])), [at(gateway)], "{subnet}");
+        assert_eq!(gateways(with_ipam(base(), &[subnet], &[gateway], &[])), [at(gateway)], "{subnet}");
     }
-    let elsewhere = || with(base(), &["203.0.113.8/29"], &["192.0.2.1"], &[]);
+    let elsewhere = || with_ipam(base(), &["203.0.113.8/29"], &["192.0.2.1"], &[]);
     assert!(elsewhere().resolve().is_err());
     let mut onlink = elsewhere();
     onlink.options.insert("onlink".into(), "true".into());
     assert_eq!(gateways(onlink), [at("192.0.2.1")]);
-    // One subnet, one gateway; and none of another family.
-    assert!(with(base(), &["192.0.2.0/24"], &["192.0.2.1", "fe80::1"], &[]).resolve().is_err());
-    assert!(with(base(), &["2001:db8::/64"], &["fe80::1", "fe80::2"], &[]).resolve().is_err());
+    // A subnet has at most one gateway, which must be in the same address family.
+    assert!(with_ipam(base(), &["192.0.2.0/24"], &["192.0.2.1", "fe80::1"], &[]).resolve().is_err());
+    assert!(with_ipam(base(), &["2001:db8::/64"], &["fe80::1", "fe80::2"], &[]).resolve().is_err());
 }
 
 #[test]
-fn addresses_find_their_subnet() {
-    let mut request = with(
+fn gateways_ranges_and_aux_addresses_are_grouped_by_subnet() {
+    let mut request = with_ipam(
         spec("macvlan", &[("parent", "eth0")]),
         &["192.168.216.0/24", "192.168.218.0/24", "2001:db8:abc8::/64"],
         &["192.168.218.1", "2001:db8:abc8::10"],
@@ -115,29 +115,29 @@ fn addresses_find_their_subnet() {
 }
 
 #[test]
-fn what_docker_refuses() {
+fn invalid_subnet_configurations_are_rejected() {
     let base = || spec("macvlan", &[("parent", "eth0")]);
     let cases = [
         (
-            with(base(), &["10.50.9.0/24"], &["10.60.0.1"], &[]),
+            with_ipam(base(), &["10.50.9.0/24"], &["10.60.0.1"], &[]),
             "no matching subnet for gateway 10.60.0.1; hint: to use a gateway outside the subnet, add -o onlink=true",
         ),
         (
-            with(spec("overlay", &[]), &["10.50.9.0/25"], &["10.50.9.200"], &[]),
+            with_ipam(spec("overlay", &[]), &["10.50.9.0/25"], &["10.50.9.200"], &[]),
             "no matching subnet for gateway 10.50.9.200",
         ),
-        (with(base(), &["10.50.9.0/24"], &[], &["10.51.0.0/28"]), "no matching subnet for range 10.51.0.0/28"),
-        (with(base(), &["10.50.9.5/24"], &[], &[]), "invalid subnet 10.50.9.5/24: it should be 10.50.9.0/24"),
+        (with_ipam(base(), &["10.50.9.0/24"], &[], &["10.51.0.0/28"]), "no matching subnet for range 10.51.0.0/28"),
+        (with_ipam(base(), &["10.50.9.5/24"], &[], &[]), "invalid subnet 10.50.9.5/24: it should be 10.50.9.0/24"),
         (
-            with(base(), &["notacidr"], &[], &[]),
+            with_ipam(base(), &["notacidr"], &[], &[]),
             "invalid subnet \"notacidr\": expected CIDR notation, such as 192.168.1.0/24 or fd00:1::/64",
         ),
         (
-            with(base(), &["10.0.0.0/24"], &["10.0.0.1", "10.0.0.2"], &[]),
+            with_ipam(base(), &["10.0.0.0/24"], &["10.0.0.1", "10.0.0.2"], &[]),
             "cannot configure multiple gateways (10.0.0.1, 10.0.0.2) on the same subnet (10.0.0.0/24)",
         ),
         (
-            with(base(), &["10.0.0.0/24", "10.0.0.0/25"], &[], &[]),
+            with_ipam(base(), &["10.0.0.0/24", "10.0.0.0/25"], &[], &[]),
             "multiple overlapping subnet configuration is not supported: 10.0.0.0/24 and 10.0.0.0/25",
         ),
     ];
@@ -148,38 +148,40 @@ fn what_docker_refuses() {
 
 #[test]
 fn host_access_needs_bridge_mode_and_a_parent() {
-    let refused = [
+    let invalid = [
         spec("macvlan", &[("host_access", "true")]),
         spec("macvlan", &[("host_access", "true"), ("parent", "eth0"), ("macvlan_mode", "private")]),
         spec("macvlan", &[("host_access", "perhaps"), ("parent", "eth0")]),
     ];
-    for request in refused {
+    for request in invalid {
         assert!(request.resolve().is_err());
     }
     assert!(spec("macvlan", &[("host_access", "true"), ("parent", "eth0")]).resolve().unwrap().settings.host_access);
 }
 
 #[test]
-fn ignored_gateways_are_said() {
+fn gateway_causes_warning_in_l3_mode() {
     let request =
-        with(spec("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]), &["10.0.0.0/24"], &["10.0.0.1"], &[]);
+        with_ipam(spec("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]), &["10.0.0.0/24"], &["10.0.0.1"], &[]);
     assert_eq!(request.resolve().unwrap().warnings.len(), 1);
 }
 
 #[test]
-fn names_need_addresses_that_are_known() {
-    let named = |driver: &str, options: &[(&str, &str)], subnets: &[&str]| {
+fn dns_requires_known_subnet_and_bridge_mode() {
+    let resolve_with_dns = |driver: &str, options: &[(&str, &str)], subnets: &[&str]| {
         let options = [&[("dns", "true"), ("parent", "eth0")], options].concat();
-        with(spec(driver, &options), subnets, &[], &[]).resolve().map(drop).map_err(|error| error.to_string())
+        with_ipam(spec(driver, &options), subnets, &[], &[]).resolve().map(drop).map_err(|error| error.to_string())
     };
     for driver in ["macvlan", "ipvlan"] {
-        named(driver, &[], &["10.1.0.0/24"]).unwrap();
-        named(driver, &[], &["fd00::/64"]).unwrap();
-        // The server names the subnet.
-        named(driver, &[("dhcp", "true")], &[]).unwrap();
-        assert!(named(driver, &[("accept_ra", "true")], &[]).unwrap_err().contains("add --subnet"));
+        resolve_with_dns(driver, &[], &["10.1.0.0/24"]).unwrap();
+        resolve_with_dns(driver, &[], &["fd00::/64"]).unwrap();
+        // No subnet is required because the DHCP server provides it.
+        resolve_with_dns(driver, &[("dhcp", "true")], &[]).unwrap();
+        assert!(resolve_with_dns(driver, &[("accept_ra", "true")], &[]).unwrap_err().contains("add --subnet"));
     }
     assert!(
-        named("ipvlan", &[("ipvlan_flag", "private")], &["10.1.0.0/24"]).unwrap_err().contains("ipvlan_flag=bridge")
+        resolve_with_dns("ipvlan", &[("ipvlan_flag", "private")], &["10.1.0.0/24"])
+            .unwrap_err()
+            .contains("ipvlan_flag=bridge")
     );
 }

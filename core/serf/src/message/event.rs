@@ -1,11 +1,11 @@
-//! A user event.
+//! Encoding of user events.
 
 use super::kind;
 use crate::error::Result;
-use crate::msgpack::{Reader, Writer, within};
+use crate::msgpack::{Reader, Writer, check_len};
 
-/// The longest event that is believed, in bytes of name and of payload (Serf's UserEventSizeLimit).
-pub(crate) const LONGEST: usize = 9 << 10;
+/// Maximum accepted size of an event name or payload, in bytes (Serf's `UserEventSizeLimit`).
+pub(crate) const MAX_EVENT_BYTES: usize = 9 << 10;
 
 /// A user event on the wire.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -29,8 +29,8 @@ impl<'a> UserEventMessage<'a> {
             }
             Ok(())
         })?;
-        within(name.as_bytes(), "event name", LONGEST)?;
-        Ok(Self { time, name, payload: within(payload, "event payload", LONGEST)?, coalesce })
+        check_len(name.as_bytes(), "event name", MAX_EVENT_BYTES)?;
+        Ok(Self { time, name, payload: check_len(payload, "event payload", MAX_EVENT_BYTES)?, coalesce })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -1,23 +1,23 @@
-//! Whom a query is for.
+//! Query filters, which select the members that handle a query.
 
 use crate::error::{Error, Result, malformed};
 use crate::msgpack::{Reader, Writer};
 use crate::tags::Tags;
 use regex::RegexBuilder;
 
-/// Memory that an expression off the network may take, in bytes.
+/// Memory limit in bytes for compiling an untrusted regular expression.
 const EXPRESSION_LIMIT: usize = 256 << 10;
 
-/// Restricts a query; where there are several, all must hold.
+/// Restricts a query to matching members. A member must match all of a query's filters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filter {
-    /// Members of these names.
+    /// Matches members with one of these names.
     Nodes(Vec<String>),
-    /// Members whose tag matches the regular expression somewhere.
+    /// Matches members whose tag value matches an unanchored regular expression.
     Tag {
-        /// The tag's name; a tag that is not there is empty.
+        /// Tag name. A missing tag is treated as an empty string.
         name: String,
-        /// The expression, in RE2's grammar.
+        /// Regular expression in RE2 syntax.
         expression: String,
     },
 }
@@ -64,10 +64,11 @@ impl Filter {
         }
     }
 
-    /// Whether it lets a query through to the member of this name and these tags.
+    /// Returns whether a member with the given name and tags matches the filter.
     ///
-    /// Errors: [`Error::Malformed`] for an expression that is none, or too large.
-    pub(crate) fn admits(&self, node: &str, tags: &Tags) -> Result<bool> {
+    /// # Errors
+    /// Returns [`Error::Malformed`] if the regular expression is invalid or too large.
+    pub(crate) fn matches(&self, node: &str, tags: &Tags) -> Result<bool> {
         match self {
             Filter::Nodes(names) => Ok(names.iter().any(|name| name == node)),
             Filter::Tag { name, expression } => {
@@ -83,17 +84,17 @@ impl Filter {
 }
 
 #[test]
-fn filters() {
+fn filters_match_by_name_and_tag() {
     let tags = Tags::from([("role".to_owned(), "web-7".to_owned())]);
     let tag = |name: &str, expression: &str| Filter::Tag { name: name.into(), expression: expression.into() };
-    assert_eq!(tag("role", "^web-[0-9]$").admits("a", &tags), Ok(true));
-    assert_eq!(tag("role", "eb").admits("a", &tags), Ok(true));
-    assert_eq!(tag("role", "^db").admits("a", &tags), Ok(false));
-    assert_eq!(tag("absent", "^$").admits("a", &tags), Ok(true));
-    assert!(tag("role", "(").admits("a", &tags).is_err());
-    assert!(tag("role", "((a{100}){100}){100}").admits("a", &tags).is_err());
-    assert_eq!(Filter::Nodes(vec!["a".into(), "b".into()]).admits("b", &tags), Ok(true));
-    assert_eq!(Filter::Nodes(vec![]).admits("b", &tags), Ok(false));
+    assert_eq!(tag("role", "^web-[0-9]$").matches("a", &tags), Ok(true));
+    assert_eq!(tag("role", "eb").matches("a", &tags), Ok(true));
+    assert_eq!(tag("role", "^db").matches("a", &tags), Ok(false));
+    assert_eq!(tag("absent", "^$").matches("a", &tags), Ok(true));
+    assert!(tag("role", "(").matches("a", &tags).is_err());
+    assert!(tag("role", "((a{100}){100}){100}").matches("a", &tags).is_err());
+    assert_eq!(Filter::Nodes(vec!["a".into(), "b".into()]).matches("b", &tags), Ok(true));
+    assert_eq!(Filter::Nodes(vec![]).matches("b", &tags), Ok(false));
     for filter in [tag("role", "x"), Filter::Nodes(vec!["a".into()])] {
         assert_eq!(Filter::decode(&filter.encode()), Ok(filter));
     }

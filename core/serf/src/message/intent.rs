@@ -1,22 +1,22 @@
-//! That somebody joins, or means to leave.
+//! Encoding of join and leave intents.
 
 use super::kind;
 use crate::error::Result;
 use crate::msgpack::{Reader, Writer};
 use crate::wire::message::name;
 
-/// A join, or a leave; `prune` only with a leave.
+/// A member's announcement that it is joining or leaving (Serf's `messageJoin` and `messageLeave`).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Intent<'a> {
     pub(crate) leave: bool,
     pub(crate) time: u64,
     pub(crate) node: &'a str,
-    /// Forget the member at once, rather than after the tombstone's time.
+    /// Whether to remove the member without waiting for the tombstone timeout. Applies only to leaves.
     pub(crate) prune: bool,
 }
 
 impl<'a> Intent<'a> {
-    /// From what follows the type byte.
+    /// Decodes a message body, excluding the type byte.
     pub(crate) fn decode(leave: bool, body: &'a [u8]) -> Result<Self> {
         let (mut time, mut node, mut prune) = (0, "", false);
         Reader(body).fields(|key, value| {

@@ -1,12 +1,15 @@
-//! Changes of the keyring, as queries.
+//! Encoding of key management requests and responses.
 
 use super::kind;
 use crate::error::{Result, malformed};
 use crate::msgpack::{Reader, Writer};
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+use base64::{Engine, alphabet};
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+/// Padded base64 that accepts nonzero trailing bits, like Go's `base64.StdEncoding`.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
-/// What the query's payload holds: the key; empty to list them.
+/// Encodes the payload of a key query. `key` is empty for a list request.
 pub(crate) fn encode_request(key: &[u8]) -> Vec<u8> {
     let mut writer = Writer::message(kind::KEY_REQUEST);
     writer.map(1).str("Key").raw(key);
@@ -20,23 +23,24 @@ pub(crate) fn decode_request(payload: &[u8]) -> Result<&[u8]> {
     Ok(key)
 }
 
-/// What one member answers to a change of the keyring.
+/// A member's response to a keyring operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyResponse {
-    /// Whether it did as asked.
+    /// Whether the operation succeeded.
     pub result: bool,
-    /// Why not; or a remark.
+    /// Error message, or a warning that the key list was truncated.
     pub message: String,
-    /// When keys were listed: each in base64.
+    /// Installed keys in base64. Set only for list requests.
     pub keys: Vec<String>,
-    /// When keys were listed: the one in use, in base64.
+    /// Primary key in base64. Set only for list requests.
     pub primary: String,
 }
 
 impl KeyResponse {
-    /// From a response's payload.
+    /// Decodes the payload of a query response.
     ///
-    /// Errors: [`crate::Error::Malformed`].
+    /// # Errors
+    /// Returns [`crate::Error::Malformed`] if the payload is not a key response.
     pub fn decode(payload: &[u8]) -> Result<Self> {
         let Some((&kind::KEY_RESPONSE, body)) = payload.split_first() else { return malformed("key response") };
         let mut response = Self::default();
@@ -68,40 +72,14 @@ impl KeyResponse {
     }
 }
 
-/// Base64 with padding, as keys are written (RFC 4648 section 4).
+/// Encodes a key as padded base64 (RFC 4648 section 4).
 pub fn base64(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let bits = (0..3).fold(0u32, |bits, at| bits << 8 | u32::from(group.get(at).copied().unwrap_or(0)));
-        for at in 0..4 {
-            let digit = BASE64[(bits >> (18 - 6 * at)) as usize & 63];
-            text.push(if at <= group.len() { char::from(digit) } else { '=' });
-        }
-    }
-    text
+    BASE64.encode(bytes)
 }
 
-/// The bytes of base64 with padding; None for anything else.
+/// Decodes a key from padded base64. Returns `None` if `text` is invalid.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.as_bytes();
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let data = text.strip_suffix(b"==").or_else(|| text.strip_suffix(b"=")).unwrap_or(text);
-    let mut bytes = Vec::with_capacity(data.len() * 3 / 4);
-    for group in data.chunks(4) {
-        let mut bits = 0u32;
-        for at in 0..4 {
-            let digit = match group.get(at) {
-                Some(digit) => BASE64.iter().position(|known| known == digit)? as u32,
-                None => 0,
-            };
-            bits = bits << 6 | digit;
-        }
-        let three = bits.to_be_bytes();
-        bytes.extend_from_slice(&three[1..group.len()]);
-    }
-    Some(bytes)
+    BASE64.decode(text).ok()
 }
 
 #[cfg(test)]
@@ -110,11 +88,12 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn rfc_4648() {
+    fn base64_matches_rfc_4648_vectors() {
         for (plain, text) in [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")] {
             assert_eq!(base64(plain.as_bytes()), text);
             assert_eq!(from_base64(text).as_deref(), Some(plain.as_bytes()));
         }
+        assert_eq!(from_base64("Zh==").as_deref(), Some(&b"f"[..]), "nonzero trailing bits are accepted");
         for wrong in ["a", "=", "====", "a===", "Zm9v\n", "Zg=v", "Zg"] {
             let bytes = from_base64(wrong);
             assert!(bytes.is_none() || bytes == Some(Vec::new()), "{wrong:?} {bytes:?}");
@@ -123,7 +102,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comes_back(bytes: Vec<u8>, result: bool, message: String, keys: Vec<String>) {
+        fn key_messages_round_trip(bytes: Vec<u8>, result: bool, message: String, keys: Vec<String>) {
             let text = base64(&bytes);
             prop_assert_eq!(from_base64(&text), Some(bytes.clone()));
             let request = encode_request(&bytes);

@@ -1,4 +1,4 @@
-//! Serf's messages, inside memberlist's user messages and the exchanges' user state.
+//! Serf messages, which are carried in memberlist user messages and push/pull user state.
 
 pub(crate) mod event;
 pub(crate) mod filter;
@@ -8,7 +8,7 @@ pub(crate) mod query;
 pub(crate) mod relay;
 pub(crate) mod state;
 
-/// The first byte of a message (Serf's messages.go).
+/// Message type bytes (Serf's `messages.go`).
 pub(crate) mod kind {
     pub(crate) const LEAVE: u8 = 0;
     pub(crate) const JOIN: u8 = 1;

@@ -1,4 +1,4 @@
-//! A query, and what comes back.
+//! Encoding of queries and query responses.
 
 use super::kind;
 use crate::error::{Result, malformed};
@@ -10,14 +10,14 @@ use std::time::Duration;
 pub(crate) const ACK: u32 = 1;
 pub(crate) const NO_BROADCAST: u32 = 2;
 
-/// Filters in one query: more than fit where Serf's own limit on its size holds.
-const MOST_FILTERS: usize = 64;
+/// Maximum number of filters accepted in one query.
+const MAX_FILTERS: usize = 64;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct QueryMessage<'a> {
     pub(crate) time: u64,
     pub(crate) id: u32,
-    /// Where answers go.
+    /// Address to send responses to.
     pub(crate) source: SocketAddr,
     pub(crate) source_node: &'a str,
     pub(crate) filters: Vec<&'a [u8]>,
@@ -79,12 +79,12 @@ impl<'a> QueryMessage<'a> {
 
 fn read_filters<'a>(value: &mut Reader<'a>) -> Result<Vec<&'a [u8]>> {
     match value.array()? {
-        items if items > MOST_FILTERS => malformed("query: too many filters"),
+        items if items > MAX_FILTERS => malformed("query: too many filters"),
         items => (0..items).map(|_| value.raw()).collect(),
     }
 }
 
-/// An answer to a query, or an acknowledgement that it arrived.
+/// A query response or delivery acknowledgment.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Response<'a> {
     pub(crate) time: u64,

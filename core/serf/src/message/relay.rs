@@ -1,4 +1,4 @@
-//! An answer that takes a way round by another member.
+//! Encoding of query responses that are relayed through another member.
 
 use super::kind;
 use crate::error::{Result, malformed};
@@ -6,7 +6,7 @@ use crate::msgpack::{Reader, Writer};
 use crate::wire::message::{ip, write_ip};
 use std::net::SocketAddr;
 
-/// A message to be passed on to `to`.
+/// A query response to forward to the address `to`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Relay<'a> {
     pub(crate) to: SocketAddr,
@@ -33,7 +33,7 @@ impl<'a> Relay<'a> {
             }
             Ok(())
         })?;
-        // Answers and acknowledgements are relayed; a relay of a relay could go on for ever.
+        // Relay only responses and acks. Nested relay messages could create a forwarding loop.
         if reader.0.first() != Some(&kind::QUERY_RESPONSE) || port == 0 {
             return malformed("relay");
         }

@@ -1,29 +1,29 @@
-//! Serf's part of an exchange: clocks, intents and the recent user events.
+//! Serf's push/pull state: clocks, intents and recent user events.
 
-use super::event::LONGEST;
+use super::event::MAX_EVENT_BYTES;
 use super::kind;
 use crate::error::{Result, malformed};
-use crate::msgpack::{Reader, Writer, within};
-use crate::wire::push_pull::MOST_NODES;
+use crate::msgpack::{Reader, Writer, check_len};
+use crate::wire::push_pull::MAX_NODES;
 
-/// Slots of events that an exchange may have; Serf has 512.
-const MOST_SLOTS: usize = 4096;
+/// Maximum number of event buffer slots accepted in a push/pull. Serf sends 512.
+const MAX_SLOTS: usize = 4096;
 
-/// Events in one of them.
-const MOST_EVENTS: usize = 16384;
+/// Maximum number of events accepted per event buffer slot.
+const MAX_EVENTS: usize = 16384;
 
-/// Events of one Lamport time.
+/// User events that share a Lamport time.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct EventsAt<'a> {
     pub(crate) time: u64,
-    /// Name and payload.
+    /// Name and payload of each event.
     pub(crate) events: Vec<(&'a str, &'a [u8])>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct UserState<'a> {
     pub(crate) time: u64,
-    /// When each member's last intent was.
+    /// Lamport time of each member's latest intent.
     pub(crate) status_times: Vec<(&'a str, u64)>,
     pub(crate) left: Vec<&'a str>,
     pub(crate) event_time: u64,
@@ -32,7 +32,7 @@ pub(crate) struct UserState<'a> {
 }
 
 impl<'a> UserState<'a> {
-    /// With its type byte.
+    /// Decodes the state, including its leading type byte.
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self> {
         let Some((&kind::PUSH_PULL, body)) = bytes.split_first() else { return malformed("user state") };
         let mut state = Self::default();
@@ -42,15 +42,15 @@ impl<'a> UserState<'a> {
                 b"EventLTime" => state.event_time = value.u64()?,
                 b"QueryLTime" => state.query_time = value.u64()?,
                 b"LeftMembers" => {
-                    let names = (0..at_most(value.array()?, MOST_NODES)?).map(|_| value.str());
+                    let names = (0..check_count(value.array()?, MAX_NODES)?).map(|_| value.str());
                     state.left = names.collect::<Result<_>>()?;
                 }
                 b"StatusLTimes" => {
-                    let entries = (0..at_most(value.map()?, MOST_NODES)?).map(|_| Ok((value.str()?, value.u64()?)));
+                    let entries = (0..check_count(value.map()?, MAX_NODES)?).map(|_| Ok((value.str()?, value.u64()?)));
                     state.status_times = entries.collect::<Result<_>>()?;
                 }
                 b"Events" => {
-                    for _ in 0..at_most(value.array()?, MOST_SLOTS)? {
+                    for _ in 0..check_count(value.array()?, MAX_SLOTS)? {
                         if !value.nil() {
                             state.events.push(events_at(value)?);
                         }
@@ -63,7 +63,7 @@ impl<'a> UserState<'a> {
         Ok(state)
     }
 
-    /// With its type byte. Only the slots that hold something: Serf's 512 may as well be fewer.
+    /// Encodes the state, including its type byte. Omits empty event slots, because Serf does not require all 512.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::message(kind::PUSH_PULL);
         writer.map(6).str("EventLTime").uint(self.event_time).str("Events").array(self.events.len());
@@ -86,7 +86,7 @@ impl<'a> UserState<'a> {
     }
 }
 
-fn at_most(items: usize, limit: usize) -> Result<usize> {
+fn check_count(items: usize, limit: usize) -> Result<usize> {
     if items > limit { malformed("user state: size limit exceeded") } else { Ok(items) }
 }
 
@@ -96,7 +96,7 @@ fn events_at<'a>(value: &mut Reader<'a>) -> Result<EventsAt<'a>> {
         match key {
             b"LTime" => time = value.u64()?,
             b"Events" => {
-                for _ in 0..at_most(value.array()?, MOST_EVENTS)? {
+                for _ in 0..check_count(value.array()?, MAX_EVENTS)? {
                     events.push(event(value)?);
                 }
             }
@@ -117,6 +117,6 @@ fn event<'a>(value: &mut Reader<'a>) -> Result<(&'a str, &'a [u8])> {
         }
         Ok(())
     })?;
-    within(name.as_bytes(), "event name", LONGEST)?;
-    Ok((name, within(payload, "event payload", LONGEST)?))
+    check_len(name.as_bytes(), "event name", MAX_EVENT_BYTES)?;
+    Ok((name, check_len(payload, "event payload", MAX_EVENT_BYTES)?))
 }

@@ -1,8 +1,8 @@
-//! How healthy this member takes itself to be (Lifeguard's local health multiplier).
+//! Local health awareness (Lifeguard's local health multiplier).
 
 use std::time::Duration;
 
-/// A score from 0, healthy, to one below its limit.
+/// Local health score in `0..limit`, where 0 is healthy.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Awareness {
     score: u32,
@@ -14,7 +14,7 @@ impl Awareness {
         Self { score: 0, limit: limit.max(1) }
     }
 
-    /// A probe that succeeded is -1; a failed one, a missing nack, and having to refute are +1 each.
+    /// Adjusts the score. Callers pass -1 for a successful probe and +1 per failed probe, missed nack or refutation.
     pub(crate) fn apply(&mut self, delta: i32) {
         self.score = self.score.saturating_add_signed(delta).min(self.limit - 1);
     }
@@ -23,14 +23,14 @@ impl Awareness {
         self.score
     }
 
-    /// The probe's interval, longer the worse the score: others are not blamed for our own slowness.
+    /// Multiplies `interval` by the score plus one, so that a slow local node does not suspect healthy peers.
     pub(crate) fn scale(self, interval: Duration) -> Duration {
         interval * (self.score + 1)
     }
 }
 
 #[test]
-fn bounds() {
+fn score_is_clamped_and_scales_interval() {
     let mut awareness = Awareness::new(8);
     awareness.apply(-1);
     assert_eq!(awareness.scale(Duration::from_secs(1)), Duration::from_secs(1));

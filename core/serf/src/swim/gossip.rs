@@ -1,64 +1,64 @@
-//! What goes out: messages with broadcasts in the room that they leave, and rounds of gossip.
+//! Outgoing datagrams: gossip rounds and broadcasts piggybacked on other messages.
 
-use super::queue::{Queue, Take, transmit_limit};
+use super::queue::{Queue, TakeOptions, transmit_limit};
 use super::table::Node;
 use super::{Swim, Timer, Topic, Transmit};
-use crate::config::DATAGRAM;
+use crate::config::MAX_DATAGRAM_BYTES;
 use crate::wire::compound;
-use crate::wire::message::{Accusation, reachable};
+use crate::wire::message::{SuspectOrDead, is_unicast};
 use crate::wire::push_pull::State;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Takes from one queue after the other; the room that is left.
-fn take_all(queues: &mut [Queue], into: &mut Vec<Vec<u8>>, mut room: usize, limit: u32, take: Take) -> usize {
+/// Takes broadcasts from each queue in order and returns the remaining space in bytes.
+fn take_all(queues: &mut [Queue], into: &mut Vec<Vec<u8>>, mut space: usize, limit: u32, take: TakeOptions) -> usize {
     for queue in queues {
-        room = queue.take(into, room, limit, take);
+        space = queue.take(into, space, limit, take);
     }
-    room
+    space
 }
 
-/// Datagrams to each receiver in one round out of turn.
-const MOST_ROUNDS: usize = 8;
+/// Maximum number of back-to-back eager rounds per timer tick.
+const MAX_ROUNDS: usize = 8;
 
 impl Swim {
-    /// Queues a broadcast about a member; what waits about it is out of date.
+    /// Queues an alive message, replacing any queued broadcast about the same node.
     pub(super) fn broadcast_alive(&mut self, name: Arc<str>, alive: Vec<u8>) {
         self.queues[Topic::Membership as usize].push(Some(name), alive);
     }
 
-    pub(super) fn broadcast_accusation(&mut self, name: Arc<str>, kind: u8, accusation: &Accusation<'_>) -> u64 {
-        self.queues[Topic::Membership as usize].push(Some(name), accusation.encode(kind))
+    pub(super) fn broadcast_suspect_or_dead(&mut self, name: Arc<str>, kind: u8, message: &SuspectOrDead<'_>) -> u64 {
+        self.queues[Topic::Membership as usize].push(Some(name), message.encode(kind))
     }
 
-    /// Queues a user message, type byte included. Gives its number.
+    /// Queues a user message, which must include its type byte, and returns the broadcast ID.
     pub(crate) fn broadcast(&mut self, topic: Topic, message: Vec<u8>) -> u64 {
         self.queues[topic as usize].push(None, message)
     }
 
-    /// Whether that broadcast is still to be sent.
-    pub(crate) fn is_queued(&self, topic: Topic, number: u64) -> bool {
-        self.queues[topic as usize].holds(number)
+    /// Returns whether the broadcast has transmissions remaining.
+    pub(crate) fn is_queued(&self, topic: Topic, id: u64) -> bool {
+        self.queues[topic as usize].contains(id)
     }
 
-    fn room(&self) -> usize {
-        DATAGRAM - self.envelope.overhead() - compound::HEADER
+    fn space(&self) -> usize {
+        MAX_DATAGRAM_BYTES - self.envelope.overhead() - compound::HEADER
     }
 
-    /// Sends a message, with what broadcasts still fit beside it.
+    /// Sends a message and piggybacks as many queued broadcasts as fit in the datagram.
     pub(crate) fn send(&mut self, to: SocketAddr, message: Vec<u8>, checksum: bool) {
         let mut messages = vec![message];
-        let used = messages[0].len() + compound::EACH;
-        if let Some(room) = self.room().checked_sub(used) {
-            self.take_broadcasts(&mut messages, room, false);
+        let used = messages[0].len() + compound::PART_OVERHEAD;
+        if let Some(space) = self.space().checked_sub(used) {
+            self.take_broadcasts(&mut messages, space, false);
         }
         self.transmit(to, &messages, checksum);
     }
 
-    /// Sends messages as they are.
+    /// Sends messages in one datagram without piggybacking broadcasts.
     pub(crate) fn transmit(&mut self, to: SocketAddr, messages: &[Vec<u8>], checksum: bool) {
-        if !reachable(to.ip()) || to.port() == 0 {
+        if !is_unicast(to.ip()) || to.port() == 0 {
             return;
         }
         let bytes = self.envelope.seal_datagram(&mut *self.random, compound::join(messages), checksum);
@@ -67,37 +67,38 @@ impl Swim {
         self.out.push_back(Transmit { to, bytes });
     }
 
-    /// Up to `n` other members by chance. Anybody can invent listeners: they come on top, and take no host's turn.
-    pub(crate) fn pick(&mut self, n: usize, fits: impl Fn(&Node) -> bool) -> Vec<&Node> {
-        let (table, me) = (&self.table, &self.name);
-        let fits = |node: &Node| !Arc::ptr_eq(&node.name, me) && fits(node);
+    /// Picks up to `n` random peers that match `filter`. With a secret, picks up to `n` hosts plus up to `n` listeners,
+    /// so that fake listeners cannot displace hosts.
+    pub(crate) fn pick(&mut self, n: usize, filter: impl Fn(&Node) -> bool) -> Vec<&Node> {
+        let (table, local_name) = (&self.table, &self.name);
+        let filter = |node: &Node| !Arc::ptr_eq(&node.name, local_name) && filter(node);
         if self.secret.is_none() {
-            return table.pick(n, &mut *self.random, fits);
+            return table.pick(n, &mut *self.random, filter);
         }
-        let mut picked = table.pick(n, &mut *self.random, |node| node.is_host && fits(node));
-        picked.extend(table.pick(n, &mut *self.random, |node| !node.is_host && fits(node)));
+        let mut picked = table.pick(n, &mut *self.random, |node| node.is_host && filter(node));
+        picked.extend(table.pick(n, &mut *self.random, |node| !node.is_host && filter(node)));
         picked
     }
 
-    fn take_broadcasts(&mut self, into: &mut Vec<Vec<u8>>, mut room: usize, fresh: bool) {
+    fn take_broadcasts(&mut self, into: &mut Vec<Vec<u8>>, mut space: usize, fresh: bool) {
         let limit = transmit_limit(self.timing.retransmit_factor, self.size());
-        let take = Take { overhead: compound::EACH, fresh };
-        // Queries and events have half of the room first: when many join at once, news of members would fill every
-        // datagram for half a minute. Out of turn they go alone.
-        let (news, members) = self.queues.split_at_mut(Topic::Membership as usize);
-        let alone = fresh || members.iter().all(Queue::is_empty);
-        let reserved = if alone { room } else { room / 2 };
-        room -= reserved - take_all(news, into, reserved, limit, take);
-        if !alone {
-            take_all(members, into, room, limit, take);
+        let take = TakeOptions { overhead: compound::PART_OVERHEAD, fresh };
+        // Reserve half of the space for queries and events. Otherwise a mass join would fill every datagram with
+        // membership updates for about 30 s. Eager rounds carry only queries and events.
+        let (events, members) = self.queues.split_at_mut(Topic::Membership as usize);
+        let events_only = fresh || members.iter().all(Queue::is_empty);
+        let reserved = if events_only { space } else { space / 2 };
+        space -= reserved - take_all(events, into, reserved, limit, take);
+        if !events_only {
+            take_all(members, into, space, limit, take);
         }
-        // A message's own type byte makes each at least two bytes, so this takes tiny ones by the hundred.
-        into.truncate(compound::MOST);
+        // Tiny broadcasts can exceed the compound message's count limit before they fill the datagram.
+        into.truncate(compound::MAX_PARTS);
     }
 
-    /// A round: some broadcasts to some members. The recently dead hear it, too: they may have something to refute.
+    /// Runs a regular gossip round. Recently dead nodes are included so that they can refute a false failure.
     pub(super) fn gossip(&mut self, now: Duration) {
-        self.gossip_set = false;
+        self.gossip_scheduled = false;
         self.last_gossip = Some(now);
         let to_dead = self.timing.gossip_to_dead;
         self.round(self.timing.gossip_nodes, false, |since, state| match state {
@@ -107,46 +108,49 @@ impl Swim {
         });
     }
 
-    /// Rounds of events that nobody has heard yet, out of turn: as many as a burst needs, within bounds.
-    pub(super) fn hurry(&mut self, now: Duration) {
-        self.hurry_set = false;
-        self.last_hurry = Some(now);
+    /// Sends new events and queries ahead of the regular gossip round, in up to [`MAX_ROUNDS`] rounds.
+    pub(super) fn eager_gossip(&mut self, now: Duration) {
+        self.eager_scheduled = false;
+        self.last_eager = Some(now);
         let timing = &self.timing;
-        let receivers = if self.own_news { timing.event_nodes.max(timing.gossip_nodes) } else { timing.gossip_nodes };
-        for _ in 0..MOST_ROUNDS {
-            if self.has_news() {
+        let receivers =
+            if self.has_local_events { timing.event_nodes.max(timing.gossip_nodes) } else { timing.gossip_nodes };
+        for _ in 0..MAX_ROUNDS {
+            if self.has_unsent_events() {
                 self.round(receivers, true, |_, state| state == State::Alive);
             }
         }
-        self.own_news &= self.has_news();
+        self.has_local_events &= self.has_unsent_events();
     }
 
-    fn has_news(&self) -> bool {
+    fn has_unsent_events(&self) -> bool {
         self.queues[..Topic::Membership as usize].iter().any(Queue::has_fresh)
     }
 
-    /// Queues a query or an event of our own: the first round of it goes to more members.
-    pub(crate) fn broadcast_own(&mut self, topic: Topic, message: Vec<u8>) {
-        self.own_news = true;
+    /// Queues a locally originated query or event, whose first round uses the larger `event_nodes` fan-out.
+    pub(crate) fn broadcast_local(&mut self, topic: Topic, message: Vec<u8>) {
+        self.has_local_events = true;
         self.broadcast(topic, message);
     }
 
-    /// Every receiver gets what is next in turn. Of what is `fresh`, all get the same, and it counts as one
-    /// transmission: memberlist's count alone leaves out one host of sixty in a small cluster.
-    fn round(&mut self, receivers: usize, fresh: bool, fits: impl Fn(Duration, State) -> bool) {
+    /// Sends queued broadcasts to random peers.
+    ///
+    /// If `fresh` is set, all peers receive the same unsent broadcasts, and that counts as a single transmission. With
+    /// memberlist's retransmit limit alone, about 1 in 60 hosts in a small cluster misses a broadcast.
+    fn round(&mut self, receivers: usize, fresh: bool, filter: impl Fn(Duration, State) -> bool) {
         let to: Vec<(SocketAddr, bool)> = self
-            .pick(receivers, |node| fits(node.since, node.state))
+            .pick(receivers, |node| filter(node.since, node.state))
             .iter()
             .map(|node| (node.address, node.versions[1] >= 5))
             .collect();
         let mut messages = Vec::new();
         if fresh {
-            self.take_broadcasts(&mut messages, self.room(), true);
+            self.take_broadcasts(&mut messages, self.space(), true);
         }
         for (to, checksum) in to {
             if !fresh {
                 messages.clear();
-                self.take_broadcasts(&mut messages, self.room(), false);
+                self.take_broadcasts(&mut messages, self.space(), false);
             }
             if messages.is_empty() {
                 return;
@@ -155,20 +159,20 @@ impl Swim {
         }
     }
 
-    /// Sets the timers of the next rounds, if there is something to say and somebody to hear it.
-    pub(crate) fn arm(&mut self, now: Duration) {
+    /// Schedules the next regular and eager rounds if there are queued broadcasts and at least one peer.
+    pub(crate) fn schedule_gossip(&mut self, now: Duration) {
         if self.size() < 2 {
             return;
         }
-        if !self.gossip_set && self.queues.iter().any(|queue| !queue.is_empty()) {
-            self.gossip_set = true;
+        if !self.gossip_scheduled && self.queues.iter().any(|queue| !queue.is_empty()) {
+            self.gossip_scheduled = true;
             let next = self.last_gossip.map_or(now, |last| last + self.timing.gossip_interval);
             self.timers.set(next.max(now), Timer::Gossip);
         }
-        if !self.hurry_set && !self.timing.event_gap.is_zero() && self.has_news() {
-            self.hurry_set = true;
-            let next = self.last_hurry.map_or(now, |last| last + self.timing.event_gap);
-            self.timers.set(next.max(now), Timer::Hurry);
+        if !self.eager_scheduled && !self.timing.event_gap.is_zero() && self.has_unsent_events() {
+            self.eager_scheduled = true;
+            let next = self.last_eager.map_or(now, |last| last + self.timing.event_gap);
+            self.timers.set(next.max(now), Timer::EagerGossip);
         }
     }
 }

@@ -1,16 +1,16 @@
-//! Membership and failure detection: memberlist, which is SWIM with Lifeguard's additions.
+//! Membership and failure detection, following memberlist: SWIM with the Lifeguard extensions.
 
 mod awareness;
 mod gossip;
 pub(crate) mod origin;
 mod probe;
 mod queue;
-mod rumour;
+mod state;
 mod suspicion;
 pub(crate) mod table;
 
 use crate::config::Timing;
-use crate::names::Keyed;
+use crate::names::SeededState;
 use crate::random::Random;
 use crate::secret::Secret;
 use crate::stats::Stats;
@@ -18,7 +18,7 @@ use crate::timers::Timers;
 use crate::wire::envelope::Envelope;
 use crate::wire::message::Source;
 use awareness::Awareness;
-use probe::{Awaited, Probe};
+use probe::{AckHandler, Probe};
 use queue::Queue;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -29,45 +29,45 @@ use table::Table;
 /// A datagram to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transmit {
-    /// To whom.
+    /// Destination address.
     pub to: SocketAddr,
-    /// The datagram.
+    /// UDP payload.
     pub bytes: Vec<u8>,
 }
 
-/// What memberlist tells Serf.
+/// A notification from the memberlist layer to the Serf layer.
 #[derive(Debug)]
-pub(crate) enum Notice {
-    /// Alive, and was not before.
+pub(crate) enum Notification {
+    /// A new or previously dead node became alive.
     Joined(Arc<str>),
-    /// Dead, or left.
+    /// A node died or left.
     Gone(Arc<str>),
-    /// Its metadata changed.
+    /// A node's metadata or address changed.
     Updated(Arc<str>),
-    /// Proved to be no host of our cluster.
+    /// A node turned out to belong to a different cluster.
     Excluded(Arc<str>),
-    /// Somebody else claims our name.
+    /// The node at this address claims the local name.
     NameTaken(SocketAddr),
-    /// A ping over TCP is wanted, as datagrams were not answered.
+    /// A UDP ping timed out and should be retried over TCP.
     TcpPing { sequence: u32, to: SocketAddr, name: Arc<str>, deadline: Duration },
 }
 
 #[derive(Debug)]
 enum Timer {
     Probe,
-    /// Nobody answered directly.
+    /// Timeout of the direct ping with this sequence number.
     Escalate(u32),
-    /// The probe is over.
+    /// Final deadline of the probe with this sequence number.
     ProbeEnd(u32),
-    /// Whom we asked on behalf of another has not answered.
+    /// Timeout of a ping sent on behalf of another node.
     Forward(u32),
     Gossip,
-    /// New events, out of turn.
-    Hurry,
+    /// Sends new events and queries ahead of the regular gossip round.
+    EagerGossip,
     Suspicion(Arc<str>),
 }
 
-/// Queues, in the order in which they fill a datagram.
+/// Selects a broadcast queue. Queues fill a datagram in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topic {
     Query,
@@ -76,7 +76,7 @@ pub(crate) enum Topic {
     Intent,
 }
 
-/// memberlist's state.
+/// State of the memberlist layer.
 pub(crate) struct Swim {
     pub(crate) name: Arc<str>,
     pub(crate) advertise: SocketAddr,
@@ -86,29 +86,29 @@ pub(crate) struct Swim {
     pub(crate) random: Box<dyn Random>,
     pub(crate) table: Table,
     pub(crate) stats: Stats,
-    /// We have said that we leave: nothing about us is refuted any more.
+    /// Whether the local node has announced its leave and stopped refuting messages about itself.
     pub(crate) leaving: bool,
-    pub(crate) notices: VecDeque<Notice>,
+    pub(crate) notifications: VecDeque<Notification>,
     max_members: usize,
     incarnation: u32,
     awareness: Awareness,
     queues: [Queue; 4],
     sequence: u32,
-    awaited: BTreeMap<u32, Awaited>,
+    ack_handlers: BTreeMap<u32, AckHandler>,
     probe: Option<Probe>,
     probe_position: usize,
     timers: Timers<Timer>,
-    gossip_set: bool,
+    gossip_scheduled: bool,
     last_gossip: Option<Duration>,
-    hurry_set: bool,
-    /// Something of our own is new.
-    own_news: bool,
-    last_hurry: Option<Duration>,
+    eager_scheduled: bool,
+    /// Whether a locally originated event or query is waiting for its first transmission.
+    has_local_events: bool,
+    last_eager: Option<Duration>,
     out: VecDeque<Transmit>,
 }
 
 impl Swim {
-    /// `incarnation` is the last one that was used, 0 for none.
+    /// Creates the local node. `incarnation` is the last value used before a restart, or 0 on first start.
     pub(crate) fn new(
         now: Duration,
         config: &crate::Config,
@@ -120,7 +120,7 @@ impl Swim {
         let mut timers = Timers::new();
         let jitter = config.timing.probe_interval.mul_f64(random.below(1000) as f64 / 1000.0);
         timers.set(now + jitter, Timer::Probe);
-        let keyed = Keyed::new(&mut *random);
+        let hasher = SeededState::new(&mut *random);
         let mut swim = Self {
             name: config.name.as_str().into(),
             advertise: config.advertise,
@@ -128,24 +128,24 @@ impl Swim {
             envelope,
             secret: config.secret.clone(),
             random,
-            table: Table::new(keyed),
+            table: Table::new(hasher),
             stats: Stats::default(),
             leaving: false,
-            notices: VecDeque::new(),
+            notifications: VecDeque::new(),
             max_members: config.max_members.max(1),
             incarnation,
             awareness: Awareness::new(config.timing.awareness_limit),
-            queues: std::array::from_fn(|_| Queue::new(keyed)),
+            queues: std::array::from_fn(|_| Queue::new(hasher)),
             sequence: 0,
-            awaited: BTreeMap::new(),
+            ack_handlers: BTreeMap::new(),
             probe: None,
             probe_position: 0,
             timers,
-            gossip_set: false,
+            gossip_scheduled: false,
             last_gossip: None,
-            hurry_set: false,
-            own_news: false,
-            last_hurry: None,
+            eager_scheduled: false,
+            has_local_events: false,
+            last_eager: None,
             out: VecDeque::new(),
         };
         swim.announce(now, meta);
@@ -168,14 +168,14 @@ impl Swim {
                 Timer::ProbeEnd(sequence) => self.probe_end(now, sequence),
                 Timer::Forward(sequence) => self.forward_end(sequence),
                 Timer::Gossip => self.gossip(now),
-                Timer::Hurry => self.hurry(now),
+                Timer::EagerGossip => self.eager_gossip(now),
                 Timer::Suspicion(name) => self.suspicion_due(now, &name),
             }
         }
-        self.arm(now);
+        self.schedule_gossip(now);
     }
 
-    /// How many members count for the size of the cluster.
+    /// Returns the cluster size used to scale timeouts and retransmissions, including recently dead nodes.
     pub(crate) fn size(&self) -> usize {
         self.table.len()
     }

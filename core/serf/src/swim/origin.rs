@@ -1,31 +1,32 @@
-//! Who says that he is a member: a host of our cluster, a host of another one, or somebody who only listens.
+//! Authentication of members by their signed metadata.
 //!
-//! Without encryption anybody can invent members. So hosts that share a [`Secret`] sign their name, address and tags,
-//! in a tag that names their cluster, too. Everybody else is a listener: few of them are taken in, and none in a
-//! host's place.
+//! Without encryption, an attacker can announce fake members. Hosts therefore sign their name, address and tags with
+//! the shared [`Secret`] and publish the signature in the `cluster` tag. Members without that tag are listeners, which
+//! are limited in number and cannot replace a live host.
 
 use crate::error::Result;
 use crate::secret::{Purpose, Secret};
 use crate::tags::{Tags, decode_tags, encode_tags};
 use std::net::SocketAddr;
 
-/// The tag of a host: its cluster's identifier, and the signature.
+/// Name of the tag that holds a host's cluster ID and signature.
 pub(crate) const CLUSTER: &str = "cluster";
 
-/// Listeners at once, alive; and with those that are gone and not forgotten yet.
-pub(super) const MOST_LISTENERS: usize = 64;
-pub(crate) const MOST_GONE_LISTENERS: usize = 256;
+/// Maximum number of live listeners.
+pub(super) const MAX_LISTENERS: usize = 64;
+/// Maximum number of dead or departed listeners to retain.
+pub(crate) const MAX_DEAD_LISTENERS: usize = 256;
 
-/// Who a member is.
+/// The result of authenticating a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A host of our cluster.
+    /// The member has a valid signature for this cluster.
     Host,
-    /// Neither says nor proves to be a host; without a secret, everybody.
+    /// The member has no `cluster` tag, or no secret is configured locally.
     Listener,
-    /// A host of another cluster.
+    /// The member's tag identifies a different cluster.
     OtherCluster,
-    /// Says to be a host of ours, and is not.
+    /// The member claims this cluster's ID but has an invalid signature.
     Forged,
 }
 
@@ -33,7 +34,7 @@ fn parts<'a>(name: &'a str, address: &'a str, tags: &'a [u8]) -> [&'a [u8]; 3] {
     [name.as_bytes(), address.as_bytes(), tags]
 }
 
-/// A member's metadata: its tags, signed if there is a secret.
+/// Encodes tags as node metadata, adding a signed `cluster` tag if `secret` is set.
 pub(crate) fn metadata(secret: Option<&Secret>, name: &str, address: SocketAddr, tags: &Tags) -> Result<Vec<u8>> {
     let Some(secret) = secret else { return encode_tags(tags) };
     let mut tags = tags.clone();
@@ -43,17 +44,17 @@ pub(crate) fn metadata(secret: Option<&Secret>, name: &str, address: SocketAddr,
     encode_tags(&tags)
 }
 
-/// Who a member of this name, address and metadata is.
+/// Classifies a member by verifying the signature over its name, address and tags.
 pub(crate) fn origin(secret: Option<&Secret>, name: &str, address: SocketAddr, meta: &[u8]) -> Origin {
     let Some(secret) = secret else { return Origin::Listener };
     let mut tags = decode_tags(meta);
-    let Some(own) = tags.remove(CLUSTER) else { return Origin::Listener };
-    let Some((cluster, signature)) = own.split_once(' ') else { return Origin::OtherCluster };
+    let Some(tag) = tags.remove(CLUSTER) else { return Origin::Listener };
+    let Some((cluster, signature)) = tag.split_once(' ') else { return Origin::OtherCluster };
     if cluster != secret.cluster() {
         return Origin::OtherCluster;
     }
     let signed = encode_tags(&tags).is_ok_and(|rest| {
-        secret.verifies(Purpose::Member, &parts(name, &address.to_string(), &rest), signature.as_bytes())
+        secret.verify(Purpose::Member, &parts(name, &address.to_string(), &rest), signature.as_bytes())
     });
     if signed { Origin::Host } else { Origin::Forged }
 }
@@ -63,20 +64,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_is_for_one_name_address_and_set_of_tags() {
-        let (ours, theirs) = (Secret::new([1; 32]), Secret::new([2; 32]));
+    fn signature_binds_name_address_and_tags() {
+        let (secret, other_secret) = (Secret::new([1; 32]), Secret::new([2; 32]));
         let address: SocketAddr = "192.0.2.1:7946".parse().unwrap();
         let tags = Tags::from([("vtep".into(), "192.0.2.1".into())]);
-        let meta = metadata(Some(&ours), "h1", address, &tags).unwrap();
-        assert_eq!(origin(Some(&ours), "h1", address, &meta), Origin::Host);
-        assert_eq!(origin(Some(&ours), "h2", address, &meta), Origin::Forged);
-        assert_eq!(origin(Some(&ours), "h1", "192.0.2.2:7946".parse().unwrap(), &meta), Origin::Forged);
-        assert_eq!(origin(Some(&theirs), "h1", address, &meta), Origin::OtherCluster);
+        let meta = metadata(Some(&secret), "h1", address, &tags).unwrap();
+        assert_eq!(origin(Some(&secret), "h1", address, &meta), Origin::Host);
+        assert_eq!(origin(Some(&secret), "h2", address, &meta), Origin::Forged);
+        assert_eq!(origin(Some(&secret), "h1", "192.0.2.2:7946".parse().unwrap(), &meta), Origin::Forged);
+        assert_eq!(origin(Some(&other_secret), "h1", address, &meta), Origin::OtherCluster);
         assert_eq!(origin(None, "h1", address, &meta), Origin::Listener);
         let mut changed = decode_tags(&meta);
         changed.insert("vtep".into(), "192.0.2.66".into());
-        assert_eq!(origin(Some(&ours), "h1", address, &encode_tags(&changed).unwrap()), Origin::Forged);
-        assert_eq!(origin(Some(&ours), "h1", address, &encode_tags(&tags).unwrap()), Origin::Listener);
+        assert_eq!(origin(Some(&secret), "h1", address, &encode_tags(&changed).unwrap()), Origin::Forged);
+        assert_eq!(origin(Some(&secret), "h1", address, &encode_tags(&tags).unwrap()), Origin::Listener);
         assert_eq!(metadata(None, "h1", address, &tags), encode_tags(&tags));
     }
 }

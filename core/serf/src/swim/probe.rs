@@ -1,34 +1,34 @@
-//! Probes: one member after the other, directly, by others, over TCP.
+//! Failure detection: round-robin probes with indirect and TCP fallback pings.
 
-use super::{Notice, Swim, Timer};
-use crate::wire::message::{Accusation, IndirectPing, Ping, Source, encode_ack, encode_nack};
+use super::{Notification, Swim, Timer};
+use crate::wire::message::{IndirectPing, Ping, Source, SuspectOrDead, encode_ack, encode_nack};
 use crate::wire::push_pull::State;
 use crate::wire::{self, kind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pings on behalf of others that run at once; more are not taken on.
-const MOST_FORWARDS: usize = 1024;
+/// Maximum number of outstanding pings. Further indirect ping requests are dropped.
+const MAX_FORWARDS: usize = 1024;
 
-/// The probe that runs.
+/// State of the probe in progress.
 #[derive(Debug)]
 pub(super) struct Probe {
     sequence: u32,
     name: Arc<str>,
     incarnation: u32,
     deadline: Duration,
-    /// Others asked to say so when they get no answer either.
-    nacks_wanted: u32,
+    /// Number of indirect ping relays that should send a nack if the target does not respond.
+    expected_nacks: u32,
     nacks: u32,
 }
 
-/// Whom an answer is for.
+/// The reason for an outstanding ping, which determines how its ack is handled.
 #[derive(Debug)]
-pub(super) enum Awaited {
-    /// Our probe.
+pub(super) enum AckHandler {
+    /// The ping belongs to the local probe.
     Probe,
-    /// Another's probe, which we make for it.
+    /// The ping was requested by another node, so the ack is forwarded to `to`.
     Forward { sequence: u32, to: SocketAddr, nack: bool },
 }
 
@@ -48,20 +48,22 @@ impl Swim {
         if self.leaving {
             return;
         }
-        // Past the end once, at most twice: then nobody is there to be probed.
+        // Bound the search, because the table may contain no node to probe.
         for _ in 0..=self.table.len() {
             if self.probe_position >= self.table.len() {
                 self.probe_position = 0;
-                let (to_dead, me) = (self.timing.gossip_to_dead, self.name.clone());
+                let (to_dead, local_name) = (self.timing.gossip_to_dead, self.name.clone());
                 let keep = |node: &super::table::Node| {
-                    Arc::ptr_eq(&node.name, &me) || !node.is_gone() || now.saturating_sub(node.since) <= to_dead
+                    Arc::ptr_eq(&node.name, &local_name)
+                        || !node.is_dead_or_left()
+                        || now.saturating_sub(node.since) <= to_dead
                 };
                 self.table.reset(keep, &mut *self.random);
             }
             let position = self.probe_position;
             self.probe_position += 1;
             match self.table.at(position) {
-                Some(node) if !node.is_gone() && !Arc::ptr_eq(&node.name, &self.name) => {
+                Some(node) if !node.is_dead_or_left() && !Arc::ptr_eq(&node.name, &self.name) => {
                     return self.probe(now, position);
                 }
                 _ => {}
@@ -80,68 +82,68 @@ impl Swim {
             name: node.name.clone(),
             incarnation: node.incarnation,
             deadline,
-            nacks_wanted: 0,
+            expected_nacks: 0,
             nacks: 0,
         };
         if node.state == State::Alive {
             self.send(to, ping, checksum);
         } else {
-            // So that it learns at once of what to refute.
-            let accusation = Accusation { incarnation: node.incarnation, node: &node.name, from: &self.name };
-            let suspect = accusation.encode(kind::SUSPECT);
+            // Attach the suspect message so that the node can refute it immediately.
+            let message = SuspectOrDead { incarnation: node.incarnation, node: &node.name, from: &self.name };
+            let suspect = message.encode(kind::SUSPECT);
             self.transmit(to, &[ping, suspect], checksum);
         }
-        self.awaited.insert(sequence, Awaited::Probe);
+        self.ack_handlers.insert(sequence, AckHandler::Probe);
         self.probe = Some(probe);
         self.timers.set(now + self.timing.probe_timeout, Timer::Escalate(sequence));
         self.timers.set(deadline, Timer::ProbeEnd(sequence));
     }
 
-    /// No answer in time: others try, and TCP.
+    /// Falls back to indirect pings and a TCP ping after the direct ping times out.
     pub(super) fn escalate(&mut self, sequence: u32) {
         let Some(probe) = self.probe.as_ref().filter(|probe| probe.sequence == sequence) else { return };
         let Some(node) = self.table.get(&probe.name) else { return };
         let (name, address, versions, deadline) = (node.name.clone(), node.address, node.versions, probe.deadline);
-        let others: Vec<(SocketAddr, u8)> = self
+        let relays: Vec<(SocketAddr, u8)> = self
             .pick(self.timing.indirect_checks, |other| other.state == State::Alive && !Arc::ptr_eq(&other.name, &name))
             .iter()
             .map(|other| (other.address, other.versions[1]))
             .collect();
-        let mut nacks_wanted = 0;
-        for (to, protocol) in others {
+        let mut expected_nacks = 0;
+        for (to, protocol) in relays {
             let nack = protocol >= 4;
-            nacks_wanted += u32::from(nack);
+            expected_nacks += u32::from(nack);
             let source = Some(self.source());
             let (target, port) = (address.ip(), address.port());
-            let ask = IndirectPing { sequence, target, port, node: &name, nack, source }.encode();
-            self.send(to, ask, protocol >= 5);
+            let request = IndirectPing { sequence, target, port, node: &name, nack, source }.encode();
+            self.send(to, request, protocol >= 5);
         }
         if let Some(probe) = &mut self.probe {
-            probe.nacks_wanted = nacks_wanted;
+            probe.expected_nacks = expected_nacks;
         }
         if versions[1] >= 3 {
-            self.notices.push_back(Notice::TcpPing { sequence, to: address, name, deadline });
+            self.notifications.push_back(Notification::TcpPing { sequence, to: address, name, deadline });
         }
     }
 
     pub(super) fn probe_end(&mut self, now: Duration, sequence: u32) {
         let Some(probe) = self.probe.take_if(|probe| probe.sequence == sequence) else { return };
-        self.awaited.remove(&sequence);
-        // Silent helpers say more of us than of the one probed; without any, every failure counts.
-        let missing = probe.nacks_wanted.saturating_sub(probe.nacks) as i32;
-        self.awareness.apply(if probe.nacks_wanted > 0 { missing } else { 1 });
-        let me = self.name.clone();
-        self.suspect(now, &Accusation { incarnation: probe.incarnation, node: &probe.name, from: &me });
+        self.ack_handlers.remove(&sequence);
+        // Missing nacks suggest a local problem: add one to the health score for each, or one if none was expected.
+        let missing = probe.expected_nacks.saturating_sub(probe.nacks) as i32;
+        self.awareness.apply(if probe.expected_nacks > 0 { missing } else { 1 });
+        let local_name = self.name.clone();
+        self.suspect(now, &SuspectOrDead { incarnation: probe.incarnation, node: &probe.name, from: &local_name });
     }
 
-    /// An answer, by datagram or by TCP.
-    pub(crate) fn acknowledged(&mut self, sequence: u32) {
-        match self.awaited.remove(&sequence) {
-            Some(Awaited::Probe) => {
+    /// Handles an ack received over UDP or TCP.
+    pub(crate) fn handle_ack(&mut self, sequence: u32) {
+        match self.ack_handlers.remove(&sequence) {
+            Some(AckHandler::Probe) => {
                 self.probe = None;
                 self.awareness.apply(-1);
             }
-            Some(Awaited::Forward { sequence, to, .. }) => self.send(to, encode_ack(sequence), false),
+            Some(AckHandler::Forward { sequence, to, .. }) => self.send(to, encode_ack(sequence), false),
             None => {}
         }
     }
@@ -152,42 +154,43 @@ impl Swim {
         }
     }
 
-    pub(super) fn answer_ping(&mut self, from: SocketAddr, ping: &Ping<'_>) {
+    pub(super) fn handle_ping(&mut self, from: SocketAddr, ping: &Ping<'_>) {
         if ping.node.is_empty() || *ping.node == *self.name {
             let to = ping.source.map_or(from, |source| source.address);
             let ack = encode_ack(ping.sequence);
             let is_member =
                 |source: &Source<'_>| self.table.get(source.name).is_some_and(|node| node.address == source.address);
             let is_known = ping.source.as_ref().is_some_and(is_member);
-            match self.secret.as_ref().and_then(|_| self.own_alive()).filter(|_| !is_known) {
-                // Who asks may take us for a host of his cluster, which we were in an earlier life.
+            match self.secret.as_ref().and_then(|_| self.local_alive()).filter(|_| !is_known) {
+                // An unknown sender may belong to a cluster that this host has since left. Attach the alive message so
+                // that it learns the current cluster ID.
                 Some(alive) => self.transmit(to, &[ack, alive], false),
                 None => self.send(to, ack, false),
             }
         }
     }
 
-    /// Pings a member for another.
-    pub(super) fn forward(&mut self, now: Duration, from: SocketAddr, ask: &IndirectPing<'_>) {
-        if self.awaited.len() >= MOST_FORWARDS {
+    /// Pings the target on behalf of the requesting node.
+    pub(super) fn handle_indirect_ping(&mut self, now: Duration, from: SocketAddr, request: &IndirectPing<'_>) {
+        if self.ack_handlers.len() >= MAX_FORWARDS {
             return;
         }
         let sequence = self.next_sequence();
-        let port = if ask.port == 0 { self.advertise.port() } else { ask.port };
-        let ping = Ping { sequence, node: ask.node, source: Some(self.source()) }.encode();
-        let to = ask.source.map_or(from, |source| source.address);
-        self.awaited.insert(sequence, Awaited::Forward { sequence: ask.sequence, to, nack: ask.nack });
+        let port = if request.port == 0 { self.advertise.port() } else { request.port };
+        let ping = Ping { sequence, node: request.node, source: Some(self.source()) }.encode();
+        let to = request.source.map_or(from, |source| source.address);
+        self.ack_handlers.insert(sequence, AckHandler::Forward { sequence: request.sequence, to, nack: request.nack });
         self.timers.set(now + self.timing.probe_timeout, Timer::Forward(sequence));
-        self.send(SocketAddr::new(ask.target, port), ping, false);
+        self.send(SocketAddr::new(request.target, port), ping, false);
     }
 
     pub(super) fn forward_end(&mut self, sequence: u32) {
-        if let Some(Awaited::Forward { sequence, to, nack: true }) = self.awaited.remove(&sequence) {
+        if let Some(AckHandler::Forward { sequence, to, nack: true }) = self.ack_handlers.remove(&sequence) {
             self.send(to, encode_nack(sequence), false);
         }
     }
 
-    /// A message that is memberlist's own.
+    /// Dispatches a memberlist protocol message.
     pub(crate) fn handle_message(
         &mut self,
         now: Duration,
@@ -196,13 +199,13 @@ impl Swim {
     ) -> crate::error::Result<()> {
         let Some((&kind, body)) = message.split_first() else { return Ok(()) };
         match kind {
-            kind::PING => self.answer_ping(from, &Ping::decode(body)?),
-            kind::INDIRECT_PING => self.forward(now, from, &IndirectPing::decode(body)?),
-            kind::ACK => self.acknowledged(wire::message::decode_sequence(body)?),
+            kind::PING => self.handle_ping(from, &Ping::decode(body)?),
+            kind::INDIRECT_PING => self.handle_indirect_ping(now, from, &IndirectPing::decode(body)?),
+            kind::ACK => self.handle_ack(wire::message::decode_sequence(body)?),
             kind::NACK => self.nack(wire::message::decode_sequence(body)?),
-            kind::SUSPECT => self.suspect(now, &Accusation::decode(body)?),
+            kind::SUSPECT => self.suspect(now, &SuspectOrDead::decode(body)?),
             kind::ALIVE => self.alive(now, &wire::message::Alive::decode(body)?),
-            kind::DEAD => self.said_dead(now, &Accusation::decode(body)?),
+            kind::DEAD => self.handle_dead(now, &SuspectOrDead::decode(body)?),
             _ => return crate::error::malformed("message type"),
         }
         Ok(())

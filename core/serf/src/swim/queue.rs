@@ -1,14 +1,14 @@
-//! Broadcasts that wait to be gossiped, each a limited number of times.
+//! Broadcast queue with a retransmit limit (memberlist's `TransmitLimitedQueue`).
 
-use crate::names::{Keyed, Names};
+use crate::names::{NameMap, SeededState};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Serf's MaxQueueDepth: what is beyond it was sent most often.
-const DEEPEST: usize = 4096;
+/// Queue capacity (Serf's `MaxQueueDepth`). On overflow, the most transmitted broadcasts are dropped.
+const MAX_DEPTH: usize = 4096;
 
-/// The order in which they go out: those sent least first; of these the longest, and of these the newest.
+/// Broadcast priority: fewest transmissions first, then longest, then newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     transmits: u32,
@@ -19,33 +19,33 @@ struct Key {
 #[derive(Debug)]
 struct Broadcast {
     bytes: Vec<u8>,
-    /// A later one about the same member takes its place.
+    /// Name of the node that the broadcast describes. A newer broadcast about that node replaces this one.
     about: Option<Arc<str>>,
 }
 
-/// How broadcasts are taken.
+/// Options for [`Queue::take`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Take {
-    /// Bytes that each takes besides its own.
+pub(crate) struct TakeOptions {
+    /// Framing bytes added per broadcast.
     pub(crate) overhead: usize,
-    /// Only what was never sent.
+    /// Whether to take only broadcasts that have never been sent.
     pub(crate) fresh: bool,
 }
 
-/// A transmit-limited queue.
+/// A priority queue that drops each broadcast after a limited number of transmissions.
 #[derive(Debug)]
 pub(crate) struct Queue {
     waiting: BTreeMap<Key, Broadcast>,
-    about: Names<Key>,
+    about: NameMap<Key>,
     next: u64,
 }
 
 impl Queue {
-    pub(crate) fn new(keyed: Keyed) -> Self {
-        Self { waiting: BTreeMap::new(), about: Names::with_hasher(keyed), next: 0 }
+    pub(crate) fn new(hasher: SeededState) -> Self {
+        Self { waiting: BTreeMap::new(), about: NameMap::with_hasher(hasher), next: 0 }
     }
 
-    /// Adds a broadcast. One about the same member that still waits is dropped: it is out of date. Gives its number.
+    /// Queues a broadcast and returns its ID. Replaces any queued broadcast about the same node.
     pub(crate) fn push(&mut self, about: Option<Arc<str>>, bytes: Vec<u8>) -> u64 {
         let id = self.next;
         self.next += 1;
@@ -56,15 +56,15 @@ impl Queue {
             self.waiting.remove(&old);
         }
         self.waiting.insert(key, Broadcast { bytes, about });
-        while self.waiting.len() > DEEPEST {
+        while self.waiting.len() > MAX_DEPTH {
             if let Some((key, last)) = self.waiting.pop_last() {
-                self.forget(key, &last);
+                self.unindex(key, &last);
             }
         }
         id
     }
 
-    fn forget(&mut self, key: Key, broadcast: &Broadcast) {
+    fn unindex(&mut self, key: Key, broadcast: &Broadcast) {
         if let Some(name) = &broadcast.about
             && self.about.get(name) == Some(&key)
         {
@@ -80,23 +80,23 @@ impl Queue {
         self.waiting.len()
     }
 
-    /// Whether something waits that was never sent.
+    /// Returns whether any queued broadcast has never been sent.
     pub(crate) fn has_fresh(&self) -> bool {
         self.waiting.first_key_value().is_some_and(|(key, _)| key.transmits == 0)
     }
 
-    /// Whether this broadcast is still to be sent.
-    pub(crate) fn holds(&self, id: u64) -> bool {
+    /// Returns whether the broadcast with this ID is still queued.
+    pub(crate) fn contains(&self, id: u64) -> bool {
         self.waiting.keys().any(|key| key.id == Reverse(id))
     }
 
-    /// Takes broadcasts that fit into `room` bytes, and counts the transmission: after `limit` of them a broadcast is
-    /// done. The room that is left.
-    pub(crate) fn take(&mut self, into: &mut Vec<Vec<u8>>, mut room: usize, limit: u32, take: Take) -> usize {
-        let Take { overhead, fresh } = take;
-        let (mut tier, mut again) = (0, Vec::new());
-        while room > overhead {
-            let from = Key { transmits: tier, length: Reverse(room - overhead), id: Reverse(u64::MAX) };
+    /// Appends broadcasts that fit in `space` bytes to `into` and returns the remaining space. A broadcast is dropped
+    /// after it has been taken `limit` times.
+    pub(crate) fn take(&mut self, into: &mut Vec<Vec<u8>>, mut space: usize, limit: u32, take: TakeOptions) -> usize {
+        let TakeOptions { overhead, fresh } = take;
+        let (mut tier, mut requeue) = (0, Vec::new());
+        while space > overhead {
+            let from = Key { transmits: tier, length: Reverse(space - overhead), id: Reverse(u64::MAX) };
             let Some((&key, _)) = self.waiting.range(from..).next() else { break };
             if key.transmits > tier {
                 if fresh {
@@ -106,14 +106,14 @@ impl Queue {
                 continue;
             }
             let Some(broadcast) = self.waiting.remove(&key) else { break };
-            room -= broadcast.bytes.len() + overhead;
+            space -= broadcast.bytes.len() + overhead;
             into.push(broadcast.bytes.clone());
-            again.push((key, broadcast));
+            requeue.push((key, broadcast));
         }
-        for (key, broadcast) in again {
+        for (key, broadcast) in requeue {
             let next = Key { transmits: key.transmits + 1, ..key };
             if next.transmits >= limit {
-                self.forget(key, &broadcast);
+                self.unindex(key, &broadcast);
                 continue;
             }
             if let Some(about) = broadcast.about.as_ref().and_then(|name| self.about.get_mut(name)) {
@@ -121,11 +121,11 @@ impl Queue {
             }
             self.waiting.insert(next, broadcast);
         }
-        room
+        space
     }
 }
 
-/// How often each broadcast is sent: factor · ⌈log₁₀(members + 1)⌉.
+/// Returns the number of transmissions per broadcast: factor · ⌈log₁₀(members + 1)⌉.
 pub(crate) fn transmit_limit(factor: u32, members: usize) -> u32 {
     factor * ((members + 1) as f64).log10().ceil() as u32
 }
@@ -134,40 +134,40 @@ pub(crate) fn transmit_limit(factor: u32, members: usize) -> u32 {
 mod tests {
     use super::*;
 
-    fn taken(queue: &mut Queue, room: usize) -> Vec<Vec<u8>> {
+    fn taken(queue: &mut Queue, space: usize) -> Vec<Vec<u8>> {
         let mut into = Vec::new();
-        queue.take(&mut into, room, 3, Take { overhead: 2, fresh: false });
+        queue.take(&mut into, space, 3, TakeOptions { overhead: 2, fresh: false });
         into
     }
 
-    /// memberlist's TestRetransmitLimit and more.
+    /// Extends the cases in memberlist's `TestRetransmitLimit`.
     #[test]
-    fn limits() {
+    fn transmit_limit_matches_memberlist() {
         for (members, limit) in [(0, 0), (1, 3), (9, 3), (10, 6), (99, 6), (100, 9), (1000, 12)] {
             assert_eq!(transmit_limit(3, members), limit, "{members}");
         }
     }
 
     #[test]
-    fn order_and_invalidation() {
-        let mut queue = Queue::new(Keyed::new(&mut crate::Seeded::new(1)));
+    fn queue_orders_by_priority_and_replaces_stale_broadcasts() {
+        let mut queue = Queue::new(SeededState::new(&mut crate::Seeded::new(1)));
         queue.push(Some("a".into()), vec![1; 10]);
         queue.push(None, vec![2; 20]);
         let newer = queue.push(Some("a".into()), vec![3; 10]);
         assert_eq!((queue.len(), queue.has_fresh()), (2, true));
-        // The longest that fits, then what else fits.
+        // The queue returns the longest broadcast that fits first.
         assert_eq!(taken(&mut queue, 15), [vec![3; 10]]);
         assert_eq!(taken(&mut queue, 30), [vec![2; 20]]);
         assert!(!queue.has_fresh());
         assert_eq!(taken(&mut queue, 100), [vec![2; 20], vec![3; 10]]);
-        assert!(queue.holds(newer));
+        assert!(queue.contains(newer));
         assert_eq!(taken(&mut queue, 100).len(), 2);
-        assert!(queue.is_empty() && !queue.holds(newer) && queue.about.is_empty());
+        assert!(queue.is_empty() && !queue.contains(newer) && queue.about.is_empty());
     }
 
     #[test]
-    fn invalidation_after_transmission() {
-        let mut queue = Queue::new(Keyed::new(&mut crate::Seeded::new(1)));
+    fn push_replaces_already_transmitted_broadcast() {
+        let mut queue = Queue::new(SeededState::new(&mut crate::Seeded::new(1)));
         queue.push(Some("a".into()), vec![1; 10]);
         taken(&mut queue, 100);
         queue.push(Some("a".into()), vec![2; 10]);
@@ -177,10 +177,10 @@ mod tests {
 
     #[test]
     fn depth_is_bounded() {
-        let mut queue = Queue::new(Keyed::new(&mut crate::Seeded::new(1)));
+        let mut queue = Queue::new(SeededState::new(&mut crate::Seeded::new(1)));
         for n in 0..5000u32 {
             queue.push(Some(n.to_string().into()), vec![0; 4]);
         }
-        assert_eq!((queue.len(), queue.about.len()), (DEEPEST, DEEPEST));
+        assert_eq!((queue.len(), queue.about.len()), (MAX_DEPTH, MAX_DEPTH));
     }
 }

@@ -1,53 +1,53 @@
-//! How long a suspect has to prove that it lives (Lifeguard's dynamic timeout).
+//! Lifeguard's dynamic suspicion timeout, which shrinks as other nodes confirm the suspicion.
 
 use std::time::Duration;
 
-/// A suspicion against one member, with those who confirmed it.
+/// Tracks the timeout and independent confirmations for a suspect node.
 #[derive(Debug, Clone)]
 pub(crate) struct Suspicion {
     start: Duration,
-    least: Duration,
-    most: Duration,
-    /// Confirmations that bring the timeout down to the least.
-    wanted: usize,
-    /// Who accused: the first one, and those who confirmed.
+    min: Duration,
+    max: Duration,
+    /// Number of confirmations that reduces the timeout to the minimum.
+    expected: usize,
+    /// Names of the node that raised the suspicion and the nodes that confirmed it.
     from: Vec<Box<str>>,
 }
 
 impl Suspicion {
-    /// By `from`; `wanted` confirmations at most, none of them expected where it is 0.
-    pub(crate) fn new(now: Duration, from: &str, wanted: usize, least: Duration, most: Duration) -> Self {
-        Self { start: now, least, most, wanted, from: vec![from.into()] }
+    /// Starts a suspicion raised by the node `from`. If `expected` is 0, the minimum timeout applies immediately.
+    pub(crate) fn new(now: Duration, from: &str, expected: usize, min: Duration, max: Duration) -> Self {
+        Self { start: now, min, max, expected, from: vec![from.into()] }
     }
 
-    /// Whether this accuser is news.
+    /// Records a confirmation. Returns `false` if it is a duplicate or enough have already been received.
     pub(crate) fn confirm(&mut self, from: &str) -> bool {
-        let news = self.from.len() <= self.wanted && self.from.iter().all(|known| **known != *from);
-        if news {
+        let is_new = self.from.len() <= self.expected && self.from.iter().all(|known| **known != *from);
+        if is_new {
             self.from.push(from.into());
         }
-        news
+        is_new
     }
 
-    /// When the suspect is held for dead.
+    /// Returns the time at which the suspect is declared dead.
     pub(crate) fn deadline(&self) -> Duration {
         let confirmed = self.from.len() - 1;
-        if self.wanted == 0 {
-            return self.start + self.least;
+        if self.expected == 0 {
+            return self.start + self.min;
         }
-        self.start + timeout(confirmed, self.wanted, self.least, self.most)
+        self.start + timeout(confirmed, self.expected, self.min, self.max)
     }
 }
 
-/// max − ln(n+1)/ln(k+1) · (max − min), in whole milliseconds, and never less than the least.
-fn timeout(confirmed: usize, wanted: usize, least: Duration, most: Duration) -> Duration {
-    let fraction = (confirmed as f64 + 1.0).ln() / (wanted as f64 + 1.0).ln();
-    let raw = most.as_secs_f64() - fraction * (most.as_secs_f64() - least.as_secs_f64());
-    Duration::from_millis((1000.0 * raw).max(0.0) as u64).max(least)
+/// Computes max − ln(confirmed + 1) / ln(expected + 1) · (max − min), in whole milliseconds and at least `min`.
+fn timeout(confirmed: usize, expected: usize, min: Duration, max: Duration) -> Duration {
+    let fraction = (confirmed as f64 + 1.0).ln() / (expected as f64 + 1.0).ln();
+    let raw = max.as_secs_f64() - fraction * (max.as_secs_f64() - min.as_secs_f64());
+    Duration::from_millis((1000.0 * raw).max(0.0) as u64).max(min)
 }
 
-/// The least timeout of a suspicion among so many members.
-pub(crate) fn least_timeout(factor: u32, members: usize, interval: Duration) -> Duration {
+/// Returns the minimum suspicion timeout for a cluster of the given size.
+pub(crate) fn min_timeout(factor: u32, members: usize, interval: Duration) -> Duration {
     let scale = (members.max(1) as f64).log10().max(1.0);
     interval.mul_f64(f64::from(factor) * scale)
 }
@@ -60,9 +60,9 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// The table of memberlist's TestSuspicion_remainingSuspicionTime.
+    /// Uses the cases from memberlist's `TestSuspicion_remainingSuspicionTime`.
     #[test]
-    fn timeouts_of_memberlist() {
+    fn timeout_matches_memberlist() {
         for (confirmed, elapsed, remaining) in
             [(0, 0, 30_000), (1, 2000, 14_000), (2, 3000, 4810), (3, 4000, -2000), (4, 5000, -3000)]
         {
@@ -71,16 +71,16 @@ mod tests {
         }
     }
 
-    /// memberlist's TestSuspicionTimeout.
+    /// Uses the cases from memberlist's `TestSuspicionTimeout`.
     #[test]
-    fn least_timeouts_of_memberlist() {
+    fn min_timeout_matches_memberlist() {
         for (members, milliseconds) in [(5, 1000), (10, 1000), (50, 1698), (100, 2000), (500, 2698), (1000, 3000)] {
-            assert_eq!(least_timeout(3, members, s(1)).as_millis() / 3, milliseconds, "{members} members");
+            assert_eq!(min_timeout(3, members, s(1)).as_millis() / 3, milliseconds, "{members} members");
         }
     }
 
     #[test]
-    fn confirmations_count_once() {
+    fn duplicate_confirmations_are_ignored() {
         let mut suspicion = Suspicion::new(s(10), "me", 2, s(4), s(24));
         assert_eq!(suspicion.deadline(), s(34));
         assert!(!suspicion.confirm("me"));

@@ -1,7 +1,7 @@
-//! The members that memberlist knows: by name, and in the order in which they are probed.
+//! The memberlist node table.
 
 use super::suspicion::Suspicion;
-use crate::names::{Keyed, Names};
+use crate::names::{NameMap, SeededState};
 use crate::random::Random;
 use crate::wire::message::Versions;
 use crate::wire::push_pull::State;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One member.
+/// Failure detector state for one node (memberlist's `nodeState`).
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) name: Arc<str>,
@@ -18,31 +18,31 @@ pub(crate) struct Node {
     pub(crate) versions: Versions,
     pub(crate) incarnation: u32,
     pub(crate) state: State,
-    /// It has proved to be a host of our cluster.
+    /// Whether the node's metadata is signed with the cluster secret.
     pub(crate) is_host: bool,
-    /// When it came into that state.
+    /// Time of the last change to `state`.
     pub(crate) since: Duration,
     pub(crate) suspicion: Option<Box<Suspicion>>,
-    /// When a timer will look at the suspicion: not after its deadline.
+    /// Time at which the pending suspicion timer fires. Never later than the suspicion deadline.
     pub(crate) timer: Option<Duration>,
 }
 
 impl Node {
-    pub(crate) fn is_gone(&self) -> bool {
+    pub(crate) fn is_dead_or_left(&self) -> bool {
         matches!(self.state, State::Dead | State::Left)
     }
 }
 
-/// The nodes, in the order in which they are probed.
+/// All known nodes in probe order, with an index by name.
 #[derive(Debug)]
 pub(crate) struct Table {
     nodes: Vec<Node>,
-    by_name: Names<usize>,
+    by_name: NameMap<usize>,
 }
 
 impl Table {
-    pub(crate) fn new(keyed: Keyed) -> Self {
-        Self { nodes: Vec::new(), by_name: Names::with_hasher(keyed) }
+    pub(crate) fn new(hasher: SeededState) -> Self {
+        Self { nodes: Vec::new(), by_name: NameMap::with_hasher(hasher) }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -65,18 +65,18 @@ impl Table {
         self.nodes.get(position)
     }
 
-    /// Adds a node at a random place, so that it is not always the last to be probed.
+    /// Inserts a node at a random position, so that new nodes are not always probed last.
     pub(crate) fn insert(&mut self, node: Node, random: &mut dyn Random) {
-        let (last, place) = (self.nodes.len(), random.below(self.nodes.len() + 1));
+        let (last, position) = (self.nodes.len(), random.below(self.nodes.len() + 1));
         self.nodes.push(node);
-        self.nodes.swap(place, last);
-        self.by_name.insert(self.nodes[place].name.clone(), place);
+        self.nodes.swap(position, last);
+        self.by_name.insert(self.nodes[position].name.clone(), position);
         if let Some(moved) = self.by_name.get_mut(&self.nodes[last].name) {
             *moved = last;
         }
     }
 
-    /// Forgets those that `keep` does not hold, and puts the others into a new random order.
+    /// Removes nodes for which `keep` returns `false` and shuffles the rest.
     pub(crate) fn reset(&mut self, keep: impl Fn(&Node) -> bool, random: &mut dyn Random) {
         self.nodes.retain(keep);
         for last in (1..self.nodes.len()).rev() {
@@ -86,22 +86,22 @@ impl Table {
         self.by_name.extend(self.nodes.iter().enumerate().map(|(at, node)| (node.name.clone(), at)));
     }
 
-    /// Up to `n` different nodes by chance, of those that `fits` takes.
-    pub(crate) fn pick(&self, n: usize, random: &mut dyn Random, fits: impl Fn(&Node) -> bool) -> Vec<&Node> {
+    /// Picks up to `n` distinct random nodes that match `filter`.
+    pub(crate) fn pick(&self, n: usize, random: &mut dyn Random, filter: impl Fn(&Node) -> bool) -> Vec<&Node> {
         let (mut picked, count): (Vec<&Node>, _) = (Vec::with_capacity(n), self.nodes.len());
         for _ in 0..3 * count.min(16 * n) {
             if picked.len() == n {
                 return picked;
             }
             let node = &self.nodes[random.below(count)];
-            if fits(node) && picked.iter().all(|other| !Arc::ptr_eq(&other.name, &node.name)) {
+            if filter(node) && picked.iter().all(|other| !Arc::ptr_eq(&other.name, &node.name)) {
                 picked.push(node);
             }
         }
-        // Few fit, or there are few: look at all of them, from anywhere.
+        // Random sampling found too few matches, so scan the whole table from a random offset.
         let start = random.below(count);
         for node in self.nodes[start..].iter().chain(&self.nodes[..start]) {
-            if picked.len() < n && fits(node) && picked.iter().all(|other| !Arc::ptr_eq(&other.name, &node.name)) {
+            if picked.len() < n && filter(node) && picked.iter().all(|other| !Arc::ptr_eq(&other.name, &node.name)) {
                 picked.push(node);
             }
         }

@@ -1,23 +1,24 @@
-//! Several messages in one datagram.
+//! Compound messages, which pack several messages into one datagram.
 
-use super::{LONGEST_DATAGRAM, kind, lzw};
+use super::{MAX_DECOMPRESSED_BYTES, kind, lzw};
 use crate::error::{Result, malformed};
 
-/// Bytes that a compound takes by itself, and for each message in it.
+/// Size of the compound header in bytes: the message type and the part count.
 pub(crate) const HEADER: usize = 2;
-pub(crate) const EACH: usize = 2;
-/// Its count is one byte.
-pub(crate) const MOST: usize = 255;
+/// Size of each part's length prefix in bytes.
+pub(crate) const PART_OVERHEAD: usize = 2;
+/// Maximum number of parts, limited by the one-byte count field.
+pub(crate) const MAX_PARTS: usize = 255;
 
-/// Compounds and compression within each other, deeper than any peer nests them.
-const DEEPEST: usize = 4;
+/// Maximum nesting depth of compound and compressed messages. Legitimate peers stay below it.
+const MAX_DEPTH: usize = 4;
 
-/// Puts up to [`MOST`] messages together; one alone stays as it is.
+/// Packs up to [`MAX_PARTS`] messages into a compound message. Returns a single message unchanged.
 pub(crate) fn join(messages: &[Vec<u8>]) -> Vec<u8> {
     if let [one] = messages {
         return one.clone();
     }
-    let messages = &messages[..messages.len().min(MOST)];
+    let messages = &messages[..messages.len().min(MAX_PARTS)];
     let mut bytes = vec![kind::COMPOUND, messages.len() as u8];
     for message in messages {
         bytes.extend_from_slice(&(message.len() as u16).to_be_bytes());
@@ -26,31 +27,32 @@ pub(crate) fn join(messages: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// Calls `each` with every message that is neither compound nor compressed: all of them up to the first fault.
-pub(crate) fn each(bytes: &[u8], each: &mut dyn FnMut(&[u8])) -> Result<()> {
-    walk(bytes, DEEPEST, &mut LONGEST_DATAGRAM.clone(), each)
+/// Unpacks compound and compressed messages recursively and calls `visit` for each inner message. Some messages may
+/// have been visited even if an error is returned.
+pub(crate) fn for_each(bytes: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<()> {
+    walk(bytes, MAX_DEPTH, &mut MAX_DECOMPRESSED_BYTES.clone(), visit)
 }
 
-fn walk(bytes: &[u8], depth: usize, budget: &mut usize, each: &mut dyn FnMut(&[u8])) -> Result<()> {
+fn walk(bytes: &[u8], depth: usize, budget: &mut usize, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
     match bytes.first() {
         None => malformed("message: empty"),
         Some(&kind::COMPOUND | &kind::COMPRESS) if depth == 0 => malformed("message: nested too deeply"),
-        Some(&kind::COMPOUND) => parts(&bytes[1..], &mut |part| walk(part, depth - 1, budget, each)),
+        Some(&kind::COMPOUND) => parts(&bytes[1..], &mut |part| walk(part, depth - 1, budget, visit)),
         Some(&kind::COMPRESS) => {
             let plain = lzw::decompress(&bytes[1..], *budget)?;
             *budget -= plain.len();
-            walk(&plain, depth - 1, budget, each)
+            walk(&plain, depth - 1, budget, visit)
         }
         Some(_) => {
-            each(bytes);
+            visit(bytes);
             Ok(())
         }
     }
 }
 
-/// The messages of a compound. One that is cut off ends it, as in memberlist; a faulty one does not keep the others
-/// away.
-fn parts(body: &[u8], each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
+/// Calls `visit` for each part of a compound message. As in memberlist, a truncated part stops the iteration. An
+/// invalid part does not.
+fn parts(body: &[u8], visit: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
     let Some((&count, rest)) = body.split_first() else { return malformed("compound message: missing count") };
     let Some((lengths, mut rest)) = rest.split_at_checked(usize::from(count) * 2) else {
         return malformed("compound message: truncated");
@@ -61,7 +63,7 @@ fn parts(body: &[u8], each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let Some((part, after)) = rest.split_at_checked(length) else {
             return malformed("compound message: truncated");
         };
-        result = result.and(each(part));
+        result = result.and(visit(part));
         rest = after;
     }
     result

@@ -1,14 +1,14 @@
-//! What goes around a message on the wire: compression, checksum, encryption, label.
+//! Outer layers of the wire format: compression, checksum, encryption and label.
 
 use super::{keyring, keyring::Keyring, kind, lzw};
 use crate::error::{Error, Result, malformed};
 use crate::random::Random;
 use std::borrow::Cow;
 
-/// A label's length is one byte, and zero is not allowed.
-pub(crate) const LONGEST_LABEL: usize = 255;
+/// Maximum label length in bytes, limited by the one-byte length field.
+pub(crate) const MAX_LABEL_BYTES: usize = 255;
 
-/// How this member wraps what it sends, and what it takes.
+/// Label, encryption and compression settings for wrapping and unwrapping messages.
 #[derive(Debug)]
 pub(crate) struct Envelope {
     pub(crate) label: String,
@@ -24,11 +24,11 @@ fn nonce(random: &mut dyn Random) -> [u8; 12] {
 }
 
 impl Envelope {
-    /// Bytes that it may add to a datagram.
+    /// Returns the maximum number of bytes that the envelope adds to a datagram.
     pub(crate) fn overhead(&self) -> usize {
         let label = if self.label.is_empty() { 0 } else { 2 + self.label.len() };
         let sealed = if self.keyring.is_some() { keyring::OVERHEAD } else { 0 };
-        // The checksum's five bytes.
+        // The checksum header is a type byte plus a four-byte CRC.
         label + sealed + 5
     }
 
@@ -41,7 +41,7 @@ impl Envelope {
         header
     }
 
-    /// A message as a datagram. `checksum` where the receiver knows it (memberlist 5 and later).
+    /// Wraps a message for UDP. Set `checksum` only if the receiver supports memberlist protocol 5 or later.
     pub(crate) fn seal_datagram(&self, random: &mut dyn Random, message: Vec<u8>, checksum: bool) -> Vec<u8> {
         let mut bytes = message;
         if self.compress
@@ -69,7 +69,7 @@ impl Envelope {
         whole
     }
 
-    /// The message in a datagram.
+    /// Checks the label, decrypts the datagram and verifies its checksum. The result may still be compressed.
     pub(crate) fn open_datagram<'a>(&self, datagram: &'a [u8]) -> Result<Cow<'a, [u8]>> {
         let mut bytes = Cow::Borrowed(self.without_label(datagram)?);
         if let Some(keyring) = &self.keyring {
@@ -110,7 +110,7 @@ impl Envelope {
         Err(Error::Label { found: String::from_utf8_lossy(label).into_owned(), expected: self.label.clone() })
     }
 
-    /// A message as all of one side of a stream.
+    /// Wraps a message for TCP, applying compression, encryption and the label as configured.
     pub(crate) fn seal_stream(&self, random: &mut dyn Random, message: Vec<u8>) -> Vec<u8> {
         let mut bytes = message;
         if self.compress
@@ -131,14 +131,14 @@ impl Envelope {
         whole
     }
 
-    /// What an encrypted frame of a stream holds.
+    /// Decrypts a frame received on a stream.
     pub(crate) fn open_frame(&self, sealed: &[u8]) -> Result<Vec<u8>> {
-        let Some(keyring) = &self.keyring else { return Err(Error::Encryption { theirs: true }) };
+        let Some(keyring) = &self.keyring else { return Err(Error::Encryption { peer_encrypts: true }) };
         keyring.open(&[&stream_head(sealed.len())[..], self.label.as_bytes()].concat(), sealed)
     }
 }
 
-/// What precedes an encrypted frame, and is authenticated with it.
+/// Returns the header of an encrypted frame, which is authenticated as associated data.
 fn stream_head(length: usize) -> [u8; 5] {
     let [a, b, c, d] = (length as u32).to_be_bytes();
     [kind::ENCRYPT, a, b, c, d]

@@ -1,39 +1,39 @@
-//! The one message that a side of a stream brings, out of bytes that come in pieces.
+//! Incremental reassembly of the single message that a peer sends on a TCP stream.
 
-use super::{LONGEST_STREAM, envelope::Envelope, kind, lzw, push_pull};
+use super::{MAX_STREAM_BYTES, envelope::Envelope, kind, lzw, push_pull};
 use crate::error::{Error, Result, malformed};
 use crate::msgpack::{Reader, Skip};
 
-/// Where the reader of a message is. Every byte is looked at once, however small the pieces.
+/// Parser state, retained between reads so that small chunks do not cause rescanning.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Stage {
-    /// The type byte.
+    /// Expecting the message type byte.
     Kind,
-    /// One msgpack value, and then the end.
+    /// Expecting a body that consists of one MessagePack value.
     Value,
-    /// The header of a push/pull.
+    /// Expecting a push/pull header.
     Header,
-    /// The header of a user message.
+    /// Expecting a user message header.
     UserHeader,
-    /// A push/pull's members.
+    /// Expecting the push/pull node list, followed by `user_state` bytes.
     Nodes { user_state: usize },
-    /// Bytes up to here.
+    /// Waiting until `end` bytes have been received in total.
     Bytes { end: usize },
 }
 
-/// Finds where a message ends.
+/// Incremental parser that finds the end of a message.
 #[derive(Debug)]
-struct Extent {
+struct Scanner {
     skip: Skip,
     stage: Stage,
 }
 
-impl Extent {
+impl Scanner {
     fn new() -> Self {
         Self { skip: Skip { at: 0, pending: 1 }, stage: Stage::Kind }
     }
 
-    /// The message's length, once all of it is there.
+    /// Returns the message length in bytes, or `None` if the message is incomplete.
     fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>> {
         loop {
             match self.stage {
@@ -44,7 +44,7 @@ impl Extent {
                         kind::PUSH_PULL => Stage::Header,
                         kind::USER => Stage::UserHeader,
                         kind::PING | kind::ACK | kind::COMPRESS | kind::ERR => Stage::Value,
-                        kind::ENCRYPT => return Err(Error::Encryption { theirs: true }),
+                        kind::ENCRYPT => return Err(Error::Encryption { peer_encrypts: true }),
                         _ => return malformed("stream: unexpected message type"),
                     };
                 }
@@ -69,61 +69,61 @@ impl Extent {
 fn user_length(reader: &mut Reader<'_>) -> Result<usize> {
     let mut length = 0;
     reader.fields(|key, value| if key == b"UserMsgLen" { value.u64().map(|n| length = n) } else { value.skip() })?;
-    if length > LONGEST_STREAM as u64 {
-        return Err(Error::TooLong { what: "user message", limit: LONGEST_STREAM });
+    if length > MAX_STREAM_BYTES as u64 {
+        return Err(Error::TooLong { what: "user message", limit: MAX_STREAM_BYTES });
     }
     Ok(length as usize)
 }
 
-/// The bytes of a user message on a stream, from what follows its type byte.
+/// Extracts the payload of a TCP user message. `body` excludes the type byte.
 pub(crate) fn user_message(body: &[u8]) -> Result<&[u8]> {
     let mut reader = Reader(body);
     let length = user_length(&mut reader)?;
     reader.0.get(..length).map_or_else(|| malformed("user message: truncated"), Ok)
 }
 
-/// Collects one side of a stream.
+/// Buffers incoming stream data until it forms a complete message.
 #[derive(Debug)]
 pub(crate) struct Framer {
     bytes: Vec<u8>,
-    labelled: bool,
-    extent: Extent,
+    label_checked: bool,
+    scanner: Scanner,
 }
 
 impl Framer {
     pub(crate) fn new() -> Self {
-        Self { bytes: Vec::new(), labelled: false, extent: Extent::new() }
+        Self { bytes: Vec::new(), label_checked: false, scanner: Scanner::new() }
     }
 
-    /// Bytes that it holds.
-    pub(crate) fn held(&self) -> usize {
+    /// Returns the number of bytes allocated for the buffer.
+    pub(crate) fn buffered(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Takes more bytes; gives the message, decrypted and decompressed, when it is complete.
+    /// Appends received bytes. Returns the decrypted, decompressed message, or `None` if it is still incomplete.
     pub(crate) fn feed(&mut self, envelope: &Envelope, bytes: &[u8]) -> Result<Option<Vec<u8>>> {
-        if self.bytes.len() + bytes.len() > LONGEST_STREAM + 1024 {
-            return Err(Error::TooLong { what: "stream", limit: LONGEST_STREAM });
+        if self.bytes.len() + bytes.len() > MAX_STREAM_BYTES + 1024 {
+            return Err(Error::TooLong { what: "stream", limit: MAX_STREAM_BYTES });
         }
         self.bytes.extend_from_slice(bytes);
-        if !self.labelled && !self.take_label(envelope)? {
+        if !self.label_checked && !self.take_label(envelope)? {
             return Ok(None);
         }
         if envelope.keyring.is_none() {
-            return match self.extent.find(&self.bytes)? {
+            return match self.scanner.find(&self.bytes)? {
                 Some(end) => unpack(&self.bytes[..end]).map(Some),
                 None => Ok(None),
             };
         }
         let Some(sealed) = self.sealed()? else { return Ok(None) };
         let plain = envelope.open_frame(sealed)?;
-        match Extent::new().find(&plain)? {
+        match Scanner::new().find(&plain)? {
             Some(end) => unpack(&plain[..end]).map(Some),
             None => malformed("stream: truncated message in frame"),
         }
     }
 
-    /// Whether the label is there, or it is known that there is none.
+    /// Validates and removes the optional label header. Returns `false` if more input is needed.
     fn take_label(&mut self, envelope: &Envelope) -> Result<bool> {
         let length = match self.bytes[..] {
             [] => return Ok(false),
@@ -131,7 +131,7 @@ impl Framer {
             [kind::HAS_LABEL, length, ..] => usize::from(length),
             _ => {
                 envelope.check_label(&[])?;
-                self.labelled = true;
+                self.label_checked = true;
                 return Ok(true);
             }
         };
@@ -140,32 +140,32 @@ impl Framer {
         }
         envelope.check_label(&self.bytes[2..2 + length])?;
         self.bytes.drain(..2 + length);
-        self.labelled = true;
+        self.label_checked = true;
         Ok(true)
     }
 
-    /// The encrypted frame, once it is complete.
+    /// Returns the encrypted frame, or `None` if it is incomplete.
     fn sealed(&self) -> Result<Option<&[u8]>> {
         match self.bytes.first() {
             None => return Ok(None),
             Some(&kind::ENCRYPT) => {}
-            Some(_) => return Err(Error::Encryption { theirs: false }),
+            Some(_) => return Err(Error::Encryption { peer_encrypts: false }),
         }
         let Some((length, rest)) = self.bytes[1..].split_first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
-        if length > LONGEST_STREAM {
-            return Err(Error::TooLong { what: "encrypted frame", limit: LONGEST_STREAM });
+        if length > MAX_STREAM_BYTES {
+            return Err(Error::TooLong { what: "encrypted frame", limit: MAX_STREAM_BYTES });
         }
         Ok(rest.get(..length))
     }
 }
 
-/// A complete message, out of its compression if it has one.
+/// Decompresses a message if it is compressed. Rejects nested compression.
 fn unpack(message: &[u8]) -> Result<Vec<u8>> {
     if message.first() != Some(&kind::COMPRESS) {
         return Ok(message.to_vec());
     }
-    let plain = lzw::decompress(&message[1..], LONGEST_STREAM)?;
+    let plain = lzw::decompress(&message[1..], MAX_STREAM_BYTES)?;
     match plain.first() {
         Some(&kind::COMPRESS) => malformed("stream: compressed twice"),
         _ => Ok(plain),

@@ -1,22 +1,22 @@
-//! Encryption keys: all of them open, the first seals.
+//! AES-GCM gossip encryption. The primary key encrypts, and any installed key can decrypt.
 
 use crate::error::{Error, Result};
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use aes_gcm::{Aes128Gcm, Aes256Gcm, AesGcm, Nonce, Tag, aead::consts::U12, aes::Aes192};
 use std::fmt;
 
-/// Encryption versions: 0 pads to AES's block, 1 does not.
+/// Encryption version 0, which pads the plaintext to the AES block size. Version 1 has no padding.
 const PADDED: u8 = 0;
 const UNPADDED: u8 = 1;
 const BLOCK: usize = 16;
 const NONCE: usize = 12;
 const TAG: usize = 16;
 
-/// Bytes that sealing adds.
+/// Bytes added by encryption: version, nonce and authentication tag.
 pub(crate) const OVERHEAD: usize = 1 + NONCE + TAG;
 
-/// More than anybody rotates at once: every key is tried on what comes in.
-const MOST_KEYS: usize = 32;
+/// Maximum number of installed keys. Bounds the cost of decryption, which tries each key.
+const MAX_KEYS: usize = 32;
 
 #[derive(Clone)]
 enum Cipher {
@@ -36,22 +36,22 @@ impl Cipher {
         })
     }
 
-    fn seal(&self, nonce: &[u8; NONCE], data: &[u8], buffer: &mut [u8]) -> Option<Tag> {
+    fn seal(&self, nonce: &[u8; NONCE], aad: &[u8], buffer: &mut [u8]) -> Option<Tag> {
         let nonce = Nonce::from(*nonce);
         match self {
-            Cipher::Aes128(cipher) => cipher.encrypt_inout_detached(&nonce, data, buffer.into()),
-            Cipher::Aes192(cipher) => cipher.encrypt_inout_detached(&nonce, data, buffer.into()),
-            Cipher::Aes256(cipher) => cipher.encrypt_inout_detached(&nonce, data, buffer.into()),
+            Cipher::Aes128(cipher) => cipher.encrypt_inout_detached(&nonce, aad, buffer.into()),
+            Cipher::Aes192(cipher) => cipher.encrypt_inout_detached(&nonce, aad, buffer.into()),
+            Cipher::Aes256(cipher) => cipher.encrypt_inout_detached(&nonce, aad, buffer.into()),
         }
         .ok()
     }
 
-    fn open(&self, nonce: &[u8; NONCE], data: &[u8], buffer: &mut [u8], tag: &[u8; TAG]) -> bool {
+    fn open(&self, nonce: &[u8; NONCE], aad: &[u8], buffer: &mut [u8], tag: &[u8; TAG]) -> bool {
         let (nonce, tag) = (Nonce::from(*nonce), Tag::from(*tag));
         match self {
-            Cipher::Aes128(cipher) => cipher.decrypt_inout_detached(&nonce, data, buffer.into(), &tag),
-            Cipher::Aes192(cipher) => cipher.decrypt_inout_detached(&nonce, data, buffer.into(), &tag),
-            Cipher::Aes256(cipher) => cipher.decrypt_inout_detached(&nonce, data, buffer.into(), &tag),
+            Cipher::Aes128(cipher) => cipher.decrypt_inout_detached(&nonce, aad, buffer.into(), &tag),
+            Cipher::Aes192(cipher) => cipher.decrypt_inout_detached(&nonce, aad, buffer.into(), &tag),
+            Cipher::Aes256(cipher) => cipher.decrypt_inout_detached(&nonce, aad, buffer.into(), &tag),
         }
         .is_ok()
     }
@@ -69,47 +69,51 @@ impl Key {
     }
 }
 
-/// The keys of a cluster; never empty. Its debug form does not show them.
+/// A non-empty set of gossip encryption keys. The `Debug` output omits the key material.
 #[derive(Clone)]
 pub struct Keyring {
-    /// The primary one first.
+    /// Installed keys, primary key first.
     keys: Vec<Key>,
 }
 
 impl Keyring {
-    /// A ring with one key of 16, 24 or 32 bytes (AES-128, -192 or -256).
+    /// Creates a keyring with the given AES primary key.
     ///
-    /// Errors: [`Error::KeyLength`].
+    /// # Errors
+    /// Returns [`Error::KeyLength`] unless the key is 16, 24 or 32 bytes long.
     pub fn new(primary: &[u8]) -> Result<Self> {
         Ok(Self { keys: vec![Key::new(primary)?] })
     }
 
-    /// Adds a key, to open with; nothing happens when it is there already.
+    /// Installs a key for decryption. Does nothing if it is already installed.
     ///
-    /// Errors: [`Error::KeyLength`], [`Error::TooMany`].
+    /// # Errors
+    /// Returns [`Error::KeyLength`] for an invalid key, or [`Error::TooMany`] if the keyring is full.
     pub fn install(&mut self, key: &[u8]) -> Result<()> {
         if self.position(key).is_some() {
             return Ok(());
         }
-        if self.keys.len() >= MOST_KEYS {
-            return Err(Error::TooMany { what: "keys", limit: MOST_KEYS });
+        if self.keys.len() >= MAX_KEYS {
+            return Err(Error::TooMany { what: "keys", limit: MAX_KEYS });
         }
         self.keys.push(Key::new(key)?);
         Ok(())
     }
 
-    /// Seals with this key from now on.
+    /// Makes `key` the primary key.
     ///
-    /// Errors: [`Error::UnknownKey`] if it was not installed before.
+    /// # Errors
+    /// Returns [`Error::UnknownKey`] if the key is not installed.
     pub fn use_key(&mut self, key: &[u8]) -> Result<()> {
         let at = self.position(key).ok_or(Error::UnknownKey)?;
         self.keys[..=at].rotate_right(1);
         Ok(())
     }
 
-    /// Forgets a key; nothing happens when it is not there.
+    /// Removes a key. Does nothing if it is not installed.
     ///
-    /// Errors: [`Error::PrimaryKey`] for the one in use.
+    /// # Errors
+    /// Returns [`Error::PrimaryKey`] if `key` is the primary key.
     pub fn remove(&mut self, key: &[u8]) -> Result<()> {
         match self.position(key) {
             Some(0) => Err(Error::PrimaryKey),
@@ -121,7 +125,7 @@ impl Keyring {
         }
     }
 
-    /// The keys, the one in use first.
+    /// Returns the installed keys, primary key first.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.keys.iter().map(|key| &key.bytes[..])
     }
@@ -130,23 +134,23 @@ impl Keyring {
         self.keys.iter().position(|known| known.bytes == key)
     }
 
-    /// version ‖ nonce ‖ ciphertext ‖ tag, with `data` authenticated beside it.
-    pub(crate) fn seal(&self, nonce: [u8; NONCE], data: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
+    /// Encrypts `plain` with the primary key and associated data `aad`. Returns version ‖ nonce ‖ ciphertext ‖ tag.
+    pub(crate) fn seal(&self, nonce: [u8; NONCE], aad: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
         let mut sealed = Vec::with_capacity(OVERHEAD + plain.len());
         sealed.push(UNPADDED);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
-        let tag = self.keys.first()?.cipher.seal(&nonce, data, &mut sealed[1 + NONCE..])?;
+        let tag = self.keys.first()?.cipher.seal(&nonce, aad, &mut sealed[1 + NONCE..])?;
         sealed.extend_from_slice(&tag);
         Some(sealed)
     }
 
-    /// Errors: [`Error::Undecryptable`].
-    pub(crate) fn open(&self, data: &[u8], sealed: &[u8]) -> Result<Vec<u8>> {
-        self.try_open(data, sealed).ok_or(Error::Undecryptable)
+    /// Decrypts a message by trying each key. Returns [`Error::Undecryptable`] if none works.
+    pub(crate) fn open(&self, aad: &[u8], sealed: &[u8]) -> Result<Vec<u8>> {
+        self.try_open(aad, sealed).ok_or(Error::Undecryptable)
     }
 
-    fn try_open(&self, data: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+    fn try_open(&self, aad: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (&version, rest) = sealed.split_first()?;
         let (nonce, rest) = rest.split_first_chunk::<NONCE>()?;
         let (cipher_text, tag) = rest.split_last_chunk::<TAG>()?;
@@ -157,7 +161,7 @@ impl Keyring {
         for key in &self.keys {
             plain.clear();
             plain.extend_from_slice(cipher_text);
-            if key.cipher.open(nonce, data, &mut plain, tag) {
+            if key.cipher.open(nonce, aad, &mut plain, tag) {
                 if version == PADDED {
                     plain.truncate(unpadded(&plain)?);
                 }
@@ -168,14 +172,15 @@ impl Keyring {
     }
 }
 
-/// The length without PKCS #7's padding, if it is one: whole blocks, the last of which ends in 1 to 16 bytes that all
-/// say how many they are. Nothing less will do, for the version is not authenticated: whoever changes it on the way
-/// would otherwise have the end of a message, which is random, taken for padding and cut off.
+/// Returns the length without PKCS #7 padding, or `None` if the padding is invalid.
+///
+/// The check must be strict because the version byte is not authenticated. An attacker could otherwise truncate an
+/// unpadded message by relabeling it as padded.
 fn unpadded(plain: &[u8]) -> Option<usize> {
     let (whole, &last) = (plain.len().is_multiple_of(BLOCK), plain.last()?);
     let length = plain.len().checked_sub(last.into())?;
-    let right = whole && (1..=BLOCK).contains(&last.into()) && plain[length..].iter().all(|byte| *byte == last);
-    right.then_some(length)
+    let valid = whole && (1..=BLOCK).contains(&last.into()) && plain[length..].iter().all(|byte| *byte == last);
+    valid.then_some(length)
 }
 
 impl fmt::Debug for Keyring {
@@ -188,55 +193,55 @@ impl fmt::Debug for Keyring {
 mod tests {
     use super::*;
 
-    /// As members of protocol 1 seal.
-    fn padded(ring: &Keyring, plain: &[u8]) -> Vec<u8> {
-        let mut sealed = ring.seal([5; 12], b"", plain).unwrap();
+    /// Encrypts `plain` and marks it as padded, the format of memberlist protocol 1.
+    fn padded(keyring: &Keyring, plain: &[u8]) -> Vec<u8> {
+        let mut sealed = keyring.seal([5; 12], b"", plain).unwrap();
         sealed[0] = PADDED;
         sealed
     }
 
     #[test]
-    fn padding_is_what_it_says_or_none() {
-        let ring = Keyring::new(&[1; 32]).unwrap();
+    fn open_accepts_only_valid_padding() {
+        let keyring = Keyring::new(&[1; 32]).unwrap();
         for length in 0..40_usize {
             let plain = vec![0xaa; length];
             let count = BLOCK - length % BLOCK;
             let whole = [&plain[..], &vec![count as u8; count]].concat();
-            assert_eq!(ring.open(b"", &padded(&ring, &whole)), Ok(plain), "{length}");
+            assert_eq!(keyring.open(b"", &padded(&keyring, &whole)), Ok(plain), "{length}");
         }
-        // None, none that is whole, more than a block, more than there is, and not all alike.
-        let ends: [&[u8]; 5] =
+        // Invalid padding: empty input, partial block, longer than a block, longer than the input, mixed bytes.
+        let invalid: [&[u8]; 5] =
             [&[], &[1; 15], &[17; 32], &[200; 16], &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3]];
-        for plain in ends {
-            assert_eq!(ring.open(b"", &padded(&ring, plain)), Err(Error::Undecryptable), "{plain:?}");
+        for plain in invalid {
+            assert_eq!(keyring.open(b"", &padded(&keyring, plain)), Err(Error::Undecryptable), "{plain:?}");
         }
-        assert_eq!(ring.open(b"", &padded(&ring, &[0; 16])), Err(Error::Undecryptable));
+        assert_eq!(keyring.open(b"", &padded(&keyring, &[0; 16])), Err(Error::Undecryptable));
     }
 
     #[test]
-    fn rotation() {
+    fn old_key_decrypts_until_removed() {
         let (old, new) = ([1; 16], [2; 32]);
-        let mut ring = Keyring::new(&old).unwrap();
-        let sealed = ring.seal([9; 12], b"label", b"plain").unwrap();
+        let mut keyring = Keyring::new(&old).unwrap();
+        let sealed = keyring.seal([9; 12], b"label", b"plain").unwrap();
         assert_eq!(sealed.len(), 5 + OVERHEAD);
-        ring.install(&new).unwrap();
-        ring.install(&new).unwrap();
-        assert_eq!(ring.remove(&old), Err(Error::PrimaryKey));
-        ring.use_key(&new).unwrap();
-        assert_eq!(ring.keys().collect::<Vec<_>>(), [&new[..], &old[..]]);
-        assert_eq!(ring.open(b"label", &sealed), Ok(b"plain".to_vec()));
-        assert_eq!(ring.open(b"other", &sealed), Err(Error::Undecryptable));
-        ring.remove(&old).unwrap();
-        assert_eq!(ring.open(b"label", &sealed), Err(Error::Undecryptable));
-        assert_eq!(ring.use_key(&old), Err(Error::UnknownKey));
-        assert_eq!(ring.install(&[0; 17]), Err(Error::KeyLength { length: 17 }));
-        assert_eq!(format!("{ring:?}"), "Keyring(1 keys)");
+        keyring.install(&new).unwrap();
+        keyring.install(&new).unwrap();
+        assert_eq!(keyring.remove(&old), Err(Error::PrimaryKey));
+        keyring.use_key(&new).unwrap();
+        assert_eq!(keyring.keys().collect::<Vec<_>>(), [&new[..], &old[..]]);
+        assert_eq!(keyring.open(b"label", &sealed), Ok(b"plain".to_vec()));
+        assert_eq!(keyring.open(b"other", &sealed), Err(Error::Undecryptable));
+        keyring.remove(&old).unwrap();
+        assert_eq!(keyring.open(b"label", &sealed), Err(Error::Undecryptable));
+        assert_eq!(keyring.use_key(&old), Err(Error::UnknownKey));
+        assert_eq!(keyring.install(&[0; 17]), Err(Error::KeyLength { length: 17 }));
+        assert_eq!(format!("{keyring:?}"), "Keyring(1 keys)");
         for length in [16, 24, 32] {
-            let ring = Keyring::new(&vec![7; length]).unwrap();
-            let mut sealed = ring.seal([0; 12], b"", b"x").unwrap();
-            assert_eq!(ring.open(b"", &sealed), Ok(b"x".to_vec()));
+            let keyring = Keyring::new(&vec![7; length]).unwrap();
+            let mut sealed = keyring.seal([0; 12], b"", b"x").unwrap();
+            assert_eq!(keyring.open(b"", &sealed), Ok(b"x".to_vec()));
             sealed[14] ^= 1;
-            assert!(ring.open(b"", &sealed).is_err());
+            assert!(keyring.open(b"", &sealed).is_err());
         }
     }
 }

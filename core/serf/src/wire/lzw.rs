@@ -1,14 +1,14 @@
-//! LZW as Go's compress/lzw writes it with LSB order and eight-bit literals.
+//! LZW compression compatible with Go's `compress/lzw` (LSB order, 8-bit literals).
 
 use super::kind;
 use crate::error::{Error, Result, malformed};
 use crate::msgpack::{Reader, Writer};
 use weezl::{BitOrder, LzwStatus, decode, encode};
 
-/// memberlist's only algorithm.
+/// Algorithm ID of LZW, the only compression that memberlist supports.
 const LZW: u8 = 0;
 
-/// A compress message around `message`, type bytes included.
+/// Wraps `message` in a compressed message. Both input and output include their type byte.
 pub(crate) fn compress(message: &[u8]) -> Option<Vec<u8>> {
     let packed = encode::Encoder::new(BitOrder::Lsb, 8).encode(message).ok()?;
     let mut writer = Writer::message(kind::COMPRESS);
@@ -16,7 +16,7 @@ pub(crate) fn compress(message: &[u8]) -> Option<Vec<u8>> {
     Some(writer.0)
 }
 
-/// What a compress message holds, from what follows its type byte; at most `limit` bytes.
+/// Decompresses a message body, excluding the type byte. Fails if the output exceeds `limit` bytes.
 pub(crate) fn decompress(body: &[u8], limit: usize) -> Result<Vec<u8>> {
     let (mut algorithm, mut packed) = (LZW, &[][..]);
     Reader(body).fields(|key, value| {
@@ -35,14 +35,14 @@ pub(crate) fn decompress(body: &[u8], limit: usize) -> Result<Vec<u8>> {
 
 fn unpack(mut packed: &[u8], limit: usize) -> Result<Vec<u8>> {
     let mut decoder = decode::Decoder::new(BitOrder::Lsb, 8);
-    let (mut plain, mut piece) = (Vec::new(), [0; 4096]);
+    let (mut plain, mut chunk) = (Vec::new(), [0; 4096]);
     loop {
-        let result = decoder.decode_bytes(packed, &mut piece);
+        let result = decoder.decode_bytes(packed, &mut chunk);
         packed = &packed[result.consumed_in..];
         if plain.len() + result.consumed_out > limit {
             return Err(Error::TooLong { what: "decompressed message", limit });
         }
-        plain.extend_from_slice(&piece[..result.consumed_out]);
+        plain.extend_from_slice(&chunk[..result.consumed_out]);
         match result.status {
             Ok(LzwStatus::Done) => return Ok(plain),
             Ok(LzwStatus::Ok) if result.consumed_in + result.consumed_out > 0 => {}
@@ -57,7 +57,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_bomb_stays_small() {
+    fn decompress_enforces_size_limit() {
         let bomb = compress(&vec![0; 1 << 20]).unwrap();
         assert!(bomb.len() < 4096);
         assert_eq!(decompress(&bomb[1..], 1000), Err(Error::TooLong { what: "decompressed message", limit: 1000 }));
@@ -66,13 +66,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comes_back(plain: Vec<u8>) {
+        fn compression_round_trips(plain: Vec<u8>) {
             let packed = compress(&plain).unwrap();
             prop_assert_eq!(decompress(&packed[1..], plain.len()), Ok(plain));
         }
 
         #[test]
-        fn anything(body: Vec<u8>) {
+        fn decompress_never_panics_on_arbitrary_input(body: Vec<u8>) {
             let _ = unpack(&body, 1 << 16);
         }
     }

@@ -1,18 +1,18 @@
-//! memberlist's own messages: decoded they borrow from the datagram, so that old news costs nothing.
+//! Encoding of memberlist messages. Decoded messages borrow from the datagram, so duplicates need no allocation.
 
-use super::{LONGEST_NAME, kind};
+use super::{MAX_NAME_BYTES, kind};
 use crate::error::{Result, malformed};
-use crate::msgpack::{Reader, Writer, within};
-use crate::tags::LONGEST_TAGS;
+use crate::msgpack::{Reader, Writer, check_len};
+use crate::tags::MAX_TAG_BYTES;
 use std::net::{IpAddr, SocketAddr};
 
-/// Protocol versions: memberlist's least, most and current; Serf's least, most and current.
+/// Minimum, maximum and current protocol version of memberlist, followed by the same three values for Serf.
 pub(crate) type Versions = [u8; 6];
 
-/// What we speak: memberlist 2 of 1 to 5, Serf 4 of 2 to 5.
+/// Advertised protocol versions: memberlist 2 (supports 1 to 5) and Serf 4 (supports 2 to 5).
 pub(crate) const VERSIONS: Versions = [1, 5, 2, 2, 5, 4];
 
-/// Where an answer goes, and the name of who wants it.
+/// Reply address and name of the node that sent a ping.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Source<'a> {
     pub(crate) address: SocketAddr,
@@ -22,7 +22,7 @@ pub(crate) struct Source<'a> {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Ping<'a> {
     pub(crate) sequence: u32,
-    /// Whom it is for; empty for anyone.
+    /// Name of the intended recipient. If empty, any node may respond.
     pub(crate) node: &'a str,
     pub(crate) source: Option<Source<'a>>,
 }
@@ -31,17 +31,17 @@ pub(crate) struct Ping<'a> {
 pub(crate) struct IndirectPing<'a> {
     pub(crate) sequence: u32,
     pub(crate) target: IpAddr,
-    /// 0 for the port of the one who is asked.
+    /// Target port. If 0, the relaying node substitutes its own port number.
     pub(crate) port: u16,
     pub(crate) node: &'a str,
-    /// Whether a nack is wanted when the target stays silent.
+    /// Whether to send a nack if the target does not respond.
     pub(crate) nack: bool,
     pub(crate) source: Option<Source<'a>>,
 }
 
-/// Suspect or dead: who is accused, and by whom. Dead by its own word means left.
+/// A suspect or dead message about `node`, raised by `from`. A dead message with `node == from` is a graceful leave.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Accusation<'a> {
+pub(crate) struct SuspectOrDead<'a> {
     pub(crate) incarnation: u32,
     pub(crate) node: &'a str,
     pub(crate) from: &'a str,
@@ -54,11 +54,11 @@ pub(crate) struct Alive<'a> {
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
     pub(crate) meta: &'a [u8],
-    /// None from peers that know no versions.
+    /// Protocol versions, or `None` if the peer does not advertise any.
     pub(crate) versions: Option<Versions>,
 }
 
-/// The octets of an address as Go's net.IP has them: four for IPv4.
+/// Returns an address in Go's `net.IP` layout, as a buffer and its used length (4 or 16 bytes).
 pub(crate) fn octets(address: IpAddr) -> ([u8; 16], usize) {
     let mut bytes = [0; 16];
     match address {
@@ -73,7 +73,7 @@ pub(crate) fn write_ip(writer: &mut Writer, address: IpAddr) {
     writer.raw(&bytes[..length]);
 }
 
-/// An address of four or sixteen bytes; IPv4 mapped into IPv6 is IPv4 again.
+/// Decodes a 4-byte or 16-byte IP address, converting IPv4-mapped addresses to IPv4.
 pub(crate) fn ip(bytes: &[u8]) -> Result<IpAddr> {
     if let Ok(v4) = <[u8; 4]>::try_from(bytes) {
         return Ok(v4.into());
@@ -84,15 +84,15 @@ pub(crate) fn ip(bytes: &[u8]) -> Result<IpAddr> {
     }
 }
 
-/// Whether datagrams can be sent there, to one host.
-pub(crate) fn reachable(address: IpAddr) -> bool {
+/// Returns whether `address` is a unicast destination.
+pub(crate) fn is_unicast(address: IpAddr) -> bool {
     let broadcast = matches!(address, IpAddr::V4(v4) if v4.is_broadcast());
     !(address.is_unspecified() || address.is_multicast() || broadcast)
 }
 
-/// A member's name: not empty, not long, nothing that would garble a log.
+/// Returns whether a member name is non-empty, within the length limit and free of control characters.
 pub(crate) fn name_is_valid(name: &str) -> bool {
-    !name.is_empty() && name.len() <= LONGEST_NAME && !name.chars().any(char::is_control)
+    !name.is_empty() && name.len() <= MAX_NAME_BYTES && !name.chars().any(char::is_control)
 }
 
 pub(crate) fn name(text: &str) -> Result<&str> {
@@ -111,7 +111,7 @@ struct SourceFields<'a> {
 }
 
 impl<'a> SourceFields<'a> {
-    /// Reads the field, if it is one of these.
+    /// Reads the value if `key` is a `Source*` field, and skips it otherwise.
     fn read(&mut self, key: &[u8], value: &mut Reader<'a>) -> Result<()> {
         match key {
             b"SourceAddr" => self.address = value.raw()?,
@@ -139,7 +139,7 @@ fn write_source(writer: &mut Writer, source: &Option<Source<'_>>) {
 }
 
 impl<'a> Ping<'a> {
-    /// From what follows the type byte.
+    /// Decodes a message body, excluding the type byte.
     pub(crate) fn decode(body: &'a [u8]) -> Result<Self> {
         let (mut sequence, mut node, mut source) = (0, "", SourceFields::default());
         Reader(body).fields(|key, value| {
@@ -192,7 +192,7 @@ impl<'a> IndirectPing<'a> {
     }
 }
 
-/// An ack without a payload: Serf puts a network coordinate there, which we do not keep.
+/// Encodes an ack with no payload. Serf uses the payload for network coordinates, which are not implemented here.
 pub(crate) fn encode_ack(sequence: u32) -> Vec<u8> {
     let mut writer = Writer::message(kind::ACK);
     writer.map(2).str("Payload").nil().str("SeqNo").uint(sequence.into());
@@ -205,7 +205,7 @@ pub(crate) fn encode_nack(sequence: u32) -> Vec<u8> {
     writer.0
 }
 
-/// The sequence number of an ack or a nack.
+/// Decodes the sequence number from an ack or nack body.
 pub(crate) fn decode_sequence(body: &[u8]) -> Result<u32> {
     let mut sequence = 0;
     Reader(body).fields(|key, value| if key == b"SeqNo" { value.u32().map(|n| sequence = n) } else { value.skip() })?;
@@ -224,13 +224,13 @@ pub(crate) fn decode_error(body: &[u8]) -> Result<String> {
         if key != b"Error" {
             return value.skip();
         }
-        reason = String::from_utf8_lossy(within(value.raw()?, "error message", 4096)?).into_owned();
+        reason = String::from_utf8_lossy(check_len(value.raw()?, "error message", 4096)?).into_owned();
         Ok(())
     })?;
     Ok(reason)
 }
 
-impl<'a> Accusation<'a> {
+impl<'a> SuspectOrDead<'a> {
     pub(crate) fn decode(body: &'a [u8]) -> Result<Self> {
         let (mut incarnation, mut node, mut from) = (0, "", "");
         Reader(body).fields(|key, value| {
@@ -245,7 +245,7 @@ impl<'a> Accusation<'a> {
         Ok(Self { incarnation, node: name(node)?, from })
     }
 
-    /// `kind` is SUSPECT or DEAD.
+    /// Encodes the message with the type byte `kind`, which must be `SUSPECT` or `DEAD`.
     pub(crate) fn encode(&self, kind: u8) -> Vec<u8> {
         let mut writer = Writer::message(kind);
         writer.map(3).str("From").str(self.from);
@@ -264,7 +264,7 @@ impl<'a> Alive<'a> {
                 b"Node" => node = value.str()?,
                 b"Addr" => address = value.raw()?,
                 b"Port" => port = value.u16()?,
-                b"Meta" => meta = within(value.raw()?, "Meta", LONGEST_TAGS)?,
+                b"Meta" => meta = check_len(value.raw()?, "Meta", MAX_TAG_BYTES)?,
                 b"Vsn" => vsn = value.raw()?,
                 _ => value.skip()?,
             }

@@ -1,4 +1,4 @@
-//! memberlist's messages, and what they are wrapped in.
+//! The memberlist wire format.
 
 pub(crate) mod compound;
 pub(crate) mod envelope;
@@ -8,7 +8,7 @@ pub(crate) mod lzw;
 pub(crate) mod message;
 pub(crate) mod push_pull;
 
-/// The first byte of a message (memberlist's net.go).
+/// Message type bytes (memberlist's `net.go`).
 pub(crate) mod kind {
     pub(crate) const PING: u8 = 0;
     pub(crate) const INDIRECT_PING: u8 = 1;
@@ -27,12 +27,12 @@ pub(crate) mod kind {
     pub(crate) const HAS_LABEL: u8 = 244;
 }
 
-/// The most that a stream may bring, in bytes, as it comes and once it is decompressed. memberlist takes 20 MiB; an
-/// exchange between a thousand hosts has one.
-pub(crate) const LONGEST_STREAM: usize = 8 << 20;
+/// Maximum size of a stream message in bytes, both before and after decompression. A push/pull for 1,000 hosts needs
+/// about 1 MiB; memberlist allows 20 MiB.
+pub(crate) const MAX_STREAM_BYTES: usize = 8 << 20;
 
-/// What one datagram may grow to by decompression, in all, in bytes.
-pub(crate) const LONGEST_DATAGRAM: usize = 256 << 10;
+/// Maximum total decompressed size of one datagram, in bytes.
+pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 256 << 10;
 
-/// The longest member name that is accepted, in bytes.
-pub(crate) const LONGEST_NAME: usize = 255;
+/// Maximum length of a member name in bytes.
+pub(crate) const MAX_NAME_BYTES: usize = 255;

@@ -1,16 +1,16 @@
-//! The exchange of all that two members know, over a stream.
+//! Encoding of push/pull messages, which sync the full state of two members over TCP.
 
 use super::kind;
 use super::message::{Versions, ip, name, versions, write_ip};
 use crate::error::{Result, malformed};
-use crate::msgpack::{Reader, Writer, within};
-use crate::tags::LONGEST_TAGS;
+use crate::msgpack::{Reader, Writer, check_len};
+use crate::tags::MAX_TAG_BYTES;
 use std::net::IpAddr;
 
-/// The most members one exchange may name.
-pub(crate) const MOST_NODES: usize = 1 << 16;
+/// Maximum number of nodes accepted in one push/pull.
+pub(crate) const MAX_NODES: usize = 1 << 16;
 
-/// What is known of a member (memberlist's NodeStateType, by its number).
+/// Liveness state of a node. The discriminants match memberlist's `NodeStateType`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
     Alive,
@@ -31,9 +31,9 @@ impl State {
     }
 }
 
-/// One member in an exchange.
+/// A node entry in a push/pull (memberlist's `pushNodeState`).
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Remote<'a> {
+pub(crate) struct RemoteNode<'a> {
     pub(crate) name: &'a str,
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
@@ -43,7 +43,7 @@ pub(crate) struct Remote<'a> {
     pub(crate) versions: Option<Versions>,
 }
 
-/// What precedes the members.
+/// Push/pull header, which gives the node count and the user state length in bytes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Header {
     pub(crate) nodes: usize,
@@ -51,12 +51,12 @@ pub(crate) struct Header {
     pub(crate) join: bool,
 }
 
-/// All of a push/pull message.
+/// A complete push/pull message.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PushPull<'a> {
     pub(crate) join: bool,
-    pub(crate) nodes: Vec<Remote<'a>>,
-    /// Serf's part.
+    pub(crate) nodes: Vec<RemoteNode<'a>>,
+    /// Encoded Serf state, opaque to the memberlist layer.
     pub(crate) user_state: &'a [u8],
 }
 
@@ -71,13 +71,13 @@ pub(crate) fn header(reader: &mut Reader<'_>) -> Result<Header> {
         }
         Ok(())
     })?;
-    if nodes > MOST_NODES as u64 || user_state > super::LONGEST_STREAM as u64 {
+    if nodes > MAX_NODES as u64 || user_state > super::MAX_STREAM_BYTES as u64 {
         return malformed("push/pull header: size limit exceeded");
     }
     Ok(Header { nodes: nodes as usize, user_state: user_state as usize, join })
 }
 
-fn node<'a>(reader: &mut Reader<'a>) -> Result<Remote<'a>> {
+fn node<'a>(reader: &mut Reader<'a>) -> Result<RemoteNode<'a>> {
     let (mut label, mut address, mut port, mut meta) = ("", &[][..], 0, &[][..]);
     let (mut incarnation, mut state, mut vsn) = (0, 0, &[][..]);
     reader.fields(|key, value| {
@@ -85,7 +85,7 @@ fn node<'a>(reader: &mut Reader<'a>) -> Result<Remote<'a>> {
             b"Name" => label = value.str()?,
             b"Addr" => address = value.raw()?,
             b"Port" => port = value.u16()?,
-            b"Meta" => meta = within(value.raw()?, "Meta", LONGEST_TAGS)?,
+            b"Meta" => meta = check_len(value.raw()?, "Meta", MAX_TAG_BYTES)?,
             b"Incarnation" => incarnation = value.u32()?,
             b"State" => state = value.u64()?,
             b"Vsn" => vsn = value.raw()?,
@@ -94,15 +94,15 @@ fn node<'a>(reader: &mut Reader<'a>) -> Result<Remote<'a>> {
         Ok(())
     })?;
     let (state, versions) = (State::from_number(state)?, versions(vsn));
-    Ok(Remote { name: name(label)?, address: ip(address)?, port, meta, incarnation, state, versions })
+    Ok(RemoteNode { name: name(label)?, address: ip(address)?, port, meta, incarnation, state, versions })
 }
 
 impl<'a> PushPull<'a> {
-    /// From what follows the type byte.
+    /// Decodes a message body, excluding the type byte.
     pub(crate) fn decode(body: &'a [u8]) -> Result<Self> {
         let mut reader = Reader(body);
         let header = header(&mut reader)?;
-        // Each is at least a byte: a wrong number reserves no memory.
+        // Cap the capacity by the input size so that a forged count cannot force a large allocation.
         let mut nodes = Vec::with_capacity(header.nodes.min(reader.0.len() / 16));
         for _ in 0..header.nodes {
             nodes.push(node(&mut reader)?);

@@ -1,6 +1,6 @@
-//! Messages as somebody makes them who has read the protocol and has no key.
+//! Builds the messages that an attacker without any keys can forge. Also included by the system tests.
 
-/// A value of MessagePack.
+/// A MessagePack value.
 #[derive(Clone)]
 pub(crate) enum Value<'a> {
     Int(u64),
@@ -40,7 +40,7 @@ fn write(into: &mut Vec<u8>, value: &Value<'_>) {
     }
 }
 
-/// A message: its type bytes, then a map.
+/// Encodes a message as the type bytes `kinds` followed by a map of `fields`.
 pub(crate) fn message(kinds: &[u8], fields: &[(&str, Value<'_>)]) -> Vec<u8> {
     let mut bytes = kinds.to_vec();
     write(&mut bytes, &Value::Map(fields.to_vec()));
@@ -50,8 +50,8 @@ pub(crate) fn message(kinds: &[u8], fields: &[(&str, Value<'_>)]) -> Vec<u8> {
 pub(crate) const SUSPECT: u8 = 3;
 pub(crate) const DEAD: u8 = 5;
 
-/// Suspect or dead; dead by its own word means left.
-pub(crate) fn accusation(kind: u8, node: &str, from: &str, incarnation: u32) -> Vec<u8> {
+/// Builds a suspect or dead message. A dead message with `node == from` is a graceful leave.
+pub(crate) fn suspect_or_dead(kind: u8, node: &str, from: &str, incarnation: u32) -> Vec<u8> {
     let incarnation = Value::Int(incarnation.into());
     message(&[kind], &[("Incarnation", incarnation), ("Node", Value::Text(node)), ("From", Value::Text(from))])
 }
@@ -68,9 +68,9 @@ pub(crate) fn alive(node: &str, address: [u8; 4], meta: &[u8], incarnation: u32)
     message(&[4], &fields)
 }
 
-/// Serf's leave (0) and join (1).
+/// Builds a Serf intent. `kind` is 0 for a leave or 1 for a join.
 pub(crate) fn intent(kind: u8, node: &str, time: u64) -> Vec<u8> {
-    // Prune is a boolean, which any number but 0 stands for no less well; it is left out of joins.
+    // The `Prune` field is omitted and defaults to false.
     message(&[8, kind], &[("LTime", Value::Int(time)), ("Node", Value::Text(node))])
 }
 
@@ -93,8 +93,8 @@ pub(crate) fn query(name: &str, time: u64, id: u32) -> Vec<u8> {
     message(&[8, 4], &fields)
 }
 
-/// An exchange of everything that names nobody and has these three clocks.
-pub(crate) fn exchange(time: u64) -> Vec<u8> {
+/// Builds a push/pull message with no nodes and all three Lamport clocks set to `time`.
+pub(crate) fn push_pull(time: u64) -> Vec<u8> {
     let clocks = [("LTime", Value::Int(time)), ("EventLTime", Value::Int(time)), ("QueryLTime", Value::Int(time))];
     let state = message(&[2], &clocks);
     let header = [("Nodes", Value::Int(0)), ("UserStateLen", Value::Int(state.len() as u64))];

@@ -1,7 +1,6 @@
-//! A cluster in virtual time: hosts, and a network that loses, delays, duplicates and parts. The same seed is the same
-//! run.
+//! Deterministic cluster simulator with virtual time, packet loss, delay, duplication and partitions.
 
-#![allow(clippy::unwrap_used, clippy::panic, dead_code, reason = "a test stops at what it did not expect")]
+#![allow(clippy::unwrap_used, clippy::panic, dead_code, reason = "tests panic on unexpected results")]
 
 pub(crate) mod forge;
 mod streams;
@@ -22,22 +21,24 @@ pub(crate) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// What the network does to a datagram.
+/// Faults that the simulated network applies to datagrams.
 #[derive(Debug, Clone)]
-pub(crate) struct Weather {
-    /// Lost, of a thousand.
+pub(crate) struct LinkFaults {
+    /// Datagrams dropped per 1,000.
     pub(crate) loss: usize,
-    /// Brought twice, of a thousand.
+    /// Datagrams duplicated per 1,000.
     pub(crate) duplication: usize,
     pub(crate) delay: (Duration, Duration),
 }
 
-pub(crate) const FAIR: Weather = Weather { loss: 0, duplication: 0, delay: (Duration::from_micros(200), ms(2)) };
-pub(crate) const FOUL: Weather = Weather { loss: 50, duplication: 50, delay: (Duration::from_micros(200), ms(30)) };
+pub(crate) const RELIABLE: LinkFaults =
+    LinkFaults { loss: 0, duplication: 0, delay: (Duration::from_micros(200), ms(2)) };
+pub(crate) const LOSSY: LinkFaults =
+    LinkFaults { loss: 50, duplication: 50, delay: (Duration::from_micros(200), ms(30)) };
 
-/// What became of a host: what the others should come to believe.
+/// The actual state of a host, on which the other members should converge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ExpectedState {
     Up,
     Crashed,
     Left,
@@ -46,24 +47,24 @@ pub(crate) enum Fate {
 pub(crate) struct Host {
     pub(crate) config: Config,
     pub(crate) serf: Option<Serf>,
-    pub(crate) fate: Fate,
-    /// Which side of a partition it is on.
-    side: usize,
+    pub(crate) expected: ExpectedState,
+    /// Partition number. Hosts can communicate only within a partition.
+    partition: usize,
     wake: Option<Duration>,
-    /// User events, each as often as it was delivered.
-    pub(crate) heard: Vec<UserEvent>,
-    pub(crate) others: Vec<Event>,
-    /// Members that it took for failed while they were up and in reach, ever.
-    pub(crate) false_deaths: Vec<(Duration, String)>,
+    /// Every user event delivered to this host, including any duplicates.
+    pub(crate) user_events: Vec<UserEvent>,
+    pub(crate) other_events: Vec<Event>,
+    /// Time and member name of each failure reported for a member that was running and reachable.
+    pub(crate) false_failures: Vec<(Duration, String)>,
 }
 
-enum What {
+enum Action {
     Wake(usize),
     Datagram { to: usize, from: SocketAddr, bytes: Vec<u8> },
     Stream(StreamEvent),
 }
 
-struct Entry(Duration, u64, What);
+struct Entry(Duration, u64, Action);
 
 impl PartialEq for Entry {
     fn eq(&self, other: &Self) -> bool {
@@ -86,17 +87,17 @@ pub(crate) struct Simulation {
     seed: u64,
     pub(crate) now: Duration,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) weather: Weather,
-    /// Pairs that cannot talk.
-    pub(crate) cut: BTreeSet<(usize, usize)>,
+    pub(crate) faults: LinkFaults,
+    /// Pairs of hosts that cannot communicate, lower index first.
+    pub(crate) blocked_pairs: BTreeSet<(usize, usize)>,
     pub(crate) datagrams: u64,
     by_address: BTreeMap<SocketAddr, usize>,
     random: Seeded,
     heap: BinaryHeap<Reverse<Entry>>,
     number: u64,
     links: Vec<Link>,
-    /// The host that did not have the truth when it was last looked.
-    wrong: Cell<usize>,
+    /// Index of the host that failed the previous convergence check.
+    last_diverged: Cell<usize>,
 }
 
 impl Drop for Simulation {
@@ -107,8 +108,8 @@ impl Drop for Simulation {
     }
 }
 
-/// The seeds of a test: SERF_SEED alone, or these.
-#[allow(clippy::disallowed_methods, reason = "a run is repeated by its seed, from the command line")]
+/// Returns the seeds `1..=count`, or only the value of `SERF_SEED` if it is set.
+#[allow(clippy::disallowed_methods, reason = "SERF_SEED reproduces a failed run")]
 pub(crate) fn seeds(count: u64) -> Vec<u64> {
     match std::env::var("SERF_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
@@ -125,32 +126,32 @@ pub(crate) fn address(host: usize) -> SocketAddr {
     SocketAddr::new(Ipv4Addr::new(10, a, b, c).into(), 7946)
 }
 
-/// A host's configuration: as the product has it, uncompressed as that takes most of the time.
+/// Returns the default configuration with compression disabled, because compression dominates simulation time.
 pub(crate) fn config(host: usize) -> Config {
     Config { compress: false, ..Config::new(name(host), address(host)) }
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, weather: Weather) -> Self {
+    pub(crate) fn new(seed: u64, faults: LinkFaults) -> Self {
         Self {
             seed,
             now: Duration::ZERO,
             hosts: Vec::new(),
-            weather,
-            cut: BTreeSet::new(),
+            faults,
+            blocked_pairs: BTreeSet::new(),
             datagrams: 0,
             by_address: BTreeMap::new(),
             random: Seeded::new(seed),
             heap: BinaryHeap::new(),
             number: 0,
             links: Vec::new(),
-            wrong: Cell::new(0),
+            last_diverged: Cell::new(0),
         }
     }
 
-    /// So many hosts, each of which joins one that is there already, and all of which know each other.
-    pub(crate) fn cluster(seed: u64, weather: Weather, hosts: usize, change: impl Fn(&mut Config)) -> Self {
-        let mut simulation = Self::new(seed, weather);
+    /// Starts `hosts` members, joins each to an earlier one and waits for convergence.
+    pub(crate) fn cluster(seed: u64, faults: LinkFaults, hosts: usize, change: impl Fn(&mut Config)) -> Self {
+        let mut simulation = Self::new(seed, faults);
         for host in 0..hosts {
             let mut config = config(host);
             change(&mut config);
@@ -160,49 +161,49 @@ impl Simulation {
             }
             simulation.run(ms(5));
         }
-        simulation.until("everybody knows everybody", s(120), Self::agrees);
+        simulation.until("the cluster converges", s(120), Self::converged);
         simulation
     }
 
-    /// Starts a host.
+    /// Adds and starts a host, and returns its index.
     pub(crate) fn add(&mut self, config: Config, snapshot: Option<&Snapshot>) -> usize {
         let host = self.hosts.len();
         self.by_address.insert(config.advertise, host);
         self.hosts.push(Host {
             config,
             serf: None,
-            fate: Fate::Crashed,
-            side: 0,
+            expected: ExpectedState::Crashed,
+            partition: 0,
             wake: None,
-            heard: Vec::new(),
-            others: Vec::new(),
-            false_deaths: Vec::new(),
+            user_events: Vec::new(),
+            other_events: Vec::new(),
+            false_failures: Vec::new(),
         });
         self.start(host, snapshot);
         host
     }
 
-    /// Starts a host again.
+    /// Starts or restarts an existing host.
     pub(crate) fn start(&mut self, host: usize, snapshot: Option<&Snapshot>) {
         let random = Box::new(Seeded::new(self.random.bits()));
         let config = self.hosts[host].config.clone();
         let serf = Serf::new(self.now, config, random, snapshot).unwrap();
         self.hosts[host].serf = Some(serf);
-        self.hosts[host].fate = Fate::Up;
-        self.settle(host);
+        self.hosts[host].expected = ExpectedState::Up;
+        self.drain_output(host);
     }
 
-    /// The host is gone, without a word.
+    /// Stops a host without notifying its peers.
     pub(crate) fn crash(&mut self, host: usize) {
         self.hosts[host].serf = None;
-        self.hosts[host].fate = Fate::Crashed;
+        self.hosts[host].expected = ExpectedState::Crashed;
         self.hosts[host].wake = None;
         self.drop_links(host);
     }
 
     pub(crate) fn leave(&mut self, host: usize) {
         self.with(host, |serf, now| serf.leave(now));
-        self.hosts[host].fate = Fate::Left;
+        self.hosts[host].expected = ExpectedState::Left;
     }
 
     pub(crate) fn join(&mut self, host: usize, other: usize) {
@@ -210,11 +211,11 @@ impl Simulation {
         self.with(host, |serf, now| serf.join(now, &[to], false).unwrap());
     }
 
-    /// Does something with a host's member.
+    /// Runs `change` on a host's [`Serf`] and processes the resulting output.
     pub(crate) fn with<T>(&mut self, host: usize, change: impl FnOnce(&mut Serf, Duration) -> T) -> T {
         let now = self.now;
         let result = change(self.hosts[host].serf.as_mut().unwrap(), now);
-        self.settle(host);
+        self.drain_output(host);
         result
     }
 
@@ -222,50 +223,50 @@ impl Simulation {
         self.hosts[host].serf.as_ref().unwrap()
     }
 
-    /// Parts the hosts from this one on from the others.
-    pub(crate) fn part(&mut self, from: usize) {
+    /// Partitions the hosts with index `from` or higher from the rest.
+    pub(crate) fn partition(&mut self, from: usize) {
         for (number, host) in self.hosts.iter_mut().enumerate() {
-            host.side = usize::from(number >= from);
+            host.partition = usize::from(number >= from);
         }
     }
 
     pub(crate) fn heal(&mut self) {
-        self.hosts.iter_mut().for_each(|host| host.side = 0);
+        self.hosts.iter_mut().for_each(|host| host.partition = 0);
     }
 
     fn connected(&self, a: usize, b: usize) -> bool {
-        self.hosts[a].side == self.hosts[b].side && !self.cut.contains(&(a.min(b), a.max(b)))
+        self.hosts[a].partition == self.hosts[b].partition && !self.blocked_pairs.contains(&(a.min(b), a.max(b)))
     }
 
     fn delay(&mut self) -> Duration {
-        let (least, most) = self.weather.delay;
-        least + (most - least).mul_f64(self.random.below(1000) as f64 / 1000.0)
+        let (min, max) = self.faults.delay;
+        min + (max - min).mul_f64(self.random.below(1000) as f64 / 1000.0)
     }
 
-    fn chance(&mut self, of_a_thousand: usize) -> bool {
-        self.random.below(1000) < of_a_thousand
+    fn happens(&mut self, per_mille: usize) -> bool {
+        self.random.below(1000) < per_mille
     }
 
-    fn push(&mut self, at: Duration, what: What) {
+    fn push(&mut self, at: Duration, action: Action) {
         self.number += 1;
-        self.heap.push(Reverse(Entry(at, self.number, what)));
+        self.heap.push(Reverse(Entry(at, self.number, action)));
     }
 
-    /// Takes what a member has to say after it was touched.
-    fn settle(&mut self, host: usize) {
+    /// Processes a host's pending datagrams, stream actions and events, and schedules its next wakeup.
+    fn drain_output(&mut self, host: usize) {
         let from = self.hosts[host].config.advertise;
         while let Some(datagram) = self.hosts[host].serf.as_mut().and_then(Serf::poll_transmit) {
             self.datagrams += 1;
             let Some(&to) = self.by_address.get(&datagram.to) else { continue };
-            if !self.connected(host, to) || self.chance(self.weather.loss) {
+            if !self.connected(host, to) || self.happens(self.faults.loss) {
                 continue;
             }
             let at = self.now + self.delay();
-            if self.chance(self.weather.duplication) {
+            if self.happens(self.faults.duplication) {
                 let later = at + self.delay();
-                self.push(later, What::Datagram { to, from, bytes: datagram.bytes.clone() });
+                self.push(later, Action::Datagram { to, from, bytes: datagram.bytes.clone() });
             }
-            self.push(at, What::Datagram { to, from, bytes: datagram.bytes });
+            self.push(at, Action::Datagram { to, from, bytes: datagram.bytes });
         }
         while let Some(action) = self.hosts[host].serf.as_mut().and_then(Serf::poll_stream) {
             self.stream_action(host, action);
@@ -274,137 +275,148 @@ impl Simulation {
             self.event(host, event);
         }
         let next = self.hosts[host].serf.as_ref().and_then(Serf::poll_timeout);
-        // What is due already is due now.
+        // Clamp overdue timers to the current time.
         if let Some(next) = next.map(|next| next.max(self.now))
             && self.hosts[host].wake.is_none_or(|wake| wake > next)
         {
             self.hosts[host].wake = Some(next);
-            self.push(next, What::Wake(host));
+            self.push(next, Action::Wake(host));
         }
     }
 
     fn event(&mut self, host: usize, event: Event) {
         match event {
-            Event::User(event) => self.hosts[host].heard.push(event),
+            Event::User(event) => self.hosts[host].user_events.push(event),
             Event::Member { change: Change::Failed, member } => {
-                // Nobody else is there but by a forged message.
+                // An unknown address belongs to a forged member.
                 let Some(&other) = self.by_address.get(&member.address) else { return };
-                if self.hosts[other].fate == Fate::Up && self.connected(host, other) {
+                if self.hosts[other].expected == ExpectedState::Up && self.connected(host, other) {
                     let now = self.now;
-                    self.hosts[host].false_deaths.push((now, member.name));
+                    self.hosts[host].false_failures.push((now, member.name));
                 }
             }
             Event::Member { .. } => {}
-            other => self.hosts[host].others.push(other),
+            other => self.hosts[host].other_events.push(other),
         }
     }
 
-    /// Lets time pass.
+    /// Advances virtual time by `time`, processing all scheduled events.
     pub(crate) fn run(&mut self, time: Duration) {
         let end = self.now + time;
         while self.heap.peek().is_some_and(|Reverse(Entry(at, ..))| *at <= end) {
-            let Some(Reverse(Entry(at, _, what))) = self.heap.pop() else { break };
+            let Some(Reverse(Entry(at, _, action))) = self.heap.pop() else { break };
             self.now = at;
-            match what {
-                What::Wake(host) if self.hosts[host].wake == Some(at) => {
+            match action {
+                Action::Wake(host) if self.hosts[host].wake == Some(at) => {
                     self.hosts[host].wake = None;
-                    self.touch(host, |serf| serf.handle_timeout(at));
+                    self.with_running(host, |serf| serf.handle_timeout(at));
                 }
-                What::Wake(_) => {}
-                What::Datagram { to, from, bytes } => self.touch(to, |serf| serf.handle_datagram(at, from, &bytes)),
-                What::Stream(event) => self.stream_event(event),
+                Action::Wake(_) => {}
+                Action::Datagram { to, from, bytes } => {
+                    self.with_running(to, |serf| serf.handle_datagram(at, from, &bytes))
+                }
+                Action::Stream(event) => self.stream_event(event),
             }
         }
         self.now = end;
     }
 
-    fn touch(&mut self, host: usize, change: impl FnOnce(&mut Serf)) {
+    fn with_running(&mut self, host: usize, change: impl FnOnce(&mut Serf)) {
         if let Some(serf) = &mut self.hosts[host].serf {
             change(serf);
-            self.settle(host);
+            self.drain_output(host);
         }
     }
 
-    /// Lets time pass until something is so; the time that it took.
-    pub(crate) fn until(&mut self, what: &str, most: Duration, is: impl Fn(&Self) -> bool) -> Duration {
+    /// Runs until `condition` holds and returns the elapsed virtual time. Panics after `timeout`.
+    pub(crate) fn until(
+        &mut self,
+        description: &str,
+        timeout: Duration,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Duration {
         let start = self.now;
-        while !is(self) {
-            assert!(self.now - start < most, "not within {most:?}: {what}\n{}", self.disagreement());
+        while !condition(self) {
+            assert!(
+                self.now - start < timeout,
+                "timed out after {timeout:?} waiting until {description}\n{}",
+                self.describe_divergence()
+            );
             self.run(ms(100));
         }
         self.now - start
     }
 
-    fn believed(&self, host: &Host) -> Status {
-        match host.fate {
-            Fate::Up => Status::Alive,
-            Fate::Crashed => Status::Failed,
-            Fate::Left => Status::Left,
+    fn expected_status(&self, host: &Host) -> Status {
+        match host.expected {
+            ExpectedState::Up => Status::Alive,
+            ExpectedState::Crashed => Status::Failed,
+            ExpectedState::Left => Status::Left,
         }
     }
 
     fn up(&self) -> impl Iterator<Item = (usize, &Host)> {
-        self.hosts.iter().enumerate().filter(|(_, host)| host.fate == Fate::Up)
+        self.hosts.iter().enumerate().filter(|(_, host)| host.expected == ExpectedState::Up)
     }
 
-    /// Whether every host that is up has the truth, of all hosts and of their tags.
-    pub(crate) fn agrees(&self) -> bool {
-        // Who was wrong the last time most likely still is: a thousand hosts' views of a thousand take a while.
-        let suspect = &self.hosts[self.wrong.get().min(self.hosts.len() - 1)];
-        if suspect.fate == Fate::Up && !self.knows_truth(suspect) {
+    /// Returns whether every running host has the correct status and tags for all hosts.
+    pub(crate) fn converged(&self) -> bool {
+        // A full check is quadratic, so start with the host that failed last time and probably still does.
+        let suspect = &self.hosts[self.last_diverged.get().min(self.hosts.len() - 1)];
+        if suspect.expected == ExpectedState::Up && !self.has_converged(suspect) {
             return false;
         }
-        match self.up().find(|(_, host)| !self.knows_truth(host)) {
+        match self.up().find(|(_, host)| !self.has_converged(host)) {
             Some((number, _)) => {
-                self.wrong.set(number);
+                self.last_diverged.set(number);
                 false
             }
             None => true,
         }
     }
 
-    fn knows_truth(&self, host: &Host) -> bool {
+    fn has_converged(&self, host: &Host) -> bool {
         let Some(serf) = &host.serf else { return false };
-        // The cheap look first: most of the time a number is wrong.
+        // Compare counts first, which is cheap and catches most mismatches.
         if serf.count(Status::Alive) != self.up().count() {
             return false;
         }
         self.hosts.iter().all(|other| {
             serf.member(&other.config.name).is_some_and(|member| {
-                let mut told = member.tags;
-                // What hosts with a secret add.
-                told.remove("cluster");
-                let tags = other.serf.as_ref().map_or(&told, |_| &other.config.tags);
-                member.status == self.believed(other) && told == *tags
+                let mut observed = member.tags;
+                // Ignore the signature tag that hosts with a secret add.
+                observed.remove("cluster");
+                let tags = other.serf.as_ref().map_or(&observed, |_| &other.config.tags);
+                member.status == self.expected_status(other) && observed == *tags
             })
         })
     }
 
-    fn disagreement(&self) -> String {
-        let heard: BTreeSet<usize> = self.up().map(|(_, host)| host.heard.len()).collect();
-        let least = self.up().map(|(_, host)| host.heard.len()).min().unwrap_or(0);
-        let behind = self.up().filter(|(_, host)| host.heard.len() == least).count();
-        let mut lines = format!("events heard: {heard:?}, the least by {behind}\n");
-        for (number, host) in self.up().filter(|(_, host)| !self.knows_truth(host)).take(3) {
+    fn describe_divergence(&self) -> String {
+        let user_events: BTreeSet<usize> = self.up().map(|(_, host)| host.user_events.len()).collect();
+        let fewest = self.up().map(|(_, host)| host.user_events.len()).min().unwrap_or(0);
+        let behind = self.up().filter(|(_, host)| host.user_events.len() == fewest).count();
+        let mut lines = format!("event counts: {user_events:?}, hosts with the lowest count: {behind}\n");
+        for (number, host) in self.up().filter(|(_, host)| !self.has_converged(host)).take(3) {
             let members = host.serf.as_ref().unwrap().members();
-            let wrong = self.hosts.iter().filter_map(|other| {
+            let mismatches = self.hosts.iter().filter_map(|other| {
                 let member = members.iter().find(|member| member.name == other.config.name);
                 let status = member.map(|member| member.status);
-                (status != Some(self.believed(other))).then(|| format!("{} {status:?}", other.config.name))
+                (status != Some(self.expected_status(other))).then(|| format!("{} {status:?}", other.config.name))
             });
-            lines += &format!("host{number} believes: {:?}\n", wrong.take(8).collect::<Vec<_>>());
+            lines += &format!("host{number} has incorrect statuses: {:?}\n", mismatches.take(8).collect::<Vec<_>>());
         }
         lines
     }
 
-    pub(crate) fn false_deaths(&self) -> usize {
-        self.hosts.iter().map(|host| host.false_deaths.len()).sum()
+    pub(crate) fn false_failures(&self) -> usize {
+        self.hosts.iter().map(|host| host.false_failures.len()).sum()
     }
 
-    /// Whether every host that is up has heard each of these exactly once.
-    pub(crate) fn heard_once(&self, names: &[String]) -> bool {
+    /// Returns whether every running host received each named event exactly once.
+    pub(crate) fn delivered_once(&self, names: &[String]) -> bool {
         self.up().all(|(_, host)| {
-            names.iter().all(|name| host.heard.iter().filter(|event| event.name == *name).count() == 1)
+            names.iter().all(|name| host.user_events.iter().filter(|event| event.name == *name).count() == 1)
         })
     }
 }

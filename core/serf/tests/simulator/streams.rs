@@ -1,24 +1,24 @@
-//! TCP in the simulation: in order, without loss, slower in foul weather, and stuck where hosts are parted.
+//! Simulated TCP. Delivery is ordered, packet loss adds delay, and partitions stall the connection.
 
-use super::{Simulation, What, ms};
+use super::{Action, Simulation, ms};
 use serf::{StreamAction, StreamId};
 use std::time::Duration;
 
-/// The ends of a connection: host and its name for it.
+/// A simulated connection. Each end is a host index and that host's stream ID.
 #[derive(Debug)]
 pub(super) struct Link {
     ends: [(usize, Option<StreamId>); 2],
-    /// When the last bytes of each direction arrive.
+    /// Arrival time of the latest segment in each direction.
     last: [Duration; 2],
 }
 
 #[derive(Debug)]
 pub(super) enum StreamEvent {
-    /// The connection reaches the one who listens.
+    /// A connection request reaches the listener.
     Syn {
         link: usize,
     },
-    /// It stands, or is refused.
+    /// The client learns whether its connection was accepted.
     Connected {
         link: usize,
         refused: bool,
@@ -36,7 +36,7 @@ pub(super) enum StreamEvent {
 
 impl Simulation {
     fn link_of(&self, host: usize, id: StreamId) -> Option<(usize, usize)> {
-        // The newest first: old ones are over.
+        // Search newest first, because older connections are already closed.
         self.links
             .iter()
             .enumerate()
@@ -55,17 +55,17 @@ impl Simulation {
     }
 
     fn stream_delay(&mut self) -> Duration {
-        let retransmission = if self.chance(self.weather.loss) { ms(200) } else { Duration::ZERO };
+        let retransmission = if self.happens(self.faults.loss) { ms(200) } else { Duration::ZERO };
         self.delay() + retransmission
     }
 
-    /// Sends something in order behind what was sent before.
-    fn carry(&mut self, link: usize, to: usize, event: StreamEvent) {
+    /// Schedules `event` to arrive after all earlier events in the same direction.
+    fn deliver_in_order(&mut self, link: usize, to: usize, event: StreamEvent) {
         let (a, b) = (self.links[link].ends[0].0, self.links[link].ends[1].0);
         if self.connected(a, b) {
             let at = (self.now + self.stream_delay()).max(self.links[link].last[to] + Duration::from_nanos(1));
             self.links[link].last[to] = at;
-            self.push(at, What::Stream(event));
+            self.push(at, Action::Stream(event));
         }
     }
 
@@ -75,20 +75,24 @@ impl Simulation {
                 let Some(&peer) = self.by_address.get(&to) else { return };
                 let link = self.links.len();
                 self.links.push(Link { ends: [(host, Some(id)), (peer, None)], last: [Duration::ZERO; 2] });
-                self.carry(link, 1, StreamEvent::Syn { link });
+                self.deliver_in_order(link, 1, StreamEvent::Syn { link });
             }
             StreamAction::Send { id, bytes } => {
                 let Some((link, end)) = self.link_of(host, id) else { return };
-                // In pieces, as a network has it.
+                // Split the message to exercise reassembly.
                 let cut = bytes.len() / 2;
                 for piece in [&bytes[..cut], &bytes[cut..]] {
-                    self.carry(link, 1 - end, StreamEvent::Data { link, to: 1 - end, bytes: piece.to_vec() });
+                    self.deliver_in_order(
+                        link,
+                        1 - end,
+                        StreamEvent::Data { link, to: 1 - end, bytes: piece.to_vec() },
+                    );
                 }
             }
             StreamAction::Close { id } => {
                 let Some((link, end)) = self.link_of(host, id) else { return };
                 self.links[link].ends[end].1 = None;
-                self.carry(link, 1 - end, StreamEvent::Closed { link, to: 1 - end });
+                self.deliver_in_order(link, 1 - end, StreamEvent::Closed { link, to: 1 - end });
             }
         }
     }
@@ -102,11 +106,11 @@ impl Simulation {
                 let Some(serf) = &mut self.hosts[host].serf else { return };
                 let id = serf.handle_stream_accepted(now, from);
                 self.links[link].ends[1].1 = id;
-                self.carry(link, 0, StreamEvent::Connected { link, refused: id.is_none() });
+                self.deliver_in_order(link, 0, StreamEvent::Connected { link, refused: id.is_none() });
             }
             StreamEvent::Connected { link, refused } => {
                 let (host, Some(id)) = self.links[link].ends[0] else { return };
-                self.touch(host, |serf| {
+                self.with_running(host, |serf| {
                     if refused {
                         serf.handle_stream_closed(now, id, Some("connection refused"));
                     } else {
@@ -116,12 +120,12 @@ impl Simulation {
             }
             StreamEvent::Data { link, to, bytes } => {
                 let (host, Some(id)) = self.links[link].ends[to] else { return };
-                self.touch(host, |serf| serf.handle_stream_data(now, id, &bytes));
+                self.with_running(host, |serf| serf.handle_stream_data(now, id, &bytes));
             }
             StreamEvent::Closed { link, to } => {
                 let (host, Some(id)) = self.links[link].ends[to] else { return };
                 self.links[link].ends[to].1 = None;
-                self.touch(host, |serf| serf.handle_stream_closed(now, id, None));
+                self.with_running(host, |serf| serf.handle_stream_closed(now, id, None));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The command line as users write it.
+//! Tests for command-line parsing.
 
 use super::*;
 use clap::CommandFactory;
@@ -8,12 +8,12 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 }
 
 #[test]
-fn the_table_is_sound() {
+fn clap_definition_is_valid() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn the_documents_lines() {
+fn documented_command_lines_parse() {
     for line in [
         "trunkline network create -d macvlan --subnet=192.168.1.0/24 --gateway=192.168.1.1 -o parent=eth0 mcv",
         "trunkline run --net=mcv -it --rm alpine ping -c 4 192.168.1.1",
@@ -41,15 +41,15 @@ fn the_documents_lines() {
 }
 
 #[test]
-fn the_command_keeps_its_own_flags() {
+fn run_passes_trailing_flags_to_command() {
     let Ok(Cli { command: Command::Run(args), .. }) = parse("trunkline run --net a ping -c 3 --rm") else {
-        panic!("not a run");
+        panic!("expected the run command");
     };
-    assert_eq!(args.words(), ["ping", "-c", "3", "--rm"]);
+    assert_eq!(args.argv(), ["ping", "-c", "3", "--rm"]);
     let Ok(Cli { command: Command::Run(args), .. }) = parse("trunkline run --net a -- -odd --") else {
-        panic!("not a run");
+        panic!("expected the run command");
     };
-    assert_eq!(args.words(), ["-odd", "--"]);
+    assert_eq!(args.argv(), ["-odd", "--"]);
 }
 
 #[test]

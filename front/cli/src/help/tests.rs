@@ -43,11 +43,11 @@ fn examples_parse_and_define_valid_networks() {
         assert!(script.lines().all(|line| line.len() <= 78), "wraps in an 80-column terminal:\n{script}");
         let invocations = invocations(script);
         assert!(!invocations.is_empty(), "{script}");
-        for words in invocations {
-            let matches = command().try_get_matches_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        for argv in invocations {
+            let matches = command().try_get_matches_from(&argv).unwrap_or_else(|error| panic!("{argv:?}: {error}"));
             if let Some(matches) = matches.subcommand_matches("network").and_then(|m| m.subcommand_matches("create")) {
                 let spec = create::Args::from_arg_matches(matches).unwrap().spec().unwrap();
-                assert_eq!(spec.resolve().unwrap().warnings, [""; 0], "{words:?}");
+                assert_eq!(spec.resolve().unwrap().warnings, [""; 0], "{argv:?}");
             }
         }
     }

@@ -1,18 +1,18 @@
-//! One file or link that `install` makes and `--uninstall` removes.
+//! Creates and removes the files and symlinks that `install` manages.
 
-use super::place::Root;
+use super::paths::Root;
 use crate::error::Error;
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-/// A file or a link, by its path on the machine that it is for.
+/// A file or symlink to install. Its path refers to the target system, without the `--root` prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) path: PathBuf,
     pub(super) content: Content,
-    /// What it is good for, in a line's end.
+    /// A short description shown in the command's output.
     pub(super) purpose: &'static str,
 }
 
@@ -20,98 +20,102 @@ pub(super) struct Item {
 pub(super) enum Content {
     /// A symbolic link to this path.
     Link(PathBuf),
-    /// A file with this text.
+    /// A regular file with these contents.
     Text(String),
 }
 
-/// What was done about an item.
+/// The result of installing or removing an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    Made,
-    Renewed,
+    Created,
+    Updated,
     Present,
     Removed,
     Absent,
     Foreign,
 }
 
-/// What stands at an item's path.
+/// The current state of an item's path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
-    Nothing,
-    /// The item itself.
-    Same,
-    /// One of an earlier place of the programs: a link to a file of the same name.
-    Earlier,
-    Other,
+enum PathState {
+    Missing,
+    /// The item is already installed.
+    Current,
+    /// A symlink to a binary of the same name in another directory, left by a previous installation.
+    Outdated,
+    Unmanaged,
 }
 
 impl Item {
-    fn found(&self, at: &Path) -> Result<Found, Error> {
-        let failed = |source| Error::File { operation: "inspect", path: at.into(), source };
-        let file = match fs::symlink_metadata(at) {
+    fn state(&self, destination: &Path) -> Result<PathState, Error> {
+        let failed = |source| Error::File { operation: "inspect", path: destination.into(), source };
+        let file = match fs::symlink_metadata(destination) {
             Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(PathState::Missing),
             Err(error) => return Err(failed(error)),
         };
         Ok(match &self.content {
-            Content::Link(target) if file.is_symlink() => match fs::read_link(at).map_err(failed)? {
-                found if found == *target => Found::Same,
-                found if found.file_name() == target.file_name() => Found::Earlier,
-                _ => Found::Other,
+            Content::Link(target) if file.is_symlink() => match fs::read_link(destination).map_err(failed)? {
+                found if found == *target => PathState::Current,
+                found if found.file_name() == target.file_name() => PathState::Outdated,
+                _ => PathState::Unmanaged,
             },
-            Content::Text(text) if file.is_file() => match fs::read(at).map_err(failed)? == text.as_bytes() {
-                true => Found::Same,
-                false => Found::Other,
+            Content::Text(text) if file.is_file() => match fs::read(destination).map_err(failed)? == text.as_bytes() {
+                true => PathState::Current,
+                false => PathState::Unmanaged,
             },
-            _ => Found::Other,
+            _ => PathState::Unmanaged,
         })
     }
 
-    /// Fails if something else is in the way.
+    /// Fails if an unmanaged file occupies the item's path.
     pub(super) fn check(&self, root: &Root) -> Result<(), Error> {
-        let at = root.inside(&self.path);
-        match self.found(&at)? {
-            Found::Other => Err(Error::InTheWay { path: at }),
+        let destination = root.inside(&self.path);
+        match self.state(&destination)? {
+            PathState::Unmanaged => Err(Error::UnmanagedFile { path: destination }),
             _ => Ok(()),
         }
     }
 
-    /// Puts it there.
-    pub(super) fn make(&self, root: &Root) -> Result<Outcome, Error> {
-        let at = root.inside(&self.path);
-        let outcome = match self.found(&at)? {
-            Found::Same => return Ok(Outcome::Present),
-            Found::Other => return Err(Error::InTheWay { path: at }),
-            Found::Nothing => Outcome::Made,
-            Found::Earlier => Outcome::Renewed,
+    /// Installs the item, replacing an outdated symlink if necessary.
+    pub(super) fn create(&self, root: &Root) -> Result<Outcome, Error> {
+        let destination = root.inside(&self.path);
+        let outcome = match self.state(&destination)? {
+            PathState::Current => return Ok(Outcome::Present),
+            PathState::Unmanaged => return Err(Error::UnmanagedFile { path: destination }),
+            PathState::Missing => Outcome::Created,
+            PathState::Outdated => Outcome::Updated,
         };
         let failed = |operation| move |path: &Path, source| Error::File { operation, path: path.into(), source };
-        if let Some(directory) = at.parent() {
+        if let Some(directory) = destination.parent() {
             fs::create_dir_all(directory).map_err(|e| failed("create directory")(directory, e))?;
         }
-        if outcome == Outcome::Renewed {
-            fs::remove_file(&at).map_err(|e| failed("remove")(&at, e))?;
+        if outcome == Outcome::Updated {
+            fs::remove_file(&destination).map_err(|e| failed("remove")(&destination, e))?;
         }
         match &self.content {
-            Content::Link(target) => symlink(target, &at),
-            // Nothing is overwritten that came meanwhile.
+            Content::Link(target) => symlink(target, &destination),
+            // `create_new` avoids overwriting a file that appeared after the check.
             Content::Text(text) => {
-                fs::File::create_new(&at).and_then(|mut file| io::Write::write_all(&mut file, text.as_bytes()))
+                fs::File::create_new(&destination).and_then(|mut file| io::Write::write_all(&mut file, text.as_bytes()))
             }
         }
-        .map_err(|e| failed("create")(&at, e))?;
+        .map_err(|e| failed("create")(&destination, e))?;
         Ok(outcome)
     }
 
-    /// Takes it away, if it is ours.
+    /// Removes the item, leaving unmanaged files untouched.
     pub(super) fn remove(&self, root: &Root) -> Result<Outcome, Error> {
-        let at = root.inside(&self.path);
-        match self.found(&at)? {
-            Found::Nothing => Ok(Outcome::Absent),
-            Found::Other => Ok(Outcome::Foreign),
-            Found::Same | Found::Earlier => {
-                fs::remove_file(&at).map_err(|source| Error::File { operation: "remove", path: at, source })?;
+        let destination = root.inside(&self.path);
+        match self.state(&destination)? {
+            PathState::Missing => Ok(Outcome::Absent),
+            PathState::Unmanaged => Ok(Outcome::Foreign),
+            PathState::Current | PathState::Outdated => {
+                fs::remove_file(&destination).map_err(|source| Error::File {
+                    operation: "remove",
+                    path: destination,
+                    source,
+                })?;
                 Ok(Outcome::Removed)
             }
         }

@@ -1,13 +1,13 @@
-//! `trunkline install`: what container engines need to find Trunkline.
+//! `trunkline install`: registers Trunkline's plugins with container runtimes.
 
 mod item;
-mod place;
+mod paths;
 mod systemd;
 
 use crate::error::Error;
 use crate::output;
 use item::{Item, Outcome};
-use place::Root;
+use paths::Root;
 use std::path::PathBuf;
 
 /// Register Trunkline's plugins with a container runtime
@@ -36,7 +36,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", default_value = "/opt/cni/bin")]
     cni_bin: PathBuf,
     /// Netavark plugin directory. A nonstandard directory is added to Podman's configuration
-    #[arg(long, value_name = "DIR", default_value = place::NETAVARK)]
+    #[arg(long, value_name = "DIR", default_value = paths::NETAVARK)]
     netavark_dir: PathBuf,
     /// Directory that contains trunkline-cni and trunkline-netavark [default: this binary's directory, or
     /// ../lib/trunkline relative to it]
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let root = Root::new(&args.root)?;
     let relative = [Some(&args.cni_bin), Some(&args.netavark_dir), args.lib.as_ref()];
     if let Some(path) = relative.into_iter().flatten().find(|path| !path.is_absolute()) {
-        // A link's relative target would be looked for beside the link.
+        // A relative symlink target would be resolved against the symlink's directory.
         let (text, expected) = (path.display().to_string(), "expected an absolute path".into());
         return Err(Error::Value { what: "directory", text, expected });
     }
@@ -66,15 +66,15 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         items.extend(root.podman(args)?);
     }
     if args.uninstall {
-        items.iter().rev().try_for_each(|item| say(item, item.remove(&root)?))?;
+        items.iter().rev().try_for_each(|item| print_outcome(item, item.remove(&root)?))?;
         if args.docker && root.has_live_units() {
             systemd::stop_docker_sockets()?;
         }
         return Ok(0);
     }
-    // All or nothing: somebody else's file is found before the first of ours is made.
+    // Check every path first, so that a conflict does not leave a partial installation.
     items.iter().try_for_each(|item| item.check(&root))?;
-    items.iter().try_for_each(|item| say(item, item.make(&root)?))?;
+    items.iter().try_for_each(|item| print_outcome(item, item.create(&root)?))?;
     if args.docker && root.has_live_units() {
         systemd::start_docker_sockets()?;
     }
@@ -82,11 +82,11 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     Ok(0)
 }
 
-fn say(item: &Item, outcome: Outcome) -> Result<(), Error> {
+fn print_outcome(item: &Item, outcome: Outcome) -> Result<(), Error> {
     let path = item.path.display();
     output::line(&match outcome {
-        Outcome::Made => format!("created {path} ({})", item.purpose),
-        Outcome::Renewed => format!("updated {path} ({})", item.purpose),
+        Outcome::Created => format!("created {path} ({})", item.purpose),
+        Outcome::Updated => format!("updated {path} ({})", item.purpose),
         Outcome::Present => format!("{path} is up to date"),
         Outcome::Removed => format!("removed {path}"),
         Outcome::Absent => format!("{path} does not exist"),

@@ -1,6 +1,6 @@
 //! Applies changes to the Docker socket units on the running system.
 
-use super::place::socket_units;
+use super::paths::socket_units;
 use crate::error::Error;
 use crate::output;
 use std::io;

@@ -47,10 +47,11 @@ pub(crate) struct DisconnectArgs {
     target: String,
 }
 
-/// The largest pid that Linux gives out (include/linux/threads.h, `PID_MAX_LIMIT`).
+/// Upper bound on Linux PIDs (`PID_MAX_LIMIT` in include/linux/threads.h).
 const PID_MAX: u32 = 4 * 1024 * 1024;
 
-/// What a user means by a target. Twelve digits may well be the start of an identifier.
+/// Parses a target as a PID, a namespace path or a sandbox. A number too large for a PID is treated as a sandbox ID
+/// prefix.
 fn target(text: &str) -> Target {
     match text.parse::<u32>() {
         Ok(pid) if pid <= PID_MAX => Target::Pid(pid),
@@ -59,10 +60,11 @@ fn target(text: &str) -> Target {
     }
 }
 
-/// Where `ip netns` keeps namespaces by name (ip-netns(8)).
+/// Directory of named network namespaces (ip-netns(8)).
 const NETNS: &str = "/run/netns";
 
-/// Sends a call about a target. A name that `run` does not know may be one of `ip netns`.
+/// Sends a request for the target `text`. If no such sandbox exists, retries with the `ip netns` namespace of that
+/// name.
 fn send<T: DeserializeOwned>(daemon: &mut Client, text: &str, call: impl Fn(Target) -> Call<T>) -> Result<T, Error> {
     let named = Path::new(NETNS).join(text);
     match daemon.send(&call(target(text))) {
@@ -71,22 +73,22 @@ fn send<T: DeserializeOwned>(daemon: &mut Client, text: &str, call: impl Fn(Targ
         {
             Ok(daemon.send(&call(Target::Path(named)))?)
         }
-        answer => Ok(answer?),
+        response => Ok(response?),
     }
 }
 
-/// An address flag; Docker takes an empty one for none.
-pub(crate) fn given(text: Option<&String>) -> Option<String> {
+/// Returns a flag's value, treating an empty string as unset like Docker does.
+pub(crate) fn non_empty(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 
 pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error> {
     let endpoint = EndpointSpec {
         network: args.network.clone(),
-        ip: given(args.ip.as_ref()),
-        ip6: given(args.ip6.as_ref()),
-        mac_address: given(args.mac_address.as_ref()),
-        ifname: given(args.ifname.as_ref()),
+        ip: non_empty(args.ip.as_ref()),
+        ip6: non_empty(args.ip6.as_ref()),
+        mac_address: non_empty(args.mac_address.as_ref()),
+        ifname: non_empty(args.ifname.as_ref()),
         publish: args.publish.clone(),
         aliases: args.alias.clone(),
         ..EndpointSpec::default()
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets() {
+    fn target_parses_pid_sandbox_and_path() {
         assert_eq!(target("4242"), Target::Pid(4242));
         assert_eq!(target("web-1"), Target::Sandbox("web-1".into()));
         assert_eq!(target("123456789012"), Target::Sandbox("123456789012".into()));

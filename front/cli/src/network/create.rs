@@ -57,7 +57,10 @@ impl Args {
             subnets: self.subnet.clone(),
             gateways: self.gateway.clone(),
             ip_ranges: self.ip_range.clone(),
-            aux_addresses: options::pairs("aux-address", &self.aux_address.iter().map(named).collect::<Vec<_>>())?,
+            aux_addresses: options::pairs(
+                "aux-address",
+                &self.aux_address.iter().map(with_default_name).collect::<Vec<_>>(),
+            )?,
             ipv6: self.ipv6,
             internal: self.internal,
             labels: options::pairs("label", &self.label)?,
@@ -85,8 +88,8 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     Ok(0)
 }
 
-/// An auxiliary address that has no name is called by itself.
-fn named(text: &String) -> String {
+/// Expands an unnamed auxiliary address `IP` to `IP=IP`.
+fn with_default_name(text: &String) -> String {
     if text.contains('=') { text.clone() } else { format!("{text}={text}") }
 }
 
@@ -96,17 +99,17 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         args: Args,
     }
 
     #[test]
-    fn dockers_words() {
+    fn create_accepts_docker_flags() {
         let line = "create -d ipvlan --subnet=192.168.214.0/24 --subnet 192.168.212.0/24,fd00::/64 \
                     --gateway=192.168.214.1 --ip-range=192.168.214.128/25 --aux-address=a=192.168.214.5 \
                     --ipv6 --internal --label x=y -o ipvlan_mode=l3 --opt parent=eth0.215 db_net";
-        let spec = Only::parse_from(line.split_whitespace()).args.spec().unwrap();
+        let spec = TestCli::parse_from(line.split_whitespace()).args.spec().unwrap();
         assert_eq!(spec.name, "db_net");
         assert_eq!(spec.driver, "ipvlan");
         assert_eq!(spec.subnets, ["192.168.214.0/24", "192.168.212.0/24", "fd00::/64"]);

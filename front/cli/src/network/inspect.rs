@@ -1,4 +1,4 @@
-//! `trunkline network inspect`: always JSON, an array of what was found.
+//! `trunkline network inspect`: prints networks as a JSON array or with a template.
 
 use crate::error::Error;
 use crate::listing::{self, Format};
@@ -38,5 +38,5 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         }
         _ => output::line(&listing::json(&found)?)?,
     }
-    session::settle(errors, args.networks.len())
+    session::report_errors(errors, args.networks.len())
 }

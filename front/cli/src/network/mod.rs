@@ -1,4 +1,4 @@
-//! `trunkline network`: one file a command.
+//! The `trunkline network` subcommands.
 
 pub(crate) mod connect;
 pub(crate) mod create;

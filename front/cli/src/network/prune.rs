@@ -14,20 +14,20 @@ pub(crate) struct Args {
     force: bool,
 }
 
-/// Asks on a terminal, as `docker network prune` does.
-fn is_meant() -> bool {
+/// Prompts for confirmation. Returns `true` without prompting if standard input is not a terminal.
+fn confirm() -> bool {
     if !io::stdin().is_terminal() {
         return true;
     }
     eprint!("This will remove all unused networks. Continue? [y/N] ");
     let mut answer = String::new();
-    // Without an answer it was not meant.
+    // A read error counts as "no".
     let _ = io::stdin().read_line(&mut answer);
     answer.trim().eq_ignore_ascii_case("y")
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    if !args.force && !is_meant() {
+    if !args.force && !confirm() {
         return Ok(0);
     }
     let Pruned { removed, kept } = session.daemon()?.send(&call::prune_networks())?;

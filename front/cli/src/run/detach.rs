@@ -1,7 +1,7 @@
-//! `run --detach`: a copy of this program stays behind as the command's monitor.
+//! `run --detach`: starts a background monitor process that supervises the command.
 
 use super::job::Job;
-use super::launch::{Streams, myself};
+use super::launch::{Streams, self_command};
 use super::supervise::supervise;
 use super::terminal::Terminal;
 use crate::error::Error;
@@ -15,50 +15,51 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::{ExitCode, Stdio};
 
-/// The first argument of the copy that stays.
+/// The first argument that makes this binary run as the monitor.
 pub(crate) const ROLE: &str = "__monitor";
 
-/// What the monitor tells the command line, as a line of JSON on its standard output.
+/// The startup result, which the monitor sends to the CLI as JSON on its standard output.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Outcome {
-    /// The command begins; the sandbox's identifier.
+    /// The command is starting in the sandbox with this ID.
     Started(String),
-    /// It does not; the error and its exit code.
+    /// Startup failed with this message and exit code.
     Failed(String, u8),
 }
 
-/// Starts the monitor, waits until the command begins, and prints the sandbox's identifier.
+/// Spawns the monitor, waits for the command to start and prints the sandbox ID.
 pub(crate) fn start(job: &Job, command: &[OsString]) -> Result<u8, Error> {
     let failed = |source| Error::Process { operation: "start the monitor process".into(), source };
-    let mut copy = myself();
+    let mut copy = self_command();
     copy.arg(ROLE).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut monitor = copy.spawn().map_err(failed)?;
     if let Some(mut input) = monitor.stdin.take() {
         let job = serde_json::to_vec(job).map_err(|error| failed(error.into()))?;
         input.write_all(&to_input(job, command)).map_err(failed)?;
     }
-    let mut answer = String::new();
+    let mut response = String::new();
     if let Some(mut output) = monitor.stdout.take() {
-        output.read_to_string(&mut answer).map_err(failed)?;
+        output.read_to_string(&mut response).map_err(failed)?;
     }
-    match serde_json::from_str(&answer) {
+    match serde_json::from_str(&response) {
         Ok(Outcome::Started(id)) => output::line(&id).map(|()| 0),
         Ok(Outcome::Failed(line, code)) => {
-            output::complain(&line);
+            output::print_error(&line);
             Ok(code)
         }
         Err(_) => Err(failed(io::Error::other("the process exited unexpectedly"))),
     }
 }
 
-/// What the monitor reads on its standard input: the [`Job`], and the command's words, each behind a zero byte, which
-/// neither JSON nor an argument can have in it. As arguments everybody could read them (proc_pid_cmdline(5)) for as
-/// long as the monitor lives, also when the command itself has hidden its own.
+/// Encodes the monitor's input: the [`Job`] as JSON, followed by the command's arguments, separated by NUL bytes.
+///
+/// Standard input is used because the monitor's own arguments would stay visible to all users (proc_pid_cmdline(5)),
+/// even if the command hides its arguments.
 fn to_input(mut job: Vec<u8>, command: &[OsString]) -> Vec<u8> {
-    for word in command {
+    for argument in command {
         job.push(0);
-        job.extend(word.as_bytes());
+        job.extend(argument.as_bytes());
     }
     job
 }
@@ -66,18 +67,18 @@ fn to_input(mut job: Vec<u8>, command: &[OsString]) -> Vec<u8> {
 fn from_input(input: &[u8]) -> Option<(Job, Vec<OsString>)> {
     let mut parts = input.split(|byte| *byte == 0);
     let job = serde_json::from_slice(parts.next()?).ok()?;
-    Some((job, parts.map(|word| OsStr::from_bytes(word).to_owned()).collect()))
+    Some((job, parts.map(|argument| OsStr::from_bytes(argument).to_owned()).collect()))
 }
 
-/// The monitor's main.
+/// Runs the monitor process.
 pub(crate) fn main() -> ExitCode {
     let mut input = Vec::new();
-    let given = io::stdin().read_to_end(&mut input).ok().and_then(|_| from_input(&input));
-    let Some((job, command)) = given else {
-        output::complain("this command is for internal use by `trunkline run --detach`");
+    let decoded = io::stdin().read_to_end(&mut input).ok().and_then(|_| from_input(&input));
+    let Some((job, command)) = decoded else {
+        output::print_error("this command is for internal use by `trunkline run --detach`");
         return ExitCode::from(2);
     };
-    // A session of its own: the end of the terminal that `run` was typed on is not its concern.
+    // Start a new session so that the monitor survives when the user's terminal closes.
     let _ = rustix::process::setsid();
     let _ = rustix::thread::set_name(c"trunkline");
     match monitor(&job, &command) {
@@ -86,7 +87,7 @@ pub(crate) fn main() -> ExitCode {
             if let Some(log) = &job.request.log {
                 let _ = std::fs::remove_file(log);
             }
-            tell(&Outcome::Failed(error.line().unwrap_or_default(), error.code_of_run()));
+            report_outcome(&Outcome::Failed(error.line().unwrap_or_default(), error.run_exit_code()));
             ExitCode::FAILURE
         }
     }
@@ -97,19 +98,20 @@ fn monitor(job: &Job, command: &[OsString]) -> Result<u8, Error> {
     let failed =
         |source| Error::Process { operation: "set up the command's terminal and standard streams".into(), source };
     let mut terminal = None;
-    let mut kept_input = None;
+    let mut stdin_writer = None;
     let streams = if job.setup.terminal {
         let user = job.setup.user.as_ref().map(|user| user.uid);
-        let (ours, theirs) = Terminal::open(log, user).map_err(failed)?;
-        terminal = Some(ours);
-        let copy = || Ok(Stdio::from(theirs.try_clone()?));
+        let (master, slave) = Terminal::open(log, user).map_err(failed)?;
+        terminal = Some(master);
+        let copy = || Ok(Stdio::from(slave.try_clone()?));
         let (input, output) = (copy().map_err(failed)?, copy().map_err(failed)?);
-        Streams { input, output, error: theirs.into() }
+        Streams { input, output, error: slave.into() }
     } else {
         let input = if job.open_input {
             let (input, other_end) = io::pipe().map_err(failed)?;
-            // Open as long as we are: the command waits for input that never comes, as in Docker.
-            kept_input = Some(other_end);
+            // Hold the write end open so that the command blocks on standard input instead of reading EOF, as in
+            // Docker.
+            stdin_writer = Some(other_end);
             input.into()
         } else {
             Stdio::null()
@@ -117,29 +119,29 @@ fn monitor(job: &Job, command: &[OsString]) -> Result<u8, Error> {
         Streams { input, output: log.try_clone().map_err(failed)?.into(), error: log.into() }
     };
     let code = supervise(job, command, streams, terminal, |sandbox| {
-        tell(&Outcome::Started(sandbox.id.to_string()));
-        // The command line reads until everyone has closed this pipe.
+        report_outcome(&Outcome::Started(sandbox.id.to_string()));
+        // Close the pipe to the CLI, which reads until EOF.
         let null = File::options().write(true).open("/dev/null");
         if let Ok(null) = null {
             let _ = rustix::stdio::dup2_stdout(&null);
         }
-        // Whatever file system `run` was typed on may be unmounted.
+        // Leave the working directory so that its file system can be unmounted.
         let _ = std::env::set_current_dir("/");
     });
-    drop(kept_input);
+    drop(stdin_writer);
     code
 }
 
-fn tell(outcome: &Outcome) {
+fn report_outcome(outcome: &Outcome) {
     let text = serde_json::to_string(outcome).unwrap_or_default();
-    // The command line may have been interrupted; the command runs on.
+    // Ignore write errors: the command should keep running even if the CLI was interrupted.
     let _ = io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush());
 }
 
 fn open_log(path: &Path) -> Result<File, Error> {
     let failed = |source| Error::File { operation: "write the log", path: path.into(), source };
     if let Some(directory) = path.parent() {
-        // What a command prints is for root alone.
+        // Only root may read the command's output.
         DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     }
     File::options().create(true).append(true).mode(0o600).open(path).map_err(failed)

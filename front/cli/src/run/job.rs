@@ -1,4 +1,4 @@
-//! What is to be run, as it is handed from one process of `run` to the next.
+//! The job description that `run` passes to its child processes.
 
 use crate::error::Error;
 use model::request::SandboxRequest;
@@ -6,52 +6,51 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// A command to run, but for its words, which may be any bytes and travel as arguments.
+/// The settings for running a command. Its arguments are passed separately because they need not be valid UTF-8.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Job {
     /// The daemon's socket.
     pub(crate) socket: PathBuf,
-    /// The request to the daemon, but for the pid.
+    /// The request that creates the sandbox. The PID is filled in after the process is spawned.
     pub(crate) request: SandboxRequest,
-    /// What the process does before it becomes the command.
     pub(crate) setup: Setup,
-    /// Variables to set, or (none) to take away.
+    /// Environment overrides. A `None` value unsets the variable.
     pub(crate) environment: Vec<(String, Option<String>)>,
-    /// Whether standard input stays open when nobody is there.
+    /// Whether to keep standard input open in detached mode.
     pub(crate) open_input: bool,
 }
 
-/// What the process does before it becomes the command.
+/// Settings that the sandbox process applies before it executes the command.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Setup {
-    /// A session of its own.
+    /// Whether to start a new session with setsid(2).
     pub(crate) session: bool,
-    /// One of the standard streams is that session's terminal.
+    /// Whether to make the terminal on the standard streams the controlling terminal.
     pub(crate) terminal: bool,
-    /// Name servers; none: those of its networks, or else the host's.
+    /// DNS servers from `--dns`. If empty, the network's servers are used, falling back to the host's.
     pub(crate) dns: Vec<IpAddr>,
-    /// A directory for a file that is soon gone.
+    /// Directory for the temporary resolv.conf file.
     pub(crate) scratch: PathBuf,
-    /// Whom to become.
+    /// The user to run the command as.
     pub(crate) user: Option<User>,
-    /// Where to go.
+    /// The command's working directory.
     pub(crate) directory: Option<PathBuf>,
 }
 
-/// A user by numbers.
+/// A resolved user account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct User {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
     pub(crate) groups: Vec<u32>,
-    /// Its name; none: it has no entry in /etc/passwd.
+    /// The login name, or `None` if the UID is not in `/etc/passwd`.
     pub(crate) name: Option<String>,
     pub(crate) home: String,
     pub(crate) shell: String,
 }
 
 impl User {
-    /// What a login sets (login(1)); our own would name another user's files.
+    /// Returns the environment variables that login(1) would set for this user.
     pub(crate) fn environment(&self) -> Vec<(String, Option<String>)> {
         let name = self.name.clone();
         let all = [
@@ -64,7 +63,7 @@ impl User {
     }
 }
 
-/// Reads `-e KEY=VALUE` and `-e KEY`, which passes on the variable of here, if it is set, as Docker does.
+/// Parses `--env` arguments. As in Docker, a bare `KEY` takes its value from the current environment.
 pub(crate) fn environment(texts: &[String]) -> Result<Vec<(String, Option<String>)>, Error> {
     let read = |text: &String| match text.split_once('=') {
         Some(("", _)) => Err(Error::Value { what: "env", text: text.clone(), expected: "expected KEY=VALUE".into() }),
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables() {
+    fn environment_parses_assignments_and_bare_keys() {
         let read = environment(&["A=1=2".into(), "B=".into(), "TRUNKLINE_NOT_SET".into()]).unwrap();
         assert_eq!(read[0], ("A".into(), Some("1=2".into())));
         assert_eq!(read[1], ("B".into(), Some(String::new())));

@@ -1,4 +1,4 @@
-//! Starting the process that waits in its namespaces for leave to become the command.
+//! Spawns the sandbox process, which creates its namespaces and then waits for a start message.
 
 use super::job::Job;
 use crate::error::Error;
@@ -13,12 +13,12 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-/// The first argument of the copy that becomes the command.
+/// The first argument that makes this binary run as the sandbox process.
 pub(crate) const ROLE: &str = "__sandbox";
 
-/// What the waiting process says when its namespaces stand, and what it waits for. After that come, a line each, the
-/// name servers of the networks that it was attached to.
+/// Sent by the sandbox process once its namespaces are set up.
 pub(crate) const READY: &str = "ready";
+/// Sent to the sandbox process to start the command. It is followed by DNS server addresses, one per line.
 pub(crate) const GO: &[u8] = b"go\n";
 
 /// The command's standard input, output and error.
@@ -30,15 +30,15 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
-    /// Ours.
+    /// Inherits all three streams from this process.
     pub(crate) fn inherited() -> Self {
         Self { input: Stdio::inherit(), output: Stdio::inherit(), error: Stdio::inherit() }
     }
 
-    /// This terminal wherever ours is a terminal, and ours elsewhere.
-    pub(crate) fn on_terminal(theirs: &OwnedFd) -> io::Result<Self> {
-        let stream = |ours: BorrowedFd<'_>| match isatty(ours) {
-            true => theirs.try_clone().map(Stdio::from),
+    /// Redirects each stream that is a terminal to `pty`, and inherits the others.
+    pub(crate) fn on_terminal(pty: &OwnedFd) -> io::Result<Self> {
+        let stream = |fd: BorrowedFd<'_>| match isatty(fd) {
+            true => pty.try_clone().map(Stdio::from),
             false => Ok(Stdio::inherit()),
         };
         Ok(Self {
@@ -49,91 +49,90 @@ impl Streams {
     }
 }
 
-/// A process that waits in its namespaces. Dropped, it ends without having done anything.
+/// A sandbox process that is waiting to execute its command. If this handle is dropped, the process exits instead.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingProcess {
     child: Child,
     control: UnixStream,
 }
 
-/// Starts it and waits until its namespaces stand.
-pub(crate) fn launch(job: &Job, command: &[OsString], streams: Streams) -> Result<Waiting, Error> {
+/// Spawns the sandbox process and waits until its namespaces are ready.
+pub(crate) fn launch(job: &Job, command: &[OsString], streams: Streams) -> Result<PendingProcess, Error> {
     let failed = |source| Error::Process { operation: "start the process".into(), source };
-    let (control, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+    let (control, child_socket) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)
         .map_err(|e| failed(e.into()))?;
-    // Inherited on purpose, by its number; this process starts no other meanwhile.
-    fcntl_setfd(&theirs, FdFlags::empty()).map_err(|error| failed(error.into()))?;
+    // Clear CLOEXEC so that the child inherits the socket. No other process is spawned while it is inheritable.
+    fcntl_setfd(&child_socket, FdFlags::empty()).map_err(|error| failed(error.into()))?;
     let setup = serde_json::to_string(&job.setup).map_err(|error| failed(error.into()))?;
-    let mut copy = myself();
-    copy.arg(ROLE).arg(theirs.as_raw_fd().to_string()).arg(setup).args(command);
+    let mut process = self_command();
+    process.arg(ROLE).arg(child_socket.as_raw_fd().to_string()).arg(setup).args(command);
     match &job.setup.user {
-        Some(_) => keep_harmless(&mut copy),
-        None => hide_settings(&mut copy),
+        Some(_) => restrict_env(&mut process),
+        None => remove_trunkline_env(&mut process),
     }
     for (key, value) in &job.environment {
         match value {
-            Some(value) => copy.env(key, value),
-            None => copy.env_remove(key),
+            Some(value) => process.env(key, value),
+            None => process.env_remove(key),
         };
     }
-    copy.stdin(streams.input).stdout(streams.output).stderr(streams.error);
-    let child = copy.spawn().map_err(failed)?;
-    // The command's side of the streams must not stay open here.
-    drop((copy, theirs));
-    let mut waiting = Waiting { child, control: UnixStream::from(control) };
-    match waiting.line().map_err(failed)?.as_str() {
+    process.stdin(streams.input).stdout(streams.output).stderr(streams.error);
+    let child = process.spawn().map_err(failed)?;
+    // Close this process's copies of the child's descriptors.
+    drop((process, child_socket));
+    let mut waiting = PendingProcess { child, control: UnixStream::from(control) };
+    match waiting.read_line().map_err(failed)?.as_str() {
         READY => Ok(waiting),
         "" => Err(failed(io::Error::other("the process exited during setup"))),
         reason => Err(Error::Preparation(reason.to_owned())),
     }
 }
 
-/// Takes this program's settings out of a command's environment: the store's password may be among them.
-pub(crate) fn hide_settings(command: &mut Command) {
-    let ours = |name: &OsString| name.as_encoded_bytes().starts_with(b"TRUNKLINE_");
-    for name in std::env::vars_os().map(|(name, _)| name).filter(ours) {
+/// Removes the `TRUNKLINE_*` variables from the command's environment, because they can include the store password.
+pub(crate) fn remove_trunkline_env(command: &mut Command) {
+    let is_setting = |name: &OsString| name.as_encoded_bytes().starts_with(b"TRUNKLINE_");
+    for name in std::env::vars_os().map(|(name, _)| name).filter(is_setting) {
         command.env_remove(name);
     }
 }
 
-/// Leaves of the environment what any user may know. Root's own may hold passwords and the way to his keys.
-fn keep_harmless(command: &mut Command) {
-    let harmless = |name: &OsString| {
+/// Clears the environment except for `PATH`, `TERM` and the locale, because root's environment can contain secrets.
+fn restrict_env(command: &mut Command) {
+    let is_allowed = |name: &OsString| {
         let name = name.as_encoded_bytes();
         ["PATH", "TERM", "LANG", "LANGUAGE"].iter().any(|kept| name == kept.as_bytes()) || name.starts_with(b"LC_")
     };
-    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| harmless(name)));
+    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_allowed(name)));
 }
 
-/// This program again, whatever has become of its file.
-pub(crate) fn myself() -> Command {
+/// Returns a command that re-executes this binary, even if its file has been replaced or deleted.
+pub(crate) fn self_command() -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("trunkline");
     command
 }
 
-impl Waiting {
-    /// Its pid.
+impl PendingProcess {
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// A descriptor that keeps its network namespace.
+    /// Opens the process's network namespace. The descriptor keeps the namespace alive.
     pub(crate) fn namespace(&self) -> Result<OwnedFd, Error> {
         let path = format!("/proc/{}/ns/net", self.pid());
         let failed = |source| Error::File { operation: "open the namespace", path: path.clone().into(), source };
         Ok(std::fs::File::open(&path).map_err(failed)?.into())
     }
 
-    /// Lets it become the command, which asks these name servers; none: those that it has. If it has ended meanwhile,
-    /// waiting for it will tell.
-    pub(crate) fn go(mut self, name_servers: &[IpAddr]) -> Child {
+    /// Starts the command with the given DNS servers, or with its current ones if the list is empty. If the process has
+    /// already exited, the caller finds out by waiting on the returned child.
+    pub(crate) fn start(mut self, name_servers: &[IpAddr]) -> Child {
         let servers: String = name_servers.iter().map(|server| format!("{server}\n")).collect();
         let _ = self.control.write_all(&[GO, servers.as_bytes()].concat());
         self.child
     }
 
-    /// Ends it.
+    /// Kills and reaps the process.
     pub(crate) fn abandon(self) {
         let Self { mut child, control } = self;
         drop(control);
@@ -141,8 +140,8 @@ impl Waiting {
         let _ = child.wait();
     }
 
-    /// What it says, to the line's end or its own.
-    fn line(&mut self) -> io::Result<String> {
+    /// Reads from the control socket up to a newline or EOF.
+    fn read_line(&mut self) -> io::Result<String> {
         let mut bytes = Vec::new();
         let mut byte = [0];
         while self.control.read(&mut byte)? == 1 && byte[0] != b'\n' {

@@ -1,4 +1,4 @@
-//! Finding the command, and telling "not found" (127) from "cannot be executed" (126) as shells do.
+//! Searches `PATH` for a command, distinguishing "not found" (exit code 127) from "not executable" (126).
 
 use super::job::Job;
 use crate::error::Error;
@@ -8,10 +8,10 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// execvp(3)'s path where there is no PATH.
+/// The search path that execvp(3) uses when `PATH` is unset.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
-/// Fails if the command of `job` cannot be run.
+/// Checks that `program` is executable with the job's `PATH` and working directory.
 pub(crate) fn check(program: &OsStr, job: &Job) -> Result<(), Error> {
     let changed = job.environment.iter().rev().find(|(key, _)| key == "PATH");
     let path = match changed {
@@ -23,7 +23,7 @@ pub(crate) fn check(program: &OsStr, job: &Job) -> Result<(), Error> {
 }
 
 fn find(program: &OsStr, path: &OsStr, directory: &Path) -> Result<PathBuf, Error> {
-    let mut refused = None;
+    let mut last_error = None;
     let candidates: Vec<PathBuf> = if program.as_bytes().contains(&b'/') {
         vec![directory.join(program)]
     } else {
@@ -36,12 +36,12 @@ fn find(program: &OsStr, path: &OsStr, directory: &Path) -> Result<PathBuf, Erro
             Ok(()) => rustix::io::Errno::ISDIR,
             Err(error) => error,
         };
-        refused = Some(io::Error::from(error));
+        last_error = Some(io::Error::from(error));
     }
-    Err(failed(program, &refused.unwrap_or_else(|| io::ErrorKind::NotFound.into())))
+    Err(failed(program, &last_error.unwrap_or_else(|| io::ErrorKind::NotFound.into())))
 }
 
-/// The error of an exec(2) that failed.
+/// Converts an execve(2) failure into a CLI error.
 pub(crate) fn failed(program: &OsStr, error: &io::Error) -> Error {
     let command = program.to_string_lossy().into_owned();
     match error.kind() {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_of_shells() {
+    fn lookup_failures_use_shell_exit_codes() {
         assert_eq!(code("sh", "/nonexistent:/bin", ""), 0);
         assert_eq!(code("sh", "/nonexistent", ""), 127);
         assert_eq!(code("", "/bin", ""), 127);

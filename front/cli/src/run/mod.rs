@@ -1,14 +1,12 @@
-//! `trunkline run`: a command in a fresh network namespace, attached by the daemon.
+//! `trunkline run`: runs a command in a new network namespace.
 //!
-//! The process is ours, not the daemon's, so that it outlives the daemon:
+//! The CLI spawns the process, so that it survives a daemon restart:
 //!
-//! 1. [`launch`] starts a copy of this program, which makes its namespaces ([`setup`]) and waits;
-//! 2. [`supervise`] asks the daemon to attach it, lets it become the command, and waits for its end;
-//! 3. [`report`] writes the exit code down and tells the daemon, while a descriptor still holds the
-//!    namespace, so that the endpoints go in order.
+//! 1. [`launch`] re-executes this binary. The child creates its namespaces ([`setup`]) and waits.
+//! 2. [`supervise`] has the daemon attach the namespace, starts the command and waits for it to exit.
+//! 3. [`report`] sends the exit code to the daemon while the namespace is held open, so endpoints detach cleanly.
 //!
-//! In the foreground that is done by the command line itself, with `--detach` by a copy of this program
-//! in a session of its own ([`detach`]).
+//! With `--detach`, a background monitor process performs these steps ([`detach`]).
 
 mod detach;
 mod job;
@@ -22,7 +20,7 @@ mod terminal;
 mod user;
 
 use crate::error::Error;
-use crate::network::connect::given;
+use crate::network::connect::non_empty;
 use crate::session::Session;
 use job::{Job, Setup, User};
 use model::PublishedPorts;
@@ -89,12 +87,12 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// The command as text.
-    pub(crate) fn words(&self) -> Vec<String> {
+    /// Returns the command and its arguments as strings, replacing invalid UTF-8.
+    pub(crate) fn argv(&self) -> Vec<String> {
         self.command.iter().map(|word| word.to_string_lossy().into_owned()).collect()
     }
 
-    /// The endpoints asked for. Docker's word for none is `none`.
+    /// Builds the requested endpoints. As in Docker, `--network none` adds no endpoint.
     fn endpoints(&self) -> Result<Vec<EndpointSpec>, Error> {
         if self.network.iter().any(|network| network == "host") {
             let expected = "host networking is not supported; hint: run the command without `trunkline run`".into();
@@ -106,14 +104,14 @@ impl Args {
         let flags = [("--ip", &self.ip), ("--ip6", &self.ip6), ("--mac-address", &self.mac_address)];
         match endpoints.first_mut() {
             Some(first) => {
-                first.ip = given(self.ip.as_ref());
-                first.ip6 = given(self.ip6.as_ref());
-                first.mac_address = given(self.mac_address.as_ref());
+                first.ip = non_empty(self.ip.as_ref());
+                first.ip6 = non_empty(self.ip6.as_ref());
+                first.mac_address = non_empty(self.mac_address.as_ref());
                 first.publish.clone_from(&self.publish);
                 first.aliases.clone_from(&self.network_alias);
             }
             None => {
-                let given_flags = flags.into_iter().find_map(|(flag, v)| given(v.as_ref()).map(|v| (flag, v)));
+                let given_flags = flags.into_iter().find_map(|(flag, v)| non_empty(v.as_ref()).map(|v| (flag, v)));
                 if let Some((what, value)) =
                     given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string())))
                 {
@@ -125,24 +123,24 @@ impl Args {
         Ok(endpoints)
     }
 
-    /// A flag that `docker run` has and that has no meaning here.
-    fn refuse_volumes(&self) -> Result<(), Error> {
+    /// Rejects Docker's `--volume` flag with an explanation.
+    fn reject_volumes(&self) -> Result<(), Error> {
         let Some(text) = self.volume.first().cloned() else { return Ok(()) };
         let expected = "volumes are not supported; hint: omit the flag; the command uses the host's file system".into();
         Err(Error::Value { what: "--volume", text, expected })
     }
 
     fn job(&self, session: &Session) -> Result<Job, Error> {
-        let name = given(self.name.as_ref()).unwrap_or_default();
+        let name = non_empty(self.name.as_ref()).unwrap_or_default();
         let run_dir = session.run_dir()?;
         let log = self.detach.then(|| {
-            // The name alone may be that of one that ended and still has its log.
+            // Include the PID, because an exited sandbox with the same name may still have a log.
             let stem = if name.is_empty() { "run" } else { &name };
             log_dir(&run_dir).join(format!("{}.{}.log", stem.replace('/', "_"), std::process::id()))
         });
         let user = self.user.as_deref().map(user::resolve).transpose()?;
         let mut environment = user.as_ref().map(User::environment).unwrap_or_default();
-        // What is asked for by name comes last, and wins.
+        // Apply `--env` last so that it overrides the login variables.
         environment.extend(job::environment(&self.env)?);
         Ok(Job {
             socket: session.socket().into(),
@@ -150,14 +148,14 @@ impl Args {
                 name,
                 pid: 0,
                 endpoints: self.endpoints()?,
-                command: self.words(),
+                command: self.argv(),
                 log,
                 remove: self.rm,
             },
             setup: Setup {
-                // Another user's command shares no session with root's shell, nor its terminal.
+                // A command that runs as another user must not share root's session or terminal.
                 session: self.detach || user.is_some(),
-                terminal: if self.detach { self.tty } else { user.is_some() && terminal::ours().is_some() },
+                terminal: if self.detach { self.tty } else { user.is_some() && terminal::current().is_some() },
                 dns: self.dns.clone(),
                 scratch: run_dir,
                 user,
@@ -169,23 +167,23 @@ impl Args {
     }
 }
 
-/// Where the output of detached commands is kept.
+/// Returns the directory that holds the logs of detached commands.
 pub(crate) fn log_dir(run_dir: &Path) -> PathBuf {
     run_dir.join("log")
 }
 
-/// Runs the command; its exit code is ours.
+/// Runs the command and returns the exit code for this process.
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    args.refuse_volumes()?;
+    args.reject_volumes()?;
     let job = args.job(session)?;
-    // A command that is not there is told before anything is made for it.
+    // Report a missing command before creating any resources.
     if let Some(program) = args.command.first() {
         lookup::check(program, &job)?;
     }
     if args.detach { detach::start(&job, &args.command) } else { supervise::foreground(&job, &args.command) }
 }
 
-/// If this process is one of the copies that `run` starts: does its work.
+/// Runs the sandbox or monitor entry point if the first argument selects one. Returns `None` for normal invocations.
 pub(crate) fn role() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     let role = arguments.next()?;

@@ -1,4 +1,4 @@
-//! The process that becomes the command: makes its namespaces, waits for leave, and execs.
+//! The sandbox process, which creates its namespaces, waits for the start message and executes the command.
 
 use super::job::{Setup, User};
 use super::{launch, lookup, signals, terminal};
@@ -20,35 +20,34 @@ use std::process::{Command, ExitCode};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// Where systemd-resolved and NetworkManager keep the servers that they ask themselves.
+/// Files in which systemd-resolved and NetworkManager list their upstream DNS servers.
 const UPSTREAM: [&str; 2] = ["/run/systemd/resolve/resolv.conf", "/run/NetworkManager/resolv.conf"];
 
-/// The role's main: its arguments are the control socket's number, the [`Setup`], and the command.
+/// Runs the sandbox process. The arguments are the control socket's descriptor, the [`Setup`] as JSON and the command.
 pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     signals::unblock();
     let text = |argument: Option<OsString>| argument.and_then(|a| a.into_string().ok());
-    let number = text(arguments.next()).and_then(|t| t.parse::<RawFd>().ok()).filter(|n| *n > 2);
+    let fd = text(arguments.next()).and_then(|t| t.parse::<RawFd>().ok()).filter(|n| *n > 2);
     let setup = text(arguments.next()).and_then(|t| serde_json::from_str::<Setup>(&t).ok());
-    let (Some(number), Some(setup), Some(program)) = (number, setup, arguments.next()) else {
-        output::complain("this command is for internal use by `trunkline run`");
+    let (Some(fd), Some(setup), Some(program)) = (fd, setup, arguments.next()) else {
+        output::print_error("this command is for internal use by `trunkline run`");
         return ExitCode::from(2);
     };
-    // SAFETY: `launch` made this descriptor for us alone and passed its number; nothing else in this
-    // process, which has only begun, knows it.
-    let mut control = UnixStream::from(unsafe { OwnedFd::from_raw_fd(number) });
+    // SAFETY: `launch` passed this descriptor to this process, and no other code has taken ownership of it.
+    let mut control = UnixStream::from(unsafe { OwnedFd::from_raw_fd(fd) });
     let prepared = prepare(&setup);
-    let said = match &prepared {
+    let message = match &prepared {
         Ok(()) => launch::READY.to_owned(),
         Err(reason) => output::one_line(reason),
     };
-    let told = control.write_all(format!("{said}\n").as_bytes());
-    let leave = if prepared.is_ok() && told.is_ok() { leave(&mut control) } else { None };
-    let Some(servers) = leave else { return ExitCode::from(1) };
+    let sent = control.write_all(format!("{message}\n").as_bytes());
+    let start = if prepared.is_ok() && sent.is_ok() { wait_for_start(&mut control) } else { None };
+    let Some(servers) = start else { return ExitCode::from(1) };
     drop(control);
-    if let Some(text) = name_servers(&servers).filter(|_| !servers.is_empty())
+    if let Some(text) = resolv_conf_contents(&servers).filter(|_| !servers.is_empty())
         && let Err(error) = resolv_conf(&setup, &text)
     {
-        output::complain(&model::ErrorCode::IoError.annotate(&format!("failed to write {RESOLV_CONF}: {error}")));
+        output::print_error(&model::ErrorCode::IoError.annotate(&format!("failed to write {RESOLV_CONF}: {error}")));
         return ExitCode::from(1);
     }
     let error = match become_user(&setup) {
@@ -56,33 +55,33 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Err(error) => error,
     };
     if let Some(line) = error.line() {
-        output::complain(&line);
+        output::print_error(&line);
     }
-    ExitCode::from(error.code_of_run())
+    ExitCode::from(error.run_exit_code())
 }
 
-/// Waits for leave; the name servers that come with it. No more than the end of the other side is a no.
-fn leave(control: &mut UnixStream) -> Option<Vec<IpAddr>> {
-    let mut words = Vec::new();
-    control.read_to_end(&mut words).ok()?;
-    let servers = std::str::from_utf8(words.strip_prefix(launch::GO)?).ok()?;
+/// Waits for the start message and returns its DNS servers. Returns `None` if the parent closes the socket without
+/// sending it.
+fn wait_for_start(control: &mut UnixStream) -> Option<Vec<IpAddr>> {
+    let mut message = Vec::new();
+    control.read_to_end(&mut message).ok()?;
+    let servers = std::str::from_utf8(message.strip_prefix(launch::GO)?).ok()?;
     servers.lines().map(|server| server.parse().ok()).collect()
 }
 
-/// The namespaces and what is in them.
+/// Creates and configures the network and mount namespaces.
 fn prepare(setup: &Setup) -> Result<(), String> {
     let failed =
         |what: &'static str| move |error: rustix::io::Errno| format!("failed to {what}: {}", io::Error::from(error));
-    close_the_rest().map_err(|error| format!("failed to close inherited files: {error}"))?;
+    close_inherited_fds_on_exec().map_err(|error| format!("failed to close inherited files: {error}"))?;
     if setup.session {
         rustix::process::setsid().map_err(failed("start a session"))?;
     }
     if setup.terminal {
-        let terminal = terminal::ours().ok_or("failed to set the controlling terminal: no terminal found")?;
+        let terminal = terminal::current().ok_or("failed to set the controlling terminal: no terminal found")?;
         rustix::process::ioctl_tiocsctty(terminal).map_err(failed("set the controlling terminal"))?;
     }
-    // SAFETY: neither flag concerns the descriptor table, which is what makes unshare(2) unsafe; and
-    // no other thread runs.
+    // SAFETY: these flags do not unshare the file descriptor table, and the process is single-threaded.
     let unshared = unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNET | UnshareFlags::NEWNS) };
     unshared.map_err(|error| match error {
         rustix::io::Errno::PERM => {
@@ -90,36 +89,35 @@ fn prepare(setup: &Setup) -> Result<(), String> {
         }
         _ => failed("create a network namespace")(error),
     })?;
-    // Mounts of the host go on to appear here; ours stay here.
+    // Propagate mounts from the host into the sandbox, but not the other way around.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)
         .map_err(failed("make the mounts private"))?;
-    fresh_sysfs();
-    // As in Docker's containers: ping needs neither a set-uid program nor a capability. It goes without where /proc/sys
-    // cannot be written.
+    mount_sysfs();
+    // Allow unprivileged ping, as Docker does. This is best effort because /proc/sys may be read-only.
     let _ = std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647");
     loopback_up().map_err(|error| format!("failed to bring up the loopback interface: {error}"))?;
-    if let Some(text) = name_servers(&setup.dns) {
+    if let Some(text) = resolv_conf_contents(&setup.dns) {
         resolv_conf(setup, &text).map_err(|error| format!("failed to write {RESOLV_CONF}: {error}"))?;
     }
     Ok(())
 }
 
-/// /sys shows the links of the namespace that it was mounted in. Where it cannot be mounted (some
-/// containers), /sys/class/net goes on to show the host's; nothing else depends on it.
-fn fresh_sysfs() {
+/// Mounts a new sysfs so that `/sys/class/net` shows the sandbox's interfaces. Some containers forbid this; the only
+/// consequence is that the directory still shows the host's interfaces.
+fn mount_sysfs() {
     let read_only = statvfs("/sys").is_ok_and(|s| s.f_flag.contains(StatVfsMountFlags::RDONLY));
     let mut flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     flags.set(MountFlags::RDONLY, read_only);
     let _ = mount("sysfs", "/sys", "sysfs", flags, None);
 }
 
-/// netdevice(7), SIOCSIFFLAGS.
+/// Brings up the loopback interface with SIOCSIFFLAGS (netdevice(7)).
 fn loopback_up() -> io::Result<()> {
     let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
-    // SAFETY: `ifreq` is plain data, for which all zeroes is a value.
+    // SAFETY: `ifreq` is a plain C struct that is valid when zeroed.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    for (place, byte) in request.ifr_name.iter_mut().zip(b"lo") {
-        *place = byte.cast_signed() as libc::c_char;
+    for (target, byte) in request.ifr_name.iter_mut().zip(b"lo") {
+        *target = byte.cast_signed() as libc::c_char;
     }
     request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
     // SAFETY: the request is initialized and outlives the call, which reads it.
@@ -129,23 +127,25 @@ fn loopback_up() -> io::Result<()> {
     }
 }
 
-/// What /etc/resolv.conf is to be for the command; none: what it is for the host.
+/// Returns the contents of the sandbox's resolv.conf, or `None` to use the host's file.
 ///
-/// A host with a resolver of its own names 127.0.0.53 or the like there, which is another machine's in another network
-/// namespace. The servers that this resolver asks stand beside it.
-fn name_servers(asked: &[IpAddr]) -> Option<String> {
-    let hosts = std::fs::read_to_string(RESOLV_CONF).ok();
-    if !asked.is_empty() {
-        let servers: String = asked.iter().map(|server| format!("nameserver {server}\n")).collect();
-        return Some(servers + &search_domains(&hosts.unwrap_or_default()));
+/// A stub resolver on the host's loopback interface, such as 127.0.0.53, is unreachable from the sandbox, so its
+/// upstream servers are used instead.
+fn resolv_conf_contents(requested: &[IpAddr]) -> Option<String> {
+    let host_config = std::fs::read_to_string(RESOLV_CONF).ok();
+    if !requested.is_empty() {
+        let servers: String = requested.iter().map(|server| format!("nameserver {server}\n")).collect();
+        return Some(servers + &search_domains(&host_config.unwrap_or_default()));
     }
-    let hosts = hosts.filter(|text| !reaches_a_server(text))?;
-    let behind = UPSTREAM.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    behind.into_iter().find(|text| hosts != *text && reaches_a_server(text))
+    let host_config = host_config.filter(|text| !has_non_loopback_server(text))?;
+    let upstream_configs = UPSTREAM.iter().filter_map(|path| std::fs::read_to_string(path).ok());
+    upstream_configs.into_iter().find(|text| host_config != *text && has_non_loopback_server(text))
 }
 
-/// The host's search domains. With `ndots:0` a name is asked for as it is first, and in these domains after that
-/// (resolv.conf(5)): `web` is the container, and not a machine of the host's domain. Of several lines the last counts.
+/// Returns resolv.conf lines that preserve the host's search domains, taken from the last `search` or `domain` line.
+///
+/// `ndots:0` makes the resolver try the bare name first (resolv.conf(5)), so `web` resolves to the container rather
+/// than to a machine in the host's domain.
 fn search_domains(resolv_conf: &str) -> String {
     let list = |line: &str| {
         let (word, domains) = line.trim().split_once(char::is_whitespace)?;
@@ -157,62 +157,62 @@ fn search_domains(resolv_conf: &str) -> String {
     }
 }
 
-/// Whether one of the servers is not the machine itself.
-fn reaches_a_server(resolv_conf: &str) -> bool {
+/// Returns whether `resolv_conf` lists a DNS server with a non-loopback address.
+fn has_non_loopback_server(resolv_conf: &str) -> bool {
     let servers =
         resolv_conf.lines().filter_map(|line| line.trim().strip_prefix("nameserver")?.split_whitespace().next());
     servers.filter_map(|server| server.parse::<IpAddr>().ok()).any(|server| !server.is_loopback())
 }
 
-/// A file of our own over /etc/resolv.conf. Once mounted it needs no name.
+/// Bind-mounts a temporary file containing `text` over `/etc/resolv.conf`, then unlinks the temporary file.
 fn resolv_conf(setup: &Setup, text: &str) -> io::Result<()> {
     let path = setup.scratch.join(format!("resolv.{}", std::process::id()));
     std::fs::write(&path, text)?;
-    // Whoever the command runs as reads it, whatever our mask.
+    // Make the file readable by the command's user, regardless of the umask.
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))?;
-    // An earlier mount, ours or that of a container around us, goes first, because the kernel mounts nothing over a
-    // deleted file. If there is none, this fails.
+    // Remove any previous bind mount first, because the kernel cannot mount over a deleted file. The call fails
+    // harmlessly if there is none.
     let _ = unmount(RESOLV_CONF, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
-    // If it is a symbolic link, the mount goes over the link itself. systemd-resolved replaces the file behind it
-    // whenever the host's name servers change, and a mount over that file would go with it (rename(2)).
-    let place = open(RESOLV_CONF, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty());
-    let mounted = place.and_then(|place| mount_bind(&path, format!("/proc/self/fd/{}", place.as_raw_fd())));
+    // Mount over a symlink itself, not its target. systemd-resolved replaces the target when the host's DNS servers
+    // change, which would detach the mount (rename(2)).
+    let target = open(RESOLV_CONF, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty());
+    let mounted = target.and_then(|target| mount_bind(&path, format!("/proc/self/fd/{}", target.as_raw_fd())));
     std::fs::remove_file(&path)?;
     Ok(mounted?)
 }
 
-/// Descriptors that the shell, or whoever called, left open are not the command's: they go at exec.
-pub(crate) fn close_the_rest() -> io::Result<()> {
-    // SAFETY: the call marks descriptors, and closes none; it takes no pointers.
+/// Marks all descriptors other than the standard streams close-on-exec, so that they do not leak into the command.
+pub(crate) fn close_inherited_fds_on_exec() -> io::Result<()> {
+    // SAFETY: the call takes no pointers and only sets flags; it does not close any descriptor.
     let marked = unsafe { libc::syscall(libc::SYS_close_range, 3u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     if marked == 0 {
         return Ok(());
     }
-    // Before Linux 5.11.
+    // Fall back to /proc on kernels older than 5.11.
     for entry in std::fs::read_dir("/proc/self/fd")? {
-        if let Some(number) = entry?.file_name().to_str().and_then(|n| n.parse::<RawFd>().ok()).filter(|n| *n > 2) {
-            // SAFETY: borrowed for the one call; a number that is closed by then gives EBADF.
-            let _ = fcntl_setfd(unsafe { std::os::fd::BorrowedFd::borrow_raw(number) }, FdFlags::CLOEXEC);
+        if let Some(fd) = entry?.file_name().to_str().and_then(|n| n.parse::<RawFd>().ok()).filter(|n| *n > 2) {
+            // SAFETY: the descriptor is borrowed only for this call, which fails with EBADF if it has been closed.
+            let _ = fcntl_setfd(unsafe { std::os::fd::BorrowedFd::borrow_raw(fd) }, FdFlags::CLOEXEC);
         }
     }
     Ok(())
 }
 
-/// Joins a new, empty session keyring (session-keyring(7)): it is inherited, and who has it may read root's keys in it.
+/// Joins a new session keyring so that the command cannot read root's keys (session-keyring(7)).
 fn leave_keyring() -> io::Result<()> {
     const ANONYMOUS: *const libc::c_char = std::ptr::null();
-    // SAFETY: the call takes a name, of which the null pointer says that there is none.
+    // SAFETY: the only pointer is the keyring name, for which null requests an anonymous keyring.
     if unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, ANONYMOUS) } >= 0 {
         return Ok(());
     }
     match io::Error::last_os_error() {
-        // A kernel without keys, or a container whose filter of system calls keeps the command from them, too.
+        // Keyrings are unsupported or blocked by seccomp, so the command cannot access them either.
         error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => Ok(()),
         error => Err(error),
     }
 }
 
-/// The directory and the user, in the order in which each is still permitted.
+/// Drops privileges, then changes the working directory. Groups are set before the UID because that requires root.
 fn become_user(setup: &Setup) -> Result<(), crate::error::Error> {
     let failed = |operation: String| {
         move |error: rustix::io::Errno| crate::error::Error::Process { operation, source: error.into() }
@@ -225,7 +225,7 @@ fn become_user(setup: &Setup) -> Result<(), crate::error::Error> {
         rustix::thread::set_thread_groups(&groups).map_err(failed("set the command's groups".into()))?;
         rustix::thread::set_thread_res_gid(gid, gid, gid).map_err(failed("set the command's group".into()))?;
         rustix::thread::set_thread_res_uid(uid, uid, uid).map_err(failed("set the command's user".into()))?;
-        // No set-uid program leads back.
+        // Prevent the command from regaining privileges through setuid binaries.
         rustix::thread::set_no_new_privs(true).map_err(failed("set no_new_privs".into()))?;
     }
     if let Some(directory) = &setup.directory {

@@ -1,31 +1,31 @@
-//! Signals as readable events (signalfd(2)), with who sent them.
+//! Receives signals through signalfd(2).
 
 use rustix::process::Signal;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// The signals that are passed on to the command, and the one that tells of the terminal's new size.
-const HEARD: [Signal; 5] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::WINCH];
+/// The signals forwarded to the command, plus SIGWINCH for terminal resizes.
+const HANDLED_SIGNALS: [Signal; 5] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::WINCH];
 
-/// Size of `struct signalfd_siginfo`, and the places of its first and third field (signalfd(2)).
-const RECORD: usize = 128;
+/// Size of `struct signalfd_siginfo`, followed by the byte ranges of `ssi_signo` and `ssi_code` (signalfd(2)).
+const SIGINFO_BYTES: usize = 128;
 const SIGNO: std::ops::Range<usize> = 0..4;
 const CODE: std::ops::Range<usize> = 8..12;
 
-/// The forwarded signals, kept from their usual effect on this process.
+/// A signalfd that receives the signals in `HANDLED_SIGNALS`.
 #[derive(Debug)]
 pub(crate) struct Signals(OwnedFd);
 
 impl Signals {
-    /// Blocks them and makes them readable. Call it before there are threads.
+    /// Blocks the handled signals and opens a signalfd for them. Must be called before any thread is spawned.
     pub(crate) fn new() -> io::Result<Self> {
         let mut set = MaybeUninit::uninit();
-        // SAFETY: sigemptyset initializes the set, sigaddset and pthread_sigmask read it; the null
-        // pointer says that the old mask is not wanted.
+        // SAFETY: `sigemptyset` initializes the set before it is used, and `pthread_sigmask` accepts null for the old
+        // mask.
         let set = unsafe {
             libc::sigemptyset(set.as_mut_ptr());
-            for signal in HEARD {
+            for signal in HANDLED_SIGNALS {
                 libc::sigaddset(set.as_mut_ptr(), signal.as_raw());
             }
             libc::pthread_sigmask(libc::SIG_BLOCK, set.as_ptr(), std::ptr::null_mut());
@@ -36,30 +36,31 @@ impl Signals {
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: signalfd has just made this descriptor, and nobody else knows it.
+        // SAFETY: `signalfd` returned a new descriptor that has no other owner.
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd) }))
     }
 
-    /// The next signal, if one is pending, and whether a process sent it. The others come from the
-    /// terminal, which sends them to the whole foreground process group: the command has them already.
+    /// Returns the next pending signal and whether a process sent it. Other signals come from the terminal, which
+    /// delivers them to the entire foreground process group.
     pub(crate) fn next(&self) -> Option<(Signal, bool)> {
-        let mut record = [0u8; RECORD];
-        if rustix::io::read(&self.0, &mut record).ok()? != RECORD {
+        let mut record = [0u8; SIGINFO_BYTES];
+        if rustix::io::read(&self.0, &mut record).ok()? != SIGINFO_BYTES {
             return None;
         }
-        let number = |place: std::ops::Range<usize>| record[place].try_into().map(i32::from_ne_bytes).ok();
+        let number = |range: std::ops::Range<usize>| record[range].try_into().map(i32::from_ne_bytes).ok();
         let signal = Signal::from_named_raw(number(SIGNO)?)?;
-        // sigaction(2): SI_USER, SI_QUEUE and SI_TKILL are not positive, SI_KERNEL is.
+        // Codes for user-sent signals (SI_USER, SI_QUEUE, SI_TKILL) are at most zero; SI_KERNEL is positive
+        // (sigaction(2)).
         Some((signal, number(CODE)? <= 0))
     }
 
-    /// Readable when a signal is pending.
+    /// Returns a descriptor that is readable while a signal is pending.
     pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
-/// Lets all signals through: a child inherits its parent's mask, even over exec(2).
+/// Unblocks all signals. A child needs this because it inherits its parent's signal mask, even across execve(2).
 pub(crate) fn unblock() {
     let mut set = MaybeUninit::uninit();
     // SAFETY: sigemptyset initializes the set, pthread_sigmask reads it.

@@ -1,4 +1,4 @@
-//! From a waiting process to its exit code.
+//! Attaches a sandbox process to its networks and supervises it until it exits.
 
 use super::job::Job;
 use super::launch::{self, Streams};
@@ -15,22 +15,23 @@ use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 
-/// Runs the command on our own terminal and streams. It stays in our process group, so that the shell's
-/// job control and the terminal's keys mean it: Ctrl-C ends the command, and we tell of it.
+/// Runs the command in the foreground. It shares this process's streams and process group, so job control and Ctrl-C
+/// reach it directly.
 ///
-/// Another user's command gets a terminal of its own in place of ours.
+/// A command that runs as another user gets a separate pseudo-terminal instead.
 pub(crate) fn foreground(job: &Job, command: &[OsString]) -> Result<u8, Error> {
-    let Some(ours) = terminal::ours().filter(|_| job.setup.terminal) else {
+    let Some(current) = terminal::current().filter(|_| job.setup.terminal) else {
         return supervise(job, command, Streams::inherited(), None, |_| {});
     };
     let failed = failed("allocate a pseudo-terminal");
-    let opened = Terminal::in_place_of(ours, job.setup.user.as_ref().map(|user| user.uid));
+    let opened = Terminal::proxy(current, job.setup.user.as_ref().map(|user| user.uid));
     let (terminal, streams) =
-        opened.and_then(|(terminal, theirs)| Ok((terminal, Streams::on_terminal(&theirs)?))).map_err(failed)?;
+        opened.and_then(|(terminal, slave)| Ok((terminal, Streams::on_terminal(&slave)?))).map_err(failed)?;
     supervise(job, command, streams, Some(terminal), |_| {})
 }
 
-/// Runs the command; its exit code, 128 + n after signal n. `attached` is called when it is about to begin.
+/// Runs the command and returns its exit code, or 128 + N if signal N killed it. Calls `attached` just before the
+/// command starts.
 pub(crate) fn supervise(
     job: &Job,
     command: &[OsString],
@@ -39,7 +40,7 @@ pub(crate) fn supervise(
     attached: impl FnOnce(&SandboxView),
 ) -> Result<u8, Error> {
     let signals = Signals::new().map_err(failed("handle signals"))?;
-    // Before there is a process: most often it is the daemon that is not there.
+    // Connect before spawning, because an unreachable daemon is the most common failure.
     let mut daemon = Client::connect(&job.socket)?;
     let waiting = launch::launch(job, command, streams)?;
     let mut request = job.request.clone();
@@ -57,15 +58,15 @@ pub(crate) fn supervise(
     };
     drop(daemon);
     attached(&sandbox);
-    // Each network's name server knows the names of all networks of who asks.
-    let with_names = sandbox.endpoints.iter().find(|endpoint| !endpoint.name_servers.is_empty());
-    let name_servers = with_names.filter(|_| job.setup.dns.is_empty()).map(|endpoint| endpoint.name_servers.clone());
-    let code = wait(waiting.go(&name_servers.unwrap_or_default()), &signals, terminal.as_mut(), job.setup.session);
-    // Our own terminal gets its settings back before anybody is told.
+    // One network's DNS servers are enough, because they resolve names on all of the client's networks.
+    let dns_endpoint = sandbox.endpoints.iter().find(|endpoint| !endpoint.name_servers.is_empty());
+    let name_servers = dns_endpoint.filter(|_| job.setup.dns.is_empty()).map(|endpoint| endpoint.name_servers.clone());
+    let code = wait(waiting.start(&name_servers.unwrap_or_default()), &signals, terminal.as_mut(), job.setup.session);
+    // Restore the terminal settings before reporting the exit.
     drop(terminal);
-    // The namespace is still held, so that its endpoints are detached and not torn away.
-    let code_or_lost = code.as_ref().copied().unwrap_or(1);
-    report::ended(&job.socket, &sandbox, code_or_lost);
+    // Hold the namespace open during the report so that the daemon can detach its endpoints cleanly.
+    let reported_code = code.as_ref().copied().unwrap_or(1);
+    report::exited(&job.socket, &sandbox, reported_code);
     drop(namespace);
     if job.request.remove
         && let Some(log) = &job.request.log
@@ -75,8 +76,8 @@ pub(crate) fn supervise(
     code
 }
 
-/// Waits for the end, passing on signals and what the terminal says. The signals of our own terminal have reached the
-/// command already, unless it has a session of its own.
+/// Waits for `child` to exit while forwarding signals and terminal I/O. Terminal-generated signals are forwarded only
+/// if the child has its own session, because it otherwise receives them directly.
 fn wait(
     mut child: Child,
     signals: &Signals,
@@ -94,7 +95,7 @@ fn wait(
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(failed("wait for the process")(error.into())),
         }
-        let ended = !fds[0].revents().is_empty();
+        let exited = !fds[0].revents().is_empty();
         while let Some((signal, from_process)) = signals.next() {
             match &terminal {
                 Some(terminal) if signal == Signal::WINCH => terminal.resize(),
@@ -105,13 +106,13 @@ fn wait(
             }
         }
         if let Some(terminal) = terminal.as_mut() {
-            if ended {
-                terminal.pass_on_the_rest();
+            if exited {
+                terminal.drain_output();
             } else {
-                terminal.pass_on();
+                terminal.relay();
             }
         }
-        if ended {
+        if exited {
             break;
         }
     }

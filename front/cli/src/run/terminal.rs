@@ -1,8 +1,8 @@
-//! A terminal for a command that does not get ours: a pseudo-terminal whose other side is kept here.
+//! Pseudo-terminals for commands that cannot use the caller's terminal.
 //!
-//! A detached command's output goes to its log. One that runs as another user in the foreground is shown on our
-//! terminal and hears our keyboard, but never holds the terminal itself: whoever does may type into the shell that it
-//! belongs to (TIOCSTI, ioctl_tty(2)), or go on reading the keyboard when the command has ended.
+//! A detached command's output is copied to its log. A foreground command that runs as another user has its I/O relayed
+//! to the caller's terminal. With direct access, it could inject input into the caller's shell (TIOCSTI, ioctl_tty(2))
+//! or leave a process behind that reads keystrokes.
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Gid, Uid, fchown};
@@ -14,95 +14,97 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// The usual size, where there is nothing to compare with.
-const SIZE: Winsize = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
+/// Window size used when there is no real terminal to copy it from.
+const DEFAULT_SIZE: Winsize = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
 
-/// How much output is passed on at once.
-const BUFFER: usize = 4 * 1024;
+/// Maximum amount of output relayed per read.
+const CHUNK_BYTES: usize = 4 * 1024;
 
-/// Our side.
+/// The master side of a pseudo-terminal.
 #[derive(Debug)]
 pub(crate) struct Terminal {
-    side: OwnedFd,
+    master: OwnedFd,
     output: File,
-    ended: bool,
+    closed: bool,
     keyboard: Option<Keyboard>,
 }
 
-/// Our own terminal, whose keys are the command's while this stands.
+/// Input from the caller's terminal, which stays in raw mode until this value is dropped.
 #[derive(Debug)]
 struct Keyboard {
-    /// Its settings before.
-    before: Termios,
-    /// What was typed and the command's terminal did not take yet.
+    /// The terminal settings to restore on drop.
+    saved_settings: Termios,
+    /// Input that has not yet been written to the pseudo-terminal.
     pending: Vec<u8>,
-    ended: bool,
+    closed: bool,
 }
 
 impl Drop for Keyboard {
     fn drop(&mut self) {
-        // A terminal that is gone needs no settings.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.before);
+        // Ignore errors, because the terminal may have been closed.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.saved_settings);
     }
 }
 
-/// Which of this process's standard streams is a terminal, if any.
-pub(crate) fn ours() -> Option<OwnedFd> {
+/// Duplicates a standard stream that is a terminal. Returns `None` if there is none.
+pub(crate) fn current() -> Option<OwnedFd> {
     let (input, output, error) = (io::stdin(), io::stdout(), io::stderr());
     let all = [output.as_fd(), error.as_fd(), input.as_fd()];
     all.into_iter().find(|stream| isatty(stream)).and_then(|stream| stream.try_clone_to_owned().ok())
 }
 
 impl Terminal {
-    /// A terminal whose output goes to `output`, and the command's side of it, which is this user's.
+    /// Opens a pseudo-terminal whose output is copied to `output`. Also returns the slave side, owned by `user` if
+    /// given.
     pub(crate) fn open(output: File, user: Option<u32>) -> io::Result<(Self, OwnedFd)> {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-        let side = openpt(flags)?;
-        grantpt(&side)?;
-        unlockpt(&side)?;
-        let command = ioctl_tiocgptpeer(&side, flags)?;
+        let master = openpt(flags)?;
+        grantpt(&master)?;
+        unlockpt(&master)?;
+        let slave = ioctl_tiocgptpeer(&master, flags)?;
         if let Some(user) = user {
-            // So that it can open /dev/stdout and the like.
-            fchown(&command, Some(Uid::from_raw(user)), None::<Gid>)?;
+            // The user must own the terminal to open paths such as /dev/stdout.
+            fchown(&slave, Some(Uid::from_raw(user)), None::<Gid>)?;
         }
-        tcsetwinsize(&side, SIZE)?;
-        rustix::io::ioctl_fionbio(&side, true)?;
-        Ok((Self { side, output, ended: false, keyboard: None }, command))
+        tcsetwinsize(&master, DEFAULT_SIZE)?;
+        rustix::io::ioctl_fionbio(&master, true)?;
+        Ok((Self { master, output, closed: false, keyboard: None }, slave))
     }
 
-    /// The same in place of our own terminal `ours`, whose keyboard it takes over if that is ours to read.
-    pub(crate) fn in_place_of(ours: OwnedFd, user: Option<u32>) -> io::Result<(Self, OwnedFd)> {
-        let (mut terminal, command) = Self::open(File::from(ours), user)?;
+    /// Opens a pseudo-terminal that relays to the `current` terminal. Input is relayed only if this process is in the
+    /// foreground.
+    pub(crate) fn proxy(current: OwnedFd, user: Option<u32>) -> io::Result<(Self, OwnedFd)> {
+        let (mut terminal, slave) = Self::open(File::from(current), user)?;
         terminal.resize();
         let input = io::stdin();
-        // A job in the background is stopped when it touches the terminal's settings (SIGTTOU).
+        // A background job would be stopped by SIGTTOU if it changed the terminal settings.
         if isatty(&input) && tcgetpgrp(&input).is_ok_and(|group| group == getpgrp()) {
-            let before = tcgetattr(&input)?;
-            tcsetattr(&command, OptionalActions::Now, &before)?;
-            let mut raw = before.clone();
+            let saved_settings = tcgetattr(&input)?;
+            tcsetattr(&slave, OptionalActions::Now, &saved_settings)?;
+            let mut raw = saved_settings.clone();
             raw.make_raw();
             tcsetattr(&input, OptionalActions::Now, &raw)?;
-            terminal.keyboard = Some(Keyboard { before, pending: Vec::new(), ended: false });
+            terminal.keyboard = Some(Keyboard { saved_settings, pending: Vec::new(), closed: false });
         }
-        Ok((terminal, command))
+        Ok((terminal, slave))
     }
 
-    /// Gives it the size of the terminal that shows it.
+    /// Copies the window size from the output terminal to the pseudo-terminal.
     pub(crate) fn resize(&self) {
         if let Ok(size) = tcgetwinsize(&self.output) {
-            let _ = tcsetwinsize(&self.side, size);
+            let _ = tcsetwinsize(&self.master, size);
         }
     }
 
-    /// Passes on some of what there is, in both directions, without waiting for more. The rest has its turn after
-    /// signals and the keyboard: a command that writes faster than our terminal shows would keep us from ever hearing
-    /// of them. False if there was nothing to show.
-    pub(crate) fn pass_on(&mut self) -> bool {
+    /// Relays one chunk of available data in each direction. Returns `false` if there was no output.
+    ///
+    /// Handling one chunk at a time prevents a command with heavy output from starving signals and keyboard input.
+    pub(crate) fn relay(&mut self) -> bool {
         if let Some(keyboard) = &mut self.keyboard {
-            keyboard.pass_to(&self.side);
+            keyboard.forward_to(&self.master);
         }
-        let mut buffer = [0u8; BUFFER];
-        match rustix::io::read(&self.side, &mut buffer) {
+        let mut buffer = [0u8; CHUNK_BYTES];
+        match rustix::io::read(&self.master, &mut buffer) {
             Ok(count) if count > 0 => {
                 // A full disk must not stop the command.
                 let _ = self.output.write_all(&buffer[..count]);
@@ -110,32 +112,34 @@ impl Terminal {
             }
             Err(rustix::io::Errno::INTR) => true,
             Err(rustix::io::Errno::AGAIN) => false,
-            // EIO: nobody has the command's side open (pty(7)).
+            // EIO means that the slave side has been closed (pty(7)).
             _ => {
-                self.ended = true;
+                self.closed = true;
                 false
             }
         }
     }
 
-    /// Passes on what the command wrote before its end. That is in the kernel's buffers, which hold less than this
-    /// (drivers/tty/pty.c: 8 KiB beside the line discipline's 4 KiB); whoever it left behind may write for ever.
-    pub(crate) fn pass_on_the_rest(&mut self) {
-        let mut parts = 64 * 1024 / BUFFER;
-        while parts > 0 && self.pass_on() {
+    /// Relays the output left after the command exits, up to 64 KiB.
+    ///
+    /// The limit is needed because a surviving child process could write indefinitely. It exceeds the kernel's buffers
+    /// (8 KiB in drivers/tty/pty.c, plus 4 KiB in the line discipline).
+    pub(crate) fn drain_output(&mut self) {
+        let mut parts = 64 * 1024 / CHUNK_BYTES;
+        while parts > 0 && self.relay() {
             parts -= 1;
         }
     }
 
-    /// What is worth waiting for.
+    /// Returns the descriptors and events to poll before relaying more data.
     pub(crate) fn events<'a>(&'a self, input: BorrowedFd<'a>) -> Vec<PollFd<'a>> {
-        if self.ended {
+        if self.closed {
             return Vec::new();
         }
         let full = self.keyboard.as_ref().is_some_and(|keyboard| !keyboard.pending.is_empty());
-        let wanted = if full { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
-        let mut events = vec![PollFd::new(&self.side, wanted)];
-        if self.keyboard.as_ref().is_some_and(|keyboard| !full && !keyboard.ended) {
+        let interest = if full { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
+        let mut events = vec![PollFd::new(&self.master, interest)];
+        if self.keyboard.as_ref().is_some_and(|keyboard| !full && !keyboard.closed) {
             events.push(PollFd::from_borrowed_fd(input, PollFlags::IN));
         }
         events
@@ -143,17 +147,17 @@ impl Terminal {
 }
 
 impl Keyboard {
-    fn pass_to(&mut self, side: &OwnedFd) {
-        if self.pending.is_empty() && !self.ended && is_readable(io::stdin().as_fd()) {
+    fn forward_to(&mut self, master: &OwnedFd) {
+        if self.pending.is_empty() && !self.closed && is_readable(io::stdin().as_fd()) {
             let mut keys = [0u8; 1024];
             match rustix::io::read(io::stdin(), &mut keys) {
-                Ok(0) | Err(rustix::io::Errno::IO) => self.ended = true,
+                Ok(0) | Err(rustix::io::Errno::IO) => self.closed = true,
                 Ok(count) => self.pending.extend(&keys[..count]),
                 Err(_) => {}
             }
         }
         if !self.pending.is_empty()
-            && let Ok(taken) = rustix::io::write(side, &self.pending)
+            && let Ok(taken) = rustix::io::write(master, &self.pending)
         {
             self.pending.drain(..taken);
         }

@@ -1,31 +1,31 @@
-//! `-u USER[:GROUP]`, by name or number. Names are looked up in /etc/passwd and /etc/group, not over
-//! the name service, whose libraries a static program cannot load.
+//! Resolves `--user USER[:GROUP]`. Reads `/etc/passwd` and `/etc/group` directly, because a static binary cannot load
+//! NSS modules.
 
 use super::job::User;
 use crate::error::Error;
 
-/// Finds the numbers.
+/// Resolves `USER[:GROUP]`, where each part is a name or a numeric ID.
 pub(crate) fn resolve(text: &str) -> Result<User, Error> {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     find(text, &read("/etc/passwd"), &read("/etc/group"))
 }
 
 fn find(text: &str, passwd: &str, group: &str) -> Result<User, Error> {
-    let wrong = |expected: &str| Error::Value { what: "user", text: text.into(), expected: expected.into() };
+    let invalid = |expected: &str| Error::Value { what: "user", text: text.into(), expected: expected.into() };
     let (user, explicit_group) = text.split_once(':').map_or((text, None), |(u, g)| (u, Some(g)));
     let number: Option<u32> = user.parse().ok();
     let entry = lines(passwd).find(|f| f.first() == Some(&user) || (number.is_some() && field(f, 2) == number));
     let uid = number.or_else(|| entry.as_ref().and_then(|f| field(f, 2)));
-    let uid = uid.ok_or_else(|| wrong("no such user in /etc/passwd; hint: use a numeric UID"))?;
+    let uid = uid.ok_or_else(|| invalid("no such user in /etc/passwd; hint: use a numeric UID"))?;
     let gid = match explicit_group {
-        // A number without an entry has a group of its own, as users mostly have. Docker takes root's group there,
-        // which on a host opens what root shares with it: the API's socket is root's by default.
+        // For a UID with no passwd entry, use the same number as the GID. Docker uses GID 0, but on the host that would
+        // grant access to files in root's group, which by default include the API socket.
         None => entry.as_ref().and_then(|f| field(f, 3)).unwrap_or(uid),
         Some(name) => name
             .parse()
             .ok()
             .or_else(|| lines(group).find(|f| f.first() == Some(&name)).and_then(|f| field(&f, 2)))
-            .ok_or_else(|| wrong("no such group in /etc/group; hint: use a numeric GID"))?,
+            .ok_or_else(|| invalid("no such group in /etc/group; hint: use a numeric GID"))?,
     };
     let name = entry.as_ref().and_then(|f| f.first().copied());
     let member = |f: &Vec<&str>| name.is_some_and(|name| f.get(3).is_some_and(|m| m.split(',').any(|m| m == name)));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_numbers() {
+    fn user_resolves_by_name_or_id() {
         assert_eq!(ids("web"), Some((33, 34, vec![4, 34])));
         assert_eq!(ids("33"), Some((33, 34, vec![4, 34])));
         assert_eq!(ids("web:log"), Some((33, 4, vec![4])));
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_login_sets() {
+    fn environment_contains_login_variables() {
         let variables = |text: &str| {
             let all = find(text, PASSWD, GROUP).unwrap().environment();
             all.iter().map(|(key, value)| format!("{key}={}", value.as_deref().unwrap_or("-"))).collect::<Vec<_>>()

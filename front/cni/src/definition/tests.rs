@@ -13,13 +13,13 @@ fn read(text: &str) -> Result<Option<NetworkSpec>, Error> {
     definition(&config, &crate::address::asked(&request, &config)?)
 }
 
-/// A definition with these keys beside name and master.
+/// Builds a network definition from a minimal configuration plus the JSON fields in `keys`.
 fn with(keys: &str) -> Result<NetworkSpec, Error> {
     read(&format!(r#"{{"name": "n", "master": "eth0", {keys}}}"#)).map(Option::unwrap)
 }
 
 #[test]
-fn as_the_reference_plugins_have_it() {
+fn definition_accepts_reference_plugin_fields() {
     let spec = with(
         r#""type": "trunkline-cni", "mode": "bridge", "mtu": 1400, "vlanId": 20, "ipam": {"type": "host-local",
            "subnet": "10.1.0.0/16", "rangeStart": "10.1.2.3", "rangeEnd": "10.1.9.9", "dataDir": "/x",
@@ -34,15 +34,15 @@ fn as_the_reference_plugins_have_it() {
 }
 
 #[test]
-fn the_mode_tells_the_driver() {
+fn driver_is_inferred_from_mode() {
     for (keys, driver) in [("", "macvlan"), (r#""mode": "private","#, "macvlan"), (r#""Mode": "l3s","#, "ipvlan")] {
         assert_eq!(with(&format!(r#"{keys} "ipam": {{"subnet": "10.1.0.0/16"}}"#)).unwrap().driver, driver);
     }
 }
 
-/// What is passed over may be what says which LAN.
+/// Ignoring a VLAN field because of its case would attach the container to the wrong LAN.
 #[test]
-fn a_vlan_in_any_case() {
+fn vlan_field_is_case_insensitive() {
     for key in ["vlanId", "vlanid", "VLANID", "vlan", "Vlan"] {
         let spec = with(&format!(r#""{key}": 7, "ipam": {{"subnet": "10.1.0.0/16"}}"#)).unwrap();
         assert_eq!(spec.options["vlan"], "7", "{key}");
@@ -50,7 +50,7 @@ fn a_vlan_in_any_case() {
 }
 
 #[test]
-fn sets_of_ranges() {
+fn range_sets_define_subnets_and_gateways() {
     let spec = with(
         r#""driver": "ipvlan", "mode": "l2", "ipam": {"ranges": [
             [{"subnet": "10.10.0.0/16", "rangeStart": "10.10.1.20", "rangeEnd": "10.10.3.50", "gateway": "10.10.0.254"},
@@ -64,13 +64,13 @@ fn sets_of_ranges() {
     assert_eq!(spec.ip_ranges, ["10.10.1.20-10.10.3.50", "3ffe:ffff:0:1ff::-3ffe:ffff:0:1ff::20"]);
     let spec = with(r#""ipam": {}, "runtimeConfig": {"ipRanges": [[{"subnet": "10.2.0.0/24"}]]}"#).unwrap();
     assert_eq!(spec.subnets, ["10.2.0.0/24"]);
-    // A whole subnet is no range of it.
+    // A range that covers the entire subnet is omitted.
     let whole = r#""ipam": {"subnet": "10.2.0.0/24", "rangeStart": "10.2.0.0", "rangeEnd": "10.2.0.255"}"#;
     assert!(with(whole).unwrap().ip_ranges.is_empty());
 }
 
 #[test]
-fn prefixes_of_static_addresses() {
+fn static_addresses_define_subnets() {
     let spec = with(
         r#""ipam": {"type": "static", "addresses": [{"address": "10.3.0.7/24", "gateway": "10.3.0.254"},
            {"address": "fd00:3::7/64"}]}"#,
@@ -81,7 +81,7 @@ fn prefixes_of_static_addresses() {
 }
 
 #[test]
-fn a_network_by_name_or_defined_but_not_both() {
+fn existing_network_rejects_definition_fields() {
     assert_eq!(read(r#"{"name": "n", "network": "mcv", "ipam": {"routes": []}}"#).unwrap(), None);
     for key in [
         r#""master": "eth0""#,
@@ -99,14 +99,14 @@ fn a_network_by_name_or_defined_but_not_both() {
 }
 
 #[test]
-fn an_overlay_needs_neither_parent_nor_prefix() {
+fn overlay_requires_no_parent_or_subnet() {
     let spec = read(r#"{"name": "o", "driver": "overlay", "mtu": 0}"#).unwrap().unwrap();
     assert!(spec.subnets.is_empty() && spec.options.is_empty());
     assert_eq!(read(r#"{"name": "o", "driver": "overlay", "mode": "l2"}"#).unwrap_err().code(), 7);
 }
 
 #[test]
-fn what_is_refused() {
+fn invalid_configurations_return_cni_error_codes() {
     for (keys, code) in [
         (r#""ipam": {"type": "host-local"}"#, 7),
         (r#""ipam": {"type": "static"}"#, 7),
@@ -138,11 +138,10 @@ fn what_is_refused() {
     assert_eq!(read(r#"{"mtu": "x"}"#).unwrap_err().code(), 6);
 }
 
-/// The examples mean something, and what they say.
 #[test]
-fn the_examples() {
+fn example_configurations_are_valid() {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/cni");
-    let mut seen = Vec::new();
+    let mut drivers = Vec::new();
     for file in std::fs::read_dir(directory).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "conflist") {
@@ -157,14 +156,14 @@ fn the_examples() {
             spec.resolve().unwrap();
             spec.driver
         });
-        seen.push(defined.unwrap_or_else(|| "named".into()));
+        drivers.push(defined.unwrap_or_else(|| "named".into()));
     }
-    seen.sort();
-    assert_eq!(seen, ["ipvlan", "macvlan", "named", "overlay"]);
+    drivers.sort();
+    assert_eq!(drivers, ["ipvlan", "macvlan", "named", "overlay"]);
 }
 
 #[test]
-fn a_dhcp_server_needs_no_subnet() {
+fn dhcp_ipam_requires_no_subnet() {
     let spec = with(r#""ipam": {"type": "dhcp"}"#).unwrap();
     assert!(spec.subnets.is_empty() && spec.options["dhcp"] == "true", "{spec:?}");
 }

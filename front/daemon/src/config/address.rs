@@ -1,35 +1,35 @@
-//! Addresses as settings write them.
+//! Parsers for address settings.
 
 use model::LinkName;
 use std::net::{IpAddr, SocketAddr};
 
-/// The port of the gossip, TCP and UDP.
+/// Default TCP and UDP port for gossip.
 pub(crate) const GOSSIP_PORT: u16 = transport::PORT;
 
-/// What other hosts send to.
+/// The `advertise` setting, which selects the address at which other hosts reach this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advertise {
-    /// This address.
+    /// An explicit IP address.
     Address(IpAddr),
-    /// The first address of this link.
+    /// An interface whose first routable address is used, preferring IPv4.
     Link(LinkName),
 }
 
-/// Where the gossip listens.
+/// The listen address for gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bind {
-    /// On which address.
+    /// The IP address to bind.
     pub address: IpAddr,
-    /// On which port; none: the usual one.
+    /// The port to bind, or `None` for the default of 7946.
     pub port: Option<u16>,
 }
 
-/// Reads `LINK|IP`.
+/// Parses an interface name or a unicast IP address.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// Returns a user-facing message if `text` is neither.
 pub fn advertise(text: &str) -> Result<Advertise, String> {
-    if let Ok(address) = bare(text).parse::<IpAddr>() {
+    if let Ok(address) = strip_brackets(text).parse::<IpAddr>() {
         return match address.is_unspecified() || address.is_multicast() {
             true => {
                 Err(format!("{address} is not a unicast address; hint: use an IP address or interface of this host"))
@@ -43,12 +43,12 @@ pub fn advertise(text: &str) -> Result<Advertise, String> {
     }
 }
 
-/// Reads `IP[:PORT]`; an IPv6 address with a port stands in brackets.
+/// Parses `IP`, `IP:PORT` or `[IPV6]:PORT`.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// Returns a user-facing message if `text` has any other format.
 pub fn bind(text: &str) -> Result<Bind, String> {
-    if let Ok(address) = bare(text).parse::<IpAddr>() {
+    if let Ok(address) = strip_brackets(text).parse::<IpAddr>() {
         return Ok(Bind { address, port: None });
     }
     match text.parse::<SocketAddr>() {
@@ -57,30 +57,31 @@ pub fn bind(text: &str) -> Result<Bind, String> {
     }
 }
 
-/// Reads `IP:PORT`, or `:PORT` for every address.
+/// Parses `IP:PORT`, or `:PORT` to listen on all addresses.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// Returns a user-facing message if `text` has any other format.
 pub fn listener(text: &str) -> Result<SocketAddr, String> {
-    let whole = if text.starts_with(':') { format!("[::]{text}") } else { text.to_owned() };
-    whole.parse().map_err(|_| format!("{text:?} is not a valid listen address; hint: use IP:PORT or [IPV6]:PORT"))
+    let address = if text.starts_with(':') { format!("[::]{text}") } else { text.to_owned() };
+    address.parse().map_err(|_| format!("{text:?} is not a valid listen address; hint: use IP:PORT or [IPV6]:PORT"))
 }
 
-/// An address without the brackets of a URL.
-fn bare(text: &str) -> &str {
+/// Removes the square brackets around an IPv6 address, if present.
+fn strip_brackets(text: &str) -> &str {
     text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text)
 }
 
-/// Whether this is `HOST`, `HOST:PORT`, an address, or `[IPV6]:PORT`.
+/// Returns whether `text` is a host name or IP address with an optional port.
 pub fn names_a_host(text: &str) -> bool {
-    if bare(text).parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok() {
+    if strip_brackets(text).parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok() {
         return true;
     }
     let (host, port) = text.rsplit_once(':').map_or((text, None), |(host, port)| (host, Some(port)));
-    let name = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    let fits = !host.is_empty() && host.len() <= 253 && host.chars().all(name) && !host.starts_with('-');
-    // Digits and dots alone are an address that is none.
-    let word = host.chars().any(|c| c.is_ascii_alphabetic());
-    fits && word
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let is_valid = !host.is_empty() && host.len() <= 253 && host.chars().all(is_name_char) && !host.starts_with('-');
+    // A name without letters is treated as a malformed IP address.
+    let has_letter = host.chars().any(|c| c.is_ascii_alphabetic());
+    is_valid
+        && has_letter
         && port.is_none_or(|port| port.bytes().all(|b| b.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|p| p > 0))
 }

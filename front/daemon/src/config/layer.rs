@@ -1,10 +1,10 @@
-//! What may be written in one place: the flags, the environment, or a file.
+//! Reads unvalidated settings from flags, environment variables or a file.
 
 use crate::Error;
 use serde::{Deserialize, Deserializer};
 use std::path::{Path, PathBuf};
 
-/// The flags of `trunkline daemon`. `--socket` is the program's global flag.
+/// The flags of `trunkline daemon`, except for the global `--socket` flag.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct Flags {
     /// The store.
@@ -73,7 +73,7 @@ pub struct Flags {
     pub config: Option<PathBuf>,
 }
 
-/// The flags that name a store and what goes with it.
+/// The flags for a store's location, TLS files and credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct StoreFlags {
     /// Store location: `redb:PATH` for the embedded store, or `etcd://HOST:PORT` or `consul://HOST:PORT` for a shared
@@ -107,7 +107,7 @@ pub struct StoreFlags {
     pub store_token_file: Option<PathBuf>,
 }
 
-/// A text that is not shown.
+/// A string that is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Secret(pub(super) String);
@@ -118,7 +118,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// One place where settings are written.
+/// The settings from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Layer {
@@ -153,7 +153,7 @@ pub(super) struct Layer {
     pub(super) log_format: Option<String>,
 }
 
-/// A list, or a text with commas.
+/// Deserializes an array of strings, or a single string of items separated by commas or spaces.
 fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a string or an array of strings")]
@@ -204,7 +204,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
 }
 
 pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
-    // As elsewhere in the world of shells, a variable set to nothing is not set.
+    // By shell convention, an empty variable is treated as unset.
     let get = |name: &str| get(&format!("TRUNKLINE_{name}")).filter(|value| !value.is_empty());
     let path = |name: &str| get(name).map(PathBuf::from);
     Layer {
@@ -238,11 +238,11 @@ pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
 }
 
 pub(super) fn from_file(path: &Path) -> Result<Layer, Error> {
-    let wrong = |reason: String| Error::File { path: path.into(), reason };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+    let invalid = |reason: String| Error::File { path: path.into(), reason };
+    let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map(|span| text[..span.start].matches('\n').count() + 1);
-        let place = line.map(|n| format!("line {n}: ")).unwrap_or_default();
-        wrong(format!("{place}{}", error.message().replace(char::is_control, " ")))
+        let location = line.map(|n| format!("line {n}: ")).unwrap_or_default();
+        invalid(format!("{location}{}", error.message().replace(char::is_control, " ")))
     })
 }

@@ -1,37 +1,38 @@
-//! Which store, and what goes with it.
+//! Configuration of the store's location, TLS files and credentials.
 
-use super::{COMMAND_LINE, FILE, Flags, Layers, STATE_DIR, Setting, StoreFlags, readable, setting};
+use super::{COMMAND_LINE, DEFAULT_STATE_DIR, Flags, Layers, STORE_FILE, Setting, StoreFlags, readable, setting};
 use crate::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use store::{Address, Options, Store};
 
-/// A store that can be opened.
+/// The settings needed to open a store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
-    /// Where it is.
+    /// The store's backend and its file path or server addresses.
     pub address: Address,
-    /// Prefix, certificates, login, token.
+    /// The key prefix, TLS files and credentials for a shared store.
     pub options: Options,
 }
 
 impl StoreConfig {
-    /// A file of this host.
+    /// Returns the configuration for an embedded store at `path`.
     pub fn file(path: PathBuf) -> Self {
         Self { address: Address::Redb(path), options: Options::default() }
     }
 
-    /// That of this host, where it is unless something else is set.
+    /// Returns the configuration for the embedded store at its default path.
     pub fn own() -> Self {
-        Self::file(Path::new(STATE_DIR).join(FILE))
+        Self::file(Path::new(DEFAULT_STATE_DIR).join(STORE_FILE))
     }
 
-    /// The settings of a store alone, for who opens one without a daemon; none: none is named.
+    /// Loads only the store settings, for commands that open a store directly. Returns `None` if no store is
+    /// configured.
     pub fn load(flags: &StoreFlags, environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, Error> {
         load(&Layers::read(&Flags { store: flags.clone(), ..Flags::default() }, None, environment)?)
     }
 
-    /// Its file; none: it is on servers.
+    /// Returns the path of the embedded store, or `None` for a shared store.
     pub fn path(&self) -> Option<&Path> {
         match &self.address {
             Address::Redb(path) => Some(path),
@@ -39,7 +40,7 @@ impl StoreConfig {
         }
     }
 
-    /// The servers, as `HOST:PORT`.
+    /// Returns the host and port of each server. The embedded store has none.
     pub(crate) fn servers(&self) -> Vec<(String, u16)> {
         match &self.address {
             Address::Redb(_) => Vec::new(),
@@ -49,7 +50,7 @@ impl StoreConfig {
         }
     }
 
-    /// Opens it; servers need not be there yet.
+    /// Opens the store. A shared store's servers do not have to be reachable yet.
     pub fn open(&self) -> Result<Arc<dyn Store>, Error> {
         Ok(store::open(&self.address, &self.options)?)
     }
@@ -57,8 +58,8 @@ impl StoreConfig {
 
 pub(super) fn load(layers: &Layers) -> Result<Option<StoreConfig>, Error> {
     let address = layers.get(|l| &l.store).map(|given| {
-        let hidden = Setting { value: given.value.0, place: given.place };
-        hidden.parse("store", |text| text.parse::<Address>().map_err(|error| error.to_string()))
+        let url = Setting { value: given.value.0, place: given.place };
+        url.parse("store", |text| text.parse::<Address>().map_err(|error| error.to_string()))
     });
     let address = address.transpose()?;
     if let Some(Setting { value: Address::Etcd(servers), place }) = &address
@@ -69,26 +70,26 @@ pub(super) fn load(layers: &Layers) -> Result<Option<StoreConfig>, Error> {
                       --store-password-file or TRUNKLINE_STORE_PASSWORD";
         return Err(setting("store", place, reason.into()));
     }
-    let (options, beside) = options(layers)?;
-    match (address, beside) {
+    let (options, shared_only) = options(layers)?;
+    match (address, shared_only) {
         (None | Some(Setting { value: Address::Redb(_), .. }), Some((name, place))) => {
             let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
             Err(setting(name, &place, reason.into()))
         }
         (address, _) => {
             if let Some(address) = &address {
-                fits(&address.value, layers)?;
+                check_credentials(&address.value, layers)?;
             }
             Ok(address.map(|address| StoreConfig { address: address.value, options }))
         }
     }
 }
 
-/// A setting's name, and the place where it is written.
-type Written = (&'static str, String);
+/// A setting's name and its configuration source.
+type SettingOrigin = (&'static str, String);
 
-/// The options, and one of those that only a shared store takes, if there is any.
-fn options(layers: &Layers) -> Result<(Options, Option<Written>), Error> {
+/// Loads the store options. Also returns the first defined setting that requires a shared store, if any.
+fn options(layers: &Layers) -> Result<(Options, Option<SettingOrigin>), Error> {
     let prefix = layers.get(|l| &l.store_prefix).map(|s| s.parse("store_prefix", prefix)).transpose()?;
     let file =
         |name, get: fn(&super::Layer) -> &Option<PathBuf>| layers.get(get).map(|s| readable(name, s)).transpose();
@@ -119,15 +120,15 @@ fn options(layers: &Layers) -> Result<(Options, Option<Written>), Error> {
             return Err(setting("store_password", &password.place, reason.into()));
         }
     };
-    let places = [
+    let sources = [
         ("store_prefix", prefix.as_ref().map(|s| &s.place)),
         ("store_ca", ca.as_ref().map(|s| &s.place)),
         ("store_cert", cert.as_ref().map(|s| &s.place)),
         ("store_user", user.as_ref().map(|s| &s.place)),
         ("store_token", token.as_ref().map(|s| &s.place)),
     ];
-    let beside = super::first(&places);
-    let beside = beside.1.map(|place| (beside.0, place.clone()));
+    let shared_only = super::first_defined(&sources);
+    let shared_only = shared_only.1.map(|place| (shared_only.0, place.clone()));
     let options = Options {
         prefix: prefix.map_or_else(|| store::DEFAULT_PREFIX.to_owned(), |s| s.value),
         ca: ca.map(|s| s.value),
@@ -138,18 +139,18 @@ fn options(layers: &Layers) -> Result<(Options, Option<Written>), Error> {
         secret_file: secret_file(layers),
         ..Options::default()
     };
-    Ok((options, beside))
+    Ok((options, shared_only))
 }
 
-/// Where the password or the token is renewed; a value that is written as such goes before a file's.
+/// Returns the file from which to reload the password or token, or `None` if the secret is not read from a file.
 fn secret_file(layers: &Layers) -> Option<PathBuf> {
     let password = layers.get(|l| &l.store_password_file).filter(|_| layers.get(|l| &l.store_password).is_none());
     let token = || layers.get(|l| &l.store_token_file).filter(|_| layers.get(|l| &l.store_token).is_none());
     password.or_else(token).map(|file| file.value)
 }
 
-/// A login is etcd's, a token Consul's.
-fn fits(address: &Address, layers: &Layers) -> Result<(), Error> {
+/// Rejects credentials that the backend does not support: etcd uses a username and password, and Consul uses a token.
+fn check_credentials(address: &Address, layers: &Layers) -> Result<(), Error> {
     let token =
         layers.get(|l| &l.store_token).map(|s| s.place).or(layers.get(|l| &l.store_token_file).map(|s| s.place));
     match (address, layers.get(|l| &l.store_user), token) {
@@ -165,7 +166,7 @@ fn fits(address: &Address, layers: &Layers) -> Result<(), Error> {
     }
 }
 
-/// A secret as it is written, or from the file that is named; the value itself goes first.
+/// Returns a secret that is set directly, or otherwise reads it from the configured file.
 fn secret(
     layers: &Layers,
     name: &'static str,
@@ -177,21 +178,21 @@ fn secret(
     }
     let Some(file) = layers.get(file) else { return Ok(None) };
     let file = readable(name, file)?;
-    let wrong = |reason: String| setting(name, &file.place, format!("{}: {reason}", file.value.display()));
-    let text = std::fs::read_to_string(&file.value).map_err(|error| wrong(error.to_string()))?;
+    let invalid = |reason: String| setting(name, &file.place, format!("{}: {reason}", file.value.display()));
+    let text = std::fs::read_to_string(&file.value).map_err(|error| invalid(error.to_string()))?;
     let text = text.trim_end_matches(['\n', '\r']);
     if text.is_empty() {
-        return Err(wrong("the file is empty".into()));
+        return Err(invalid("the file is empty".into()));
     }
     Ok(Some(Setting { value: text.to_owned(), place: file.place.clone() }))
 }
 
-/// A prefix of keys, without `/` at its ends.
+/// Validates a key prefix and trims leading and trailing slashes.
 fn prefix(text: &str) -> Result<String, String> {
-    let bare = text.trim_matches('/');
-    let fits = |part: &str| !part.is_empty() && !part.chars().any(|c| c.is_control() || c.is_whitespace());
-    match bare.len() <= 256 && bare.split('/').all(fits) {
-        true => Ok(bare.to_owned()),
+    let trimmed = text.trim_matches('/');
+    let is_valid = |part: &str| !part.is_empty() && !part.chars().any(|c| c.is_control() || c.is_whitespace());
+    match trimmed.len() <= 256 && trimmed.split('/').all(is_valid) {
+        true => Ok(trimmed.to_owned()),
         false => Err(format!("{text:?} is not a valid key prefix; hint: use a path such as trunkline/v1")),
     }
 }

@@ -12,13 +12,13 @@ fn flags(store: &str) -> Flags {
     Flags { store: StoreFlags { store: Some(store.into()), ..StoreFlags::default() }, ..Flags::default() }
 }
 
-fn nothing(_: &str) -> Option<String> {
+fn empty_env(_: &str) -> Option<String> {
     None
 }
 
 #[test]
-fn defaults() {
-    let config = Config::load(&Flags::default(), None, nothing).unwrap();
+fn defaults_use_embedded_store_and_standard_paths() {
+    let config = Config::load(&Flags::default(), None, empty_env).unwrap();
     assert_eq!(config.store.path(), Some(Path::new("/var/lib/trunkline/trunkline.redb")));
     assert_eq!(config.local, Path::new("/var/lib/trunkline/trunkline.redb"));
     assert_eq!(config.socket, Path::new(api::DEFAULT_SOCKET));
@@ -28,7 +28,7 @@ fn defaults() {
 }
 
 #[test]
-fn flag_then_environment_then_file() {
+fn flags_override_environment_which_overrides_file() {
     let file = file(
         "store = 'redb:/file'\nstate_dir = '/file'\nrun_dir = '/file'\nlog_format = 'json'\nhost_name = 'f'\n\
          metrics = '127.0.0.1:9'\n",
@@ -55,7 +55,7 @@ fn flag_then_environment_then_file() {
 }
 
 #[test]
-fn the_file_may_come_from_the_environment() {
+fn config_path_is_read_from_environment() {
     let file = file("state_dir = '/file'\n");
     let path = file.path().to_str().unwrap().to_owned();
     let config =
@@ -64,7 +64,7 @@ fn the_file_may_come_from_the_environment() {
 }
 
 #[test]
-fn a_shared_store_and_what_goes_with_it() {
+fn shared_store_loads_credentials_and_gossip_settings() {
     let (pem, password) = (file("pem"), file("secret\n"));
     let (pem, password) = (pem.path().display().to_string(), password.path().display().to_string());
     let file = file(&format!(
@@ -73,7 +73,7 @@ fn a_shared_store_and_what_goes_with_it() {
          advertise = 'eth0'\nbind = '0.0.0.0:7000'\njoin = ['a', '10.0.0.2:7946']\n"
     ));
     let flags = Flags { config: Some(file.path().into()), ..Flags::default() };
-    let config = Config::load(&flags, None, nothing).unwrap();
+    let config = Config::load(&flags, None, empty_env).unwrap();
     assert!(config.is_shared() && matches!(config.store.address, Address::Etcd(_)));
     assert_eq!(config.store.servers(), [("10.0.0.1".to_owned(), 2379), ("b".to_owned(), 1)]);
     assert_eq!(config.local, Path::new("/var/lib/trunkline/trunkline.redb"));
@@ -82,7 +82,7 @@ fn a_shared_store_and_what_goes_with_it() {
     assert_eq!(config.advertise.unwrap().value, Advertise::Link("eth0".parse().unwrap()));
     assert_eq!(config.bind.unwrap().value, Bind { address: [0, 0, 0, 0].into(), port: Some(7000) });
     assert_eq!(config.join, ["a", "10.0.0.2:7946"]);
-    // In the environment a list is one text; the value of a secret goes before its file.
+    // An environment variable holds a list as one string. A token set directly overrides the token file.
     let environment = |name: &str| match name {
         "TRUNKLINE_STORE" => Some("consul://10.0.0.1".to_owned()),
         "TRUNKLINE_STORE_TOKEN" => Some("t".to_owned()),
@@ -96,9 +96,9 @@ fn a_shared_store_and_what_goes_with_it() {
     assert!(!format!("{config:?}").contains("\"t\""));
 }
 
-/// Each line of the table: what is written on the command line, in the environment; what the error says.
+/// Each case lists environment variables and a substring of the expected error.
 #[test]
-fn what_is_wrong_is_told_in_one_line_with_its_place_and_what_to_do() {
+fn invalid_setting_error_names_source_and_hides_secrets() {
     type Case<'a> = (&'a [(&'a str, &'a str)], &'a str);
     let cases: &[Case<'_>] = &[
         (&[("STORE", "zookeeper://x")], "setting store in the environment: store \"zookeeper://x\": unrecognized"),
@@ -144,22 +144,22 @@ fn what_is_wrong_is_told_in_one_line_with_its_place_and_what_to_do() {
         assert!(error.starts_with("invalid setting ") && !error.contains('\n'), "{variables:?}: {error}");
         assert!(!error.contains("secret"), "{error}");
     }
-    let visible = Config::load(&flags("etcd://me:secret@a"), None, nothing).unwrap_err().to_string();
+    let visible = Config::load(&flags("etcd://me:secret@a"), None, empty_env).unwrap_err().to_string();
     assert!(visible.contains("setting store in the command line") && visible.contains("--store-password-file"));
     assert!(!visible.contains("secret"), "{visible}");
     let file = file("state_dir = '/a'\nrundir = '/b'\n");
-    let error = Config::load(&Flags { config: Some(file.path().into()), ..Flags::default() }, None, nothing);
+    let error = Config::load(&Flags { config: Some(file.path().into()), ..Flags::default() }, None, empty_env);
     let error = error.unwrap_err().to_string();
     assert!(error.contains("line 2: unknown field `rundir`") && !error.contains('\n'), "{error}");
 }
 
 #[test]
-fn addresses() {
+fn address_parsers_accept_only_valid_formats() {
     assert_eq!(address::advertise("[fd00::1]"), Ok(Advertise::Address("fd00::1".parse().unwrap())));
     assert_eq!(address::bind("fd00::1"), Ok(Bind { address: "fd00::1".parse().unwrap(), port: None }));
     assert_eq!(address::bind("[fd00::1]:1"), Ok(Bind { address: "fd00::1".parse().unwrap(), port: Some(1) }));
     assert_eq!(address::listener(":9100"), Ok("[::]:9100".parse().unwrap()));
-    for (text, is) in [
+    for (text, expected) in [
         ("a", true),
         ("host-1.example:7946", true),
         ("192.0.2.1", true),
@@ -172,6 +172,6 @@ fn addresses() {
         ("a b", false),
         ("-a", false),
     ] {
-        assert_eq!(address::names_a_host(text), is, "{text:?}");
+        assert_eq!(address::names_a_host(text), expected, "{text:?}");
     }
 }

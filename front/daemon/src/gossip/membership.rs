@@ -1,19 +1,19 @@
-//! This host as a member, for whoever asks or tells the others something.
+//! Sends and verifies gossip events and queries.
 //!
-//! Members may be anybody: a plain `serf agent` can listen. What hosts say to each other is therefore signed with the
-//! key of their store, questions with a number of their own, so that no recorded answer fits another question.
+//! Any Serf agent can join the cluster, so hosts sign their messages with a key from the shared store. Each query
+//! includes a nonce, which prevents a recorded response from being replayed for another query.
 
 use crate::Error;
 use engine::GossipKey;
 use model::view::MemberView;
+use parking_lot::RwLock;
 use std::net::SocketAddr;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 use transport::{Answer, Filter, Purpose, Query, QueryOptions, Secret, Stats, Status, Transport};
 
-/// This host as a member.
+/// This host's handle to the gossip cluster.
 pub(crate) struct Membership {
-    /// None while it moves to another address.
+    /// `None` while the transport is restarting on a new address.
     transport: RwLock<Option<Transport>>,
     secret: RwLock<Option<Secret>>,
 }
@@ -24,19 +24,11 @@ impl std::fmt::Debug for Membership {
     }
 }
 
-fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
-    lock.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn write<T>(lock: &RwLock<T>, value: T) -> T {
-    std::mem::replace(&mut *lock.write().unwrap_or_else(PoisonError::into_inner), value)
-}
-
-/// A query that came, as far as it can be believed.
+/// The payload of a received query and the result of verifying its signature.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct DecodedQuery {
     pub(crate) text: Vec<u8>,
-    /// Whether another host of this store asks.
+    /// Whether the query was signed with the shared store's key.
     pub(crate) is_signed: bool,
 }
 
@@ -45,61 +37,64 @@ impl Membership {
         Self { transport: RwLock::new(Some(transport)), secret: RwLock::new(key.map(Secret::new)) }
     }
 
-    /// Goes on by another transport, which `start` makes when the old one has ended.
+    /// Shuts down the current transport, then replaces it with the one that `start` returns.
     pub(crate) fn replace<T>(&self, start: impl FnOnce() -> Result<(Transport, T), Error>) -> Result<T, Error> {
-        drop(write(&self.transport, None));
-        let (transport, rest) = start()?;
-        write(&self.transport, Some(transport));
-        Ok(rest)
+        // Release the lock before the old transport shuts down.
+        let old = self.transport.write().take();
+        drop(old);
+        let (transport, events) = start()?;
+        *self.transport.write() = Some(transport);
+        Ok(events)
     }
 
-    /// Believes those from now on who have this key.
+    /// Sets the key for signing and verifying messages.
     pub(crate) fn set_key(&self, key: GossipKey) {
         let secret = Secret::new(key);
-        write(&self.secret, Some(secret.clone()));
-        if let Some(Err(error)) = self.with(|transport| transport.set_secret(secret)) {
+        *self.secret.write() = Some(secret.clone());
+        if let Some(Err(error)) = self.with_transport(|transport| transport.set_secret(secret)) {
             tracing::warn!(%error, "gossip: failed to apply the key from the store");
         }
     }
 
-    fn with<T>(&self, work: impl FnOnce(&Transport) -> T) -> Option<T> {
-        read(&self.transport).as_ref().map(work)
+    fn with_transport<T>(&self, work: impl FnOnce(&Transport) -> T) -> Option<T> {
+        self.transport.read().as_ref().map(work)
     }
 
     fn secret(&self) -> Option<Secret> {
-        read(&self.secret).clone()
+        self.secret.read().clone()
     }
 
-    /// Whether a host of this store is a member that counts as alive.
+    /// Returns whether `host` is an authenticated member and is alive.
     pub(crate) fn is_alive(&self, host: &str) -> bool {
-        // One that only is said to leave still answers.
+        // A member that is marked as leaving still responds.
         let alive = |member: transport::Member| matches!(member.status, Status::Alive | Status::Leaving);
-        self.with(|transport| transport.is_host(host) && transport.member(host).is_some_and(alive)).unwrap_or(false)
+        self.with_transport(|transport| transport.is_host(host) && transport.member(host).is_some_and(alive))
+            .unwrap_or(false)
     }
 
-    /// Whether a member has proved to be a host of this store.
+    /// Returns whether `member` has proved that it has the shared store's key.
     pub(crate) fn is_host(&self, member: &str) -> bool {
-        self.with(|transport| transport.is_host(member)).unwrap_or(false)
+        self.with_transport(|transport| transport.is_host(member)).unwrap_or(false)
     }
 
-    /// Whether somebody answers there who has not proved to be a host: one of an earlier version, or a forged member.
-    pub(crate) fn has_unproved(&self, host: &str, address: SocketAddr) -> bool {
-        let member = self.with(|transport| transport.member(host)).flatten();
+    /// Returns whether a live member has this name and address, even if it has not authenticated.
+    pub(crate) fn has_live_member_at(&self, host: &str, address: SocketAddr) -> bool {
+        let member = self.with_transport(|transport| transport.member(host)).flatten();
         member.is_some_and(|member| member.status == Status::Alive && member.address == address)
     }
 
     pub(crate) fn join(&self, addresses: &[String]) {
-        if let Some(Err(error)) = self.with(|transport| transport.join(addresses)) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.join(addresses)) {
             tracing::warn!(%error, "gossip: failed to join the hosts listed in the store");
         }
     }
 
-    /// Where others send gossip to.
+    /// Returns the advertised gossip address, or `None` while the transport is restarting.
     pub(crate) fn advertise(&self) -> Option<SocketAddr> {
-        self.with(Transport::advertise)
+        self.with_transport(Transport::advertise)
     }
 
-    /// Every member that is known.
+    /// Returns all known members, in any state.
     pub(crate) fn members(&self) -> Vec<MemberView> {
         let view = |member: transport::Member| MemberView {
             name: member.name,
@@ -107,91 +102,91 @@ impl Membership {
             status: member.status.to_string(),
             tags: member.tags.into_iter().collect(),
         };
-        self.with(Transport::members).unwrap_or_default().into_iter().map(view).collect()
+        self.with_transport(Transport::members).unwrap_or_default().into_iter().map(view).collect()
     }
 
-    /// Counters and gauges.
+    /// Returns the transport's statistics, or zeros while it is restarting.
     pub(crate) fn stats(&self) -> Stats {
-        self.with(Transport::stats).unwrap_or_default()
+        self.with_transport(Transport::stats).unwrap_or_default()
     }
 
-    /// Tells all that a member will not come back.
-    pub(crate) fn forget(&self, member: &str) {
-        if let Some(Err(error)) = self.with(|transport| transport.force_leave(member, true)) {
+    /// Announces that a member has left the cluster permanently.
+    pub(crate) fn force_leave(&self, member: &str) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.force_leave(member, true)) {
             tracing::debug!(member, %error, "gossip: failed to remove member");
         }
     }
 
-    /// Tells all members. As libnetwork sent them, events may be coalesced: a listener needs the last of each name
-    /// only.
-    pub(crate) fn tell(&self, name: &str, payload: &[u8]) {
+    /// Broadcasts a user event, signed if a key is set. As in libnetwork, receivers may coalesce events that have the
+    /// same name.
+    pub(crate) fn broadcast(&self, name: &str, payload: &[u8]) {
         let signed = self.secret().map(|secret| secret.seal(Purpose::Event, name.as_bytes(), payload));
         let payload = signed.as_deref().unwrap_or(payload);
-        if let Some(Err(error)) = self.with(|transport| transport.user_event(name, payload, true)) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.user_event(name, payload, true)) {
             tracing::debug!(name, %error, "gossip: failed to broadcast event");
         }
     }
 
-    /// An event's payload, if a host of this store has signed it.
-    pub(crate) fn verified<'a>(&self, name: &str, payload: &'a [u8]) -> Option<&'a [u8]> {
+    /// Returns an event's payload without its signature, or `None` if the signature cannot be verified.
+    pub(crate) fn verify_event<'a>(&self, name: &str, payload: &'a [u8]) -> Option<&'a [u8]> {
         self.secret()?.open(Purpose::Event, name.as_bytes(), payload)
     }
 
-    /// What a query asks, without signature and number.
-    pub(crate) fn question(&self, query: &Query) -> Question {
+    /// Verifies a query and strips its signature and nonce. Returns the payload unchanged if verification fails.
+    pub(crate) fn decode_query(&self, query: &Query) -> DecodedQuery {
         let signed = self.secret().and_then(|secret| {
             let text = secret.open(Purpose::Question, query.name.as_bytes(), &query.payload)?;
             let end = text.iter().rposition(|byte| *byte == b' ')?;
             Some(text[..end].to_vec())
         });
         match signed {
-            Some(text) => Question { text, is_signed: true },
-            None => Question { text: query.payload.clone(), is_signed: false },
+            Some(text) => DecodedQuery { text, is_signed: true },
+            None => DecodedQuery { text: query.payload.clone(), is_signed: false },
         }
     }
 
-    /// Answers a query; with a signature where a host asks, in plain words everybody else.
-    pub(crate) fn answer(&self, query: &Query, question: &Question, answer: &[u8]) {
-        let signed = self.secret().filter(|_| question.is_signed);
-        let signed = signed.map(|secret| secret.seal(Purpose::Answer, &query.payload, answer));
-        let answer = signed.as_deref().unwrap_or(answer);
-        if let Some(Err(error)) = self.with(|transport| transport.respond(query, answer)) {
+    /// Responds to a query. The response is signed only if the query was.
+    pub(crate) fn respond(&self, query: &Query, request: &DecodedQuery, response: &[u8]) {
+        let signed = self.secret().filter(|_| request.is_signed);
+        let signed = signed.map(|secret| secret.seal(Purpose::Answer, &query.payload, response));
+        let response = signed.as_deref().unwrap_or(response);
+        if let Some(Err(error)) = self.with_transport(|transport| transport.respond(query, response)) {
             tracing::debug!(query = query.name, %error, "gossip: failed to respond to query");
         }
     }
 
-    /// Asks one member, whose answer is waited for so long.
-    pub(crate) fn ask(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
+    /// Queries one member. Returns `None` if no correctly signed response arrives within `timeout`.
+    pub(crate) fn query_member(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
         let filters = vec![Filter::Nodes(vec![member.to_owned()])];
-        self.ask_with(query, text, QueryOptions { filters, ..QueryOptions::default() }, timeout)
+        self.send_query(query, text, QueryOptions { filters, ..QueryOptions::default() }, timeout)
     }
 
-    /// Asks all members; the first answer of a host that has the store's key, if there is one in this time.
-    pub(crate) fn ask_all(&self, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-        self.ask_with(query, text, QueryOptions::default(), timeout)
+    /// Queries all members and returns the first correctly signed response, or `None` after `timeout`.
+    pub(crate) fn query_all(&self, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
+        self.send_query(query, text, QueryOptions::default(), timeout)
     }
 
-    fn ask_with(&self, name: &str, text: &[u8], options: QueryOptions, timeout: Duration) -> Option<Vec<u8>> {
+    fn send_query(&self, name: &str, text: &[u8], options: QueryOptions, timeout: Duration) -> Option<Vec<u8>> {
         let secret = self.secret()?;
-        let mut number = [0; 8];
-        getrandom::fill(&mut number).ok()?;
-        let text = [text, format!(" {:016x}", u64::from_be_bytes(number)).as_bytes()].concat();
-        let question = secret.seal(Purpose::Question, name.as_bytes(), &text);
+        let mut nonce = [0; 8];
+        getrandom::fill(&mut nonce).ok()?;
+        let text = [text, format!(" {:016x}", u64::from_be_bytes(nonce)).as_bytes()].concat();
+        let request = secret.seal(Purpose::Question, name.as_bytes(), &text);
         let options = QueryOptions { timeout: Some(timeout), ..options };
-        let answers = match self.with(|transport| transport.query(name, &question, &options))? {
-            Ok(answers) => answers,
+        let responses = match self.with_transport(|transport| transport.query(name, &request, &options))? {
+            Ok(responses) => responses,
             Err(error) => {
                 tracing::warn!(query = name, %error, "gossip: failed to send query");
                 return None;
             }
         };
-        let until = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         loop {
-            let answer = answers.next_within(until.saturating_duration_since(Instant::now()))?;
-            if let Answer::Response { payload, .. } = answer
-                && let Some(answer) = secret.open(Purpose::Answer, &question, &payload)
+            let response = responses.next_within(deadline.saturating_duration_since(Instant::now()))?;
+            if let Answer::Response { payload, .. } = response
+                && let Some(response) = secret.open(Purpose::Answer, &request, &payload)
             {
-                return Some(answer.to_vec());
+                return Some(response.to_vec());
             }
         }
     }

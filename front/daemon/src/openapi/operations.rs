@@ -37,8 +37,8 @@ fn daemon(api: &mut Builder) {
         .response::<Status>(200, "The current status. The public socket caches it for one second.");
     api.operation("get", path::METRICS, "getMetrics", "Get Prometheus metrics").public().response_as::<String>(
         200,
-        "text/plain",
-        "Metrics in the Prometheus text format.",
+        "application/openmetrics-text",
+        "Metrics in the OpenMetrics text format.",
     );
     api.operation("get", path::EVENTS, "streamEvents", "Stream events")
         .description(

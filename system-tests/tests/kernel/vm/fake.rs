@@ -1,16 +1,15 @@
-//! The fake kernel does as the real one: ipvlan, VLANs, dummies. Needs root.
+//! Checks that the fake kernel matches the real one for ipvlan, VLAN and dummy links. Requires root.
 
-use crate::stage::{
-    attachment,
-    likeness::{Step, Where, compare},
-    link,
+use crate::fixture::{
+    attachment, link,
+    parity::{Step, Target, compare},
 };
 use model::{IpvlanFlag, IpvlanMode, MacvlanMode, VlanProtocol, VlanTag};
 use plan::{Link, LinkKind, LinkTitle, Op};
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
-const A: Where = Where::Sandbox(0);
-const B: Where = Where::Sandbox(1);
+const A: Target = Target::Sandbox(0);
+const B: Target = Target::Sandbox(1);
 
 fn ipvlan(mode: IpvlanMode, flag: IpvlanFlag) -> LinkKind {
     LinkKind::Ipvlan(mode, flag)
@@ -27,7 +26,7 @@ fn up() -> Op {
 }
 
 #[test]
-fn ipvlan_and_its_refusals() {
+fn fake_matches_kernel_for_ipvlan() {
     let l2 = ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge);
     let l3 = ipvlan(IpvlanMode::L3, IpvlanFlag::Private);
     let steps: Vec<Step> = vec![
@@ -47,10 +46,10 @@ fn ipvlan_and_its_refusals() {
 }
 
 #[test]
-fn vlans_and_dummies() {
+fn fake_matches_kernel_for_vlan_and_dummy_links() {
     let vlan = |id: u16, protocol| LinkKind::Vlan(VlanTag { id: id.try_into().unwrap(), protocol });
     let (q, ad) = (VlanProtocol::Dot1Q, VlanProtocol::Dot1Ad);
-    let host = Where::Host;
+    let host = Target::Host;
     let mut large = named(7, "eth9.7", vlan(7, q), Some("eth9"));
     large.mtu = Some(9000);
     let steps: Vec<Step> = vec![
@@ -59,7 +58,7 @@ fn vlans_and_dummies() {
         (host, 2, vec![Op::AddLink(named(2, "other", vlan(5, ad), Some("eth9")))]),
         (host, 3, vec![Op::AddLink(named(3, "eth9.5", vlan(6, q), Some("eth9")))]),
         (host, 3, vec![Op::AddLink(named(3, "deeper", vlan(6, q), Some("other")))]),
-        // Its lower link is down.
+        // This step fails because the lower link is down.
         (host, 3, vec![up()]),
         (host, 7, vec![Op::AddLink(large)]),
         (A, 8, attachment(link(8, BRIDGE, Some("eth9.5")), "10.0.0.2/24", Some("10.0.0.1"))),

@@ -1,12 +1,12 @@
-//! Overlays and NAT on distributions' kernels: each has its own idea of names in other namespaces, and modules where
-//! others have the thing built in. Needs root.
+//! Tests of overlays and NAT on distribution kernels, which differ in how they check link names across namespaces and
+//! in which features are modules. Requires root.
 
-use crate::stage;
-use crate::stage::{nat, overlay::sandboxes_reach_each_other};
+use crate::fixture;
+use crate::fixture::{nat, overlay::sandboxes_reach_each_other};
 
 #[test]
-fn every_kind_is_there() {
-    stage::on_a_host(|kernel| {
+fn required_link_kinds_are_supported() {
+    fixture::with_host(|kernel| {
         for kind in ["bridge", "vxlan", "veth"] {
             kernel::Kernel::supports(kernel, kind).unwrap();
         }
@@ -24,21 +24,21 @@ fn sandboxes_on_two_hosts_reach_each_other_over_ipv6() {
 }
 
 #[test]
-fn names_beside_the_hosts_own() {
-    stage::overlay::names_beside_the_hosts_own();
+fn overlay_link_names_may_duplicate_host_link_names() {
+    fixture::overlay::check_duplicate_link_names();
 }
 
 #[test]
-fn out_and_back_and_nothing_else() {
-    nat::the_way_out();
+fn nat_allows_only_outbound_traffic_and_replies() {
+    nat::check_egress();
 }
 
 #[test]
-fn beside_docker() {
-    nat::beside_docker("nft");
+fn egress_coexists_with_docker_iptables_nft() {
+    nat::check_with_docker("nft");
 }
 
 #[test]
-fn beside_docker_with_the_old_iptables() {
-    nat::beside_docker("legacy");
+fn egress_coexists_with_docker_iptables_legacy() {
+    nat::check_with_docker("legacy");
 }

@@ -1,76 +1,80 @@
-//! What every kind of server has to go through.
+//! Failure scenarios that run against both etcd and Consul.
 
-use super::{Follower, Load, Written, check, fails_in_time, is_reachable, open, options, persist};
+use super::{Load, Mirror, Written, check, fails_in_time, is_reachable, open, options, retry};
 use lab::{StoreCluster, StoreServer, until};
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use store::{Error, Options, Store, Txn};
 
-/// What was written is there, and a watch saw all of it.
-pub(crate) fn settle(store: &dyn Store, load: Load, follower: &mut Follower) {
+/// Stops the load and checks that the store and the watch both reflect every applied write.
+pub(crate) fn stop_and_verify(store: &dyn Store, load: Load, mirror: &mut Mirror) {
     let written = load.stop();
-    told(&written);
+    print_summary(&written);
     check(store, &written);
-    follower.catch_up(store);
+    mirror.catch_up(store);
 }
 
-fn told(written: &Written) {
-    println!("{} keys, {} errors, {} of them unknown", written.there.len(), written.errors, written.unknown);
+fn print_summary(written: &Written) {
+    println!("{} keys, {} errors, {} of them unknown", written.present.len(), written.errors, written.unknown);
 }
 
-pub(crate) fn killed_and_restarted_under_load<'h, S: StoreServer<'h>>(mut server: S, times: usize) {
+pub(crate) fn commits_survive_server_restarts_under_load<'h, S: StoreServer<'h>>(mut server: S, times: usize) {
     let store = open(&server.url(), &options());
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     let load = Load::start(&store, 8);
     for _ in 0..times {
-        load.more(100);
+        load.wait_for_writes(100);
         server.kill9().unwrap();
         server.launch().unwrap();
     }
-    load.more(100);
-    settle(&*store, load, &mut follower);
+    load.wait_for_writes(100);
+    stop_and_verify(&*store, load, &mut mirror);
 }
 
-/// `lease` is asked for; `silence` is when one that was not renewed is gone.
-pub(crate) fn hung_for_longer_than_a_lease<'h, S: StoreServer<'h>>(server: S, lease: Duration, silence: Duration) {
+/// Pauses the server under load. `lease` is the TTL to request, and `outage` must be long enough for it to expire.
+pub(crate) fn client_recovers_from_server_pause_longer_than_lease<'h, S: StoreServer<'h>>(
+    server: S,
+    lease: Duration,
+    outage: Duration,
+) {
     let store = open(&server.url(), &options());
     let lease = store.grant(lease).unwrap();
     store.commit(Txn::new().put_leased("host/1", "", lease).put("kept", "")).unwrap();
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     let load = Load::start(&store, 4);
-    load.more(50);
+    load.wait_for_writes(50);
     server.pause().unwrap();
-    let begin = Instant::now();
-    until("known to be away", || !is_reachable(&*store));
+    let start = Instant::now();
+    until("store is reported unreachable", || !is_reachable(&*store));
     fails_in_time(&*store, &server.address().to_string());
-    until("the watch says so", || follower.is_away());
-    sleep(silence.saturating_sub(begin.elapsed()));
+    until("watch is reported disconnected", || mirror.is_disconnected());
+    sleep(outage.saturating_sub(start.elapsed()));
     server.resume().unwrap();
-    load.more(50);
+    load.wait_for_writes(50);
     let written = load.stop();
     assert!(written.errors > 0);
-    // What was under way when it hung has taken effect or never will: read once, it stays.
+    // Writes that were in progress during the pause must not be applied after they were read as missing.
     check(&*store, &written);
-    until("the lease has ended", || persist(|| store.get("host/1")).is_none());
+    until("lease has expired", || retry(|| store.get("host/1")).is_none());
     sleep(Duration::from_secs(1));
     check(&*store, &written);
     assert!(is_reachable(&*store));
-    follower.catch_up(&*store);
-    assert!(follower.state.contains_key("kept"));
+    mirror.catch_up(&*store);
+    assert!(mirror.state.contains_key("kept"));
 }
 
-/// Without a majority nothing is done, and that is said.
-pub(crate) fn without_a_majority<'h, S: StoreServer<'h>>(cluster: &mut StoreCluster<S>, store: &dyn Store) {
+/// Kills two of three members and checks that operations fail with an error.
+pub(crate) fn operations_fail_without_quorum<'h, S: StoreServer<'h>>(cluster: &mut StoreCluster<S>, store: &dyn Store) {
     cluster.members[0].kill9().unwrap();
     cluster.members[2].kill9().unwrap();
-    until("known to be away", || !is_reachable(store));
+    until("store is reported unreachable", || !is_reachable(store));
     fails_in_time(store, "127.");
 }
 
-/// Takes a snapshot, writes on, and has `restore` put the snapshot back; the store as it is then, and the revision
-/// that was seen before.
-pub(crate) fn restored_from_an_old_snapshot<'h, S: StoreServer<'h>>(
+/// Restores an old snapshot and checks that a running watch reports the rollback. Returns the server, the store and the
+/// last revision before the restore.
+pub(crate) fn watch_detects_restore_from_snapshot<'h, S: StoreServer<'h>>(
     mut server: S,
     snapshot: impl Fn(&S) -> std::path::PathBuf,
     restore: impl Fn(&mut S, &std::path::Path),
@@ -83,31 +87,30 @@ pub(crate) fn restored_from_an_old_snapshot<'h, S: StoreServer<'h>>(
     for i in 0..50 {
         store.commit(Txn::new().put(format!("new/{i}"), "")).unwrap();
     }
-    let mut follower = Follower::start(&*store, true);
-    let seen = follower.last;
+    let mut mirror = Mirror::start(&*store, true);
+    let last_revision = mirror.last;
     restore(&mut server, &saved);
-    let error = follower.end();
-    assert!(matches!(error, Error::Receded { asked, current } if asked >= seen && current < seen), "{error}");
+    let error = mirror.wait_for_error();
+    assert!(
+        matches!(error, Error::Receded { asked, current } if asked >= last_revision && current < last_revision),
+        "{error}"
+    );
     assert_eq!(store.list("new/").unwrap().0, []);
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     store.commit(Txn::new().put("after", "")).unwrap();
-    follower.catch_up(&*store);
-    (server, store, seen)
+    mirror.catch_up(&*store);
+    (server, store, last_revision)
 }
 
-/// With `right` it works; the server's address is in every error, beside what `wrong` says.
-pub(crate) fn tls_with_right_and_wrong_certificates(
-    url: &str,
-    address: &str,
-    right: &Options,
-    wrong: &[(Options, &str)],
-) {
+/// Checks that the options `right` work, and that each entry of `wrong` fails with an error that contains the given
+/// text and the server's address.
+pub(crate) fn tls_requires_valid_certificates(url: &str, address: &str, right: &Options, wrong: &[(Options, &str)]) {
     let store = open(url, right);
-    let mut follower = Follower::start(&*store, true);
+    let mut mirror = Mirror::start(&*store, true);
     store.commit(Txn::new().put("a", "1")).unwrap();
-    follower.catch_up(&*store);
-    for (options, says) in wrong {
+    mirror.catch_up(&*store);
+    for (options, expected) in wrong {
         let error = open(url, options).get("a").unwrap_err().to_string();
-        assert!(error.contains(says) && error.contains(address), "{error}");
+        assert!(error.contains(expected) && error.contains(address), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! What the fault tests of both servers share.
+//! Fixtures shared by the etcd and Consul failure tests.
 
 pub(crate) mod faults;
 
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use store::{Address, Error, Event, EventKind, Options, Store, Txn, Watch};
 
-/// Far beyond what anything here takes.
+/// Upper bound on any wait in these tests, far above the expected duration.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
 pub(crate) fn options() -> Options {
@@ -22,28 +22,28 @@ pub(crate) fn open(address: &str, options: &Options) -> Arc<dyn Store> {
     store::open(&address.parse::<Address>().unwrap(), options).unwrap()
 }
 
-/// Tries until it works.
-pub(crate) fn persist<T>(mut f: impl FnMut() -> Result<T, Error>) -> T {
-    let begin = Instant::now();
+/// Retries `f` until it succeeds. Panics after [`DEADLINE`].
+pub(crate) fn retry<T>(mut f: impl FnMut() -> Result<T, Error>) -> T {
+    let start = Instant::now();
     loop {
         match f() {
             Ok(value) => return value,
-            Err(error) => assert!(begin.elapsed() < DEADLINE, "{error}"),
+            Err(error) => assert!(start.elapsed() < DEADLINE, "{error}"),
         }
     }
 }
 
-/// Clients that write without a pause, each its own keys, and know of each what became of it.
+/// Background clients that continuously write distinct keys and record the outcome of each write.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicUsize>,
     clients: Vec<JoinHandle<Written>>,
 }
 
-/// What a client knows: key and whether it is there; what it could not learn is looked up.
+/// The outcome of a load run: whether each key should exist, and how many writes failed or had an unknown result.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
-    pub(crate) there: BTreeMap<String, bool>,
+    pub(crate) present: BTreeMap<String, bool>,
     pub(crate) errors: usize,
     pub(crate) unknown: usize,
 }
@@ -59,10 +59,10 @@ impl Load {
         Load { stop, acknowledged, clients }
     }
 
-    /// Until so many more are acknowledged.
-    pub(crate) fn more(&self, n: usize) {
-        let begin = self.acknowledged.load(Ordering::Relaxed);
-        until("more acknowledged writes", || self.acknowledged.load(Ordering::Relaxed) >= begin + n);
+    /// Waits until `n` more writes have been acknowledged.
+    pub(crate) fn wait_for_writes(&self, n: usize) {
+        let start = self.acknowledged.load(Ordering::Relaxed);
+        until("more acknowledged writes", || self.acknowledged.load(Ordering::Relaxed) >= start + n);
     }
 
     pub(crate) fn stop(self) -> Written {
@@ -70,7 +70,7 @@ impl Load {
         let mut all = Written::default();
         for client in self.clients {
             let one = client.join().unwrap();
-            all.there.extend(one.there);
+            all.present.extend(one.present);
             all.errors += one.errors;
             all.unknown += one.unknown;
         }
@@ -89,18 +89,18 @@ fn write(store: &dyn Store, client: usize, stop: &AtomicBool, acknowledged: &Ato
         match store.commit(txn) {
             Ok(_) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
-                written.there.insert(key, true);
+                written.present.insert(key, true);
             }
             Err(error) => {
                 written.errors += 1;
                 if error.unsettled() {
                     written.unknown += 1;
-                    // Reading tells which, and it stays so.
-                    let there = persist(|| store.get(&key)).is_some();
-                    written.there.insert(key, there);
+                    // Fencing guarantees that this read shows the final outcome.
+                    let present = retry(|| store.get(&key)).is_some();
+                    written.present.insert(key, present);
                 } else {
                     assert!(matches!(error, Error::Unavailable { .. }), "{error}");
-                    written.there.insert(key, false);
+                    written.present.insert(key, false);
                     sleep(Duration::from_millis(20));
                 }
             }
@@ -109,72 +109,71 @@ fn write(store: &dyn Store, client: usize, stop: &AtomicBool, acknowledged: &Ato
     written
 }
 
-/// What a watch has told, as a table; it counts what came twice.
-pub(crate) struct Follower {
+/// A copy of the store's contents that is kept up to date by a watch.
+pub(crate) struct Mirror {
     watch: Watch,
     pub(crate) state: BTreeMap<String, Vec<u8>>,
     pub(crate) last: u64,
     once: bool,
 }
 
-impl Follower {
-    /// From the store's present state on. `once`: each key is set once only, so that a second time
-    /// is a doubled event.
-    pub(crate) fn start(store: &dyn Store, once: bool) -> Follower {
+impl Mirror {
+    /// Lists the store and starts watching it. If `once` is set, a second put of a key fails the test as a duplicate.
+    pub(crate) fn start(store: &dyn Store, once: bool) -> Mirror {
         let (entries, revision) = store.list("").unwrap();
         let watch = store.watch("", Some(revision)).unwrap();
         let state = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
-        Follower { watch, state, last: revision, once }
+        Mirror { watch, state, last: revision, once }
     }
 
-    fn take(&mut self, events: Vec<Event>) {
+    fn apply(&mut self, events: Vec<Event>) {
         for event in events {
             match event.kind {
                 EventKind::Put(value) => {
                     let before = self.state.insert(event.key.clone(), value);
-                    assert!(!self.once || before.is_none(), "{} came twice", event.key);
+                    assert!(!self.once || before.is_none(), "{} was delivered twice", event.key);
                 }
                 EventKind::Delete => drop(self.state.remove(&event.key)),
             }
         }
     }
 
-    /// Goes on until the table is as the store's.
+    /// Applies watch events until the copy matches the store.
     pub(crate) fn catch_up(&mut self, store: &dyn Store) {
-        let (entries, _) = persist(|| store.list(""));
+        let (entries, _) = retry(|| store.list(""));
         let truth: BTreeMap<String, Vec<u8>> = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
-        let begin = Instant::now();
+        let start = Instant::now();
         while self.state != truth {
             assert!(
-                begin.elapsed() < DEADLINE,
-                "the watch stays at {}: {:?}",
+                start.elapsed() < DEADLINE,
+                "watch is stuck at revision {}: {:?}",
                 self.last,
                 differences(&truth, &self.state)
             );
             if let Some(batch) = self.watch.recv_timeout(Duration::from_millis(100)).unwrap() {
                 assert!(batch.revision > self.last, "{} after {}", batch.revision, self.last);
                 self.last = batch.revision;
-                self.take(batch.events);
+                self.apply(batch.events);
             }
         }
-        assert_eq!(self.watch.try_recv(), Ok(None), "nothing else");
+        assert_eq!(self.watch.try_recv(), Ok(None), "unexpected extra batch");
     }
 
-    /// The error that ends it.
-    pub(crate) fn end(&mut self) -> Error {
-        let begin = Instant::now();
+    /// Applies watch events until the watch fails, and returns the error.
+    pub(crate) fn wait_for_error(&mut self) -> Error {
+        let start = Instant::now();
         loop {
-            assert!(begin.elapsed() < DEADLINE, "the watch goes on");
+            assert!(start.elapsed() < DEADLINE, "watch did not fail in time");
             match self.watch.recv_timeout(Duration::from_millis(100)) {
-                Ok(Some(batch)) => self.take(batch.events),
+                Ok(Some(batch)) => self.apply(batch.events),
                 Ok(None) => {}
                 Err(error) => return error,
             }
         }
     }
 
-    pub(crate) fn is_away(&self) -> bool {
-        self.watch.away_since().is_some()
+    pub(crate) fn is_disconnected(&self) -> bool {
+        self.watch.disconnected_since().is_some()
     }
 }
 
@@ -184,24 +183,24 @@ fn differences(truth: &BTreeMap<String, Vec<u8>>, state: &BTreeMap<String, Vec<u
     missing.chain(other).take(20).collect()
 }
 
-/// Everything that was acknowledged is there, and nothing that was refused or found missing.
+/// Asserts that every applied write is in the store and that no failed write is.
 pub(crate) fn check(store: &dyn Store, written: &Written) {
-    let (entries, _) = persist(|| store.list("load/"));
-    let there: std::collections::BTreeSet<String> = entries.into_iter().map(|entry| entry.key).collect();
-    for (key, expected) in &written.there {
-        assert_eq!(there.contains(key), *expected, "{key}: {} errors, {} unknown", written.errors, written.unknown);
+    let (entries, _) = retry(|| store.list("load/"));
+    let present: std::collections::BTreeSet<String> = entries.into_iter().map(|entry| entry.key).collect();
+    for (key, expected) in &written.present {
+        assert_eq!(present.contains(key), *expected, "{key}: {} errors, {} unknown", written.errors, written.unknown);
     }
 }
 
-/// An operation while no server answers: an error within its time, which names the server.
+/// Asserts that reads and writes fail in bounded time during an outage, with an error that contains `address`.
 pub(crate) fn fails_in_time(store: &dyn Store, address: &str) {
     let read = || store.get("x").map(drop);
     let write = || store.commit(Txn::new().put("x", "")).map(drop);
     for operation in [&read as &dyn Fn() -> Result<(), Error>, &write] {
-        let begin = Instant::now();
+        let start = Instant::now();
         let error = operation().unwrap_err();
-        // The time that it may take is the store's own; nothing hangs.
-        assert!(begin.elapsed() < Duration::from_secs(30), "{error}");
+        // The bound is loose because it only needs to detect a hang.
+        assert!(start.elapsed() < Duration::from_secs(30), "{error}");
         assert!(error.to_string().contains(address), "{error}");
         assert!(matches!(error, Error::Unavailable { .. } | Error::Unknown { .. }), "{error}");
     }

@@ -2,7 +2,7 @@
 
 mod configs;
 mod conformance;
-mod rig;
+mod fixture;
 mod runtimes;
 mod standalone;
 mod verbs;

@@ -1,5 +1,4 @@
-//! The daemon of a lab (`lab::TestDaemon`), and with it: that processes of `trunkline run` outlive the
-//! daemon, and do not outlive the lab.
+//! Tests of `lab::TestDaemon`. Sandboxes must survive daemon restarts but not outlive the fixture.
 
 use lab::{Host, Port, Switch, TestDaemon};
 use std::path::Path;
@@ -25,7 +24,7 @@ fn macvlan(daemon: &TestDaemon<'_>) {
 }
 
 #[test]
-fn a_daemon_that_answers_restarts_and_is_killed() {
+fn sandbox_survives_daemon_restart_and_kill() {
     let switch = Switch::plain().unwrap();
     let (host, router) = (Host::new("docker-host").unwrap(), Host::new("router").unwrap());
     host.plug(&switch, "eth0", &Port::Plain).unwrap();
@@ -53,7 +52,7 @@ fn a_daemon_that_answers_restarts_and_is_killed() {
 }
 
 #[test]
-fn a_line_of_a_shell_talks_to_this_daemon() {
+fn shell_commands_use_test_daemon() {
     let host = Host::new("docker-host").unwrap();
     let other = Host::new("other").unwrap();
     host.wire("eth0", &other, "eth0").unwrap();
@@ -64,7 +63,7 @@ fn a_line_of_a_shell_talks_to_this_daemon() {
 }
 
 #[test]
-fn nothing_outlives_the_lab() {
+fn drop_removes_processes_and_directories() {
     let host = Host::new("docker-host").unwrap();
     let other = Host::new("other").unwrap();
     host.wire("eth0", &other, "eth0").unwrap();
@@ -85,7 +84,7 @@ fn nothing_outlives_the_lab() {
 }
 
 #[test]
-fn a_daemon_that_cannot_start_is_told_with_its_log() {
+fn startup_failure_reports_exit_status() {
     let host = Host::new("docker-host").unwrap();
     let error = TestDaemon::start_program(&host, Path::new("/bin/false")).err().unwrap().to_string();
     assert!(error.starts_with("daemon /bin/false on docker-host exited (exit status: 1"), "{error}");

@@ -1,9 +1,9 @@
-//! A real Docker Engine on a host of the lab.
+//! Tests of the `Dockerd` fixture.
 
 use lab::{Dockerd, Host};
 
 #[test]
-fn two_engines_side_by_side() {
+fn dockerd_instances_are_isolated() {
     let hosts = [Host::new("one").unwrap(), Host::new("two").unwrap()];
     let mut engines = hosts.each_ref().map(|host| Dockerd::start(host).unwrap());
     for engine in &engines {

@@ -1,4 +1,4 @@
-//! The lab itself, on any kernel with veth and bridges.
+//! Tests of the host and switch fixtures that need only veth and bridge support.
 
 use lab::{Host, Port, Sandbox, Switch};
 use packet::{Payload, Transport};
@@ -34,7 +34,7 @@ fn two_hosts_on_a_switch_reach_each_other() {
 }
 
 #[test]
-fn a_router_between_two_hosts() {
+fn router_forwards_between_hosts() {
     let router = Host::new("router").unwrap();
     let (near, far) = (Host::new("near").unwrap(), Host::new("far").unwrap());
     router.wire("eth0", &near, "eth0").unwrap();
@@ -61,7 +61,7 @@ fn a_router_between_two_hosts() {
 }
 
 #[test]
-fn programs_see_their_own_host_only() {
+fn commands_run_in_host_namespace() {
     let switch = Switch::plain().unwrap();
     let (one, _two) = two_hosts(&switch);
     let links = one.run("ls", ["/sys/class/net"]).unwrap().stdout;
@@ -72,27 +72,27 @@ fn programs_see_their_own_host_only() {
     known.sort_unstable();
     assert_eq!(known, ["eth0", "lo"]);
     let inside = one.enter(|| fs::read_link("/proc/thread-self/ns/net").unwrap()).unwrap();
-    let seen = one.run("readlink", ["/proc/self/ns/net"]).unwrap();
-    assert_eq!(seen.stdout.trim(), inside.to_str().unwrap());
+    let observed = one.run("readlink", ["/proc/self/ns/net"]).unwrap();
+    assert_eq!(observed.stdout.trim(), inside.to_str().unwrap());
     let other = std::process::Command::new("readlink").arg(one.path()).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&other.stdout).trim(), inside.to_str().unwrap());
 }
 
 #[test]
-fn nothing_is_left_of_a_host() {
+fn drop_closes_namespace() {
     let host = Host::new("short-lived").unwrap();
     let sandbox = Sandbox::new().unwrap();
     let paths = [host.path(), sandbox.path()];
     let namespaces = paths.clone().map(|path| fs::read_link(path).unwrap());
     drop((host, sandbox));
-    // A descriptor of another test may have taken the number meanwhile.
+    // Another test may have reused the descriptor number, so the path can still exist.
     for (path, namespace) in paths.iter().zip(namespaces) {
         assert_ne!(fs::read_link(path).ok(), Some(namespace));
     }
 }
 
 #[test]
-fn a_refusal_names_the_object_and_the_kernels_reason() {
+fn errors_include_object_and_cause() {
     let host = Host::new("h").unwrap();
     let error = host.add_address("eth7", "10.0.0.1/8").unwrap_err();
     assert_eq!(error.to_string(), "interface eth7 not found on host h");
@@ -105,7 +105,7 @@ fn a_refusal_names_the_object_and_the_kernels_reason() {
 }
 
 #[test]
-fn a_service_answers_until_it_is_dropped() {
+fn listener_accepts_until_dropped() {
     let host = Host::new("server").unwrap();
     let address = "127.0.0.1:22".parse().unwrap();
     let connect = || host.enter(|| std::net::TcpStream::connect(address).map(drop)).unwrap();

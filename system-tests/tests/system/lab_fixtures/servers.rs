@@ -1,9 +1,9 @@
-//! Real stores on hosts of a lab, reached over its network.
+//! Tests of the etcd and Consul fixtures.
 
 use lab::{ConsulCluster, ConsulOptions, ConsulServer, EtcdCluster, EtcdOptions, EtcdServer, Host, Site, StoreServer};
 use std::net::{IpAddr, TcpStream};
 
-/// Hosts with an address each, on one plain bridge.
+/// Creates `n` hosts on one bridge and returns them with their addresses.
 fn hosts(bridge: &Host, n: u8) -> Vec<(Host, IpAddr)> {
     bridge.run("ip", ["link", "add", "br0", "up", "type", "bridge"]).unwrap();
     let host = |i: u8| {
@@ -17,7 +17,7 @@ fn hosts(bridge: &Host, n: u8) -> Vec<(Host, IpAddr)> {
 }
 
 #[test]
-fn etcd_on_three_hosts() {
+fn etcd_cluster_survives_member_restart() {
     let bridge = Host::new("bridge").unwrap();
     let hosts = hosts(&bridge, 4);
     let sites: Vec<Site<'_>> = hosts[..3].iter().map(|(host, address)| Site::on(host, *address)).collect();
@@ -26,11 +26,11 @@ fn etcd_on_three_hosts() {
     cluster.members[0].ctl(&["put", "a", "1"]).unwrap();
     assert_eq!(cluster.members[2].ctl(&["get", "--print-value-only", "a"]).unwrap().trim(), "1");
     cluster.members[0].kill9().unwrap();
-    // It may have been the leader: what is asked before there is another may be given up.
+    // The killed member may have been the leader, so writes can fail until a new one is elected.
     while cluster.members[1].ctl(&["put", "a", "2"]).is_err() {}
     cluster.members[0].launch().unwrap();
     assert_eq!(cluster.members[0].ctl(&["get", "--print-value-only", "a"]).unwrap().trim(), "2");
-    // Seen by the fourth host, and not by this machine.
+    // The cluster is reachable from another test host, while a standalone server listens on loopback.
     let address = cluster.members[0].address();
     hosts[3].0.enter(|| TcpStream::connect(address)).unwrap().unwrap();
     let local = EtcdServer::start().unwrap();
@@ -38,7 +38,7 @@ fn etcd_on_three_hosts() {
 }
 
 #[test]
-fn consul_on_three_hosts() {
+fn consul_replicates_and_restores_snapshots() {
     let bridge = Host::new("bridge").unwrap();
     let hosts = hosts(&bridge, 3);
     let sites: Vec<Site<'_>> = hosts.iter().map(|(host, address)| Site::on(host, *address)).collect();

@@ -1,12 +1,13 @@
-//! The daemon killed 40 times under load (200 times where processes are quick: `ns_crash`): macvlan and ipvlan on
-//! trunks that it provisions, and on dummies.
+//! Kills the daemon while clients modify macvlan and ipvlan networks on VLAN and dummy parents.
+//!
+//! VMs are slow, so this uses 40 kills instead of the 200 in the top-level `crash` module.
 
 use crate::fixtures::crash;
 use lab::Host;
 use model::NetworkSpec;
 
 #[test]
-fn kill_9_forty_times() {
+fn state_stays_consistent_across_40_kills() {
     let (host, other) = (Host::new("host").unwrap(), Host::new("other").unwrap());
     host.wire("eth0", &other, "eth0").unwrap();
     host.set_up("eth0").unwrap();
@@ -18,7 +19,7 @@ fn kill_9_forty_times() {
         ..NetworkSpec::default()
     };
     let specs = vec![
-        // Two on one trunk, whose link goes with the last of them.
+        // These two networks share a VLAN interface, which is deleted with the last of them.
         network("macvlan1", "macvlan", "10.7.1.0/24", &[("parent", "eth0.31")]),
         network("macvlan2", "macvlan", "10.7.2.0/24", &[("parent", "eth0.31"), ("host_access", "true")]),
         network("qinq", "macvlan", "10.7.3.0/24", &[("parent", "eth0.100.10")]),
@@ -26,5 +27,5 @@ fn kill_9_forty_times() {
         network("l3", "ipvlan", "10.7.5.0/24", &[("parent", "eth0.52"), ("ipvlan_mode", "l3")]),
         network("dummy", "ipvlan", "10.7.6.0/24", &[]),
     ];
-    crash::survive(&host, specs, 40);
+    crash::run_kill_loop(&host, specs, 40);
 }

@@ -1,9 +1,9 @@
-//! The demonstration of one host on a LAN, as `cargo xtask demo` plays it: all that it shows is as it says.
+//! Runs the self-checking single-host demo behind `cargo xtask demo`.
 
 use std::process::Command;
 
 #[test]
-fn lan() {
+fn lan_demo_succeeds() {
     let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg("lan").output();
     let output = output.unwrap_or_else(|error| panic!("{error}"));
     assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));

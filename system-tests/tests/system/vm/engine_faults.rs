@@ -1,10 +1,10 @@
-//! A fault at every kernel and store step of every operation, on the real kernel: macvlan on a QinQ trunk that it
-//! provisions.
+//! Injects faults at every kernel and store step of every operation, using macvlan with a managed QinQ parent on the
+//! real kernel.
 
-use crate::fixtures::rig::faults::everywhere;
-use crate::fixtures::rig::real;
+use crate::fixtures::test_engine::faults::inject_all_faults;
+use crate::fixtures::test_engine::real;
 
 #[test]
-fn nothing_is_lost_and_nothing_is_left() {
-    everywhere(|| real::world("eth0.100.10"));
+fn macvlan_on_qinq_recovers_from_faults() {
+    inject_all_faults(|| real::scenario("eth0.100.10"));
 }

@@ -1,4 +1,4 @@
-//! The lab's VLANs, on a kernel with 802.1Q, dummies and VLAN filtering in bridges.
+//! Tests of the VLAN fixtures, which need 802.1Q, dummy interfaces and bridge VLAN filtering.
 
 use lab::{Host, Port, Switch};
 use packet::{Payload, Transport};
@@ -15,7 +15,7 @@ fn is_echo(payload: &Payload) -> bool {
 }
 
 #[test]
-fn a_trunk_carries_tags_and_an_access_port_none() {
+fn only_trunk_ports_carry_tags() {
     let switch = Switch::new().unwrap();
     let host = Host::new("host").unwrap();
     let trunk = host.plug(&switch, "eth0", &Port::trunk([10, 20]).native(1)).unwrap();
@@ -42,7 +42,7 @@ fn a_trunk_carries_tags_and_an_access_port_none() {
 }
 
 #[test]
-fn vlans_are_kept_apart() {
+fn vlans_are_isolated() {
     let switch = Switch::new().unwrap();
     let one = access(&switch, "one", 10, "192.168.1.1/24");
     let _same = access(&switch, "same", 10, "192.168.1.2/24");
@@ -56,7 +56,7 @@ fn vlans_are_kept_apart() {
 }
 
 #[test]
-fn pre_made_links() {
+fn host_creates_dummy_and_vlan_interfaces() {
     let host = Host::new("host").unwrap();
     host.add_dummy("dm0").unwrap();
     host.add_vlan("dm0", "dm0.40", 40).unwrap();

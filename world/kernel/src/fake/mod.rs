@@ -1,8 +1,8 @@
-//! A kernel in memory, with those rules of the real one that a mistake would run into.
+//! An in-memory kernel that enforces the real kernel's constraints that a bug is likely to violate.
 
-mod furnish;
+mod fixture;
 mod lan;
-mod neighbours;
+mod neighbors;
 mod network;
 mod overlay;
 mod rules;
@@ -16,18 +16,18 @@ use crate::{
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use network::{FakeLink, Network};
+use parking_lot::{Mutex, MutexGuard};
 use plan::{Hardware, LinkInfo, LinkTag, Op, PeerEntry, PeerOp, Route, SeenKind, SeenLink, egress::EgressRules};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 const BOOT: &str = "fake0000-0000-4000-8000-000000000001";
 
-/// The host's namespace among the fake's.
+/// The key of the host namespace.
 const HOST: u64 = 0;
 
 #[derive(Default)]
@@ -42,8 +42,8 @@ struct State {
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
     masquerades: BTreeMap<LinkName, EgressRules>,
-    /// The machines on the LANs of the host's links.
-    neighbours: neighbours::Neighbours,
+    /// The simulated devices that reply to address probes.
+    neighbours: neighbors::Neighbors,
     machines: lan::Machines,
     refused: Vec<String>,
     in_use: BTreeSet<MacAddr>,
@@ -54,26 +54,26 @@ struct State {
     next_mac: u32,
 }
 
-/// How often what was asked of a [`FakeKernel`].
+/// Call counters of a [`FakeKernel`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Calls of `apply`.
+    /// The number of `apply` calls.
     pub applies: u64,
-    /// Ops in them that were begun.
+    /// The number of operations that `apply` attempted.
     pub ops: u64,
-    /// Links made.
+    /// The number of links created.
     pub links_added: u64,
-    /// Links deleted by an op.
+    /// The number of links deleted by `DelLink`.
     pub links_deleted: u64,
-    /// Namespaces of our own that were made.
+    /// The number of namespaces created by `create_namespace`.
     pub namespaces_added: u64,
-    /// Changes of overlays' tables.
+    /// The number of neighbor and FDB operations.
     pub peer_ops: u64,
-    /// Calls that read: `observe` and the host's lists.
+    /// The number of queries, such as `observe` and `host_links`.
     pub reads: u64,
 }
 
-/// A kernel in memory. Tests furnish the host and the sandboxes, and take them away again.
+/// An in-memory [`Kernel`] for tests.
 pub struct FakeKernel {
     state: Mutex<State>,
 }
@@ -85,7 +85,7 @@ impl Default for FakeKernel {
 }
 
 impl FakeKernel {
-    /// A host with `lo` alone.
+    /// Creates a kernel whose host namespace contains only `lo`.
     pub fn new() -> Self {
         let mut state = State { next_namespace: 4_026_531_841, ..State::default() };
         state.networks.insert(HOST, Network::fresh());
@@ -93,7 +93,7 @@ impl FakeKernel {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -102,8 +102,8 @@ fn namespace_id(inode: u64) -> NamespaceId {
 }
 
 impl State {
-    fn tell(&self, event: &KernelEvent) {
-        self.publisher.tell(event);
+    fn publish(&self, event: &KernelEvent) {
+        self.publisher.publish(event);
     }
 
     fn end(&mut self, key: u64) {
@@ -112,7 +112,7 @@ impl State {
             self.networks.get(&key).map(|network| network.links.keys().copied().collect()).unwrap_or_default();
         self.watched_overlays.remove(&key);
         if self.watched.remove(&key) {
-            self.tell(&KernelEvent::NamespaceGone(namespace_id(key)));
+            self.publish(&KernelEvent::NamespaceGone(namespace_id(key)));
         }
         links.into_iter().for_each(|index| self.remove(key, index));
         self.networks.remove(&key);
@@ -139,8 +139,8 @@ impl State {
         self.networks.get(&HOST).into_iter().flat_map(|host| host.links.values())
     }
 
-    /// A link goes, and before it what stands on it: VLANs, macvlans, ipvlans and VXLAN devices unregister with
-    /// their lower link (NETDEV_UNREGISTER).
+    /// Deletes a link after its upper links. VLAN, macvlan, ipvlan and VXLAN devices unregister with their lower link
+    /// (NETDEV_UNREGISTER).
     fn remove(&mut self, network: u64, index: u32) {
         if network == HOST {
             let uppers: Vec<_> = self
@@ -160,19 +160,19 @@ impl State {
             gone.info.master.into_iter().for_each(|bridge| there.refresh_mtu(bridge));
             there.refresh_bridges();
         }
-        // The other end of a veth pair goes with this one.
+        // Deleting a veth also deletes its peer.
         if let Some((elsewhere, other)) = gone.peer {
             self.remove(elsewhere, other);
         }
         if self.watched_overlays.contains(&network) {
             let namespace = namespace_id(network);
-            self.tell(&KernelEvent::OverlayLinkGone { namespace, name: gone.info.name.clone() });
+            self.publish(&KernelEvent::OverlayLinkGone { namespace, name: gone.info.name.clone() });
         }
         if network == HOST {
-            self.tell(&KernelEvent::LinkGone { index, name: gone.info.name });
+            self.publish(&KernelEvent::LinkGone { index, name: gone.info.name });
         } else if self.watched.contains(&network) {
             let namespace = namespace_id(network);
-            self.tell(&KernelEvent::SandboxLinkGone { namespace, name: gone.info.name });
+            self.publish(&KernelEvent::SandboxLinkGone { namespace, name: gone.info.name });
         }
     }
 }
@@ -230,7 +230,7 @@ impl Kernel for FakeKernel {
     fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
         let mut state = self.state();
         state.counts.reads += 1;
-        let wanted = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
+        let desired = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
         let addresses = |there: &FakeLink| {
             there
                 .addresses
@@ -238,18 +238,18 @@ impl Kernel for FakeKernel {
                 .map(|a| HostAddress { link: there.info.index, address: *a, leased: false })
                 .collect::<Vec<_>>()
         };
-        Ok(state.host().filter(wanted).flat_map(addresses).collect())
+        Ok(state.host().filter(desired).flat_map(addresses).collect())
     }
 
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
         let mut state = self.state();
         state.counts.reads += 1;
         let route = |link: &FakeLink, route: Route| HostRoute { route, link: link.info.index };
-        let wanted = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
+        let desired = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
         Ok(state
             .host()
-            .filter(wanted)
-            .flat_map(|there| there.all_routes().map(move |seen| route(there, seen)))
+            .filter(desired)
+            .flat_map(|there| there.all_routes().map(move |observed| route(there, observed)))
             .collect())
     }
 
@@ -268,9 +268,9 @@ impl Kernel for FakeKernel {
         let mut state = self.state();
         state.counts.reads += 1;
         let key = state.place(place)?;
-        let wanted = |info: &LinkInfo| tags.is_none_or(|tags| tags.iter().any(|tag| info.has_tag(*tag)));
+        let desired = |info: &LinkInfo| tags.is_none_or(|tags| tags.iter().any(|tag| info.has_tag(*tag)));
         let Some(network) = state.networks.get(&key) else { return Ok(Vec::new()) };
-        Ok(network.links.values().filter(|link| wanted(&link.info)).map(|link| network.seen(link)).collect())
+        Ok(network.links.values().filter(|link| desired(&link.info)).map(|link| network.observed(link)).collect())
     }
 
     fn apply(&self, place: &Place, tag: LinkTag, ops: &[Op]) -> Result<Option<Made>, Error> {
@@ -358,7 +358,7 @@ impl Kernel for FakeKernel {
     fn await_own_links(&self, _parent: &LinkName) {}
 
     fn listen(&self, _place: &Place, _at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
-        // Nobody could be heard by them.
+        // A fake namespace cannot deliver traffic to real sockets.
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
@@ -373,8 +373,8 @@ impl Kernel for FakeKernel {
 
     fn examine_way_out(&self, bridge: &LinkName, rules: &EgressRules) -> Result<WayOut, Error> {
         let state = self.state();
-        let stands = state.masquerades.get(bridge).is_some_and(|there| there == rules);
-        let missing = (!stands).then(|| format!("masquerade rule for {bridge}")).into_iter().collect();
+        let installed = state.masquerades.get(bridge).is_some_and(|there| there == rules);
+        let missing = (!installed).then(|| format!("masquerade rule for {bridge}")).into_iter().collect();
         Ok(WayOut { missing, refused: state.refused.clone() })
     }
 

@@ -7,24 +7,24 @@ use plan::{
 };
 use std::collections::BTreeMap;
 
-/// A link and what hangs on it.
+/// A link with its addresses, routes and settings.
 #[derive(Debug, Clone)]
 pub(super) struct FakeLink {
     pub(super) info: LinkInfo,
-    /// The index of its lower link in the host's namespace.
+    /// The index of the lower link in the host namespace.
     pub(super) lower: Option<u32>,
-    /// The other end of a veth pair: its namespace and its index there.
+    /// The namespace key and link index of the veth peer.
     pub(super) peer: Option<(u64, u32)>,
-    /// A bridge: whether it has had a port.
+    /// Whether this bridge has ever had a port.
     pub(super) had_ports: bool,
-    /// A bridge: whether its MTU was ever changed by an op.
+    /// Whether this bridge's MTU was set explicitly.
     pub(super) fixed_mtu: bool,
     pub(super) addresses: Vec<IpNet>,
     pub(super) routes: Vec<Route>,
     pub(super) sysctls: BTreeMap<String, String>,
-    /// While it is a port of a bridge: how.
+    /// The port settings, if the link is a bridge port.
     pub(super) port: Option<SeenPort>,
-    /// A bridge: its permanent neighbours.
+    /// The link's permanent neighbor entries.
     pub(super) neighbours: Vec<Neighbour>,
     pub(super) advertised: Advertised,
 }
@@ -46,17 +46,17 @@ impl FakeLink {
         }
     }
 
-    fn seen(&self, master: Option<String>) -> SeenLink {
+    fn observed(&self, master: Option<String>) -> SeenLink {
         let (info, addresses, routes) = (self.info.clone(), self.addresses.clone(), self.routes.clone());
         let port = self.port.clone().filter(|_| master.is_some());
-        let sysctls = self.shown_sysctls();
+        let sysctls = self.observed_sysctls();
         let (neighbours, advertised) = (self.neighbours.clone(), self.advertised.clone());
         SeenLink { info, master, port, neighbours, sysctls, addresses, routes, advertised }
     }
 
-    /// What is looked at of a bridge's settings, as the kernel has them at first or as they were written.
-    fn shown_sysctls(&self) -> Vec<Sysctl> {
-        const SHOWN: [(SysctlFamily, &str, &str); 6] = [
+    /// Returns the bridge sysctls that `observe` reports, using kernel defaults for those never written.
+    fn observed_sysctls(&self) -> Vec<Sysctl> {
+        const DEFAULTS: [(SysctlFamily, &str, &str); 6] = [
             (SysctlFamily::Ipv4, "accept_redirects", "1"),
             (SysctlFamily::Ipv4, "route_localnet", "0"),
             (SysctlFamily::Ipv6, "accept_ra", "1"),
@@ -64,16 +64,16 @@ impl FakeLink {
             (SysctlFamily::Ipv6, "autoconf", "1"),
             (SysctlFamily::Ipv6, "disable_ipv6", "0"),
         ];
-        // RFC 8200 section 5: no IPv6 below 1280 bytes.
+        // IPv6 requires an MTU of at least 1280 bytes (RFC 8200 section 5).
         let has = |family| family == SysctlFamily::Ipv4 || self.info.mtu >= 1280;
-        let shown = SHOWN.into_iter().filter(|(family, ..)| self.info.kind == SeenKind::Bridge && has(*family));
+        let shown = DEFAULTS.into_iter().filter(|(family, ..)| self.info.kind == SeenKind::Bridge && has(*family));
         let value = |family, key, first: &str| {
             self.sysctls.get(&format!("{family}/{key}")).cloned().unwrap_or_else(|| first.to_owned())
         };
         shown.map(|(family, key, first)| Sysctl { family, key: key.into(), value: value(family, key, first) }).collect()
     }
 
-    /// The routes that the kernel derives from the addresses, while the link is up.
+    /// Returns the subnet routes that the kernel derives from the addresses while the link is up.
     pub(super) fn connected(&self) -> impl Iterator<Item = Route> {
         let addresses = self.addresses.iter().filter(|_| self.info.up);
         addresses.filter(|address| address.prefix_len() < address.max_prefix_len()).map(|address| Route {
@@ -89,7 +89,7 @@ impl FakeLink {
     }
 }
 
-/// Links by index.
+/// The state of one network namespace.
 #[derive(Debug, Clone)]
 pub(super) struct Network {
     pub(super) links: BTreeMap<u32, FakeLink>,
@@ -99,14 +99,14 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// With the loopback link, down, as in a fresh namespace.
+    /// Creates a namespace that contains only `lo`, which is down.
     pub(super) fn fresh() -> Self {
         let mut lo = plain(1, "lo", SeenKind::Loopback, MacAddr([0; 6]));
         lo.mtu = 65536;
         Self { links: BTreeMap::from([(1, FakeLink::new(lo, None))]), peers: BTreeMap::new(), last_index: 1 }
     }
 
-    /// Indexes are never used again while the namespace lives.
+    /// Allocates a link index. Indexes are never reused within a namespace.
     pub(super) fn free_index(&mut self) -> u32 {
         self.last_index += 1;
         self.last_index
@@ -120,13 +120,14 @@ impl Network {
         self.links.values_mut().find(|link| link.info.name == name)
     }
 
-    /// A link as it is shown.
-    pub(super) fn seen(&self, link: &FakeLink) -> SeenLink {
+    /// Converts `link` to the form that `observe` returns.
+    pub(super) fn observed(&self, link: &FakeLink) -> SeenLink {
         let master = link.info.master.and_then(|master| self.links.get(&master));
-        link.seen(master.map(|master| master.info.name.clone()))
+        link.observed(master.map(|master| master.info.name.clone()))
     }
 
-    /// A bridge has a carrier if a port of its has (br_stp.c, `br_port_state_selection`), or if it never had one.
+    /// Updates bridge carriers. A bridge has carrier if any port does, or if it never had a port (br_stp.c,
+    /// `br_port_state_selection`).
     pub(super) fn refresh_bridges(&mut self) {
         let live: Vec<_> = self.links.values().filter(|l| l.info.up && l.info.carrier).map(|l| l.info.master).collect();
         for link in self.links.values_mut().filter(|link| link.info.kind == SeenKind::Bridge) {
@@ -135,14 +136,14 @@ impl Network {
         }
     }
 
-    /// A bridge has its ports' least MTU unless somebody has set it (br_if.c, `br_mtu_auto_adjust`).
+    /// Sets a bridge's MTU to the smallest port MTU, unless it was set explicitly (br_if.c, `br_mtu_auto_adjust`).
     pub(super) fn refresh_mtu(&mut self, bridge: u32) {
         let least = self.links.values().filter(|link| link.info.master == Some(bridge)).map(|link| link.info.mtu).min();
         let bridge = self.links.get_mut(&bridge).filter(|link| link.info.kind == SeenKind::Bridge && !link.fixed_mtu);
         bridge.into_iter().for_each(|bridge| bridge.info.mtu = least.unwrap_or(1500));
     }
 
-    /// The prefix and the lowest number that is free (net/core/dev.c, `__dev_alloc_name`).
+    /// Returns `prefix` followed by the lowest unused number (net/core/dev.c, `__dev_alloc_name`).
     pub(super) fn numbered(&self, prefix: &str) -> String {
         let mut number = 0_u32;
         while self.named(&format!("{prefix}{number}")).is_some() {

@@ -1,9 +1,9 @@
-//! What overlays are made of: namespaces of our own, bridges, VXLAN devices, veth pairs, and the tables of peers.
+//! Overlay support in the fake kernel: namespaces, bridges, VXLAN devices, veth pairs, and neighbor and FDB entries.
 
 use super::{
     FakeKernel, HOST, State, namespace_id,
     network::{self, FakeLink, Network},
-    rules::{Refusal, bare},
+    rules::{Rejection, bare},
 };
 use crate::{Error, KernelEvent, MissTarget, RouteTo, SandboxPath, describe};
 use ipnet::IpNet;
@@ -13,7 +13,7 @@ use plan::{
 };
 use std::{collections::BTreeMap, net::IpAddr, path::Path};
 
-/// The VXLAN device of a key.
+/// Returns the VXLAN device that `key` belongs to.
 pub(super) fn link_of(key: &PeerKey) -> &LinkName {
     match key {
         PeerKey::Neighbour { link, .. } | PeerKey::Fdb { link, .. } => link,
@@ -21,26 +21,26 @@ pub(super) fn link_of(key: &PeerKey) -> &LinkName {
 }
 
 impl FakeKernel {
-    /// Somebody makes an entry, or changes one, by hand. Nothing happens if there is no such namespace.
+    /// Simulates another process adding or changing an entry. Does nothing if the namespace does not exist.
     pub fn put_peer_entry(&self, overlay: &NamespaceId, entry: PeerEntry) {
         self.state().put_entry(overlay.inode, entry);
     }
 
-    /// Somebody removes an entry by hand.
+    /// Simulates another process deleting an entry.
     pub fn remove_peer_entry(&self, overlay: &NamespaceId, key: &PeerKey) {
         self.state().delete_entry(overlay.inode, key);
     }
 
-    /// A VXLAN device misses something, if it is there and its namespace is watched.
+    /// Emits a VXLAN miss event if the link exists and its overlay is watched.
     pub fn miss(&self, overlay: &NamespaceId, link: &LinkName, target: MissTarget) {
         let state = self.state();
         let there = state.networks.get(&overlay.inode).and_then(|network| network.named(link.as_str()));
         if there.is_some() && state.watched_overlays.contains(&overlay.inode) {
-            state.tell(&KernelEvent::Miss { namespace: overlay.clone(), link: link.clone(), target });
+            state.publish(&KernelEvent::Miss { namespace: overlay.clone(), link: link.clone(), target });
         }
     }
 
-    /// Whether packets go to a MAC address all the time, for [`crate::Kernel::idle_peers`]. At first none ever did.
+    /// Sets whether [`crate::Kernel::idle_peers`] reports `mac` as active. Addresses are idle by default.
     pub fn set_in_use(&self, mac: MacAddr, in_use: bool) {
         let mut state = self.state();
         match in_use {
@@ -49,12 +49,12 @@ impl FakeKernel {
         };
     }
 
-    /// What [`crate::Kernel::route_to`] answers for an address; without one it looks at the host's routes.
+    /// Overrides the result of [`crate::Kernel::route_to`] for `address`.
     pub fn set_route_to(&self, address: IpAddr, route: RouteTo) {
         self.state().routes.insert(address, route);
     }
 
-    /// Whether an address answers [`crate::Kernel::probe`]. None does at first.
+    /// Sets whether `address` replies to [`crate::Kernel::probe`]. By default, no address replies.
     pub fn set_answering(&self, address: IpAddr, answers: bool) {
         let mut state = self.state();
         match answers {
@@ -63,21 +63,21 @@ impl FakeKernel {
         };
     }
 
-    /// Somebody's rules drop what is forwarded, in these words, or nobody's; and the kernel tells of changed rules.
-    pub fn refuse_forwarding(&self, words: &[&str]) {
+    /// Simulates foreign firewall rules that block forwarding, one per message, and emits `RulesChanged`.
+    pub fn refuse_forwarding(&self, messages: &[&str]) {
         let mut state = self.state();
-        state.refused = words.iter().map(|words| (*words).to_owned()).collect();
-        state.tell(&KernelEvent::RulesChanged);
+        state.refused = messages.iter().map(|message| (*message).to_owned()).collect();
+        state.publish(&KernelEvent::RulesChanged);
     }
 
-    /// Somebody flushes the rules of all bridges.
+    /// Simulates a firewall flush that removes the NAT rules of all bridges.
     pub fn flush_rules(&self) {
         let mut state = self.state();
         state.masquerades.clear();
-        state.tell(&KernelEvent::RulesChanged);
+        state.publish(&KernelEvent::RulesChanged);
     }
 
-    /// The bridges that are masqueraded over, with their rules.
+    /// Returns the egress rules installed for each bridge.
     pub fn masquerades(&self) -> BTreeMap<LinkName, EgressRules> {
         self.state().masquerades.clone()
     }
@@ -98,7 +98,7 @@ impl State {
         Ok(namespace_id(key))
     }
 
-    /// The longest prefix among the host's routes; of equal ones the one with the lowest metric.
+    /// Selects the host route with the longest matching prefix, and then the lowest metric.
     pub(super) fn route_to(&self, address: IpAddr) -> Option<RouteTo> {
         if let Some(route) = self.routes.get(&address) {
             return Some(route.clone());
@@ -119,14 +119,14 @@ impl State {
         Some(RouteTo { link: info.index, name: info.name.clone(), via, source, mtu: info.mtu, is_local })
     }
 
-    /// vxlan_core.c, `vxlan_vni_in_use`: one device of a VNI and port in the namespace of the sockets, on one lower
-    /// link and of one family, wherever the devices are.
-    pub(super) fn check_vxlan(&self, link: &Link, lower: Option<u32>) -> Result<(), Refusal> {
-        let LinkKind::Vxlan(wanted) = &link.kind else { return Ok(()) };
+    /// Rejects a VXLAN device with the same VNI, port, address family and lower link as an existing one. The kernel
+    /// checks this in the UDP socket's namespace, not the device's (vxlan_core.c, `vxlan_vni_in_use`).
+    pub(super) fn check_vxlan(&self, link: &Link, lower: Option<u32>) -> Result<(), Rejection> {
+        let LinkKind::Vxlan(desired) = &link.kind else { return Ok(()) };
         let is_v6 = |vxlan: &plan::Vxlan| vxlan.local.or(vxlan.remote).is_some_and(|address| address.is_ipv6());
         let same = |there: &FakeLink| match &there.info.kind {
             SeenKind::Vxlan(vxlan) => {
-                (vxlan.vni, vxlan.port, is_v6(vxlan)) == (wanted.vni, wanted.port, is_v6(wanted))
+                (vxlan.vni, vxlan.port, is_v6(vxlan)) == (desired.vni, desired.port, is_v6(desired))
                     && there.lower == lower
             }
             _ => false,
@@ -137,29 +137,30 @@ impl State {
         }
     }
 
-    /// The namespace of a veth's other end, and what it is to be; none if the link is no pair.
+    /// Validates a veth's peer and returns its namespace key and configuration. Returns `None` if `link` has no peer.
     pub(super) fn check_pair(
         &self,
         link: &Link,
-        refused: &impl Fn(Refusal) -> Error,
+        refused: &impl Fn(Rejection) -> Error,
     ) -> Result<Option<(u64, VethPeer)>, Error> {
         let LinkKind::Veth(Some(peer)) = &link.kind else { return Ok(None) };
-        let elsewhere = match &peer.place {
+        let peer_namespace = match &peer.place {
             Some((path, id)) => self.sandbox(&SandboxPath { path: path.clone(), id: id.clone() })?,
             None => HOST,
         };
-        let taken = |name: &LinkName| self.networks.get(&elsewhere).is_some_and(|n| n.named(name.as_str()).is_some());
+        let taken =
+            |name: &LinkName| self.networks.get(&peer_namespace).is_some_and(|n| n.named(name.as_str()).is_some());
         match &peer.title {
             LinkTitle::Exact(name) if taken(name) => Err(refused(bare(libc::EEXIST))),
-            _ => Ok(Some((elsewhere, peer.clone()))),
+            _ => Ok(Some((peer_namespace, peer.clone()))),
         }
     }
 
-    /// The other end of the pair whose first end is there already.
-    pub(super) fn add_peer(&mut self, first: (u64, u32), elsewhere: u64, peer: VethPeer, mtu: u32) {
+    /// Creates the peer of the existing veth `first`.
+    pub(super) fn add_peer(&mut self, first: (u64, u32), peer_namespace: u64, peer: VethPeer, mtu: u32) {
         let mac = self.fresh_mac();
-        let apart = first.0 != elsewhere;
-        let Some(there) = self.networks.get_mut(&elsewhere) else { return };
+        let apart = first.0 != peer_namespace;
+        let Some(there) = self.networks.get_mut(&peer_namespace) else { return };
         let name = match &peer.title {
             LinkTitle::Exact(name) => name.to_string(),
             LinkTitle::Numbered(prefix) => there.numbered(prefix),
@@ -173,15 +174,15 @@ impl State {
         there.links.insert(index, link);
         let one = self.networks.get_mut(&first.0).and_then(|network| network.links.get_mut(&first.1));
         if let Some(one) = one {
-            one.peer = Some((elsewhere, index));
+            one.peer = Some((peer_namespace, index));
             (one.info.lower, one.info.lower_elsewhere) = (Some(index), apart);
         }
-        if elsewhere == HOST {
-            self.tell(&KernelEvent::LinkChanged(info));
+        if peer_namespace == HOST {
+            self.publish(&KernelEvent::LinkChanged(info));
         }
     }
 
-    pub(super) fn set_port(&mut self, key: u64, index: u32, port: &Port) -> Result<(), Refusal> {
+    pub(super) fn set_port(&mut self, key: u64, index: u32, port: &Port) -> Result<(), Rejection> {
         let there = self.networks.get_mut(&key).ok_or(bare(libc::ENODEV))?;
         let master = there.named_mut(port.bridge.as_str()).ok_or(bare(libc::ENODEV))?;
         if master.info.kind != SeenKind::Bridge {
@@ -208,7 +209,7 @@ impl State {
         Ok(())
     }
 
-    /// A veth has a carrier while both its ends are up.
+    /// Updates carriers after a link change. A veth has carrier while both ends are up.
     pub(super) fn refresh_carriers(&mut self, key: u64, index: u32) {
         let link = |at: (u64, u32)| self.networks.get(&at.0).and_then(|network| network.links.get(&at.1));
         if let Some(other) = link((key, index)).and_then(|link| link.peer) {
@@ -231,7 +232,7 @@ impl State {
             let result = match op {
                 PeerOp::Put(entry) => self.check_entry(key, entry).map(|()| self.put_entry(key, entry.clone())),
                 PeerOp::Delete(entry) => {
-                    // An FDB entry for another vtep is another entry.
+                    // An FDB deletion must also match the VTEP.
                     let there = self.networks.get(&key).and_then(|network| network.peers.get(&entry.to_key()));
                     if matches!(entry, PeerEntry::Neighbour { .. }) || there == Some(entry) {
                         self.delete_entry(key, &entry.to_key());
@@ -248,13 +249,13 @@ impl State {
         first.map_or(Ok(()), Err)
     }
 
-    fn check_entry(&self, key: u64, entry: &PeerEntry) -> Result<(), Refusal> {
+    fn check_entry(&self, key: u64, entry: &PeerEntry) -> Result<(), Rejection> {
         let name = entry.to_key();
         let link = self.networks.get(&key).and_then(|network| network.named(link_of(&name).as_str()));
         let link = link.ok_or(bare(libc::ENODEV))?;
         match (&link.info.kind, entry) {
             (_, PeerEntry::Neighbour { .. }) => Ok(()),
-            // The family was settled when the device was made (vxlan_core.c, `vxlan_fdb_parse`).
+            // The address family is fixed when the device is created (vxlan_core.c, `vxlan_fdb_parse`).
             (SeenKind::Vxlan(vxlan), PeerEntry::Fdb { vtep, .. }) => {
                 let is_v6 = vxlan.local.or(vxlan.remote).is_some_and(|address| address.is_ipv6());
                 if vtep.is_ipv6() == is_v6 { Ok(()) } else { Err(bare(libc::EAFNOSUPPORT)) }
@@ -266,16 +267,16 @@ impl State {
     fn put_entry(&mut self, key: u64, entry: PeerEntry) {
         let Some(network) = self.networks.get_mut(&key) else { return };
         let before = network.peers.insert(entry.to_key(), entry.clone());
-        // The kernel tells of changes only.
+        // The kernel sends no notification if the entry is unchanged.
         if before.as_ref() != Some(&entry) && self.watched_overlays.contains(&key) {
-            self.tell(&KernelEvent::PeerEntryChanged { namespace: namespace_id(key), entry });
+            self.publish(&KernelEvent::PeerEntryChanged { namespace: namespace_id(key), entry });
         }
     }
 
     fn delete_entry(&mut self, key: u64, entry: &PeerKey) {
         let gone = self.networks.get_mut(&key).and_then(|network| network.peers.remove(entry));
         if gone.is_some() && self.watched_overlays.contains(&key) {
-            self.tell(&KernelEvent::PeerEntryGone { namespace: namespace_id(key), key: entry.clone() });
+            self.publish(&KernelEvent::PeerEntryGone { namespace: namespace_id(key), key: entry.clone() });
         }
     }
 }

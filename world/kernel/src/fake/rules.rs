@@ -1,4 +1,4 @@
-//! What the kernel allows and what it answers otherwise.
+//! Applies link operations in the fake kernel, with the real kernel's validation and error codes.
 
 use super::{
     HOST, State,
@@ -9,10 +9,10 @@ use ipnet::IpNet;
 use model::{IpvlanFlag, IpvlanMode, MacvlanMode};
 use plan::{Link, LinkInfo, LinkKind, LinkTag, LinkTitle, Op, Route, SeenKind};
 
-/// An error number, and the kernel's words if it has some.
-pub(super) type Refusal = (i32, Option<&'static str>);
+/// An errno and an optional extended acknowledgment message.
+pub(super) type Rejection = (i32, Option<&'static str>);
 
-pub(super) const fn bare(errno: i32) -> Refusal {
+pub(super) const fn bare(errno: i32) -> Rejection {
     (errno, None)
 }
 
@@ -33,22 +33,22 @@ impl State {
         };
         for (step, op) in ops.iter().enumerate() {
             self.counts.ops += 1;
-            self.carry_out(key, tag, op).map_err(|error| Error::Step { step, error: Box::new(error) })?;
+            self.apply_op(key, tag, op).map_err(|error| Error::Step { step, error: Box::new(error) })?;
         }
-        let made = |link: &FakeLink| Made {
+        let created = |link: &FakeLink| Made {
             index: link.info.index,
             name: link.info.name.clone(),
             mac: link.info.mac,
             mtu: link.info.mtu,
         };
-        Ok(self.tagged(key, tag).map(made))
+        Ok(self.tagged(key, tag).map(created))
     }
 
     fn tagged(&self, key: u64, tag: LinkTag) -> Option<&FakeLink> {
         self.networks.get(&key)?.links.values().find(|link| link.info.has_tag(tag))
     }
 
-    fn carry_out(&mut self, key: u64, tag: LinkTag, op: &Op) -> Result<(), Error> {
+    fn apply_op(&mut self, key: u64, tag: LinkTag, op: &Op) -> Result<(), Error> {
         if let Op::AddLink(link) = op {
             return self.add_link(key, link, op);
         }
@@ -65,7 +65,7 @@ impl State {
         let result = self.change(key, index, op);
         let changed = self.networks.get(&HOST).and_then(|host| host.links.get(&index)).map(|link| link.info.clone());
         if let (HOST, Ok(()), Some(info)) = (key, &result, changed) {
-            self.tell(&crate::KernelEvent::LinkChanged(info));
+            self.publish(&crate::KernelEvent::LinkChanged(info));
         }
         result.map_err(|(errno, extack)| Error::Refused {
             op: describe::op(op, &name),
@@ -75,13 +75,13 @@ impl State {
     }
 
     fn add_link(&mut self, key: u64, link: &Link, op: &Op) -> Result<(), Error> {
-        let words = |name: &str| describe::op(op, name);
+        let operation = |name: &str| describe::op(op, name);
         let kind = link.kind.word();
         if self.missing.contains(kind) {
-            return Err(missing(kind, words("")));
+            return Err(missing(kind, operation("")));
         }
         let refused =
-            |(errno, extack): Refusal| Error::Refused { op: words(""), errno, extack: extack.map(str::to_owned) };
+            |(errno, extack): Rejection| Error::Refused { op: operation(""), errno, extack: extack.map(str::to_owned) };
         let lower = match (&link.lower, self.networks.get(&HOST)) {
             (Some(name), Some(host)) => {
                 let found = host.named(name.as_str()).ok_or_else(|| refused(bare(libc::ENODEV)))?;
@@ -93,9 +93,9 @@ impl State {
         check_lower(&link.kind, lower.as_ref(), &uppers, link.mtu).map_err(refused)?;
         self.check_vxlan(link, lower.as_ref().map(|lower| lower.index)).map_err(refused)?;
         let pair = self.check_pair(link, &refused)?;
-        if let Some(elder) = self.tagged(key, link.tag) {
-            let extack = Some(format!("interface already exists as {}", elder.info.name));
-            return Err(Error::Refused { op: words(""), errno: libc::EEXIST, extack });
+        if let Some(existing) = self.tagged(key, link.tag) {
+            let extack = Some(format!("interface already exists as {}", existing.info.name));
+            return Err(Error::Refused { op: operation(""), errno: libc::EEXIST, extack });
         }
         let random = self.fresh_mac();
         let Some(there) = self.networks.get_mut(&key) else { return Err(refused(bare(libc::EINVAL))) };
@@ -106,9 +106,9 @@ impl State {
         };
         let info = new_info(there, link, lower.as_ref(), &name, random, key != HOST);
         let index = info.index;
-        let mut made = FakeLink::new(info.clone(), lower.as_ref().map(|lower| lower.index));
-        made.fixed_mtu = info.mtu != 1500;
-        there.links.insert(index, made);
+        let mut created = FakeLink::new(info.clone(), lower.as_ref().map(|lower| lower.index));
+        created.fixed_mtu = info.mtu != 1500;
+        there.links.insert(index, created);
         self.counts.links_added += 1;
         if let (LinkKind::Ipvlan(mode, flag), Some(lower)) = (&link.kind, lower) {
             self.switch_port(lower.index, *mode, *flag);
@@ -117,19 +117,19 @@ impl State {
             self.add_peer((key, index), elsewhere, peer, info.mtu);
         }
         if key == HOST {
-            self.tell(&crate::KernelEvent::LinkChanged(info));
+            self.publish(&crate::KernelEvent::LinkChanged(info));
         }
         Ok(())
     }
 
-    /// The links on a lower one, everywhere.
+    /// Returns the upper links of `lower` in all namespaces.
     fn uppers(&self, lower: Option<u32>) -> Vec<FakeLink> {
         let all = self.networks.values().flat_map(|network| network.links.values());
         all.filter(|link| lower.is_some() && link.lower == lower).cloned().collect()
     }
 
-    /// The mode and the flag belong to the ipvlan port, that is to the lower link: a new link
-    /// switches the live ones over without a word (ipvlan_main.c, `ipvlan_set_port_mode`).
+    /// Sets the mode and flag of every ipvlan link on `lower`. The kernel stores them per lower link, so a new link
+    /// silently reconfigures the existing ones (ipvlan_main.c, `ipvlan_set_port_mode`).
     fn switch_port(&mut self, lower: u32, mode: IpvlanMode, flag: IpvlanFlag) {
         let all = self.networks.values_mut().flat_map(|network| network.links.values_mut());
         for link in all.filter(|link| link.lower == Some(lower)) {
@@ -139,13 +139,13 @@ impl State {
         }
     }
 
-    fn change(&mut self, key: u64, index: u32, op: &Op) -> Result<(), Refusal> {
+    fn change(&mut self, key: u64, index: u32, op: &Op) -> Result<(), Rejection> {
         let gone = bare(libc::ENODEV);
         if let Op::SetPort(port) = op {
             return self.set_port(key, index, port);
         }
         let link = self.networks.get(&key).and_then(|there| there.links.get(&index)).ok_or(gone)?;
-        let beside = self.uppers(link.lower);
+        let siblings = self.uppers(link.lower);
         let lower =
             link.lower.and_then(|lower| self.networks.get(&HOST)?.links.get(&lower)).map(|link| link.info.clone());
         let there = self.networks.get_mut(&key).ok_or(gone)?;
@@ -157,8 +157,8 @@ impl State {
             }
             Op::SetMtu(mtu) => {
                 let reserved = if matches!(link.info.kind, SeenKind::Vxlan(_)) { 50 } else { 0 };
-                let most = lower.as_ref().map_or(65535, |lower| lower.mtu - reserved);
-                if !(68..=most).contains(mtu) {
+                let max_mtu = lower.as_ref().map_or(65535, |lower| lower.mtu - reserved);
+                if !(68..=max_mtu).contains(mtu) {
                     return Err((libc::EINVAL, Some("mtu greater than device maximum")));
                 }
                 link.fixed_mtu |= link.info.mtu != *mtu;
@@ -167,8 +167,8 @@ impl State {
                 bridge.into_iter().for_each(|bridge| there.refresh_mtu(bridge));
             }
             Op::SetAlias(alias) => link.info.alias = Some(alias.clone()),
-            Op::SetUp { alias } => set_up(link, alias, lower.as_ref(), &beside)?,
-            Op::AddAddress { address, .. } => add_address(link, *address, &beside)?,
+            Op::SetUp { alias } => set_up(link, alias, lower.as_ref(), &siblings)?,
+            Op::AddAddress { address, .. } => add_address(link, *address, &siblings)?,
             Op::DelAddress(address) => delete_address(link, *address),
             Op::PutNeighbour(neighbour) => {
                 link.neighbours.retain(|there| there.address != neighbour.address);
@@ -177,7 +177,7 @@ impl State {
             Op::DelNeighbour(neighbour) => link.neighbours.retain(|there| there.address != neighbour.address),
             Op::AddRoute(route) => add_route(link, route, &taken)?,
             Op::DelRoute(route) => link.routes.retain(|there| there != route),
-            // Elsewhere.
+            // These operations were handled earlier.
             Op::AddLink(_) | Op::DelLink | Op::SetPort(_) => {}
         }
         self.refresh_carriers(key, index);
@@ -185,13 +185,13 @@ impl State {
     }
 }
 
-/// What the drivers say about a new link on this lower one.
+/// Checks whether the kernel driver would allow a new link of this kind on `lower`.
 fn check_lower(
     kind: &LinkKind,
     lower: Option<&LinkInfo>,
     uppers: &[FakeLink],
     mtu: Option<u32>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let Some(lower) = lower else {
         let alone = matches!(kind, LinkKind::Dummy | LinkKind::Bridge | LinkKind::Vxlan(_) | LinkKind::Veth(_));
         return if alone { Ok(()) } else { Err(bare(libc::EINVAL)) };
@@ -199,7 +199,7 @@ fn check_lower(
     let is_macvlan = |link: &FakeLink| matches!(link.info.kind, SeenKind::Macvlan(_));
     let is_ipvlan = |link: &FakeLink| matches!(link.info.kind, SeenKind::Ipvlan(..));
     let passthru = |link: &FakeLink| link.info.kind == SeenKind::Macvlan(MacvlanMode::Passthru);
-    // A port of a bridge, bond or team has its rx_handler taken.
+    // A bridge, bond or team port already has an rx_handler, and a link can have only one.
     let handled = lower.master.is_some();
     match kind {
         LinkKind::Macvlan(_) | LinkKind::Ipvlan(..) if lower.kind == SeenKind::Loopback => Err(bare(libc::EINVAL)),
@@ -235,7 +235,7 @@ fn new_info(
     };
     let lowers_mac = lower.and_then(|lower| lower.mac);
     let mac = match link.kind {
-        // Its lower link's, whatever was asked for.
+        // An ipvlan link always uses its lower link's MAC address.
         LinkKind::Ipvlan(..) => lowers_mac,
         LinkKind::Vlan(_) | LinkKind::Macvlan(MacvlanMode::Passthru) => link.mac.or(lowers_mac),
         _ => link.mac,
@@ -243,7 +243,7 @@ fn new_info(
     let mut info = network::plain(there.free_index(), name, kind, mac.unwrap_or(random));
     info.mtu = link.mtu.or(lower.map(|lower| lower.mtu - overhead(&link.kind))).unwrap_or(1500);
     (info.lower, info.lower_elsewhere) = match &link.kind {
-        // Its lower link is no IFLA_LINK; in another namespace than its socket's it shows its own index there.
+        // VXLAN does not report its lower link in IFLA_LINK. Outside its socket's namespace it reports its own index.
         LinkKind::Vxlan(_) => (elsewhere.then_some(info.index), elsewhere),
         _ => (lower.map(|lower| lower.index), elsewhere && lower.is_some()),
     };
@@ -251,7 +251,7 @@ fn new_info(
     info
 }
 
-/// What a VXLAN device keeps free of its lower link's MTU (net/vxlan.h, VXLAN_HEADROOM and VXLAN6_HEADROOM).
+/// Returns the encapsulation overhead in bytes (net/vxlan.h, VXLAN_HEADROOM and VXLAN6_HEADROOM).
 fn overhead(kind: &LinkKind) -> u32 {
     match kind {
         LinkKind::Vxlan(vxlan) if vxlan.local.or(vxlan.remote).is_some_and(|a| a.is_ipv6()) => 70,
@@ -260,16 +260,16 @@ fn overhead(kind: &LinkKind) -> u32 {
     }
 }
 
-fn set_up(link: &mut FakeLink, alias: &str, lower: Option<&LinkInfo>, beside: &[FakeLink]) -> Result<(), Refusal> {
+fn set_up(link: &mut FakeLink, alias: &str, lower: Option<&LinkInfo>, siblings: &[FakeLink]) -> Result<(), Rejection> {
     // The alias stays even if the link then cannot come up (rtnetlink.c, do_setlink).
     link.info.alias = Some(alias.to_owned());
     match link.info.kind {
-        // vlan_dev.c, vlan_dev_open.
+        // A VLAN cannot come up while its lower link is down (vlan_dev.c, `vlan_dev_open`).
         SeenKind::Vlan(_) if lower.is_some_and(|lower| !lower.up) => return Err(bare(libc::ENETDOWN)),
-        // macvlan.c, macvlan_open: two live links of one MAC on one parent, or the parent's own.
+        // The MAC address must differ from the parent's and from every active sibling's (macvlan.c, `macvlan_open`).
         SeenKind::Macvlan(mode) if mode != MacvlanMode::Passthru && !link.info.up => {
             let same = |other: &FakeLink| other.info.up && other.info.mac == link.info.mac;
-            if beside.iter().any(same) || lower.is_some_and(|lower| lower.mac == link.info.mac) {
+            if siblings.iter().any(same) || lower.is_some_and(|lower| lower.mac == link.info.mac) {
                 return Err(bare(libc::EADDRINUSE));
             }
         }
@@ -280,17 +280,17 @@ fn set_up(link: &mut FakeLink, alias: &str, lower: Option<&LinkInfo>, beside: &[
     Ok(())
 }
 
-fn add_address(link: &mut FakeLink, address: IpNet, beside: &[FakeLink]) -> Result<(), Refusal> {
+fn add_address(link: &mut FakeLink, address: IpNet, siblings: &[FakeLink]) -> Result<(), Rejection> {
     if link.addresses.contains(&address) {
         return Ok(());
     }
-    // addrconf.c: one v6 address stands on a link once, whatever the prefix length.
+    // An IPv6 address can be assigned to a link only once, regardless of prefix length (addrconf.c).
     if address.addr().is_ipv6() && link.addresses.iter().any(|there| there.addr() == address.addr()) {
         return Err((libc::EEXIST, Some("address already assigned")));
     }
-    // ipvlan_main.c: an ipvlan port keeps one table of the addresses of all its links.
+    // Addresses must be unique among the ipvlan links of one parent (ipvlan_main.c).
     let held = |other: &FakeLink| other.addresses.iter().any(|there| there.addr() == address.addr());
-    if matches!(link.info.kind, SeenKind::Ipvlan(..)) && beside.iter().any(held) {
+    if matches!(link.info.kind, SeenKind::Ipvlan(..)) && siblings.iter().any(held) {
         return Err((libc::EADDRINUSE, Some("Address already assigned to an ipvlan device")));
     }
     link.addresses.push(address);
@@ -303,20 +303,20 @@ fn delete_address(link: &mut FakeLink, address: IpNet) {
     if address.addr().is_ipv6() {
         return;
     }
-    // devinet.c, __inet_del_ifa: with the first address of a subnet the others of it go, unless
-    // promote_secondaries is set.
+    // Deleting a subnet's primary address also deletes its secondary addresses, unless `promote_secondaries` is set
+    // (devinet.c, `__inet_del_ifa`).
     let subnet = |there: &IpNet| there.trunc() == address.trunc();
     let promotes = link.sysctls.get("ipv4/promote_secondaries").is_some_and(|value| value == "1");
     if !promotes && !link.addresses.iter().take(place).any(subnet) {
         link.addresses.retain(|there| !subnet(there));
     }
-    // fib_frontend.c, fib_disable_ip: no IPv4 route by a link without an IPv4 address.
+    // Deleting the last IPv4 address also deletes the link's IPv4 routes (fib_frontend.c, `fib_disable_ip`).
     if !link.addresses.iter().any(|there| there.addr().is_ipv4()) {
         link.routes.retain(|route| route.destination.addr().is_ipv6());
     }
 }
 
-fn add_route(link: &mut FakeLink, route: &Route, taken: &[Route]) -> Result<(), Refusal> {
+fn add_route(link: &mut FakeLink, route: &Route, taken: &[Route]) -> Result<(), Rejection> {
     let same = |there: &Route| {
         there.destination == route.destination.trunc()
             && there.via == route.via

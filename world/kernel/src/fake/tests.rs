@@ -35,7 +35,7 @@ fn errno(result: Result<Made, Error>) -> i32 {
 }
 
 #[test]
-fn one_driver_a_parent_and_passthru_alone() {
+fn parent_rejects_mixed_drivers_and_shared_passthru() {
     let kernel = host();
     let place = Place::Sandbox(kernel.add_namespace(Path::new("/a")));
     let ipvlan = LinkKind::Ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge);
@@ -55,18 +55,18 @@ fn one_driver_a_parent_and_passthru_alone() {
 }
 
 #[test]
-fn a_second_ipvlan_mode_switches_the_first_link() {
+fn new_ipvlan_link_changes_mode_of_existing_links() {
     let kernel = host();
     let place = Place::Sandbox(kernel.add_namespace(Path::new("/a")));
     let kind = |mode| LinkKind::Ipvlan(mode, IpvlanFlag::Bridge);
     let mut first = link(1, kind(IpvlanMode::L2), Some("eth0"));
     first.mac = Some(MacAddr([2, 0, 0, 0, 0, 9]));
-    let made = add(&kernel, &place, first).unwrap();
+    let created = add(&kernel, &place, first).unwrap();
     let eth0 = kernel.host_link(&"eth0".parse().unwrap()).unwrap().unwrap();
-    assert_eq!(made.mac, eth0.mac);
+    assert_eq!(created.mac, eth0.mac);
     add(&kernel, &place, link(2, kind(IpvlanMode::L3), Some("eth0"))).unwrap();
-    let seen = kernel.observe(&place, Some(&[LinkTag(1)])).unwrap();
-    assert_eq!(seen[0].info.kind, SeenKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge));
+    let observed = kernel.observe(&place, Some(&[LinkTag(1)])).unwrap();
+    assert_eq!(observed[0].info.kind, SeenKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge));
     let address = [Op::AddAddress { address: "10.0.0.2/24".parse().unwrap(), dad: false }];
     kernel.apply(&place, LinkTag(1), &address).unwrap();
     let error = kernel.apply(&place, LinkTag(2), &address).unwrap_err();
@@ -74,7 +74,7 @@ fn a_second_ipvlan_mode_switches_the_first_link() {
 }
 
 #[test]
-fn names_vlans_and_macs_clash() {
+fn duplicate_names_vlans_and_macs_are_rejected() {
     let kernel = host();
     let tag = VlanTag { id: 215.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
     let named = |tag_number, name: &str, kind, lower| {
@@ -98,7 +98,7 @@ fn names_vlans_and_macs_clash() {
 }
 
 #[test]
-fn what_stands_on_a_link_goes_with_it() {
+fn deleting_link_deletes_its_upper_links() {
     let kernel = host();
     let sandbox = kernel.add_namespace(Path::new("/a"));
     kernel.watch_sandbox(&sandbox).unwrap();
@@ -112,9 +112,9 @@ fn what_stands_on_a_link_goes_with_it() {
     kernel.remove_host_link("eth0");
     assert_eq!(kernel.observe(&place, None).unwrap().len(), 1);
     assert_eq!(kernel.host_links().unwrap().len(), 1);
-    let told: Vec<_> = events.try_iter().collect();
+    let reported: Vec<_> = events.try_iter().collect();
     let gone = KernelEvent::SandboxLinkGone { namespace: sandbox.id.clone(), name: "eth0".into() };
-    assert!(told.contains(&gone), "{told:?}");
+    assert!(reported.contains(&gone), "{reported:?}");
     kernel.end_namespace(&sandbox.id);
     assert_eq!(events.try_iter().next(), Some(KernelEvent::NamespaceGone(sandbox.id.clone())));
     assert!(kernel.observe(&place, None).unwrap_err().is_namespace_gone());
@@ -122,7 +122,7 @@ fn what_stands_on_a_link_goes_with_it() {
 }
 
 #[test]
-fn routes_as_the_kernel_takes_them() {
+fn route_requires_up_link_and_reachable_gateway() {
     let kernel = host();
     let place = Place::Sandbox(kernel.add_namespace(Path::new("/a")));
     add(&kernel, &place, link(1, BRIDGE, Some("eth0"))).unwrap();
@@ -175,7 +175,7 @@ fn entries() -> [PeerEntry; 2] {
 }
 
 #[test]
-fn tables_of_peers() {
+fn peer_entries_are_validated_and_emit_events_when_watched() {
     let kernel = host();
     let ov = overlay(&kernel);
     let events = kernel.events().unwrap();
@@ -185,7 +185,7 @@ fn tables_of_peers() {
     add(&kernel, &Place::Overlay(ov.clone()), vxlan(1)).unwrap();
     kernel.program(&ov, &puts).unwrap();
     assert_eq!(kernel.peer_entries(&ov).unwrap(), entries().into());
-    assert_eq!(events.try_iter().next(), None, "nobody watches");
+    assert_eq!(events.try_iter().next(), None, "the overlay is not watched yet");
     kernel.watch_overlay(&ov).unwrap();
 
     let [fdb, neighbour] = entries();
@@ -197,12 +197,12 @@ fn tables_of_peers() {
     kernel.remove_peer_entry(&ov.id, &neighbour.to_key());
     kernel.miss(&ov.id, &link, MissTarget::Address([10, 0, 0, 9].into()));
     let namespace = ov.id.clone();
-    let told = [
+    let reported = [
         KernelEvent::PeerEntryChanged { namespace: namespace.clone(), entry: moved.clone() },
         KernelEvent::PeerEntryGone { namespace: namespace.clone(), key: neighbour.to_key() },
         KernelEvent::Miss { namespace, link, target: MissTarget::Address([10, 0, 0, 9].into()) },
     ];
-    assert_eq!(events.try_iter().collect::<Vec<_>>(), told);
+    assert_eq!(events.try_iter().collect::<Vec<_>>(), reported);
 
     let wrong = PeerEntry::Fdb { link: "vxlan0".parse().unwrap(), mac, vtep: "fd00::1".parse().unwrap() };
     let error = kernel.program(&ov, &[PeerOp::Put(wrong), PeerOp::Put(neighbour)]).unwrap_err();
@@ -213,7 +213,7 @@ fn tables_of_peers() {
 }
 
 #[test]
-fn a_pair_is_one_and_ends_with_either_namespace() {
+fn veth_pair_is_deleted_with_either_end_or_its_namespace() {
     let kernel = host();
     let (ov, sandbox) = (overlay(&kernel), kernel.add_namespace(Path::new("/a")));
     let (there, here) = (Place::Overlay(ov.clone()), Place::Sandbox(sandbox.clone()));
@@ -223,7 +223,7 @@ fn a_pair_is_one_and_ends_with_either_namespace() {
         tag: LinkTag(9),
     };
     let pair = || link(8, LinkKind::Veth(Some(peer.clone())), None);
-    let ends = || [&there, &here].map(|place| kernel.observe(place, None).map_or(0, |seen| seen.len() - 1));
+    let ends = || [&there, &here].map(|place| kernel.observe(place, None).map_or(0, |observed| observed.len() - 1));
     for delete in [(&there, 9), (&here, 8)] {
         add(&kernel, &here, pair()).unwrap();
         assert_eq!(ends(), [1, 1]);
@@ -249,18 +249,18 @@ fn a_pair_is_one_and_ends_with_either_namespace() {
 }
 
 #[test]
-fn ways_and_answers() {
+fn route_probe_and_nat_results_are_configurable() {
     let kernel = host();
     let peer = [192, 168, 56, 2].into();
     assert_eq!(kernel.route_to(peer).unwrap(), None);
     kernel.add_host_address("eth0", "192.168.56.1/24".parse().unwrap());
-    let way = kernel.route_to(peer).unwrap().unwrap();
+    let route = kernel.route_to(peer).unwrap().unwrap();
     assert_eq!(
-        (way.name.as_str(), way.source, way.mtu, way.is_local),
+        (route.name.as_str(), route.source, route.mtu, route.is_local),
         ("eth0", Some([192, 168, 56, 1].into()), 1500, false)
     );
     assert!(kernel.route_to([192, 168, 56, 1].into()).unwrap().unwrap().is_local);
-    let other = RouteTo { mtu: 9000, ..way };
+    let other = RouteTo { mtu: 9000, ..route };
     kernel.set_route_to(peer, other.clone());
     assert_eq!(kernel.route_to(peer).unwrap(), Some(other));
     let probe = || kernel.probe(peer, std::time::Duration::ZERO).unwrap();

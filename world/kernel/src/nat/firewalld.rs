@@ -1,9 +1,9 @@
-//! firewalld, where it lets nobody else change its table: its own program tells it which zone our bridge is in.
+//! Assigns the egress bridge to a firewalld zone with `firewall-cmd`.
 //!
-//! The zone `trusted` lets in, too, what sandboxes send to the host itself. So it is used only where rules can't be put
-//! into firewalld's chain.
+//! The `trusted` zone also accepts traffic from containers to the host itself, so it is used only when firewalld owns
+//! its table and rules cannot be inserted there.
 
-use super::program::feed;
+use super::program::run;
 use crate::Error;
 use model::LinkName;
 
@@ -12,25 +12,25 @@ pub(super) const TRUSTED: &str = "trusted";
 
 const PROGRAM: &str = "firewall-cmd";
 
-/// The zone that a bridge was put into; none: firewalld's default has it.
+/// Returns the zone of `bridge`, or `None` if it is unassigned and the default zone applies.
 pub(super) fn zone(bridge: &LinkName, op: &str) -> Result<Option<String>, Error> {
-    match feed(PROGRAM, &[&format!("--get-zone-of-interface={bridge}")], "", op) {
+    match run(PROGRAM, &[&format!("--get-zone-of-interface={bridge}")], "", op) {
         Ok(zone) => Ok(Some(zone.trim().to_owned())),
         Err(Error::Program { reason, .. }) if reason == "no zone" => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Puts a bridge into the zone, until firewalld loads anew.
+/// Adds `bridge` to the trusted zone. The assignment lasts until firewalld reloads.
 pub(super) fn trust(bridge: &LinkName, op: &str) -> Result<(), Error> {
     match zone(bridge, op)? {
-        // Somebody chose that.
+        // Respect an existing assignment.
         Some(_) => Ok(()),
         None => change("add", bridge, op),
     }
 }
 
-/// Takes it out again.
+/// Removes `bridge` from the trusted zone.
 pub(super) fn distrust(bridge: &LinkName, op: &str) -> Result<(), Error> {
     match zone(bridge, op)?.as_deref() {
         Some(TRUSTED) => change("remove", bridge, op),
@@ -38,6 +38,6 @@ pub(super) fn distrust(bridge: &LinkName, op: &str) -> Result<(), Error> {
     }
 }
 
-fn change(what: &str, bridge: &LinkName, op: &str) -> Result<(), Error> {
-    feed(PROGRAM, &[&format!("--zone={TRUSTED}"), &format!("--{what}-interface={bridge}")], "", op).map(drop)
+fn change(action: &str, bridge: &LinkName, op: &str) -> Result<(), Error> {
+    run(PROGRAM, &[&format!("--zone={TRUSTED}"), &format!("--{action}-interface={bridge}")], "", op).map(drop)
 }

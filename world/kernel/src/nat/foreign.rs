@@ -1,38 +1,50 @@
-//! Exceptions in other people's nftables chains: firewalld's, or an administrator's own.
+//! Accept rules for the egress bridge in foreign nftables chains, such as firewalld's or an administrator's.
 //!
-//! Each base chain on the forward hook decides for itself: a packet passes if none of them refuses it (nft(8),
-//! "accept"). Where one refuses whatever comes to its end, three rules of ours go to its head, marked by a comment.
-//! What somebody puts before them later counts. firewalld and others flush their tables when they load anew; the kernel
-//! tells of that, and the rules come back.
-//! iptables' own chain, FORWARD of the table `filter`, is [`super::exceptions`]' business.
+//! A packet is forwarded only if no base chain on the forward hook drops it (nft(8), "accept"). Every chain that drops
+//! by default therefore gets three accept rules at its top, identified by a comment. Rules that are later inserted
+//! above them take precedence. A firewall reload flushes the rules, and the resulting kernel notification triggers
+//! their reinsertion. The iptables FORWARD chain is handled by [`super::iptables`].
+//!
+//! Listings are read as untyped JSON, because the `nftables` crate rejects a whole ruleset if it contains one construct
+//! that the crate does not model (see docs/decisions/overlays.md).
 
-use super::{exceptions::comment, firewalld, program::feed, ruleset};
+use super::{
+    firewalld,
+    iptables::comment,
+    nft::{self, ACCEPT, Command, Statement, ct_dnat, ct_established, iifname, oifname},
+    program::run,
+    ruleset,
+};
 use crate::Error;
 use ipnet::IpNet;
 use model::LinkName;
+use nftables::{
+    schema::{NfListObject, Rule},
+    types::NfFamily,
+};
 use serde_json::Value;
 
-/// A base chain on the forward hook that is not ours.
+/// A foreign base chain on the forward hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Chain {
     pub(super) family: String,
     pub(super) table: String,
     name: String,
-    /// Whether it refuses what comes to its end.
-    refuses: bool,
-    /// The handles of our rules in it.
-    ours: Vec<u64>,
+    /// Whether the chain drops or rejects packets that no earlier rule accepts.
+    drops: bool,
+    /// The handles of the managed accept rules in the chain.
+    managed: Vec<u32>,
 }
 
-/// How many rules of ours a chain needs.
+/// The number of accept rules inserted into each chain.
 const RULES: usize = 3;
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Whether a rule refuses whatever comes to it.
-fn refuses(rule: &Value) -> bool {
+/// Returns whether `rule` drops or rejects unconditionally.
+fn drops(rule: &Value) -> bool {
     let steps: Vec<&str> = rule
         .get("expr")
         .and_then(Value::as_array)
@@ -44,7 +56,7 @@ fn refuses(rule: &Value) -> bool {
     matches!(*last, "drop" | "reject") && before.iter().all(|step| matches!(*step, "counter" | "log"))
 }
 
-/// The chains of a ruleset, as `nft -j list ruleset` has it.
+/// Extracts the foreign forward chains from the output of `nft -j list ruleset`.
 fn chains(ruleset: &Value, bridge: &LinkName) -> Vec<Chain> {
     let all = ruleset.get("nftables").and_then(Value::as_array).into_iter().flatten();
     let comment = comment(bridge);
@@ -55,8 +67,8 @@ fn chains(ruleset: &Value, bridge: &LinkName) -> Vec<Chain> {
             let iptables = matches!(family, "ip" | "ip6") && (table, name) == ("filter", "FORWARD");
             if matches!(family, "ip" | "ip6" | "inet") && table != ruleset::table(bridge) && !iptables {
                 let (family, table, name) = (family.to_owned(), table.to_owned(), name.to_owned());
-                let refuses = text(chain, "policy") == "drop";
-                found.push(Chain { family, table, name, refuses, ours: Vec::new() });
+                let drops = text(chain, "policy") == "drop";
+                found.push(Chain { family, table, name, drops, managed: Vec::new() });
             }
         }
         let Some(rule) = item.get("rule") else { continue };
@@ -66,16 +78,16 @@ fn chains(ruleset: &Value, bridge: &LinkName) -> Vec<Chain> {
         };
         let Some(chain) = found.iter_mut().find(|chain| at(chain)) else { continue };
         if text(rule, "comment") == comment {
-            chain.ours.extend(rule.get("handle").and_then(Value::as_u64));
+            chain.managed.extend(rule.get("handle").and_then(|handle| u32::try_from(handle.as_u64()?).ok()));
         }
-        chain.refuses |= refuses(rule);
+        chain.drops |= drops(rule);
     }
     found
 }
 
-/// The chains there are. Sets' elements are left out: there may be a hundred thousand.
+/// Lists the foreign forward chains. `-t` omits set elements, which can number 100,000.
 fn list(bridge: &LinkName, op: &str) -> Result<Vec<Chain>, Error> {
-    let listed = feed("nft", &["-j", "-t", "list", "ruleset"], "", op)?;
+    let listed = run("nft", &["-j", "-t", "list", "ruleset"], "", op)?;
     let ruleset = serde_json::from_str(&listed).map_err(|error| Error::Program {
         op: op.into(),
         program: "nft".into(),
@@ -85,11 +97,11 @@ fn list(bridge: &LinkName, op: &str) -> Result<Vec<Chain>, Error> {
 }
 
 impl Chain {
-    fn has_exceptions(&self) -> bool {
-        self.ours.len() == RULES
+    fn has_accept_rules(&self) -> bool {
+        self.managed.len() == RULES
     }
 
-    /// Whether packets of one of these prefixes come there.
+    /// Returns whether the chain's address family covers any of `prefixes`.
     fn concerns(&self, prefixes: &[IpNet]) -> bool {
         let has = |v4: bool| prefixes.iter().any(|prefix| prefix.addr().is_ipv4() == v4);
         match self.family.as_str() {
@@ -99,28 +111,40 @@ impl Chain {
         }
     }
 
-    fn here(&self) -> String {
+    fn qualified_name(&self) -> String {
         format!("{} {} {}", self.family, self.table, self.name)
     }
 
-    fn without(&self) -> String {
-        self.ours.iter().map(|handle| format!("delete rule {} handle {handle}\n", self.here())).collect()
+    fn empty_rule(&self) -> Rule<'static> {
+        let family = match self.family.as_str() {
+            "ip" => NfFamily::IP,
+            "ip6" => NfFamily::IP6,
+            _ => NfFamily::INet,
+        };
+        Rule { family, table: self.table.clone().into(), chain: self.name.clone().into(), ..Rule::default() }
     }
 
-    /// The rules at the head, as `nft -f` takes them: what was inserted last comes first.
-    fn with(&self, bridge: &LinkName) -> String {
-        let (here, link, comment) = (self.here(), ruleset::quoted(bridge.as_str()), comment(bridge));
-        format!(
-            "insert rule {here} oifname {link} ct status dnat accept comment \"{comment}\"\n\
-             insert rule {here} oifname {link} ct state established,related accept comment \"{comment}\"\n\
-             insert rule {here} iifname {link} accept comment \"{comment}\"\n"
-        )
+    fn delete_rules(&self) -> Vec<Command> {
+        let rules = self.managed.iter().map(|handle| Rule { handle: Some(*handle), ..self.empty_rule() });
+        rules.map(NfListObject::Rule).map(Command::Delete).collect()
     }
 
-    /// Whether its table has an owner, whom alone the kernel lets change it (NFT_TABLE_F_OWNER): firewalld from 2.2
-    /// on. nft 1.0's JSON does not say so, its text does.
+    /// Returns the commands that insert the accept rules at the top of the chain. The last one inserted ends up first.
+    fn insert_rules(&self, bridge: &LinkName) -> Vec<Command> {
+        let link = bridge.as_str();
+        let rules: [Vec<Statement>; RULES] = [
+            vec![oifname(link), ct_dnat(), ACCEPT],
+            vec![oifname(link), ct_established(), ACCEPT],
+            vec![iifname(link), ACCEPT],
+        ];
+        let blank = Rule { comment: Some(comment(bridge).into()), ..self.empty_rule() };
+        rules.map(|rule| Command::Insert(NfListObject::Rule(Rule { expr: rule.into(), ..blank.clone() }))).into()
+    }
+
+    /// Returns whether only the owning process may modify the table (NFT_TABLE_F_OWNER), as with firewalld 2.2 and
+    /// later. Reads the text listing, because nft 1.0 does not report the flag in JSON.
     fn is_owned(&self, op: &str) -> bool {
-        let listed = feed("nft", &["-t", "list", "table", &self.family, &self.table], "", op).unwrap_or_default();
+        let listed = run("nft", &["-t", "list", "table", &self.family, &self.table], "", op).unwrap_or_default();
         let owned = |line: &str| line.trim().strip_prefix("flags ").is_some_and(|flags| flags.contains("owner"));
         listed.lines().any(owned)
     }
@@ -129,64 +153,60 @@ impl Chain {
         (self.family.as_str(), self.table.as_str()) == ("inet", "firewalld")
     }
 
-    fn load(text: &str, op: &str) -> Result<(), Error> {
-        feed("nft", &["-f", "-"], text, op).map(drop)
-    }
-
-    /// What the chain does to packets of the bridge, if it can't be mended here.
-    fn complaint(&self, bridge: &LinkName) -> String {
+    /// Returns the diagnostic for a chain that drops the bridge's traffic and cannot be modified.
+    fn blocked_message(&self, bridge: &LinkName) -> String {
         format!(
             "nftables chain {} drops forwarded traffic, and its table is owned by another process; hint: configure \
              that firewall to accept iifname {bridge}",
-            self.here()
+            self.qualified_name()
         )
     }
 }
 
-/// Puts exceptions for a bridge where they are needed. What can't be helped is told by [`examine`], not an error
-/// here: whoever attaches has no other way in, and may not need the way out.
-pub(super) fn put(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result<(), Error> {
+/// Installs accept rules for `bridge` where needed. A chain that cannot be modified is reported by [`examine`] instead
+/// of failing the attach, because the container may not need egress.
+pub(super) fn install(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result<(), Error> {
     for chain in list(bridge, op)? {
-        let needed = chain.refuses && chain.concerns(prefixes);
-        let done = match (needed, chain.ours.is_empty()) {
-            (true, _) if chain.has_exceptions() => Ok(()),
+        let needed = chain.drops && chain.concerns(prefixes);
+        let done = match (needed, chain.managed.is_empty()) {
+            (true, _) if chain.has_accept_rules() => Ok(()),
             (true, _) if chain.is_owned(op) => match chain.is_firewalld() {
                 true => firewalld::trust(bridge, op),
                 false => Ok(()),
             },
-            (true, _) => Chain::load(&(chain.without() + &chain.with(bridge)), op),
-            (false, false) => Chain::load(&chain.without(), op),
+            (true, _) => nft::apply([chain.delete_rules(), chain.insert_rules(bridge)].concat(), op),
+            (false, false) => nft::apply(chain.delete_rules(), op),
             (false, true) => Ok(()),
         };
         if let Err(error) = done {
-            tracing::warn!(chain = chain.here(), %error, "failed to add accept rules to nftables chain");
+            tracing::warn!(chain = chain.qualified_name(), %error, "failed to add accept rules to nftables chain");
         }
     }
     Ok(())
 }
 
-/// Takes them away.
+/// Removes the accept rules and the firewalld zone assignment for `bridge`.
 pub(super) fn remove(bridge: &LinkName, op: &str) -> Result<(), Error> {
     for chain in list(bridge, op)? {
         if chain.is_firewalld() && chain.is_owned(op) {
             firewalld::distrust(bridge, op)?;
         }
-        if !chain.ours.is_empty() {
-            Chain::load(&chain.without(), op)?;
+        if !chain.managed.is_empty() {
+            nft::apply(chain.delete_rules(), op)?;
         }
     }
     Ok(())
 }
 
-/// The chains that lack their exceptions, and in words those that can't have any.
+/// Returns descriptions of the missing accept rules, and of the blocking chains that cannot be modified.
 pub(super) fn examine(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result<(Vec<String>, Vec<String>), Error> {
     let (mut missing, mut refused) = (Vec::new(), Vec::new());
-    let refusing = |chain: &Chain| chain.refuses && chain.concerns(prefixes) && !chain.has_exceptions();
-    for chain in list(bridge, op)?.into_iter().filter(refusing) {
+    let blocking = |chain: &Chain| chain.drops && chain.concerns(prefixes) && !chain.has_accept_rules();
+    for chain in list(bridge, op)?.into_iter().filter(blocking) {
         if !chain.is_owned(op) {
-            missing.push(format!("accept rule in nftables chain {}", chain.here()));
+            missing.push(format!("accept rule in nftables chain {}", chain.qualified_name()));
         } else if !chain.is_firewalld() {
-            refused.push(chain.complaint(bridge));
+            refused.push(chain.blocked_message(bridge));
         } else {
             match firewalld::zone(bridge, op) {
                 Ok(Some(zone)) if zone == firewalld::TRUSTED => {}
@@ -196,18 +216,19 @@ pub(super) fn examine(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result
                      --zone={} --change-interface={bridge}`",
                     firewalld::TRUSTED
                 )),
-                Err(error) => refused.push(format!("{}: {error}", chain.complaint(bridge))),
+                Err(error) => refused.push(format!("{}: {error}", chain.blocked_message(bridge))),
             }
         }
     }
     Ok((missing, refused))
 }
 
-/// How many chains of a ruleset refuse, and how many rules of ours there are.
+/// Fuzzing entry point. Returns the number of dropping chains and of managed rules in a JSON ruleset.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn read(ruleset: &str, bridge: &LinkName) -> (usize, usize) {
     let ruleset = serde_json::from_str(ruleset).unwrap_or_default();
     let chains = chains(&ruleset, bridge);
-    (chains.iter().filter(|chain| chain.refuses).count(), chains.iter().map(|chain| chain.ours.len()).sum())
+    (chains.iter().filter(|chain| chain.drops).count(), chains.iter().map(|chain| chain.managed.len()).sum())
 }
 
 #[cfg(test)]
@@ -230,9 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn what_refuses() {
-        let one = |item: Value| read(vec![chain("f", "accept"), item]).pop().unwrap().refuses;
-        assert!(read(vec![chain("f", "drop")])[0].refuses);
+    fn chain_drops_by_policy_or_unconditional_rule() {
+        let one = |item: Value| read(vec![chain("f", "accept"), item]).pop().unwrap().drops;
+        assert!(read(vec![chain("f", "drop")])[0].drops);
         assert!(one(rule("f", 1, "", json!([{"counter": {"packets": 0}}, {"reject": {"type": "icmpx"}}]))));
         assert!(one(rule("f", 1, "", json!([{"drop": null}]))));
         assert!(!one(rule("f", 1, "", json!([{"match": {"op": "=="}}, {"drop": null}]))));
@@ -241,29 +262,29 @@ mod tests {
     }
 
     #[test]
-    fn all_of_our_rules_must_be_there() {
-        let ours = |handle| rule("f", handle, "trunkline gw", json!([{"accept": null}]));
-        let other = rule("f", 9, "somebody's", json!([{"accept": null}]));
+    fn chain_needs_all_three_accept_rules() {
+        let managed = |handle| rule("f", handle, "trunkline gw", json!([{"accept": null}]));
+        let other = rule("f", 9, "foreign", json!([{"accept": null}]));
         let seen = |items: Vec<Value>| {
             let chains = read([vec![chain("f", "drop")], items].concat());
-            (chains[0].ours.clone(), chains[0].has_exceptions())
+            (chains[0].managed.clone(), chains[0].has_accept_rules())
         };
-        assert_eq!(seen(vec![ours(5), ours(4), ours(3), other.clone()]), (vec![5, 4, 3], true));
-        // Somebody's own, put before them later.
-        assert_eq!(seen(vec![other.clone(), ours(5), ours(4), ours(3)]), (vec![5, 4, 3], true));
-        assert_eq!(seen(vec![ours(4), other]), (vec![4], false));
+        assert_eq!(seen(vec![managed(5), managed(4), managed(3), other.clone()]), (vec![5, 4, 3], true));
+        // A foreign rule may precede the accept rules.
+        assert_eq!(seen(vec![other.clone(), managed(5), managed(4), managed(3)]), (vec![5, 4, 3], true));
+        assert_eq!(seen(vec![managed(4), other]), (vec![4], false));
         assert_eq!(seen(vec![]), (vec![], false));
     }
 
     #[test]
-    fn whose_chains_are_looked_at() {
-        let mut ours = chain("forward", "drop");
-        ours["chain"]["table"] = json!("trunkline-gw");
+    fn listing_skips_managed_iptables_and_bridge_chains() {
+        let mut managed = chain("forward", "drop");
+        managed["chain"]["table"] = json!("trunkline-gw");
         let mut iptables = chain("FORWARD", "drop");
         iptables["chain"]["table"] = json!("filter");
         iptables["chain"]["family"] = json!("ip");
         let mut bridges = chain("forward", "drop");
         bridges["chain"]["family"] = json!("bridge");
-        assert_eq!(read(vec![ours, iptables, bridges]), []);
+        assert_eq!(read(vec![managed, iptables, bridges]), []);
     }
 }

@@ -1,8 +1,9 @@
-//! Forwarding on the host, without which nothing of a sandbox gets out.
+//! The host's IP forwarding sysctls, which egress requires.
 //!
-//! The kernel takes any value but 0 for on; all others who need forwarding (Docker, CNI's plugins, libvirt, people)
-//! write 1, and look for a 1. So 2 says that it is on for the egress bridge alone: then nothing else is forwarded (see
-//! `ruleset`), and it ends with the bridge. As soon as a 1 stands there it is another's decision.
+//! The kernel treats any nonzero value as enabled, while Docker, CNI plugins, libvirt and administrators write 1 and
+//! check for 1. Trunkline writes 2 to record that forwarding is enabled only for the egress bridge. In that state
+//! `ruleset` blocks other forwarded traffic, and removing the bridge disables forwarding. A value of 1 is never
+//! changed.
 
 use crate::Error;
 use ipnet::IpNet;
@@ -11,10 +12,10 @@ use std::{fs, path::Path};
 
 const NET: &str = "/proc/sys/net";
 
-/// What stands in the setting while forwarding is on for us alone.
-const OURS: &str = "2";
+/// The sysctl value that marks forwarding as enabled only for the egress bridge.
+const EGRESS_ONLY: &str = "2";
 
-/// For which families forwarding is on, or would be, for the egress bridge alone.
+/// The address families in which no other software has enabled forwarding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Guarded {
     pub(super) v4: bool,
@@ -22,10 +23,10 @@ pub(super) struct Guarded {
 }
 
 impl Guarded {
-    /// As the calling thread's namespace has it.
-    pub(super) fn look() -> Self {
-        let ours = |key| matches!(read(key).as_str(), "0" | OURS);
-        Self { v4: ours(key(true)), v6: ours(key(false)) }
+    /// Reads the forwarding sysctls of the calling thread's namespace.
+    pub(super) fn current() -> Self {
+        let egress_only = |key| matches!(read(key).as_str(), "0" | EGRESS_ONLY);
+        Self { v4: egress_only(key(true)), v6: egress_only(key(false)) }
     }
 }
 
@@ -41,32 +42,33 @@ fn families(prefixes: &[IpNet]) -> impl Iterator<Item = bool> {
     [true, false].into_iter().filter(|v4| prefixes.iter().any(|prefix| prefix.addr().is_ipv4() == *v4))
 }
 
-/// What is not as [`switch_on`] leaves it.
+/// Describes the sysctls that [`enable`] would change.
 pub(super) fn missing(prefixes: &[IpNet], links: &[LinkInfo]) -> impl Iterator<Item = String> {
     let off = families(prefixes).map(key).filter(|key| read(key) == "0");
     let off = off.map(|key| format!("IP forwarding setting (sysctl net.{})", key.replace('/', ".")));
-    // sysctl(8) takes slashes, too: a VLAN's name has a dot.
-    let deaf =
-        deaf(prefixes, links).into_iter().map(|key| format!("router advertisement setting (sysctl net/{key}=2)"));
-    off.chain(deaf)
+    // Print the key with slashes, which sysctl(8) accepts, because VLAN names contain dots.
+    let accept_ra_keys = accept_ra_keys(prefixes, links)
+        .into_iter()
+        .map(|key| format!("router advertisement setting (sysctl net/{key}=2)"));
+    off.chain(accept_ra_keys)
 }
 
-/// Switches it on for the families of `prefixes`, in the calling thread's namespace, if it is off.
-pub(super) fn switch_on(prefixes: &[IpNet], links: &[LinkInfo], op: &str) -> Result<(), Error> {
-    // First: an advertisement may come at any moment.
-    for key in deaf(prefixes, links) {
+/// Enables forwarding for the address families of `prefixes` in the calling thread's namespace.
+pub(super) fn enable(prefixes: &[IpNet], links: &[LinkInfo], op: &str) -> Result<(), Error> {
+    // Set `accept_ra` first so that no router advertisement is ignored.
+    for key in accept_ra_keys(prefixes, links) {
         if let Err(error) = write(&key, "2", op) {
-            // The link may have gone meanwhile.
+            // The link may have been deleted since it was listed.
             tracing::warn!(%error, "failed to set accept_ra; this host may ignore IPv6 router advertisements");
         }
     }
-    families(prefixes).map(key).filter(|key| read(key) == "0").try_for_each(|key| write(key, OURS, op))
+    families(prefixes).map(key).filter(|key| read(key) == "0").try_for_each(|key| write(key, EGRESS_ONLY, op))
 }
 
-/// Switches it off again where nobody else wants it.
-pub(super) fn take_back(op: &str) -> Result<(), Error> {
+/// Disables forwarding unless other software has also enabled it.
+pub(super) fn restore(op: &str) -> Result<(), Error> {
     for key in [key(true), key(false)] {
-        if read(key) == OURS {
+        if read(key) == EGRESS_ONLY {
             write(key, "0", op)?;
         }
     }
@@ -81,45 +83,46 @@ fn write(key: &str, value: &str, op: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// A host that forwards takes no router advertisements (accept_ra 1), and so would lose its addresses and its default
-/// route, or not get any after a boot; 2 means: even then (Documentation/networking/ip-sysctl.rst). These are the
-/// settings to change for it: those of the host's own cards, and of links by which it has a default route now. On
-/// others a container could make itself the host's router. When forwarding is off again, 2 is as good as 1; where it is
-/// on for others, they have decided.
-fn deaf(prefixes: &[IpNet], links: &[LinkInfo]) -> Vec<String> {
+/// Returns the `accept_ra` sysctls that must change from 1 to 2.
+///
+/// With a value of 1, a forwarding host ignores router advertisements and loses its addresses and default route
+/// (Documentation/networking/ip-sysctl.rst). Only NICs and links with an advertised default route are changed, because
+/// on other links a container could become the host's router. The change needs no undoing: without forwarding, 2
+/// behaves like 1. Nothing is changed if other software enabled forwarding.
+fn accept_ra_keys(prefixes: &[IpNet], links: &[LinkInfo]) -> Vec<String> {
     if !families(prefixes).any(|v4| !v4) || read(key(false)) == "1" {
         return Vec::new();
     }
     let routes = fs::read_to_string("/proc/thread-self/net/ipv6_route").unwrap_or_default();
-    let led: Vec<&str> = advertised_routes(&routes).collect();
-    let is_led = |link: &&LinkInfo| led.contains(&link.name.as_str()) || leads_to_cards(link, links);
-    let keys = links.iter().filter(is_led).map(|link| format!("ipv6/conf/{}/accept_ra", link.name));
+    let routed: Vec<&str> = advertised_routes(&routes).collect();
+    let may_have_router = |link: &&LinkInfo| routed.contains(&link.name.as_str()) || leads_to_nic(link, links);
+    let keys = links.iter().filter(may_have_router).map(|link| format!("ipv6/conf/{}/accept_ra", link.name));
     keys.filter(|key| read(key) == "1").collect()
 }
 
-/// Whether a link is a card of the host's that is no port, or a bridge that has one.
-fn leads_to_cards(link: &LinkInfo, links: &[LinkInfo]) -> bool {
+/// Returns whether `link` is a NIC without a master, or a bridge with a NIC as a port.
+fn leads_to_nic(link: &LinkInfo, links: &[LinkInfo]) -> bool {
     match link.kind {
         SeenKind::Bridge => links.iter().any(|port| port.master == Some(link.index) && port.is_card()),
         _ => link.is_card() && link.master.is_none(),
     }
 }
 
-/// The links with a default route from a router advertisement, out of the kernel's table (net/ipv6/route.c,
-/// `rt6_info_route`): destination, its length, …, flags, link.
+/// Parses /proc/net/ipv6_route and returns the links with a default route from a router advertisement. The columns are
+/// destination, prefix length, ..., flags and link (net/ipv6/route.c, `rt6_info_route`).
 fn advertised_routes(table: &str) -> impl Iterator<Item = &str> {
     // RTF_DEFAULT and RTF_ADDRCONF of linux/ipv6_route.h.
     const ADVERTISED: u32 = 0x0001_0000 | 0x0004_0000;
     table.lines().filter_map(|line| {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let [_, "00", .., flags, link] = words[..] else { return None };
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let [_, "00", .., flags, link] = fields[..] else { return None };
         let flags = u32::from_str_radix(flags, 16).ok()?;
         (flags & ADVERTISED == ADVERTISED).then_some(link)
     })
 }
 
-/// The host's links between which nothing was forwarded before: its own, not the ports of bridges, and not the bridges
-/// of containers and virtual machines, whose owners may come back while nobody is here to make way for them.
+/// Returns the sorted names of the links between which forwarding must stay blocked. Excludes bridge ports, and
+/// container and VM bridges, whose runtime may start while the daemon is not running to update the rules.
 pub(super) fn uplinks<'a>(links: &'a [LinkInfo], egress: &str) -> Vec<&'a str> {
     let mut names: Vec<_> = links.iter().filter(|link| is_uplink(link, links)).map(|link| link.name.as_str()).collect();
     names.retain(|name| *name != egress);
@@ -127,7 +130,7 @@ pub(super) fn uplinks<'a>(links: &'a [LinkInfo], egress: &str) -> Vec<&'a str> {
     names
 }
 
-/// Whether a container or a virtual machine may be at the link's other end.
+/// Returns whether `link` may lead to a container or a virtual machine.
 fn is_virtual(link: &LinkInfo) -> bool {
     match &link.kind {
         SeenKind::Veth => true,
@@ -150,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_with_an_advertised_default_route() {
+    fn advertised_routes_lists_only_default_routes_from_ra() {
         let table = "\
 00000000000000000000000000000000 00 00000000000000000000000000000000 00 fe800000000000000000000000000001 00000400 \
 00000001 00000000 00450003     eth0
@@ -165,7 +168,7 @@ fd560000000000000000000000000000 40 00000000000000000000000000000000 00 00000000
     }
 
     #[test]
-    fn whose_links_are_uplinks() {
+    fn uplinks_exclude_bridge_ports_and_container_bridges() {
         let link = |index, name: &str, kind, master| LinkInfo {
             index,
             name: name.into(),
@@ -193,8 +196,8 @@ fd560000000000000000000000000000 40 00000000000000000000000000000000 00 00000000
             link(10, "wg0", SeenKind::Other("wireguard".into()), None),
         ];
         assert_eq!(uplinks(&links, "gw"), ["br-lan", "eth0", "wg0"]);
-        // Who may have a router there that has not spoken yet.
-        let led: Vec<&str> = links.iter().filter(|l| leads_to_cards(l, &links)).map(|l| l.name.as_str()).collect();
-        assert_eq!(led, ["eth0", "br-lan"]);
+        // These links may have a router that has not sent an advertisement yet.
+        let routed: Vec<&str> = links.iter().filter(|l| leads_to_nic(l, &links)).map(|l| l.name.as_str()).collect();
+        assert_eq!(routed, ["eth0", "br-lan"]);
     }
 }

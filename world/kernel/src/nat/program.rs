@@ -1,4 +1,4 @@
-//! Running other people's programs.
+//! Runs the firewall commands.
 
 use crate::Error;
 use std::{
@@ -6,8 +6,8 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-/// Runs a program in the calling thread's namespace with this input; what it printed.
-pub(super) fn feed(program: &str, arguments: &[&str], input: &str, op: &str) -> Result<String, Error> {
+/// Runs `program` in the calling thread's namespace with `input` on stdin, and returns its stdout.
+pub(super) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> Result<String, Error> {
     let failed = |reason: String| Error::Program { op: op.into(), program: program.into(), reason };
     let missing = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => {
@@ -17,11 +17,11 @@ pub(super) fn feed(program: &str, arguments: &[&str], input: &str, op: &str) -> 
     };
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // The words that are parsed here are the untranslated ones.
+    // Callers parse the output, so it must not be localized.
     let mut child = command.env("LC_ALL", "C").spawn().map_err(missing)?;
     if let Some(mut stdin) = child.stdin.take() {
         match stdin.write_all(input.as_bytes()) {
-            // It has ended already; its own words tell why.
+            // The child has already exited; its stderr explains why.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
             written => written.map_err(|error| failed(error.to_string()))?,
         }
@@ -29,14 +29,14 @@ pub(super) fn feed(program: &str, arguments: &[&str], input: &str, op: &str) -> 
     let output = child.wait_with_output().map_err(|error| failed(error.to_string()))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(failed(words(&output))),
+        false => Err(failed(failure_reason(&output))),
     }
 }
 
-/// One line of what it complained of.
-fn words(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr);
-    match said.lines().map(str::trim).find(|line| !line.is_empty()) {
+/// Returns the first nonempty line of stderr, or else the exit status.
+fn failure_reason(output: &Output) -> String {
+    let message = String::from_utf8_lossy(&output.stderr);
+    match message.lines().map(str::trim).find(|line| !line.is_empty()) {
         Some(line) => line.to_owned(),
         None => output.status.to_string(),
     }
@@ -50,7 +50,7 @@ fn package(program: &str) -> &str {
     }
 }
 
-/// Whether there is such a program.
+/// Returns whether `program` can be executed.
 pub(super) fn exists(program: &str) -> bool {
     let mut command = Command::new(program);
     command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -62,17 +62,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_words_and_what_to_do() {
-        let said = |program: &str, arguments: &[&str]| feed(program, arguments, "input", "masquerade").unwrap_err();
-        let missing = said("trunkline-nosuch", &[]).to_string();
+    fn command_errors_include_stderr_or_install_hint() {
+        let message = |program: &str, arguments: &[&str]| run(program, arguments, "input", "masquerade").unwrap_err();
+        let missing = message("trunkline-nosuch", &[]).to_string();
         assert_eq!(
             missing,
             "masquerade: trunkline-nosuch: command not found; hint: install it with `apt install iptables`"
         );
-        let failed = said("sh", &["-c", "echo; echo '  no such chain' >&2; exit 1"]).to_string();
+        let failed = message("sh", &["-c", "echo; echo '  no such chain' >&2; exit 1"]).to_string();
         assert_eq!(failed, "masquerade: sh: no such chain");
-        assert_eq!(said("sh", &["-c", "exit 4"]).to_string(), "masquerade: sh: exit status: 4");
-        assert_eq!(feed("cat", &[], "input", "masquerade").unwrap(), "input");
+        assert_eq!(message("sh", &["-c", "exit 4"]).to_string(), "masquerade: sh: exit status: 4");
+        assert_eq!(run("cat", &[], "input", "masquerade").unwrap(), "input");
         assert!(exists("sh") && !exists("trunkline-nosuch"));
     }
 }

@@ -1,4 +1,4 @@
-//! Address messages.
+//! Builds and parses rtnetlink address messages.
 
 use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_core::Parseable;
@@ -10,23 +10,23 @@ use std::net::IpAddr;
 
 pub(crate) const RTM_NEWADDR: u16 = 20;
 
-/// The lifetime of an address in seconds that does not end (include/net/addrconf.h, INFINITY_LIFE_TIME).
+/// The lifetime value of an address that never expires (include/net/addrconf.h, INFINITY_LIFE_TIME).
 const FOREVER: u32 = u32::MAX;
 
-/// An address that the kernel shows.
+/// An address reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SeenAddress {
-    /// The index of its link.
+pub(crate) struct ObservedAddress {
+    /// The index of the link that has the address.
     pub(crate) link: u32,
     pub(crate) address: IpNet,
-    /// The kernel's own: link-local, or out of a router advertisement (IFA_PROTO, since 5.18).
+    /// Whether the kernel generated the address, as link-local or by SLAAC (IFA_PROTO, since Linux 5.18).
     pub(crate) automatic: bool,
-    /// Its lifetime is limited.
+    /// Whether the address has a finite lifetime.
     pub(crate) leased: bool,
 }
 
-/// RTM_GETADDR, both families; of one link if `index` is not 0 (checked and filtered by the kernel
-/// under NETLINK_GET_STRICT_CHK).
+/// Builds an RTM_GETADDR dump request for both families. A nonzero `index` selects one link, which requires
+/// NETLINK_GET_STRICT_CHK.
 pub(crate) fn get_all(index: u32) -> RouteNetlinkMessage {
     let mut message = AddressMessage::default();
     message.header.index = index;
@@ -42,8 +42,8 @@ fn message(index: u32, address: IpNet) -> AddressMessage {
     message
 }
 
-/// RTM_NEWADDR. v4 with its broadcast address, as everybody expects to see it; v6 without duplicate
-/// address detection, which holds the address back for a second, unless `dad` asks for it.
+/// Builds an RTM_NEWADDR request. IPv4 addresses get the usual broadcast address. IPv6 duplicate address detection
+/// delays the address by a second and is skipped unless `dad` is set.
 pub fn add(index: u32, address: IpNet, dad: bool) -> RouteNetlinkMessage {
     let mut message = message(index, address);
     match address {
@@ -54,18 +54,18 @@ pub fn add(index: u32, address: IpNet, dad: bool) -> RouteNetlinkMessage {
     RouteNetlinkMessage::NewAddress(message)
 }
 
-/// RFC 3021: a /31 has no broadcast address, and neither has a /32.
+/// Returns the broadcast attribute, or `None` for a /31 (RFC 3021) or /32.
 fn broadcast(net: Ipv4Net) -> Option<AddressAttribute> {
     (net.prefix_len() < 31).then(|| AddressAttribute::Broadcast(net.broadcast()))
 }
 
-/// RTM_DELADDR.
+/// Builds an RTM_DELADDR request.
 pub(crate) fn delete(index: u32, address: IpNet) -> RouteNetlinkMessage {
     RouteNetlinkMessage::DelAddress(message(index, address))
 }
 
-/// An address out of an RTM_NEWADDR of a dump.
-pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<SeenAddress> {
+/// Parses an RTM_NEWADDR message.
+pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<ObservedAddress> {
     if kind != RTM_NEWADDR {
         return None;
     }
@@ -84,7 +84,7 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<SeenAddress> {
     }
     // On a point-to-point link IFA_ADDRESS is the peer's.
     let ip: IpAddr = local.or(address)?;
-    Some(SeenAddress {
+    Some(ObservedAddress {
         link: message.header.index,
         address: IpNet::new(ip, message.header.prefix_len).ok()?,
         automatic,

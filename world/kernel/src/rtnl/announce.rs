@@ -1,46 +1,46 @@
-//! Telling the neighbours of fresh addresses, in the background.
+//! Sends gratuitous ARP and unsolicited neighbor advertisements in the background.
 
 use crate::{Announcement, Error, namespace::Namespace, workers::Workers};
+use parking_lot::{Condvar, Mutex};
 use rustix::net::netdevice::index_to_name;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use std::{
     mem,
     os::fd::{AsRawFd, OwnedFd},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
 
-/// Packet sockets in their close at once: each waits for a grace period (af_packet.c,
-/// `packet_release`), 10-20 ms.
-const CLOSES: usize = 32;
+/// The maximum number of concurrent packet socket closes. Each waits 10-20 ms for an RCU grace period (af_packet.c,
+/// `packet_release`).
+const MAX_CONCURRENT_CLOSES: usize = 32;
 
-/// How long the first round waits: whoever asked for the link is answered first, and in a burst of attaches
-/// the links come before the announcements, whose packet sockets cost grace periods.
-const FIRST: Duration = Duration::from_millis(20);
+/// The delay before the first round, so that announcements and their RCU grace periods do not slow down the attach.
+const INITIAL_DELAY: Duration = Duration::from_millis(20);
 
-/// How long announcements wait at most while links go on being made, one less than [`FIRST`] after the other.
-const BURST: Duration = Duration::from_millis(100);
+/// The maximum extra delay while attaches keep arriving less than [`INITIAL_DELAY`] apart.
+const MAX_BURST_DELAY: Duration = Duration::from_millis(100);
 
-/// How long the thread stays without anything to announce. While it is there nobody need wake it up: it looks
-/// every [`FIRST`], for a wake-up takes longer than most of the steps of an attach.
-const IDLE: Duration = Duration::from_secs(5);
+/// How long the idle thread runs before exiting. It polls every [`INITIAL_DELAY`], because waking it would take longer
+/// than most steps of an attach.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An announcement with rounds to go.
-struct Due {
+/// An announcement that has rounds left to send.
+struct Pending {
     at: Instant,
-    /// Whether it may wait for the end of a burst: the first round may.
-    patient: bool,
-    left: u32,
+    /// Whether the round may wait for a burst of attaches to end. True only for the first round.
+    deferrable: bool,
+    rounds_left: u32,
     announcement: Announcement,
     boot: String,
 }
 
-impl Due {
-    /// When its turn is, after the last link that was made.
+impl Pending {
+    /// Returns when the next round is due, given when the latest announcement was `added`.
     fn time(&self, added: Option<Instant>) -> Instant {
-        match added.filter(|_| self.patient) {
-            Some(added) => (added + FIRST).clamp(self.at, self.at + BURST),
+        match added.filter(|_| self.deferrable) {
+            Some(added) => (added + INITIAL_DELAY).clamp(self.at, self.at + MAX_BURST_DELAY),
             None => self.at,
         }
     }
@@ -48,8 +48,8 @@ impl Due {
 
 #[derive(Default)]
 struct State {
-    due: Vec<Due>,
-    /// When the last one was added.
+    due: Vec<Pending>,
+    /// When the latest announcement was queued.
     added: Option<Instant>,
     running: bool,
     closed: bool,
@@ -57,35 +57,35 @@ struct State {
 
 struct Shared {
     state: Mutex<State>,
-    /// Rung at the end.
+    /// Notified on shutdown.
     wake: Condvar,
     host: Arc<Namespace>,
     closers: Workers,
 }
 
-/// The thread that announces: there while it has something to do, and a little longer.
+/// Sends announcements on a thread that starts on demand and exits when idle.
 pub(super) struct Announcer {
     shared: Arc<Shared>,
 }
 
 impl Announcer {
     pub(super) fn new(host: Arc<Namespace>) -> Self {
-        let closers = Workers::new(Arc::clone(&host), CLOSES);
+        let closers = Workers::new(Arc::clone(&host), MAX_CONCURRENT_CLOSES);
         Self { shared: Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), host, closers }) }
     }
 
-    /// The first round goes out in a moment.
+    /// Queues an announcement. Its first round is sent after a short delay.
     pub(super) fn add(&self, announcement: Announcement, boot: &str) {
         if announcement.count == 0 || announcement.addresses.is_empty() {
             return;
         }
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let now = Instant::now();
         state.added = Some(now);
-        state.due.push(Due {
-            at: now + FIRST,
-            patient: true,
-            left: announcement.count,
+        state.due.push(Pending {
+            at: now + INITIAL_DELAY,
+            deferrable: true,
+            rounds_left: announcement.count,
             announcement,
             boot: boot.to_owned(),
         });
@@ -96,7 +96,7 @@ impl Announcer {
         let shared = Arc::clone(&self.shared);
         if let Err(error) = thread::Builder::new().name("kernel-announce".into()).spawn(move || shared.work()) {
             tracing::warn!(%error, "failed to start the address announcement thread");
-            let mut state = self.shared.lock();
+            let mut state = self.shared.state.lock();
             state.running = false;
             state.due.clear();
         }
@@ -105,25 +105,21 @@ impl Announcer {
 
 impl Drop for Announcer {
     fn drop(&mut self) {
-        self.shared.lock().closed = true;
+        self.shared.state.lock().closed = true;
         self.shared.wake.notify_all();
     }
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn work(&self) {
-        // The thread that started this one may have been in a sandbox.
-        if let Err(error) = self.host.stay() {
+        // A new thread inherits its creator's namespace, which may be a sandbox.
+        if let Err(error) = self.host.enter_permanently() {
             tracing::error!(%error, "failed to announce IP addresses");
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut busy = Instant::now();
         loop {
-            if state.closed || busy.elapsed() > IDLE {
+            if state.closed || busy.elapsed() > IDLE_TIMEOUT {
                 state.running = false;
                 return;
             }
@@ -131,9 +127,9 @@ impl Shared {
                 busy = Instant::now();
             }
             let next = state.due.iter().map(|due| due.time(state.added)).min();
-            let wait = next.map_or(FIRST, |next| next.saturating_duration_since(busy).min(FIRST));
+            let wait = next.map_or(INITIAL_DELAY, |next| next.saturating_duration_since(busy).min(INITIAL_DELAY));
             if !wait.is_zero() {
-                state = self.wake.wait_timeout(state, wait).unwrap_or_else(PoisonError::into_inner).0;
+                self.wake.wait_for(&mut state, wait);
                 continue;
             }
             let now = Instant::now();
@@ -142,14 +138,13 @@ impl Shared {
             state.due = later;
             drop(state);
             let again: Vec<_> = Vec::into_iter(ready).filter_map(|due| self.round(due)).collect();
-            state = self.lock();
+            state = self.state.lock();
             state.due.extend(again);
         }
     }
 
-    /// Sends one round; what is left to do after it. A sandbox or a link that is gone needs no
-    /// announcement.
-    fn round(&self, mut due: Due) -> Option<Due> {
+    /// Sends one round. Returns `None` after the last round, or if the sandbox or link no longer exists.
+    fn round(&self, mut due: Pending) -> Option<Pending> {
         match send_all(&due.announcement, &due.boot) {
             Ok(Some(socket)) => self.closers.run(move || drop(socket)),
             Ok(None) => return None,
@@ -158,24 +153,24 @@ impl Shared {
                 return None;
             }
         }
-        due.left -= 1;
-        due.patient = false;
+        due.rounds_left -= 1;
+        due.deferrable = false;
         due.at = Instant::now() + due.announcement.interval;
-        (due.left > 0).then_some(due)
+        (due.rounds_left > 0).then_some(due)
     }
 }
 
-/// Sends all frames and gives the packet socket back, open; none if the link is not there.
+/// Sends one frame per address and returns the open packet socket. Returns `None` if the link does not exist.
 fn send_all(announcement: &Announcement, boot: &str) -> Result<Option<OwnedFd>, Error> {
     let namespace = Namespace::sandbox(&announcement.sandbox, boot)?;
     let socket = {
-        let _inside = namespace.enter()?;
-        // Protocol 0: it hears nothing.
+        let _guard = namespace.enter()?;
+        // With protocol 0, the socket receives nothing.
         let opened = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None);
         opened.map_err(|errno| Error::io("open packet socket", &errno.into()))?
     };
-    // By ioctl on the socket that is there already; from index to name, for a name that is gone would have the
-    // kernel look for a module of that name (dev_ioctl.c, `dev_load`). A link that was renamed is left alone.
+    // Skip a link that was deleted or renamed. Look it up by index, because an unknown name makes the kernel try to
+    // load a module of that name (dev_ioctl.c, `dev_load`).
     let index = announcement.index;
     if index_to_name(&socket, index).ok().as_deref() != Some(announcement.link.as_str()) {
         return Ok(None);
@@ -186,9 +181,9 @@ fn send_all(announcement: &Announcement, boot: &str) -> Result<Option<OwnedFd>, 
     Ok(Some(socket))
 }
 
-/// Sends a frame out of a link. A link that is down, or a full queue, costs this one frame.
+/// Sends a frame without blocking. The frame is dropped if the link is down or its queue is full.
 pub(super) fn send(socket: &OwnedFd, link: u32, frame: &[u8]) {
-    // SAFETY: a plain struct of integers, for which all zeroes is a value.
+    // SAFETY: the struct contains only integers, so all zeros is a valid value.
     let mut to: libc::sockaddr_ll = unsafe { mem::zeroed() };
     to.sll_family = libc::AF_PACKET as u16;
     to.sll_ifindex = link as i32;

@@ -1,6 +1,6 @@
-//! Carrying out a list of ops on one link, when it is their turn.
+//! Applies a list of operations to one link through the RTNL queue.
 
-use super::{Ground, Rtnl, observe, socket::Socket, unreachable, visit::Visit};
+use super::{OpContext, Rtnl, editor::LinkEditor, observe, socket::Socket, unreachable};
 use crate::{Error, Made, Place, namespace::Namespace};
 use ipnet::IpNet;
 use plan::{LinkTag, Op};
@@ -10,16 +10,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long fresh IPv6 addresses may take to be usable (0.1 ms as a rule), and between two looks at first and at last.
-const PATIENCE: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_micros(100);
-const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+/// How long to wait for new IPv6 addresses to become usable, which typically takes 0.1 ms.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_micros(100);
+const MAX_BACKOFF: Duration = Duration::from_millis(10);
 
 pub(super) fn apply(rtnl: &Rtnl, place: &Place, tag: LinkTag, ops: &[Op]) -> Result<Option<Made>, Error> {
     let namespace = match place.namespace() {
         None => None,
-        Some(sandbox) => match rtnl.ground.sandbox(sandbox) {
-            // What is to go went with its namespace, unless somebody else keeps that.
+        Some(sandbox) => match rtnl.context.sandbox(sandbox) {
+            // The link was deleted with its namespace, unless a process or descriptor still keeps that namespace alive.
             Err(error) if error.is_namespace_gone() && ops.iter().all(removes) && !ops.is_empty() => {
                 if ops.contains(&Op::DelLink) {
                     unreachable::delete(rtnl, &sandbox.id, tag)?;
@@ -30,14 +30,14 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Place, tag: LinkTag, ops: &[Op]) -> Res
         },
     };
     let in_sandbox = matches!(place, Place::Sandbox(_));
-    let course = |ops: &[Op]| {
-        let (ground, namespace) = (Arc::clone(&rtnl.ground), namespace.clone());
-        Course { ground, namespace, in_sandbox, tag, ops: ops.to_vec() }
+    let batch = |ops: &[Op]| {
+        let (context, namespace) = (Arc::clone(&rtnl.context), namespace.clone());
+        OpBatch { context, namespace, in_sandbox, tag, ops: ops.to_vec() }
     };
     let changes = match ops {
-        // Its grace period needs no turn.
+        // Bypass the queue so that other requests do not wait for the deletion.
         [Op::DelLink, changes @ ..] => {
-            course(&[Op::DelLink]).run(None).map_err(|failed| failed.at(0))?;
+            batch(&[Op::DelLink]).run(None).map_err(|failed| failed.at(0))?;
             changes
         }
         changes => changes,
@@ -45,9 +45,9 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Place, tag: LinkTag, ops: &[Op]) -> Res
     if changes.is_empty() && !ops.is_empty() {
         return Ok(None);
     }
-    let changing = course(changes);
-    let done = rtnl.turn.take(move |home| changing.run(home))?;
-    let Done { link, socket } = done.map_err(|failed| failed.at(ops.len() - changes.len()))?;
+    let changing = batch(changes);
+    let done = rtnl.queue.run(move |home| changing.run(home))?;
+    let BatchOutput { link, socket } = done.map_err(|failed| failed.at(ops.len() - changes.len()))?;
     let adds = changes.iter().any(|op| matches!(op, Op::AddLink(_)));
     if let (true, Place::Sandbox(sandbox), Some(namespace)) = (adds, place, &namespace) {
         rtnl.watch_open(namespace, &sandbox.id);
@@ -57,36 +57,36 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Place, tag: LinkTag, ops: &[Op]) -> Res
             await_addresses(&mut socket, changes);
         }
         if namespace.is_none() {
-            rtnl.ground.sockets.give_back(socket);
+            rtnl.context.sockets.release(socket);
         }
     }
     Ok(link)
 }
 
-/// Some ops on a link, to be carried out by whichever thread's turn it is.
-struct Course {
-    ground: Arc<Ground>,
+/// Operations on one link, owned so that they can run on the queue's thread.
+struct OpBatch {
+    context: Arc<OpContext>,
     namespace: Option<Arc<Namespace>>,
     in_sandbox: bool,
     tag: LinkTag,
     ops: Vec<Op>,
 }
 
-/// What came of it.
-struct Done {
+/// The result of a successful batch.
+struct BatchOutput {
     link: Option<Made>,
-    /// The socket beside the link, whose end others in the row need not wait for.
+    /// The socket in the link's namespace, returned so that closing it does not delay the queue.
     socket: Option<Socket>,
 }
 
-/// What went wrong, in which of the ops; none: after the last.
-struct Failed {
+/// A batch failure. `step` is the failed operation's index, or `None` if the final link lookup failed.
+struct BatchError {
     step: Option<usize>,
     error: Error,
 }
 
-impl Failed {
-    /// The error, of ops that began with this one of all.
+impl BatchError {
+    /// Converts to an [`Error`], given the index of the batch's `first` operation in the caller's list.
     fn at(self, first: usize) -> Error {
         match self.step {
             Some(step) => Error::Step { step: first + step, error: Box::new(self.error) },
@@ -95,45 +95,44 @@ impl Failed {
     }
 }
 
-impl Course {
-    /// Carries the ops out; `home` is the calling thread's namespace, if that is known.
-    fn run(self, home: Option<&Arc<Namespace>>) -> Result<Done, Failed> {
-        let Self { ground, namespace, in_sandbox, tag, ops } = &self;
+impl OpBatch {
+    /// Applies the operations. `home` is the calling thread's namespace, if known.
+    fn run(self, home: Option<&Arc<Namespace>>) -> Result<BatchOutput, BatchError> {
+        let Self { context, namespace, in_sandbox, tag, ops } = &self;
         let namespace = namespace.as_deref();
-        let mut visit = Visit::new(ground, home, namespace, *in_sandbox, *tag);
+        let mut editor = LinkEditor::new(context, home, namespace, *in_sandbox, *tag);
         for (step, op) in ops.iter().enumerate() {
-            visit.carry_out(op).map_err(|error| Failed { step: Some(step), error })?;
+            editor.apply_op(op).map_err(|error| BatchError { step: Some(step), error })?;
         }
         if ops.last() == Some(&Op::DelLink) {
-            return Ok(Done { link: None, socket: None });
+            return Ok(BatchOutput { link: None, socket: None });
         }
-        let link = visit.made().map_err(|error| Failed { step: None, error })?;
-        Ok(Done { link, socket: visit.into_socket() })
+        let link = editor.target().map_err(|error| BatchError { step: None, error })?;
+        Ok(BatchOutput { link, socket: editor.into_socket() })
     }
 }
 
-/// The addresses that are there when the kernel has answered, and usable a moment later.
-fn fresh(ops: &[Op]) -> impl Iterator<Item = Ipv6Addr> {
+/// Returns the IPv6 addresses that `ops` adds without duplicate address detection.
+fn new_ipv6_addresses(ops: &[Op]) -> impl Iterator<Item = Ipv6Addr> {
     ops.iter().filter_map(|op| match op {
         Op::AddAddress { address: IpNet::V6(address), dad: false } => Some(address.addr()),
         _ => None,
     })
 }
 
-/// Waits until the kernel takes fresh IPv6 addresses for its own. It answers earlier: even where there are no
-/// duplicates to look for, a work queue that needs the RTNL makes their local routes (addrconf.c,
-/// `addrconf_dad_work`), and until then packets to them are dropped as not ours.
+/// Waits until new IPv6 addresses can receive packets. Even without duplicate address detection, the kernel adds their
+/// local routes asynchronously after acknowledging the request (addrconf.c, `addrconf_dad_work`).
 fn await_addresses(socket: &mut Socket, ops: &[Op]) {
-    let deadline = Instant::now() + PATIENCE;
-    let mut pause = PAUSE;
-    for address in fresh(ops) {
+    let deadline = Instant::now() + ADDRESS_TIMEOUT;
+    let mut backoff = MIN_BACKOFF;
+    for address in new_ipv6_addresses(ops) {
         while !observe::is_local(socket, address) {
             if Instant::now() > deadline {
                 return tracing::warn!(%address, "timed out waiting for the IP address to become usable");
             }
-            std::thread::sleep(pause);
-            // Many that wait for the one queue, and ask, take the processor from it.
-            pause = LONGEST_PAUSE.min(pause * 2);
+            std::thread::sleep(backoff);
+            // Back off so that many polling threads do not starve the kernel's work queue.
+            backoff = MAX_BACKOFF.min(backoff * 2);
         }
     }
 }

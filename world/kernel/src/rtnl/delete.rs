@@ -1,62 +1,59 @@
-//! Deleting a link without waiting for the kernel's grace period.
+//! Deletes links without waiting for the RCU grace period.
 //!
-//! DELLINK returns after 20 ms and more of RCU waiting (net/core/dev.c, `netdev_run_todo`), but
-//! RTNL is let go before, the link is off its lower link, and RTM_DELLINK is sent, after half a
-//! millisecond. So one thread asks and waits, and the caller is answered at the notification.
+//! A deletion request blocks for 20 ms or more (net/core/dev.c, `netdev_run_todo`). However, the kernel detaches the
+//! link, sends the RTM_DELLINK notification and releases the RTNL after about 0.5 ms. A worker thread therefore sends
+//! the request, and the caller returns on the notification.
 
 use super::{
     links::{self, RTM_DELLINK},
     socket::{Messages, Refusal, Socket},
 };
 use crate::{Error, workers::Workers};
+use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
-use std::{
-    io,
-    os::fd::AsFd,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{io, os::fd::AsFd, sync::Arc};
 
 /// RTNLGRP_LINK of linux/rtnetlink.h.
 const RTNLGRP_LINK: u32 = 1;
 
-/// A socket that hears of the links of the calling thread's namespace from now on.
+/// Subscribes to link notifications in the calling thread's namespace.
 pub(super) fn listen() -> Result<netlink_sys::Socket, Error> {
-    Socket::listening(&[RTNLGRP_LINK]).map_err(|refusal| refusal.named("subscribe to interface changes"))
+    Socket::listening(&[RTNLGRP_LINK]).map_err(|error| error.with_op("subscribe to interface changes"))
 }
 
-/// Asks over `request` for the deletion and returns when `listener`, which was there before, hears
-/// that the link is gone. `request` is closed when the kernel answers it.
+/// Sends the deletion over `request` and returns once `listener`, which must already be subscribed, reports it. A
+/// worker closes `request` when the kernel responds.
 pub(super) fn delete(
     workers: &Workers,
     mut request: Socket,
     listener: &netlink_sys::Socket,
     index: u32,
 ) -> Result<(), Refusal> {
-    let answer = Arc::new(Mutex::new(None));
-    let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from)?);
-    let (theirs, ring) = (Arc::clone(&answer), Arc::clone(&bell));
+    let response = Arc::new(Mutex::new(None));
+    let waker = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from)?);
+    let (worker_response, worker_waker) = (Arc::clone(&response), Arc::clone(&waker));
     workers.run(move || {
         let result = request.ask(links::delete(index), 0);
         drop(request);
-        *theirs.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
-        // An eventfd takes a write at any time but at its maximum.
-        let _ = rustix::io::write(&*ring, &1_u64.to_ne_bytes());
+        *worker_response.lock() = Some(result);
+        // Writing to an eventfd succeeds unless its counter would overflow.
+        let _ = rustix::io::write(&*worker_waker, &1_u64.to_ne_bytes());
     });
     let mut buffer = Vec::with_capacity(32 * 1024);
     loop {
-        let mut ready = [PollFd::new(listener, PollFlags::IN), PollFd::from_borrowed_fd(bell.as_fd(), PollFlags::IN)];
+        let mut ready = [PollFd::new(listener, PollFlags::IN), PollFd::from_borrowed_fd(waker.as_fd(), PollFlags::IN)];
         match poll(&mut ready, None) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(errno) => return Err(io::Error::from(errno).into()),
         }
-        let (heard, answered) = (!ready[0].revents().is_empty(), !ready[1].revents().is_empty());
-        if heard && hears_of(listener, &mut buffer, index) {
+        let (notified, responded) = (!ready[0].revents().is_empty(), !ready[1].revents().is_empty());
+        if notified && receive_deletion(listener, &mut buffer, index) {
             return Ok(());
         }
-        if answered {
-            return match answer.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                // Somebody else was faster.
-                Some(Err(refusal)) if refusal.errno == libc::ENODEV => Ok(()),
+        if responded {
+            return match response.lock().take() {
+                // The link was already deleted.
+                Some(Err(error)) if error.errno == libc::ENODEV => Ok(()),
                 Some(result) => result,
                 None => Err(Refusal::of(libc::EIO)),
             };
@@ -64,8 +61,9 @@ pub(super) fn delete(
     }
 }
 
-/// Reads one datagram of notifications. Lost ones (ENOBUFS) do no harm: the answer itself follows.
-fn hears_of(listener: &netlink_sys::Socket, buffer: &mut Vec<u8>, index: u32) -> bool {
+/// Reads one datagram and returns whether it reports the deletion of `index`. Lost notifications (ENOBUFS) are
+/// harmless, because the response to the request follows.
+fn receive_deletion(listener: &netlink_sys::Socket, buffer: &mut Vec<u8>, index: u32) -> bool {
     buffer.clear();
     let Ok((_, from)) = listener.recv_from(buffer, libc::MSG_DONTWAIT) else { return false };
     from.port_number() == 0

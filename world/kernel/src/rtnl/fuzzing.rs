@@ -1,14 +1,14 @@
-//! The readers of what the kernel sends, open to the fuzz targets. No part of the crate's interface.
+//! Parser entry points for the fuzz targets. Not part of the crate's API.
 
 use super::{
-    addresses, links, neighbours, peers, reach, routes,
+    addresses, links, neighbors, peers, reach, routes,
     socket::{Messages, acknowledgement},
     watch,
 };
 use netlink_packet_core::{NLMSG_DONE, NLMSG_ERROR};
 use std::hint::black_box;
 
-/// Reads a datagram as any socket of ours would.
+/// Parses every message in a netlink datagram.
 pub fn datagram(bytes: &[u8]) {
     for message in Messages(bytes) {
         match message.message_type() {
@@ -20,32 +20,32 @@ pub fn datagram(bytes: &[u8]) {
     }
 }
 
-/// Gives the payload of a message of this type to every reader.
+/// Passes a message payload to every rtnetlink parser.
 pub fn message(kind: u16, payload: &[u8]) {
     let _ = black_box((links::read(payload), addresses::read(kind, payload), routes::read(kind, payload)));
-    let _ = black_box((routes::read_answer(kind, payload), watch::read_number(kind, payload)));
+    let _ = black_box((routes::read_lookup(kind, payload), watch::read_nsid(kind, payload)));
     neighbour(payload);
 }
 
-/// Gives the payload of a neighbour message to its readers.
+/// Parses the payload of a neighbor message.
 pub fn neighbour(payload: &[u8]) {
-    if let (Some(seen), Ok(name)) = (neighbours::read(payload), "vxlan0".parse()) {
-        let _ = black_box(peers::entry(&seen, seen.link, &name));
+    if let (Some(observed), Ok(name)) = (neighbors::read(payload), "vxlan0".parse()) {
+        let _ = black_box(peers::entry(&observed, observed.link, &name));
     }
 }
 
-/// Reads a packet off the wire as the answer to a probe of an address of this family.
+/// Parses `packet` as an ICMP or ICMPv6 echo reply.
 pub fn reply(v4: bool, packet: &[u8]) {
     let address = if v4 { [127, 0, 0, 1].into() } else { std::net::Ipv6Addr::LOCALHOST.into() };
     black_box(reach::is_reply(address, packet));
 }
 
-/// Reads what `iptables -S` lists, for a bridge called `gw`.
+/// Parses `iptables -S` output for a bridge named `gw`.
 pub fn listing(text: &str) {
-    let _ = black_box("gw".parse().map(|bridge| crate::nat::exceptions::read(text, &bridge)));
+    let _ = black_box("gw".parse().map(|bridge| crate::nat::iptables::read(text, &bridge)));
 }
 
-/// Reads what `nft -j list ruleset` lists, for a bridge called `gw`.
+/// Parses `nft -j list ruleset` output for a bridge named `gw`.
 pub fn ruleset(text: &str) {
     let _ = black_box("gw".parse().map(|bridge| crate::nat::foreign::read(text, &bridge)));
 }

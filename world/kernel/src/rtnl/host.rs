@@ -1,15 +1,16 @@
-//! The sockets in the host's namespace.
+//! A pool of rtnetlink sockets in the host namespace.
 
 use super::socket::Socket;
 use crate::{Error, namespace::Namespace};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
-/// Sockets kept for the next caller; what concurrent callers open beyond is closed after use.
-const KEPT: usize = 16;
+/// The maximum number of pooled sockets. Additional sockets are closed after use.
+const MAX_IDLE_SOCKETS: usize = 16;
 
-/// A socket in the namespace that the calling thread is in.
+/// Opens a socket in the calling thread's namespace.
 pub(super) fn open_socket() -> Result<Socket, Error> {
-    Socket::open().map_err(|refusal| refusal.named("open rtnetlink socket"))
+    Socket::open().map_err(|error| error.with_op("open rtnetlink socket"))
 }
 
 /// A pool of sockets, each for one caller at a time.
@@ -23,19 +24,19 @@ impl HostSockets {
         Ok(Self { host, idle: Mutex::new(vec![open_socket()?]) })
     }
 
-    /// A socket, opened in the host's namespace wherever the calling thread is.
+    /// Takes a pooled socket or opens one in the host namespace, regardless of the calling thread's namespace.
     pub(super) fn take(&self) -> Result<Socket, Error> {
-        if let Some(socket) = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop() {
+        if let Some(socket) = self.idle.lock().pop() {
             return Ok(socket);
         }
-        let _inside = self.host.enter()?;
+        let _guard = self.host.enter()?;
         open_socket()
     }
 
-    /// Keeps a socket for the next, unless answers may still be under way to it.
-    pub(super) fn give_back(&self, socket: Socket) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        if !socket.is_broken() && idle.len() < KEPT {
+    /// Returns a socket to the pool, unless the pool is full or the socket may have unread responses.
+    pub(super) fn release(&self, socket: Socket) {
+        let mut idle = self.idle.lock();
+        if !socket.is_broken() && idle.len() < MAX_IDLE_SOCKETS {
             idle.push(socket);
         }
     }
@@ -43,7 +44,7 @@ impl HostSockets {
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut Socket) -> Result<T, Error>) -> Result<T, Error> {
         let mut socket = self.take()?;
         let result = work(&mut socket);
-        self.give_back(socket);
+        self.release(socket);
         result
     }
 }

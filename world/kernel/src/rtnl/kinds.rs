@@ -1,4 +1,4 @@
-//! What is particular to bridges, VXLAN devices and veth pairs in link messages.
+//! Kind-specific link attributes for bridges, VXLAN devices and veth pairs.
 
 use model::Vni;
 use netlink_packet_core::NlasIterator;
@@ -11,7 +11,7 @@ use std::{
     os::fd::{AsRawFd, BorrowedFd},
 };
 
-// linux/if_link.h.
+// Attribute types from linux/if_link.h.
 const IFLA_VXLAN_ID: u16 = 1;
 const IFLA_VXLAN_GROUP: u16 = 2;
 const IFLA_VXLAN_LOCAL: u16 = 4;
@@ -23,9 +23,10 @@ const IFLA_VXLAN_PORT: u16 = 15;
 const IFLA_VXLAN_GROUP6: u16 = 16;
 const IFLA_VXLAN_LOCAL6: u16 = 17;
 
-/// IFLA_INFO_DATA of a VXLAN device on the underlying device with this index. Nothing is said about checksums, as
-/// iproute2 does: the kernel then writes them over IPv4 and IPv6 alike, and takes none without over IPv6 (RFC 6935
-/// is for those who say so at both ends).
+/// Builds IFLA_INFO_DATA for a VXLAN device on the link with index `lower`.
+///
+/// As in iproute2, the checksum options are left unset. The kernel then sends UDP checksums over IPv4 and IPv6, and
+/// requires them over IPv6 (zero checksums need both ends to opt in, RFC 6935).
 pub(super) fn vxlan(vxlan: &Vxlan, lower: Option<u32>) -> (InfoKind, Option<InfoData>) {
     let mut data = vec![
         InfoVxlan::Id(vxlan.vni.get()),
@@ -47,7 +48,7 @@ pub(super) fn vxlan(vxlan: &Vxlan, lower: Option<u32>) -> (InfoKind, Option<Info
     (InfoKind::Vxlan, Some(InfoData::Vxlan(data)))
 }
 
-/// IFLA_INFO_DATA of a veth: the other end, in place in `namespace`, else in the socket's own.
+/// Builds IFLA_INFO_DATA for a veth. The peer is created in `namespace`, or in the socket's namespace if `None`.
 pub(super) fn veth(
     peer: Option<&VethPeer>,
     mtu: Option<u32>,
@@ -67,15 +68,14 @@ pub(super) fn veth(
     (InfoKind::Veth, data)
 }
 
-/// The kind of a link that needs no more than its name.
+/// Builds the IFLA_LINKINFO attribute.
 pub(super) fn info(kind: InfoKind, data: Option<InfoData>) -> LinkAttribute {
     let mut info = vec![Info::Kind(kind)];
     info.extend(data.map(Info::Data));
     LinkAttribute::LinkInfo(info)
 }
 
-/// A VXLAN device out of its IFLA_INFO_DATA; none if it is of a sort that we do not make (one without a VNI of its
-/// own, `external`).
+/// Parses a VXLAN device's IFLA_INFO_DATA. Returns `None` if it has no VNI, as in `external` mode.
 pub(super) fn read_vxlan(data: &[u8]) -> Option<SeenKind> {
     let (mut vni, mut port, mut local, mut remote) = (None, 0, None, None);
     let (mut learning, mut proxy, mut l2miss, mut l3miss) = (false, false, false, false);
@@ -84,7 +84,7 @@ pub(super) fn read_vxlan(data: &[u8]) -> Option<SeenKind> {
         let flag = value.first().is_some_and(|flag| *flag != 0);
         match attribute.kind() {
             IFLA_VXLAN_ID => vni = value.try_into().ok().and_then(|id| Vni::try_from(u32::from_ne_bytes(id)).ok()),
-            // The one of them in network byte order.
+            // Unlike the other integers, the port is in network byte order.
             IFLA_VXLAN_PORT => port = value.try_into().map_or(0, u16::from_be_bytes),
             IFLA_VXLAN_LOCAL | IFLA_VXLAN_LOCAL6 => local = address(value),
             IFLA_VXLAN_GROUP | IFLA_VXLAN_GROUP6 => remote = address(value),
@@ -98,7 +98,7 @@ pub(super) fn read_vxlan(data: &[u8]) -> Option<SeenKind> {
     Some(SeenKind::Vxlan(Vxlan { vni: vni?, port, local, remote, learning, proxy, misses: l2miss && l3miss }))
 }
 
-/// An address of either family by its length.
+/// Parses 4 bytes as an IPv4 address or 16 bytes as an IPv6 address.
 pub(super) fn address(value: &[u8]) -> Option<IpAddr> {
     match value.len() {
         4 => <[u8; 4]>::try_from(value).ok().map(IpAddr::from),

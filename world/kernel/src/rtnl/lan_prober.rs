@@ -1,13 +1,14 @@
-//! Who on a LAN has an address: ARP probes (RFC 5227 section 2.1.1) and neighbour solicitations (RFC 4862
-//! section 5.4.2), which have no sender address and so leave nothing in the neighbours' caches.
+//! Detects addresses in use with ARP probes (RFC 5227 section 2.1.1) and neighbor solicitations (RFC 4862 section
+//! 5.4.2). Probes have no sender IP address, so they do not change neighbor caches.
 
 use super::lan_socket::PacketSockets;
 use crate::{AddressOwner, LanProber, LanSocket};
 use packet::{Frame, Payload, Transport};
 use std::{net::IpAddr, time::Duration};
 
-/// How many frames one call reads: more than a socket's buffer holds, but a flood does not keep the caller.
-const FRAMES: usize = 1024;
+/// The maximum number of frames read per call. Enough to drain the socket buffer without letting a flood block the
+/// caller.
+const MAX_FRAMES: usize = 1024;
 
 impl LanProber for PacketSockets {
     fn probe(&self, address: IpAddr) {
@@ -19,12 +20,12 @@ impl LanProber for PacketSockets {
     }
 
     fn heard(&self) -> Vec<AddressOwner> {
-        let frames = std::iter::from_fn(|| self.receive(Duration::ZERO).ok().flatten()).take(FRAMES);
+        let frames = std::iter::from_fn(|| self.receive(Duration::ZERO).ok().flatten()).take(MAX_FRAMES);
         frames.filter_map(|frame| owner(&Frame::parse(&frame)?)).filter(|owner| owner.mac != self.mac).collect()
     }
 }
 
-/// The address that a frame's sender says he has. Others' probes, whose sender address is 0.0.0.0, say nothing.
+/// Returns the address that the frame's sender claims. ARP probes, whose sender address is 0.0.0.0, claim none.
 fn owner(frame: &Frame) -> Option<AddressOwner> {
     match &frame.payload {
         Payload::Arp(arp) if !arp.sender.is_unspecified() => {

@@ -1,9 +1,9 @@
-//! Sockets that talk on a LAN by frames: by a macvlan link of our own ([`super::own_link`]), or by the parent itself
-//! where that carries ipvlan or passthru.
+//! Packet sockets on a parent's LAN. They use a temporary macvlan link ([`super::temp_link`]), or the parent itself if
+//! it carries ipvlan or passthru links.
 
 use super::{
-    Ground,
-    own_link::{OwnLink, OwnLinks},
+    OpContext,
+    temp_link::{TempLink, TempLinks},
 };
 use crate::{Error, LanPlace, LanSocket, namespace::Namespace};
 use model::MacAddr;
@@ -19,42 +19,42 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Room for a frame: DHCP's and neighbour discovery's are shorter than Ethernet's MTU.
-const FRAME: usize = 2048;
+/// The receive buffer size in bytes. DHCP and NDP frames fit within the Ethernet MTU.
+const MAX_FRAME_BYTES: usize = 2048;
 
-/// How long the link of a daemon that just ended may keep its MAC address: the kernel removes it in the background.
-const EARLIER_LINK: Duration = Duration::from_secs(1);
+/// How long to wait for the kernel to delete a previous daemon's temporary link, which has the same MAC address.
+const STALE_LINK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a socket hears.
+/// The traffic that a socket receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hearing {
-    /// ARP and neighbour advertisements that the link receives.
+pub(super) enum Traffic {
+    /// Incoming ARP packets and neighbor advertisements.
     AddressOwners,
-    /// What is sent to DHCP's clients, and by way of the parent also to those that have a link already: some servers
-    /// (Kea) put a broadcast into a frame for the client alone. What a server beside the client sends out counts, too.
+    /// Messages to DHCP clients, including outgoing ones from a local server. They are also captured on the parent,
+    /// because some servers (Kea) send IP broadcasts to the MAC address of a client that already has a link.
     DhcpClients,
 }
 
 /// Packet sockets on a LAN.
 pub(super) struct PacketSockets {
-    /// The first sends.
+    /// All sockets receive, but only the first is used to send.
     sockets: Vec<OwnedFd>,
     link: u32,
-    /// The MAC address of the link that it talks by.
+    /// The MAC address of the sending link.
     pub(super) mac: MacAddr,
-    own_link: Option<Arc<OwnLink>>,
+    temp_link: Option<Arc<TempLink>>,
 }
 
 impl Drop for PacketSockets {
-    /// Other threads do the work, because closing a packet socket takes a grace period (af_packet.c, `packet_release`),
-    /// and deleting a link waits for the RTNL.
+    /// Cleans up in the background, because closing a packet socket waits for an RCU grace period (af_packet.c,
+    /// `packet_release`) and deleting a link waits for the RTNL.
     fn drop(&mut self) {
-        self.own_link.take().into_iter().for_each(drop_in_background);
+        self.temp_link.take().into_iter().for_each(drop_in_background);
         drop_in_background(mem::take(&mut self.sockets));
     }
 }
 
-/// If no thread can be started, the value is dropped here.
+/// Drops `value` on a new thread, or on the calling thread if spawning fails.
 fn drop_in_background(value: impl Send + 'static) {
     let _ = thread::Builder::new().name("kernel-close".into()).spawn(move || drop(value));
 }
@@ -64,16 +64,16 @@ impl LanSocket for PacketSockets {
         self.sockets.iter().take(1).for_each(|socket| super::announce::send(socket, self.link, frame));
     }
 
-    fn receive(&self, patience: Duration) -> Result<Option<Vec<u8>>, Error> {
-        let end = Instant::now() + patience;
-        let mut buffer = [0; FRAME];
+    fn receive(&self, timeout: Duration) -> Result<Option<Vec<u8>>, Error> {
+        let deadline = Instant::now() + timeout;
+        let mut buffer = [0; MAX_FRAME_BYTES];
         loop {
             for socket in &self.sockets {
                 if let Ok((length, _)) = recv(socket, &mut buffer, RecvFlags::DONTWAIT) {
                     return Ok(buffer.get(..length).map(<[u8]>::to_vec));
                 }
             }
-            let left = end.saturating_duration_since(Instant::now());
+            let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Ok(None);
             }
@@ -88,53 +88,53 @@ impl LanSocket for PacketSockets {
     }
 }
 
-/// Opens a socket. Its link is deleted after the last socket on it, in the background.
+/// Opens packet sockets on a LAN. Any temporary link is deleted in the background once its last user is dropped.
 pub(super) fn join(
-    ground: &Arc<Ground>,
-    own_links: &Arc<OwnLinks>,
+    context: &Arc<OpContext>,
+    temp_links: &Arc<TempLinks>,
     place: &LanPlace,
-    hearing: Hearing,
+    traffic: Traffic,
 ) -> Result<PacketSockets, Error> {
     let op = || format!("open packet socket on {}", place.parent);
-    let parent = ground.sockets.with(|socket| super::observe::named(socket, place.parent.as_str()))?;
+    let parent = context.sockets.with(|socket| super::observe::by_name(socket, place.parent.as_str()))?;
     let parent = parent.ok_or_else(|| Error::refused(op(), libc::ENODEV))?;
-    // A DHCP client's MAC address may be in use for good, by its endpoint's link.
-    let patience = if hearing == Hearing::DhcpClients { Duration::ZERO } else { EARLIER_LINK };
-    let own_link = place.beside.then(|| own_links.get(ground, place, parent.index, patience)).and_then(|made| {
-        made.inspect_err(|error| tracing::debug!(%error, "falling back to the parent interface")).ok()
+    // Do not wait for a DHCP client's MAC address, because its endpoint's link may be using it permanently.
+    let timeout = if traffic == Traffic::DhcpClients { Duration::ZERO } else { STALE_LINK_TIMEOUT };
+    let temp_link = place.beside.then(|| temp_links.get(context, place, parent.index, timeout)).and_then(|created| {
+        created.inspect_err(|error| tracing::debug!(%error, "falling back to the parent interface")).ok()
     });
-    let on_parent = || open(&ground.host, parent.index, hearing);
-    let Some(own) = &own_link else {
+    let on_parent = || open(&context.host, parent.index, traffic);
+    let Some(temp) = &temp_link else {
         let mac = parent.mac.ok_or_else(|| Error::refused(op(), libc::EOPNOTSUPP))?;
-        return Ok(PacketSockets { sockets: vec![on_parent()?], link: parent.index, mac, own_link });
+        return Ok(PacketSockets { sockets: vec![on_parent()?], link: parent.index, mac, temp_link });
     };
-    let mut sockets = vec![open(&own.namespace, own.index, hearing)?];
-    if hearing == Hearing::DhcpClients {
+    let mut sockets = vec![open(&temp.namespace, temp.index, traffic)?];
+    if traffic == Traffic::DhcpClients {
         sockets.push(on_parent()?);
     }
-    Ok(PacketSockets { sockets, link: own.index, mac: place.mac, own_link })
+    Ok(PacketSockets { sockets, link: temp.index, mac: place.mac, temp_link })
 }
 
-/// A packet socket that hears a link of a namespace.
-fn open(namespace: &Namespace, link: u32, hearing: Hearing) -> Result<OwnedFd, Error> {
-    let _inside = namespace.enter()?;
+/// Opens a filtered packet socket bound to `link` in `namespace`.
+fn open(namespace: &Namespace, link: u32, traffic: Traffic) -> Result<OwnedFd, Error> {
+    let _guard = namespace.enter()?;
     let failed = |error: io::Error| Error::io("open packet socket", &error);
-    // Protocol 0: it hears nothing before it is bound to its link.
+    // With protocol 0, the socket receives nothing until it is bound.
     let opened = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None);
     let socket = opened.map_err(|errno| failed(errno.into()))?;
-    match hearing {
-        Hearing::AddressOwners => {
-            ignore_outgoing(&socket).and_then(|()| hear_address_owners(&socket)).map_err(failed)?
+    match traffic {
+        Traffic::AddressOwners => {
+            ignore_outgoing(&socket).and_then(|()| filter_address_owners(&socket)).map_err(failed)?
         }
-        Hearing::DhcpClients => hear_dhcp_clients(&socket).map_err(failed)?,
+        Traffic::DhcpClients => filter_dhcp_clients(&socket).map_err(failed)?,
     }
-    // SAFETY: plain structs of integers, for which all zeroes is a value.
+    // SAFETY: both structs contain only integers, so all zeros is a valid value.
     let (mut at, mut group): (libc::sockaddr_ll, libc::packet_mreq) = unsafe { (mem::zeroed(), mem::zeroed()) };
     at.sll_family = libc::AF_PACKET as u16;
-    // All protocols: only such sockets hear a link before macvlan and ipvlan take its frames (net/core/dev.c).
+    // Only ETH_P_ALL sockets receive frames before macvlan and ipvlan consume them (net/core/dev.c).
     at.sll_protocol = (libc::ETH_P_ALL as u16).to_be();
     at.sll_ifindex = link as i32;
-    // Advertisements for who has no address go to all nodes (RFC 4861 section 7.2.4).
+    // Replies to solicitations from the unspecified address go to the all-nodes group (RFC 4861 section 7.2.4).
     group.mr_ifindex = link as i32;
     group.mr_type = libc::PACKET_MR_MULTICAST as u16;
     group.mr_alen = 6;
@@ -149,13 +149,13 @@ fn open(namespace: &Namespace, link: u32, hearing: Hearing) -> Result<OwnedFd, E
     Ok(socket)
 }
 
-/// Has the kernel keep from a socket what its link sends: on a parent, that is also what its macvlan links say.
+/// Stops the socket from receiving outgoing frames. On a parent, those include frames from its macvlan links.
 fn ignore_outgoing(socket: &OwnedFd) -> io::Result<()> {
     let yes: libc::c_int = 1;
     set_option(socket, libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &yes)
 }
 
-/// Sets a socket's option to a value of the type that the kernel has for it.
+/// Sets a socket option. `T` must be the type that the kernel expects for it.
 fn set_option<T>(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: &T) -> io::Result<()> {
     let length = mem::size_of::<T>() as libc::socklen_t;
     // SAFETY: the kernel copies the value, which outlives the call and has the length given.
@@ -163,7 +163,7 @@ fn set_option<T>(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, valu
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-// Classic BPF (linux/bpf_common.h), as `tcpdump -d` has it.
+// Classic BPF opcodes (linux/bpf_common.h).
 const LOAD_HALF: u16 = 0x28;
 const LOAD_BYTE: u16 = 0x30;
 const LOAD_HALF_INDEXED: u16 = 0x48;
@@ -172,9 +172,9 @@ const JUMP_EQUAL: u16 = 0x15;
 const JUMP_SET: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
-/// Has the kernel drop all but ARP and neighbour advertisements, and all of other VLANs: on a trunk the socket would
-/// get those without their tags.
-fn hear_address_owners(socket: &OwnedFd) -> io::Result<()> {
+/// Attaches a filter that accepts only ARP and neighbor advertisements. It drops frames from other VLANs, which a
+/// socket on a trunk would receive with their tags stripped.
+fn filter_address_owners(socket: &OwnedFd) -> io::Result<()> {
     const VLAN_PRESENT: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG_PRESENT) as u32;
     const VLAN_TAG: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG) as u32;
     let program = [
@@ -189,14 +189,14 @@ fn hear_address_owners(socket: &OwnedFd) -> io::Result<()> {
         (JUMP_EQUAL, 0, 3, 58),
         (LOAD_BYTE, 0, 0, 54),
         (JUMP_EQUAL, 0, 1, 136),
-        (RETURN, 0, 0, FRAME as u32),
+        (RETURN, 0, 0, MAX_FRAME_BYTES as u32),
         (RETURN, 0, 0, 0),
     ];
     attach_filter(socket, program)
 }
 
-/// Has the kernel drop all but UDP datagrams for port 68 by IPv4 and port 546 by IPv6.
-fn hear_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
+/// Attaches a filter that accepts only UDP to the DHCP client ports: 68 for IPv4 and 546 for IPv6.
+fn filter_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
     let program = [
         (LOAD_HALF, 0, 0, 12),
         (JUMP_EQUAL, 0, 7, 0x0800),
@@ -212,16 +212,17 @@ fn hear_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
         (JUMP_EQUAL, 0, 3, 17),
         (LOAD_HALF, 0, 0, 56),
         (JUMP_EQUAL, 0, 1, 546),
-        (RETURN, 0, 0, FRAME as u32),
+        (RETURN, 0, 0, MAX_FRAME_BYTES as u32),
         (RETURN, 0, 0, 0),
     ];
     attach_filter(socket, program)
 }
 
-/// Filters in the kernel, because a parent may receive millions of frames a second.
+/// Attaches a classic BPF filter. Filtering happens in the kernel because a parent may receive millions of frames per
+/// second.
 fn attach_filter<const N: usize>(socket: &OwnedFd, program: [(u16, u8, u8, u32); N]) -> io::Result<()> {
     let mut program = program.map(|(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k });
     let filter = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
-    // The program that it points to outlives the call, too.
+    // `filter` points into `program`, which outlives the call.
     set_option(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &filter)
 }

@@ -1,4 +1,4 @@
-//! Link messages: those that make and change links, and the reading of what the kernel shows.
+//! Builds and parses rtnetlink link messages.
 
 use super::{kinds, socket::text};
 use model::{IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
@@ -16,7 +16,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 pub(crate) const RTM_NEWLINK: u16 = 16;
 pub(crate) const RTM_DELLINK: u16 = 17;
 
-// linux/if_link.h; netlink-packet-route keeps its own private.
+// Attribute types from linux/if_link.h, which netlink-packet-route does not export.
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
@@ -40,25 +40,24 @@ fn without_statistics() -> LinkAttribute {
     LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])
 }
 
-/// RTM_GETLINK for a dump of all links.
+/// Builds a request to dump all links.
 pub(crate) fn get_all() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(message(0, vec![without_statistics()]))
 }
 
-/// RTM_GETLINK for a dump of the links of one kind; the kernel filters (rtnetlink.c,
-/// `link_kind_filtered`) and need not describe the others.
+/// Builds a request to dump the links of one kind. The kernel filters them (rtnetlink.c, `link_kind_filtered`).
 pub(crate) fn get_kind(kind: &str) -> RouteNetlinkMessage {
     let info = LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Other(kind.to_owned()))]);
     RouteNetlinkMessage::GetLink(message(0, vec![info, without_statistics()]))
 }
 
-/// RTM_GETLINK for one by name: a hash look-up, whatever the number of links.
+/// Builds a request for one link by name, which the kernel looks up in constant time.
 pub(crate) fn get_named(name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), without_statistics()]))
 }
 
-/// RTM_GETLINK for one by an alternative name (IFLA_ALT_IFNAME of linux/if_link.h).
-pub(crate) fn get_alternatively_named(name: &str) -> RouteNetlinkMessage {
+/// Builds a request for one link by alternative name (IFLA_ALT_IFNAME in linux/if_link.h).
+pub(crate) fn get_by_alt_name(name: &str) -> RouteNetlinkMessage {
     const IFLA_ALT_IFNAME: u16 = 53;
     let mut text = name.as_bytes().to_vec();
     text.push(0);
@@ -66,26 +65,26 @@ pub(crate) fn get_alternatively_named(name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(message(0, vec![name, without_statistics()]))
 }
 
-/// RTM_GETLINK for one by its index.
+/// Builds a request for one link by index.
 pub(crate) fn get_index(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(message(index, vec![without_statistics()]))
 }
 
-/// The request for a new link, with the index that it is to have; 0: any.
-pub(crate) fn numbered(mut new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
+/// Sets the requested index in an RTM_NEWLINK message. With 0, the kernel chooses the index.
+pub(crate) fn with_index(mut new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
     if let RouteNetlinkMessage::NewLink(link) = &mut new {
         link.header.index = index;
     }
     new
 }
 
-/// RTM_NEWLINK for a link called `name` (a `%d` in it is the kernel's to fill in) on the lower link
-/// with this index, in place in `namespace`, else in the socket's own. For a veth pair see `create_pair`.
+/// Builds an RTM_NEWLINK request for a link on the lower link with index `lower`. The kernel replaces `%d` in `name`
+/// with a number. The link is created in `namespace`, or in the socket's namespace if `None`.
 pub fn create(link: &Link, name: &str, lower: Option<u32>, namespace: Option<BorrowedFd<'_>>) -> RouteNetlinkMessage {
     create_pair(link, name, lower, namespace, None)
 }
 
-/// As [`create`]; a veth's other end in place in `peer`, else in the socket's own namespace.
+/// Builds a request like [`create`], and places a veth's peer in the namespace `peer` if given.
 pub(crate) fn create_pair(
     link: &Link,
     name: &str,
@@ -95,13 +94,13 @@ pub(crate) fn create_pair(
 ) -> RouteNetlinkMessage {
     let mut attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::Group(link.tag.0)];
     attributes.extend(namespace.map(|fd| LinkAttribute::NetNsFd(fd.as_raw_fd())));
-    // A VXLAN device's underlying device stands among its own settings.
+    // VXLAN takes its lower link in IFLA_VXLAN_LINK instead.
     attributes.extend(lower.filter(|_| !matches!(link.kind, LinkKind::Vxlan(_))).map(LinkAttribute::Link));
-    // An ipvlan has its lower link's address; the kernel would drop ours without a word.
+    // An ipvlan link uses its lower link's MAC address; the kernel silently ignores any other.
     if let (Some(mac), false) = (link.mac, matches!(link.kind, LinkKind::Ipvlan(..))) {
         attributes.push(LinkAttribute::Address(mac.0.to_vec()));
     }
-    // A bridge takes its ports' least MTU from then on, unless the MTU was changed once it was there
+    // A bridge's MTU is set after creation, because otherwise it keeps tracking the smallest port MTU
     // (net/bridge/br_device.c, `br_change_mtu`).
     attributes.extend(link.mtu.filter(|_| link.kind != LinkKind::Bridge).map(LinkAttribute::Mtu));
     let (kind, data) = match &link.kind {
@@ -113,7 +112,7 @@ pub(crate) fn create_pair(
     RouteNetlinkMessage::NewLink(message(0, attributes))
 }
 
-/// RTM_NEWLINK for a link of a kind that needs no more than its name.
+/// Builds an RTM_NEWLINK request with only a name and a kind.
 pub(crate) fn create_plain(name: &str, kind: &str) -> RouteNetlinkMessage {
     let info = LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Other(kind.to_owned()))]);
     RouteNetlinkMessage::NewLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), info]))
@@ -154,19 +153,19 @@ fn kind_and_data(kind: &LinkKind) -> (InfoKind, Option<InfoData>) {
         }
         LinkKind::Dummy => (InfoKind::Dummy, None),
         LinkKind::Bridge => (InfoKind::Bridge, None),
-        // Not here: see `create_pair`.
+        // `create_pair` builds the data for these kinds.
         LinkKind::Vxlan(_) => (InfoKind::Vxlan, None),
         LinkKind::Veth(_) => (InfoKind::Veth, None),
     }
 }
 
-/// RTM_SETLINK: the ifalias, which NEWLINK drops silently. Best while the link is down: of one that is up the kernel
-/// tells all who listen, in itself and outside (net/core/dev.c, `netif_state_change`).
+/// Builds a request to set the alias, which link creation silently ignores. Prefer sending it while the link is down,
+/// because changing an active link triggers notifications (net/core/dev.c, `netif_state_change`).
 pub fn set_alias(index: u32, alias: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::IfAlias(alias.to_owned())]))
 }
 
-/// RTM_SETLINK: IFF_UP.
+/// Builds a request to bring a link up.
 pub fn set_up(index: u32) -> RouteNetlinkMessage {
     let mut message = message(index, Vec::new());
     message.header.flags = LinkFlags::Up;
@@ -174,37 +173,34 @@ pub fn set_up(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message)
 }
 
-/// RTM_SETLINK: the MTU.
 pub(crate) fn set_mtu(index: u32, mtu: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::Mtu(mtu)]))
 }
 
-/// RTM_SETLINK: the bridge that it is a port of, by its index.
+/// Builds a request to add a link to the bridge with index `master`.
 pub(crate) fn set_master(index: u32, master: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::Controller(master)]))
 }
 
-/// RTM_SETLINK: the name.
 pub(crate) fn rename(index: u32, name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::IfName(name.to_owned())]))
 }
 
-/// RTM_DELLINK.
+/// Builds an RTM_DELLINK request.
 pub fn delete(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::DelLink(message(index, Vec::new()))
 }
 
-/// Deletes all links with a tag in the namespace that has this number in the socket's.
+/// Builds a request to delete all links with `tag` in the namespace whose nsid is `namespace`.
 pub(crate) fn delete_group(namespace: i32, tag: LinkTag) -> RouteNetlinkMessage {
     // IFLA_IF_NETNSID is the older name of IFLA_TARGET_NETNSID.
     RouteNetlinkMessage::DelLink(message(0, vec![LinkAttribute::IfNetnsId(namespace), LinkAttribute::Group(tag.0)]))
 }
 
-/// A link out of an RTM_NEWLINK or RTM_DELLINK about a link as such: not the bridge's view of a
-/// port (AF_BRIDGE), nor a wireless event, which comes without an MTU.
+/// Parses an RTM_NEWLINK or RTM_DELLINK payload. Returns `None` for bridge port messages (AF_BRIDGE) and for wireless
+/// events, which have no MTU.
 ///
-/// Reads only what is wanted, so that one odd attribute, which somebody in a sandbox may well have
-/// written, does not hide a link.
+/// Only the needed attributes are parsed, so that a container cannot hide a link by setting an unusual attribute.
 pub(crate) fn read(payload: &[u8]) -> Option<LinkInfo> {
     let header = LinkHeader::parse(payload).ok()?;
     if header.interface_family != AddressFamily::Unspec {
@@ -232,37 +228,37 @@ pub(crate) fn read(payload: &[u8]) -> Option<LinkInfo> {
             IFLA_ADDRESS => link.mac = value.try_into().ok().map(MacAddr),
             IFLA_IFNAME => link.name = text(value),
             IFLA_MTU => {
-                link.mtu = number(value)?;
+                link.mtu = read_u32(value)?;
                 complete = true;
             }
-            IFLA_LINK => link.lower = number(value).filter(|index| *index != 0),
-            IFLA_MASTER => link.master = number(value),
+            IFLA_LINK => link.lower = read_u32(value).filter(|index| *index != 0),
+            IFLA_MASTER => link.master = read_u32(value),
             IFLA_IFALIAS => link.alias = Some(text(value)),
-            IFLA_GROUP => link.group = number(value)?,
+            IFLA_GROUP => link.group = read_u32(value)?,
             IFLA_LINK_NETNSID => link.lower_elsewhere = true,
             IFLA_LINKINFO => link.kind = read_kind(value, loopback),
             _ => {}
         }
     }
-    // Notifications of a deletion are as complete as those of a change.
+    // Deletion notifications also include the MTU.
     complete.then_some(link)
 }
 
-fn number(value: &[u8]) -> Option<u32> {
+fn read_u32(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_ne_bytes)
 }
 
 fn read_kind(info: &[u8], loopback: bool) -> SeenKind {
     let attributes: Vec<_> = NlasIterator::new(info).map_while(Result::ok).collect();
     let find = |kind| attributes.iter().find(|attribute| attribute.kind() == kind);
-    // A port's IFLA_LINKINFO may hold nothing but its master's data.
-    let word = match find(IFLA_INFO_KIND) {
-        Some(word) => text(word.value()),
+    // A port's IFLA_LINKINFO may contain only port data and no kind.
+    let kind_name = match find(IFLA_INFO_KIND) {
+        Some(kind_name) => text(kind_name.value()),
         None if loopback => return SeenKind::Loopback,
         None => return SeenKind::Physical,
     };
     let data = find(IFLA_INFO_DATA).map_or(&[][..], |data| data.value());
-    let known = match word.as_str() {
+    let known = match kind_name.as_str() {
         "macvlan" | "macvtap" => read_macvlan(data),
         "ipvlan" | "ipvtap" => read_ipvlan(data),
         "vlan" => read_vlan(data),
@@ -272,7 +268,7 @@ fn read_kind(info: &[u8], loopback: bool) -> SeenKind {
         "vxlan" => kinds::read_vxlan(data),
         _ => None,
     };
-    known.unwrap_or(SeenKind::Other(word))
+    known.unwrap_or(SeenKind::Other(kind_name))
 }
 
 fn parse_data<'a, T: Parseable<NlaBuffer<&'a [u8]>>>(data: &'a [u8]) -> impl Iterator<Item = T> {

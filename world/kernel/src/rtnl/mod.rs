@@ -1,37 +1,37 @@
-//! The real kernel, over rtnetlink.
+//! The rtnetlink implementation of [`Kernel`].
 //!
-//! Persistent sockets stand in the host's namespace and in our own overlays' only. A sandbox is entered for the time
-//! of an operation and nothing of it is kept: a socket alone would keep a dead container's namespace, and its MAC on
-//! the LAN, alive. What has to sit out a grace period of the kernel's (the deletion of a link, the close of a packet
-//! socket) does so on threads of its own.
+//! Sockets stay open only in the host namespace and in overlay namespaces. A sandbox is entered for one operation at a
+//! time, because an open socket would keep an exited container's namespace alive and its MAC address on the LAN. Calls
+//! that wait for an RCU grace period, such as deleting a link or closing a packet socket, run on worker threads.
 
 pub(crate) mod addresses;
 mod announce;
+mod anti_spoof;
 mod apply;
-mod claims;
 mod delete;
+mod editor;
+#[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod host;
 mod kinds;
 mod lan_prober;
 mod lan_socket;
 pub(crate) mod links;
-pub(crate) mod neighbours;
+pub(crate) mod neighbors;
 mod nft;
 mod notifications;
 mod observe;
 mod overlays;
-mod own_link;
 mod peers;
 mod ports;
 mod reach;
 pub(crate) mod routes;
 pub(crate) mod socket;
 mod supports;
+mod temp_link;
 #[cfg(test)]
 mod tests;
 mod unreachable;
-mod visit;
 mod watch;
 mod watch_overlay;
 mod watch_rules;
@@ -42,13 +42,14 @@ use crate::{
     LanSocket, Made, Place, RouteTo, SandboxPath, WayOut, hardware,
     namespace::{self, Namespace},
     nat,
-    turn::Turn,
+    rtnl_queue::RtnlQueue,
     workers::Workers,
 };
 use announce::Announcer;
 use host::HostSockets;
-use lan_socket::Hearing;
+use lan_socket::Traffic;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use parking_lot::Mutex;
 use peers::OverlaySockets;
 use plan::{Hardware, LinkInfo, LinkTag, Op, PeerEntry, PeerOp, SeenLink, egress::EgressRules};
 use std::{
@@ -56,104 +57,103 @@ use std::{
     fs,
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use watch::Watcher;
 
-/// The most links that are in deletion at once. Grace periods are shared: 125 deletions side by
-/// side take little longer than one.
-const DELETIONS: usize = 128;
+/// The maximum number of concurrent link deletions. They share RCU grace periods, so 125 take little longer than one.
+const MAX_CONCURRENT_DELETIONS: usize = 128;
 
 /// The kernel that this process runs on.
 pub struct Rtnl {
-    ground: Arc<Ground>,
-    turn: Turn,
+    context: Arc<OpContext>,
+    queue: RtnlQueue,
     overlays: OverlaySockets,
     announcer: Announcer,
-    own_links: Arc<own_link::OwnLinks>,
+    temp_links: Arc<temp_link::TempLinks>,
     watcher: Mutex<Option<Arc<Watcher>>>,
 }
 
-/// What an operation stands on, whichever thread carries it out.
-struct Ground {
+/// State shared by all threads that apply link operations.
+struct OpContext {
     boot: String,
     host: Arc<Namespace>,
     sockets: HostSockets,
     deleters: Workers,
     kinds: observe::Kinds,
-    indexes: visit::Indexes,
+    indexes: editor::IndexSupport,
 }
 
-impl Ground {
+impl OpContext {
     fn sandbox(&self, sandbox: &SandboxPath) -> Result<Namespace, Error> {
         Namespace::sandbox(sandbox, &self.boot)
     }
 }
 
 impl Rtnl {
-    /// Opens the kernel with the calling thread's network namespace as the host's.
+    /// Opens the kernel, treating the calling thread's network namespace as the host namespace.
     ///
     /// # Errors
-    /// No rtnetlink socket, or no /proc.
+    /// Fails if /proc is unreadable or an rtnetlink socket cannot be opened.
     pub fn open() -> Result<Self, Error> {
         let boot = "/proc/sys/kernel/random/boot_id";
         let boot = std::fs::read_to_string(boot).map_err(|error| Error::io(format!("read {boot}"), &error))?;
         let host = Arc::new(Namespace::current()?);
-        let (turn, announcer) = (Turn::new(Arc::clone(&host)), Announcer::new(Arc::clone(&host)));
-        let ground = Ground {
+        let (queue, announcer) = (RtnlQueue::new(Arc::clone(&host)), Announcer::new(Arc::clone(&host)));
+        let context = OpContext {
             boot: boot.trim().to_owned(),
             sockets: HostSockets::open(Arc::clone(&host))?,
-            deleters: Workers::new(Arc::clone(&host), DELETIONS),
+            deleters: Workers::new(Arc::clone(&host), MAX_CONCURRENT_DELETIONS),
             kinds: observe::Kinds::default(),
-            indexes: visit::Indexes::default(),
+            indexes: editor::IndexSupport::default(),
             host,
         };
         let (overlays, watcher) = (OverlaySockets::default(), Mutex::new(None));
-        Ok(Self { ground: Arc::new(ground), turn, overlays, announcer, own_links: Arc::default(), watcher })
+        Ok(Self { context: Arc::new(context), queue, overlays, announcer, temp_links: Arc::default(), watcher })
     }
 
-    /// The watcher, which is started at the first need.
+    /// Returns the watcher, starting it on first use.
     fn watcher(&self) -> Result<Arc<Watcher>, Error> {
-        let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watcher = self.watcher.lock();
         match &*watcher {
             Some(watcher) => Ok(Arc::clone(watcher)),
-            None => Ok(Arc::clone(watcher.insert(Arc::new(Watcher::start(Arc::clone(&self.ground.host))?)))),
+            None => Ok(Arc::clone(watcher.insert(Arc::new(Watcher::start(Arc::clone(&self.context.host))?)))),
         }
     }
 
-    /// The watcher, if anybody has needed it yet.
+    /// Returns the watcher if it has been started.
     fn watcher_if_any(&self) -> Option<Arc<Watcher>> {
-        self.watcher.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.watcher.lock().clone()
     }
 
-    /// Has a namespace watched that is open anyway, if anybody wants to hear of the end of sandboxes.
+    /// Watches an already open namespace if the watcher is running.
     fn watch_open(&self, namespace: &Namespace, id: &NamespaceId) {
         let Some(watcher) = self.watcher_if_any() else { return };
-        // Even if one of this identity is watched: it may be an earlier one, whose end was not read yet.
-        if self.ground.sockets.with(|socket| watcher.watch(socket, namespace, id)).is_err() {
-            // Whoever needs it asks by `watch_sandbox` too, and hears why not.
-            watcher.doubt(id);
+        // Register even a known ID, because it may belong to a destroyed namespace whose notification is still unread.
+        if self.context.sockets.with(|socket| watcher.watch(socket, namespace, id)).is_err() {
+            // A later `watch_sandbox` call retries and reports the error.
+            watcher.invalidate(id);
         }
     }
 
     fn unwatch(&self, overlay: &NamespaceId) {
-        let watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
-        watcher.iter().for_each(|watcher| watcher.leave(overlay));
+        let watcher = self.watcher.lock();
+        watcher.iter().for_each(|watcher| watcher.unwatch_overlay(overlay));
     }
 }
 
 impl Kernel for Rtnl {
     fn boot_id(&self) -> &str {
-        &self.ground.boot
+        &self.context.boot
     }
 
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
-        namespace::identify(path, &self.ground.boot)
+        namespace::identify(path, &self.context.boot)
     }
 
     fn is_there(&self, sandbox: &SandboxPath) -> Result<bool, Error> {
-        match self.ground.sandbox(sandbox) {
+        match self.context.sandbox(sandbox) {
             Ok(_) => Ok(true),
             Err(error) if error.is_namespace_gone() => Ok(false),
             Err(error) => Err(error),
@@ -161,21 +161,21 @@ impl Kernel for Rtnl {
     }
 
     fn sandboxes(&self) -> Result<Vec<SandboxPath>, Error> {
-        let host = self.ground.host.identity(&self.ground.boot)?;
-        let mut all = namespace::all(&self.ground.boot)?;
-        // Another host's may be on this machine, too, in a namespace of its own.
-        let is_ours = |sandbox: &SandboxPath| {
-            let namespace = self.ground.sandbox(sandbox).ok();
+        let host = self.context.host.identity(&self.context.boot)?;
+        let mut all = namespace::all(&self.context.boot)?;
+        // Skip namespaces without an nsid here. They may belong to another daemon that runs in its own host namespace.
+        let is_managed = |sandbox: &SandboxPath| {
+            let namespace = self.context.sandbox(sandbox).ok();
             namespace.is_some_and(|it| {
-                self.ground.sockets.with(|socket| Ok(watch::has_number(socket, &it))).is_ok_and(|is_ours| is_ours)
+                self.context.sockets.with(|socket| Ok(watch::has_nsid(socket, &it))).is_ok_and(|is_managed| is_managed)
             })
         };
-        all.retain(|sandbox| sandbox.id != host && is_ours(sandbox));
+        all.retain(|sandbox| sandbox.id != host && is_managed(sandbox));
         Ok(all)
     }
 
     fn settings(&self) -> Result<HostSettings, Error> {
-        let _inside = self.ground.host.enter()?;
+        let _guard = self.context.host.enter()?;
         let read = |key: &str| fs::read_to_string(format!("/proc/sys/net/{key}")).ok();
         Ok(HostSettings {
             ipv6: read("ipv6/conf/all/disable_ipv6").is_some_and(|off| off.trim() == "0"),
@@ -184,50 +184,50 @@ impl Kernel for Rtnl {
     }
 
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
-        self.ground.sockets.with(|socket| observe::named(socket, name.as_str()))
+        self.context.sockets.with(|socket| observe::by_name(socket, name.as_str()))
     }
 
     fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
-        let link = self.ground.sockets.with(|socket| observe::alternatively_named(socket, name))?;
+        let link = self.context.sockets.with(|socket| observe::by_alt_name(socket, name))?;
         Ok(link.and_then(|link| link.name.parse().ok()))
     }
 
     fn host_links(&self) -> Result<Vec<LinkInfo>, Error> {
-        self.ground.sockets.with(observe::links)
+        self.context.sockets.with(observe::links)
     }
 
     fn host_uppers(&self, link: u32) -> Result<Vec<LinkInfo>, Error> {
-        self.ground.sockets.with(|socket| observe::uppers(socket, link, &self.ground.kinds))
+        self.context.sockets.with(|socket| observe::uppers(socket, link, &self.context.kinds))
     }
 
     fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
-        self.ground.sockets.with(|socket| observe::addresses(socket, link))
+        self.context.sockets.with(|socket| observe::addresses(socket, link))
     }
 
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
-        self.ground.sockets.with(|socket| observe::routes(socket, link))
+        self.context.sockets.with(|socket| observe::routes(socket, link))
     }
 
     fn hardware(&self, name: &LinkName) -> Hardware {
-        hardware::look(name)
+        hardware::inspect(name)
     }
 
     fn supports(&self, kind: &str) -> Result<(), Error> {
-        supports::try_out(kind)
+        supports::probe(kind)
     }
 
     fn observe(&self, place: &Place, tags: Option<&[LinkTag]>) -> Result<Vec<SeenLink>, Error> {
         match place {
-            Place::Host => self.ground.sockets.with(|socket| observe::seen(socket, tags)),
+            Place::Host => self.context.sockets.with(|socket| observe::snapshot(socket, tags)),
             Place::Sandbox(sandbox) => {
                 let mut socket = {
-                    let namespace = self.ground.sandbox(sandbox)?;
-                    let _inside = namespace.enter()?;
+                    let namespace = self.context.sandbox(sandbox)?;
+                    let _guard = namespace.enter()?;
                     host::open_socket()?
                 };
-                observe::seen(&mut socket, tags)
+                observe::snapshot(&mut socket, tags)
             }
-            Place::Overlay(overlay) => self.in_overlay(overlay, |socket| observe::seen(socket, tags)),
+            Place::Overlay(overlay) => self.in_overlay(overlay, |socket| observe::snapshot(socket, tags)),
         }
     }
 
@@ -236,17 +236,17 @@ impl Kernel for Rtnl {
     }
 
     fn announce(&self, announcement: Announcement) {
-        self.announcer.add(announcement, &self.ground.boot);
+        self.announcer.add(announcement, &self.context.boot);
     }
 
     fn watch_sandbox(&self, sandbox: &SandboxPath) -> Result<(), Error> {
         let watcher = self.watcher()?;
-        if watcher.knows(&sandbox.id) {
+        if watcher.is_watched(&sandbox.id) {
             return Ok(());
         }
-        // Open until the number is noted: while it is, the namespace cannot end.
-        let namespace = self.ground.sandbox(sandbox)?;
-        self.ground.sockets.with(|socket| watcher.watch(socket, &namespace, &sandbox.id))
+        // Keep the namespace open so that it cannot be destroyed before its nsid is recorded.
+        let namespace = self.context.sandbox(sandbox)?;
+        self.context.sockets.with(|socket| watcher.watch(socket, &namespace, &sandbox.id))
     }
 
     fn events(&self) -> Result<Events, Error> {
@@ -254,11 +254,11 @@ impl Kernel for Rtnl {
     }
 
     fn create_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
-        self.make_namespace(path, forwards)
+        self.mount_namespace(path, forwards)
     }
 
     fn remove_namespace(&self, path: &Path) -> Result<(), Error> {
-        self.unmake_namespace(path)
+        self.destroy_namespace(path)
     }
 
     fn namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error> {
@@ -278,61 +278,61 @@ impl Kernel for Rtnl {
     }
 
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
-        let namespace = self.ground.sandbox(overlay)?;
-        self.overlays.note(overlay);
-        self.watcher()?.hear(&namespace, &overlay.id)
+        let namespace = self.context.sandbox(overlay)?;
+        self.overlays.record(overlay);
+        self.watcher()?.watch_overlay(&namespace, &overlay.id)
     }
 
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
-        self.ground.sockets.with(|socket| reach::route_to(socket, address))
+        self.context.sockets.with(|socket| reach::route_to(socket, address))
     }
 
     fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
         let socket = {
-            let _inside = self.ground.host.enter()?;
+            let _guard = self.context.host.enter()?;
             reach::open(address)?
         };
         reach::probe(&socket, address, timeout)
     }
 
     fn probe_lan(&self, place: &LanPlace) -> Result<Box<dyn LanProber>, Error> {
-        Ok(Box::new(lan_socket::join(&self.ground, &self.own_links, place, lan_socket::Hearing::AddressOwners)?))
+        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, place, lan_socket::Traffic::AddressOwners)?))
     }
 
     fn join_lan(&self, place: &LanPlace) -> Result<Box<dyn LanSocket>, Error> {
-        Ok(Box::new(lan_socket::join(&self.ground, &self.own_links, place, Hearing::DhcpClients)?))
+        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, place, Traffic::DhcpClients)?))
     }
 
     fn await_own_links(&self, parent: &LinkName) {
-        self.own_links.wait(parent);
+        self.temp_links.wait(parent);
     }
 
     fn hold_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<HeldPort> {
-        let _inside = self.ground.host.enter().map_err(std::io::Error::other)?;
+        let _guard = self.context.host.enter().map_err(std::io::Error::other)?;
         HeldPort::take(at, protocol)
     }
 
     fn listen(&self, place: &Place, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
         let other = std::io::Error::other::<Error>;
-        let namespace = place.namespace().map(|there| self.ground.sandbox(there)).transpose().map_err(other)?;
-        let _inside = namespace.as_ref().unwrap_or(&self.ground.host).enter().map_err(other)?;
+        let namespace = place.namespace().map(|there| self.context.sandbox(there)).transpose().map_err(other)?;
+        let _guard = namespace.as_ref().unwrap_or(&self.context.host).enter().map_err(other)?;
         Ok((UdpSocket::bind(at)?, TcpListener::bind(at)?))
     }
 
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
         let links = self.host_links()?;
-        let _inside = self.ground.host.enter()?;
+        let _guard = self.context.host.enter()?;
         nat::masquerade(bridge, rules, &links)
     }
 
     fn examine_way_out(&self, bridge: &LinkName, rules: &EgressRules) -> Result<WayOut, Error> {
         let links = self.host_links()?;
-        let _inside = self.ground.host.enter()?;
+        let _guard = self.context.host.enter()?;
         nat::examine(bridge, rules, &links)
     }
 
     fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
-        let _inside = self.ground.host.enter()?;
+        let _guard = self.context.host.enter()?;
         nat::unmasquerade(bridge)
     }
 }

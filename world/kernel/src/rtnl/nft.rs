@@ -1,5 +1,4 @@
-//! nftables over netlink, as far as overlays need it: a few rules, and elements of sets (linux/netfilter/nf_tables.h,
-//! nfnetlink.h).
+//! A minimal nftables netlink encoder for the overlay anti-spoofing rules (linux/netfilter/nf_tables.h, nfnetlink.h).
 
 use super::socket::Refusal;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
@@ -14,15 +13,14 @@ const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 
-/// NFPROTO_BRIDGE.
-const BRIDGE: u8 = 7;
+const NFPROTO_BRIDGE: u8 = 7;
 
-/// `nlmsghdr` and `nfgenmsg`.
-const HEADER: usize = 20;
+/// The combined length of `nlmsghdr` and `nfgenmsg` in bytes.
+const HEADER_LEN: usize = 20;
 
-/// What a message does.
+/// An nftables message type (`nf_tables_msg_types`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum MessageType {
     NewTable = 0,
     NewChain = 3,
     NewRule = 6,
@@ -31,7 +29,7 @@ pub(super) enum What {
     DeleteElement = 14,
 }
 
-/// Attributes, one after another.
+/// A sequence of encoded netlink attributes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Attributes(Vec<u8>);
 
@@ -48,7 +46,7 @@ impl Attributes {
         self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
 
-    /// nftables has its numbers in network byte order.
+    /// Appends an integer attribute in network byte order, as nftables requires.
     pub(super) fn number(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_be_bytes())
     }
@@ -59,21 +57,21 @@ impl Attributes {
     }
 }
 
-/// The header that packets are read from.
+/// The packet header that a payload offset is relative to.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Base {
     Network = 1,
     Transport = 2,
 }
 
-/// What is known of a packet besides its bytes.
+/// A packet metadata key (`nft_meta_keys`).
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Meta {
-    /// Its EtherType.
+    /// The packet's EtherType.
     Protocol = 1,
-    /// The name of the link that it came by, filled up to 16 bytes.
+    /// The input interface's name, padded to 16 bytes.
     Device = 6,
-    /// The protocol after the IP headers.
+    /// The layer 4 protocol number.
     Transport = 16,
 }
 
@@ -90,16 +88,16 @@ pub(super) enum Verdict {
     Accept = 1,
 }
 
-/// A step of a rule: a name and its attributes. Registers are counted in 4 bytes each.
+/// A rule expression's name and attributes. Register numbers refer to the 4-byte registers.
 pub(super) type Expression = (&'static str, Attributes);
 
 fn register(number: u32) -> u32 {
-    // NFT_REG32_00.
+    // The 4-byte registers start at NFT_REG32_00, which is 8.
     8 + number
 }
 
-pub(super) fn meta(what: Meta, to: u32) -> Expression {
-    ("meta", Attributes::default().number(1, register(to)).number(2, what as u32))
+pub(super) fn meta(key: Meta, to: u32) -> Expression {
+    ("meta", Attributes::default().number(1, register(to)).number(2, key as u32))
 }
 
 pub(super) fn load(base: Base, offset: u32, length: u32, to: u32) -> Expression {
@@ -112,7 +110,7 @@ pub(super) fn compare(from: u32, how: Comparison, with: &[u8]) -> Expression {
     ("cmp", Attributes::default().number(1, register(from)).number(2, how as u32).nest(3, value))
 }
 
-/// Keeps these bits of what begins in a register.
+/// Builds an expression that ANDs a register with `bits`.
 pub(super) fn mask(register_number: u32, bits: &[u8]) -> Expression {
     let at = register(register_number);
     let value = |bytes: &[u8]| Attributes::default().bytes(1, bytes);
@@ -120,42 +118,43 @@ pub(super) fn mask(register_number: u32, bits: &[u8]) -> Expression {
     ("bitwise", place.nest(4, value(bits)).nest(5, value(&vec![0; bits.len()])))
 }
 
-/// Goes on if what begins in a register is in a set, or is not.
+/// Builds an expression that matches if the key starting at register `from` is in `set`, or is absent if `is_in` is
+/// false.
 pub(super) fn lookup(set: &str, from: u32, is_in: bool) -> Expression {
     ("lookup", Attributes::default().text(1, set).number(2, register(from)).number(5, u32::from(!is_in)))
 }
 
 pub(super) fn verdict(verdict: Verdict) -> Expression {
     let code = Attributes::default().nest(2, Attributes::default().number(1, verdict as u32));
-    // NFT_REG_VERDICT.
+    // Register 0 is NFT_REG_VERDICT.
     ("immediate", Attributes::default().number(1, 0).nest(2, code))
 }
 
-/// A rule's expressions as an attribute's value.
+/// Encodes a rule's expressions as the value of NFTA_RULE_EXPRESSIONS.
 pub(super) fn expressions(rule: Vec<Expression>) -> Attributes {
     rule.into_iter()
         .fold(Attributes::default(), |all, (name, data)| all.nest(1, Attributes::default().text(1, name).nest(2, data)))
 }
 
-/// Carries out all of these, or none, in the namespace that the calling thread is in.
-pub(super) fn commit(messages: &[(What, Attributes)]) -> Result<(), Refusal> {
+/// Applies `messages` in one transaction in the calling thread's namespace.
+pub(super) fn commit(messages: &[(MessageType, Attributes)]) -> Result<(), Refusal> {
     let socket = Socket::new(NETLINK_NETFILTER)?;
     let mut bytes = Vec::new();
     // nfgenmsg's last field names the subsystem of a batch.
     write(&mut bytes, BATCH_BEGIN, NLM_F_REQUEST, 0, [0, 0, 0, SUBSYSTEM as u8], &[]);
-    for (place, (what, attributes)) in messages.iter().enumerate() {
-        let flags = match what {
-            What::NewRule => NLM_F_CREATE | NLM_F_APPEND,
-            What::DeleteElement => 0,
+    for (place, (message_type, attributes)) in messages.iter().enumerate() {
+        let flags = match message_type {
+            MessageType::NewRule => NLM_F_CREATE | NLM_F_APPEND,
+            MessageType::DeleteElement => 0,
             _ => NLM_F_CREATE,
         };
-        let kind = SUBSYSTEM << 8 | *what as u16;
+        let kind = SUBSYSTEM << 8 | *message_type as u16;
         let flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-        write(&mut bytes, kind, flags, 1 + place as u32, [BRIDGE, 0, 0, 0], &attributes.0);
+        write(&mut bytes, kind, flags, 1 + place as u32, [NFPROTO_BRIDGE, 0, 0, 0], &attributes.0);
     }
     write(&mut bytes, BATCH_END, NLM_F_REQUEST, 0, [0, 0, 0, SUBSYSTEM as u8], &[]);
     socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
-    // Each is answered, and a batch that was refused as a whole once.
+    // The kernel acknowledges each message, or sends a single error if it rejects the whole batch.
     let (mut left, mut outcome) = (messages.len(), Ok(()));
     while left > 0 {
         receive(&socket, |kind, sequence, payload| {
@@ -173,8 +172,8 @@ pub(super) fn commit(messages: &[(What, Attributes)]) -> Result<(), Refusal> {
 }
 
 fn receive(socket: &Socket, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(), Refusal> {
-    let (answer, _) = socket.recv_from_full()?;
-    let mut rest = &answer[..];
+    let (response, _) = socket.recv_from_full()?;
+    let mut rest = &response[..];
     while let Some((header, _)) = rest.split_first_chunk::<16>() {
         let [l0, l1, l2, l3, k0, k1, _, _, s0, s1, s2, s3, ..] = *header;
         let length = u32::from_ne_bytes([l0, l1, l2, l3]) as usize;
@@ -186,7 +185,7 @@ fn receive(socket: &Socket, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(),
 }
 
 fn write(bytes: &mut Vec<u8>, kind: u16, flags: u16, sequence: u32, family: [u8; 4], attributes: &[u8]) {
-    bytes.extend(((HEADER + attributes.len()) as u32).to_ne_bytes());
+    bytes.extend(((HEADER_LEN + attributes.len()) as u32).to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(flags.to_ne_bytes());
     bytes.extend(sequence.to_ne_bytes());

@@ -1,4 +1,4 @@
-//! Reading what there is, over a socket in the namespace to be read.
+//! Queries links, addresses and routes in a socket's namespace.
 
 use super::{
     addresses, links,
@@ -21,42 +21,41 @@ pub(super) fn read_link(kind: u16, payload: &[u8]) -> Option<LinkInfo> {
     (kind == RTM_NEWLINK).then(|| links::read(payload)).flatten()
 }
 
-/// All links.
 pub(super) fn links(socket: &mut Socket) -> Result<Vec<LinkInfo>, Error> {
-    socket.dump(links::get_all(), read_link).map_err(|refusal| refusal.named("list interfaces"))
+    socket.dump(links::get_all(), read_link).map_err(|error| error.with_op("list interfaces"))
 }
 
-/// The index of a link by name, as NEWLINK wants it; ENODEV if there is none. By ioctl
-/// (SIOCGIFINDEX): a microsecond, and no wait for RTNL, which the creation of another link may hold.
+/// Returns a link's index, or ENODEV if it does not exist. Uses SIOCGIFINDEX, which takes a microsecond and does not
+/// wait for the RTNL.
 pub(super) fn index(socket: &Socket, name: &str) -> Result<u32, Refusal> {
     rustix::net::netdevice::name_to_index(socket, name).map_err(|errno| Refusal::of(errno.raw_os_error()))
 }
 
-/// The name of a link by its index; ENXIO if there is none. By ioctl (SIOCGIFNAME), for the same reason.
+/// Returns the name of the link with `index`. Uses SIOCGIFNAME, which does not wait for the RTNL.
 pub(super) fn name(socket: &Socket, index: u32) -> Result<String, Refusal> {
     rustix::net::netdevice::index_to_name(socket, index).map_err(|errno| Refusal::of(errno.raw_os_error()))
 }
 
-/// The link-layer address of a link by its name, if that has six bytes (SIOCGIFHWADDR, netdevice(7)).
+/// Returns a link's MAC address, or `None` if it is not an Ethernet link (SIOCGIFHWADDR).
 pub(super) fn address(socket: &Socket, name: &str) -> Result<Option<MacAddr>, Refusal> {
-    let answer = ask(socket, name, libc::SIOCGIFHWADDR as libc::Ioctl)?;
-    // SAFETY: of the union the kernel has filled in this member.
-    let found = unsafe { answer.ifr_ifru.ifru_hwaddr };
+    let response = link_ioctl(socket, name, libc::SIOCGIFHWADDR as libc::Ioctl)?;
+    // SAFETY: SIOCGIFHWADDR initializes this union member.
+    let found = unsafe { response.ifr_ifru.ifru_hwaddr };
     let bytes: Vec<u8> = found.sa_data.iter().take(6).map(|byte| *byte as u8).collect();
     let ethernet = found.sa_family == libc::ARPHRD_ETHER;
     Ok(bytes.try_into().ok().filter(|_| ethernet).map(MacAddr))
 }
 
-/// The MTU of a link by its name, in bytes (SIOCGIFMTU).
+/// Returns a link's MTU in bytes (SIOCGIFMTU).
 pub(super) fn mtu(socket: &Socket, name: &str) -> Result<u32, Refusal> {
-    let answer = ask(socket, name, libc::SIOCGIFMTU as libc::Ioctl)?;
-    // SAFETY: of the union the kernel has filled in this member.
-    Ok(unsafe { answer.ifr_ifru.ifru_mtu }.unsigned_abs())
+    let response = link_ioctl(socket, name, libc::SIOCGIFMTU as libc::Ioctl)?;
+    // SAFETY: SIOCGIFMTU initializes this union member.
+    Ok(unsafe { response.ifr_ifru.ifru_mtu }.unsigned_abs())
 }
 
-/// Asks about a link by its name (netdevice(7)).
-fn ask(socket: &Socket, name: &str, what: libc::Ioctl) -> Result<libc::ifreq, Refusal> {
-    // SAFETY: a plain struct of integers and a union of such, for which all zeroes is a value.
+/// Runs a netdevice(7) ioctl on the link `name`.
+fn link_ioctl(socket: &Socket, name: &str, command: libc::Ioctl) -> Result<libc::ifreq, Refusal> {
+    // SAFETY: `ifreq` is a plain C struct for which all zeros is a valid value.
     let mut request: libc::ifreq = unsafe { mem::zeroed() };
     if name.len() >= request.ifr_name.len() {
         return Err(Refusal::of(libc::ENODEV));
@@ -65,36 +64,36 @@ fn ask(socket: &Socket, name: &str, what: libc::Ioctl) -> Result<libc::ifreq, Re
         *to = from as libc::c_char;
     }
     // SAFETY: the descriptor is open, the name ends with a zero, and the kernel writes no more than an `ifreq`.
-    let result = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), what, &raw mut request) };
+    let result = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), command, &raw mut request) };
     if result == 0 { Ok(request) } else { Err(io::Error::last_os_error().into()) }
 }
 
-/// A link by its name, or by an alternative name of its.
-pub(super) fn named(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
+/// Looks up a link by name or by alternative name.
+pub(super) fn by_name(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
     match socket.get(links::get_named(name), read_link) {
-        Err(refusal) if refusal.errno == libc::ENODEV => Ok(None),
-        result => result.map_err(|refusal| refusal.named(format!("look up interface {name}"))),
+        Err(error) if error.errno == libc::ENODEV => Ok(None),
+        result => result.map_err(|error| error.with_op(format!("look up interface {name}"))),
     }
 }
 
-/// A link by an alternative name.
-pub(super) fn alternatively_named(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
-    match socket.get(links::get_alternatively_named(name), read_link) {
-        // Kernels before 5.5 know no such names, and take the question for one without a name.
-        Err(refusal) if matches!(refusal.errno, libc::ENODEV | libc::EINVAL | libc::ERANGE) => Ok(None),
-        result => result.map_err(|refusal| refusal.named(format!("look up interface {name}"))),
+/// Looks up a link by an alternative name, which may be longer than a regular name.
+pub(super) fn by_alt_name(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
+    match socket.get(links::get_by_alt_name(name), read_link) {
+        // Kernels before 5.5 lack alternative names and treat the request as having no name.
+        Err(error) if matches!(error.errno, libc::ENODEV | libc::EINVAL | libc::ERANGE) => Ok(None),
+        result => result.map_err(|error| error.with_op(format!("look up interface {name}"))),
     }
 }
 
-/// A link by its index.
-pub(super) fn numbered(socket: &mut Socket, index: u32) -> Result<Option<LinkInfo>, Error> {
+/// Looks up a link by index.
+pub(super) fn by_index(socket: &mut Socket, index: u32) -> Result<Option<LinkInfo>, Error> {
     match socket.get(links::get_index(index), read_link) {
-        Err(refusal) if refusal.errno == libc::ENODEV => Ok(None),
-        result => result.map_err(|refusal| refusal.named(format!("look up interface {index}"))),
+        Err(error) if error.errno == libc::ENODEV => Ok(None),
+        result => result.map_err(|error| error.with_op(format!("look up interface {index}"))),
     }
 }
 
-/// The macvlan and ipvlan links on a link of the same namespace.
+/// Returns the macvlan and ipvlan links on `link` that are in the same namespace.
 pub(super) fn uppers(socket: &mut Socket, link: u32, kinds: &Kinds) -> Result<Vec<LinkInfo>, Error> {
     let mut found = Vec::new();
     for (kind, unknown) in [("macvlan", &kinds.macvlan_unknown), ("ipvlan", &kinds.ipvlan_unknown)] {
@@ -102,8 +101,8 @@ pub(super) fn uppers(socket: &mut Socket, link: u32, kinds: &Kinds) -> Result<Ve
             continue;
         }
         let dumped = socket.dump(links::get_kind(kind), read_link);
-        let dumped = dumped.map_err(|refusal| refusal.named(format!("list {kind} interfaces")))?;
-        // A kind whose module is not loaded filters nothing out: `lo` is there at least.
+        let dumped = dumped.map_err(|error| error.with_op(format!("list {kind} interfaces")))?;
+        // The kernel ignores the filter if the kind's module is not loaded, in which case the dump includes `lo`.
         unknown.store(dumped.iter().any(|link| link.kind == SeenKind::Loopback), Ordering::Relaxed);
         found.extend(dumped);
     }
@@ -112,48 +111,51 @@ pub(super) fn uppers(socket: &mut Socket, link: u32, kinds: &Kinds) -> Result<Ve
     Ok(found)
 }
 
-/// Kinds of links that the kernel was seen not to know: a look for them gets all links there are.
+/// Records link kinds whose module was not loaded, because dumping such a kind wastefully returns every link.
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
     macvlan_unknown: AtomicBool,
     ipvlan_unknown: AtomicBool,
 }
 
-/// Whether a module may have brought a kind that was unknown. Every loaded module has a directory in sysfs.
+/// Returns whether the module for `kind` may now be loaded. Every loaded module has a directory in /sys/module.
 fn could_be_loaded_since(kind: &str) -> bool {
     let modules = Path::new("/sys/module");
     modules.join(kind).exists() || !modules.exists()
 }
 
-/// Addresses of one link, or of all, with the index of their link.
+/// Returns the addresses of one link, or of all links if `link` is `None`.
 pub(super) fn addresses(socket: &mut Socket, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
-    let seen = dump_addresses(socket, link.unwrap_or(0))?;
-    let told =
-        |seen: addresses::SeenAddress| HostAddress { link: seen.link, address: seen.address, leased: seen.leased };
-    Ok(seen.into_iter().map(told).collect())
+    let observed = dump_addresses(socket, link.unwrap_or(0))?;
+    let convert = |observed: addresses::ObservedAddress| HostAddress {
+        link: observed.link,
+        address: observed.address,
+        leased: observed.leased,
+    };
+    Ok(observed.into_iter().map(convert).collect())
 }
 
-/// Of one link, or of all for index 0.
-pub(super) fn dump_addresses(socket: &mut Socket, index: u32) -> Result<Vec<addresses::SeenAddress>, Error> {
-    socket.dump(addresses::get_all(index), addresses::read).map_err(|refusal| refusal.named("list addresses"))
+/// Dumps the addresses of one link, or of all links if `index` is 0.
+pub(super) fn dump_addresses(socket: &mut Socket, index: u32) -> Result<Vec<addresses::ObservedAddress>, Error> {
+    socket.dump(addresses::get_all(index), addresses::read).map_err(|error| error.with_op("list addresses"))
 }
 
-/// The main table: the routes by one link, or all.
+/// Returns the main table's routes through one link, or through all links if `link` is `None`.
 pub(super) fn routes(socket: &mut Socket, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
-    let mut seen = dump_routes(socket)?;
-    seen.retain(|seen| link.is_none_or(|link| seen.link == link));
-    Ok(seen.into_iter().map(|seen| HostRoute { route: seen.route, link: seen.link }).collect())
+    let mut observed = dump_routes(socket)?;
+    observed.retain(|observed| link.is_none_or(|link| observed.link == link));
+    Ok(observed.into_iter().map(|observed| HostRoute { route: observed.route, link: observed.link }).collect())
 }
 
-pub(super) fn dump_routes(socket: &mut Socket) -> Result<Vec<routes::SeenRoute>, Error> {
-    let dumped = socket.dump(routes::get_all(), routes::read).map_err(|refusal| refusal.named("list routes"))?;
+pub(super) fn dump_routes(socket: &mut Socket) -> Result<Vec<routes::ObservedRoute>, Error> {
+    let dumped = socket.dump(routes::get_all(), routes::read).map_err(|error| error.with_op("list routes"))?;
     Ok(dumped.into_iter().flatten().collect())
 }
 
-/// Links with what hangs on them: those with one of `tags`, or all.
-pub(super) fn seen(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<Vec<SeenLink>, Error> {
+/// Returns the links with any of `tags`, or all links if `None`, with their addresses, routes and bridge state.
+pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<Vec<SeenLink>, Error> {
     let found = socket.dump(links::get_all(), ports::read);
-    let mut found = found.map_err(|refusal| refusal.named("list interfaces"))?;
+    let mut found = found.map_err(|error| error.with_op("list interfaces"))?;
     let names: BTreeMap<_, _> = found.iter().map(|read| (read.link.index, read.link.name.clone())).collect();
     if let Some(tags) = tags {
         found.retain(|read| tags.iter().any(|tag| read.link.has_tag(*tag)));
@@ -163,43 +165,44 @@ pub(super) fn seen(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<Vec<
     }
     let addresses = dump_addresses(socket, 0)?;
     let routes = dump_routes(socket)?;
-    let own = |info: &LinkInfo, automatic| {
-        let of_it = addresses.iter().filter(move |seen| seen.link == info.index && seen.automatic == automatic);
-        of_it.map(|seen| seen.address).collect::<Vec<_>>()
+    let addresses_of = |info: &LinkInfo, automatic| {
+        let of_it =
+            addresses.iter().filter(move |observed| observed.link == info.index && observed.automatic == automatic);
+        of_it.map(|observed| observed.address).collect::<Vec<_>>()
     };
     let advertised = |info: &LinkInfo, managed| Advertised {
-        addresses: own(info, true).into_iter().filter(|address| !is_link_local(address)).collect(),
+        addresses: addresses_of(info, true).into_iter().filter(|address| !is_link_local(address)).collect(),
         managed,
     };
-    let whole = |ports::ReadLink { link: info, port, settings: sysctls, managed }| SeenLink {
+    let assemble = |ports::ParsedLink { link: info, port, settings: sysctls, managed }| SeenLink {
         master: info.master.and_then(|master| names.get(&master).cloned()),
         port,
         sysctls,
         neighbours: Vec::new(),
-        addresses: own(&info, false),
+        addresses: addresses_of(&info, false),
         advertised: advertised(&info, managed),
         routes: routes
             .iter()
-            .filter(|seen| seen.link == info.index && !seen.automatic)
-            .map(|seen| seen.route.clone())
+            .filter(|observed| observed.link == info.index && !observed.automatic)
+            .map(|observed| observed.route.clone())
             .collect(),
         info,
     };
-    let mut seen: Vec<SeenLink> = found.into_iter().map(whole).collect();
-    for link in &mut seen {
-        let (index, named) = (link.info.index, |refusal: Refusal| refusal.named("list neighbors"));
+    let mut observed: Vec<SeenLink> = found.into_iter().map(assemble).collect();
+    for link in &mut observed {
+        let (index, with_op) = (link.info.index, |error: Refusal| error.with_op("list neighbors"));
         if let Some(port) = &mut link.port {
-            port.stations = ports::stations(socket, index).map_err(named)?;
+            port.stations = ports::stations(socket, index).map_err(with_op)?;
         }
         if link.info.kind == SeenKind::Bridge || link.info.name == plan::names::LINK {
-            link.neighbours = ports::neighbours_of(socket, index).map_err(named)?;
+            link.neighbours = ports::neighbors_of(socket, index).map_err(with_op)?;
         }
     }
-    Ok(seen)
+    Ok(observed)
 }
 
-/// Whether the socket's namespace takes packets to this address for its own.
+/// Returns whether the socket's namespace has a local route for `address`.
 pub(super) fn is_local(socket: &mut Socket, address: std::net::Ipv6Addr) -> bool {
-    // No route at all is an error: not yet.
+    // The lookup fails while no route exists yet.
     matches!(socket.get(routes::get(address.into()), routes::read_is_local), Ok(Some(true)))
 }

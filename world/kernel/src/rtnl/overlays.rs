@@ -1,4 +1,4 @@
-//! Network namespaces of our own, each mounted on a file, as `ip netns` does it.
+//! Creates and removes overlay namespaces, each bind-mounted on a file as with `ip netns`.
 
 use super::{Rtnl, delete, host, links, observe};
 use crate::{Error, SandboxPath, namespace};
@@ -17,14 +17,14 @@ use std::{
     thread,
 };
 
-/// Settings of every namespace of ours, under /proc/sys/net. A subnet's bridge routes to the network's other subnets;
-/// packets of one come in by the bridge of the other. It sends no redirects: containers would believe them, and `ping`
-/// counts one as a failure. Frames between bridge ports are not for the netfilter of a namespace that has none:
-/// br_netfilter, where it is loaded, gives every new one its tables (br_netfilter_hooks.c,
-/// `br_netfilter_sysctl_init_net`).
+/// The sysctls of every overlay namespace, as (path under /proc/sys/net, value, whether it must exist).
 ///
-/// The neighbour tables' gc thresholds are the whole machine's and do not concern us: permanent entries are not
-/// counted (net/core/neighbour.c, `neigh_alloc`).
+/// - Reverse path filtering is off because the namespace routes between the network's subnets.
+/// - Redirects are off because containers would follow them, and `ping` counts them as errors.
+/// - Bridge netfilter is off because br_netfilter enables it in every new namespace (br_netfilter_hooks.c,
+///   `br_netfilter_sysctl_init_net`), and overlays have no iptables rules.
+///
+/// The neighbor GC thresholds need no change: permanent entries do not count (net/core/neighbour.c, `neigh_alloc`).
 const SETTINGS: [(&str, &str, bool); 7] = [
     ("ipv4/conf/all/rp_filter", "0", true),
     ("ipv4/conf/default/rp_filter", "0", true),
@@ -35,22 +35,22 @@ const SETTINGS: [(&str, &str, bool); 7] = [
     ("bridge/bridge-nf-call-arptables", "0", false),
 ];
 
-/// Whether it forwards. The kernel gives a new one what the first has, for IPv4 at least (sysctl
-/// `net.core.devconf_inherit_init_net`).
+/// The forwarding sysctls, and whether each must exist. They are always written, because a new namespace can inherit
+/// them from the initial one (`net.core.devconf_inherit_init_net`).
 const FORWARDING: [(&str, bool); 2] = [("ipv4/ip_forward", true), ("ipv6/conf/all/forwarding", false)];
 
-/// Mounts that may lie on one file: more than one only if somebody else put them there.
-const STACKED: usize = 8;
+/// The maximum number of mounts to remove from one file. Only other processes create more than one.
+const MAX_STACKED_MOUNTS: usize = 8;
 
 fn refused(op: &str, path: &Path, errno: Errno) -> Error {
     Error::refused(format!("{op} {}", path.display()), errno.raw_os_error())
 }
 
 impl Rtnl {
-    pub(super) fn make_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
-        let there = namespace::identify(path, &self.ground.boot).ok();
-        self.leave_others(path, there.as_ref());
-        if let Some(id) = there {
+    pub(super) fn mount_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
+        let existing = namespace::identify(path, &self.context.boot).ok();
+        self.release_replaced(path, existing.as_ref());
+        if let Some(id) = existing {
             return Ok(id);
         }
         if let Some(directory) = path.parent() {
@@ -62,32 +62,32 @@ impl Rtnl {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(errno) => return Err(refused("remove stale namespace file", path, errno)),
         }
-        // EXCL: nothing is followed, and nobody else's file is mounted over.
+        // O_EXCL avoids following a symlink or mounting over another process's file.
         let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let made = fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH);
-        made.map_err(|errno| refused("create", path, errno))?;
-        let result = in_new_namespace(path, forwards).and_then(|()| namespace::identify(path, &self.ground.boot));
+        let created = fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH);
+        created.map_err(|errno| refused("create", path, errno))?;
+        let result = in_new_namespace(path, forwards).and_then(|()| namespace::identify(path, &self.context.boot));
         if result.is_err() {
             let _ = fs::unlink(path);
         }
         result
     }
 
-    /// The links go first: whoever makes a VXLAN device with the same VNI next would otherwise meet this one, which
-    /// dies with its namespace, but on a work queue of the kernel's.
-    pub(super) fn unmake_namespace(&self, path: &Path) -> Result<(), Error> {
-        self.leave_others(path, None);
-        if let Ok(id) = namespace::identify(path, &self.ground.boot) {
-            self.forget(&id);
-            // Whoever mounted the host's own namespace here: its links are not ours.
-            if id != self.ground.host.identity(&self.ground.boot)? {
+    /// Deletes a namespace's links, and then its mount and file. The kernel destroys namespaces asynchronously, so a
+    /// VXLAN device left inside could block the reuse of its VNI.
+    pub(super) fn destroy_namespace(&self, path: &Path) -> Result<(), Error> {
+        self.release_replaced(path, None);
+        if let Ok(id) = namespace::identify(path, &self.context.boot) {
+            self.close_sockets(&id);
+            // Never delete the host's links, even if its namespace was mounted at this path.
+            if id != self.context.host.identity(&self.context.boot)? {
                 self.clear(&SandboxPath { path: path.to_owned(), id })?;
             }
         }
-        for _ in 0..STACKED {
+        for _ in 0..MAX_STACKED_MOUNTS {
             match unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
                 Ok(()) => {}
-                // No mount, or no file.
+                // The file is not a mount point or does not exist.
                 Err(Errno::INVAL | Errno::NOENT | Errno::NOTDIR) => break,
                 Err(errno) => return Err(refused("unmount", path, errno)),
             }
@@ -98,37 +98,37 @@ impl Rtnl {
         }
     }
 
-    /// Forgets an overlay that was on this path before, if it was another.
-    fn leave_others(&self, path: &Path, now: Option<&NamespaceId>) {
-        let earlier = self.overlays.noted(path);
-        earlier.iter().filter(|earlier| Some(*earlier) != now).for_each(|earlier| self.forget(earlier));
+    /// Releases the overlay previously recorded at `path`, unless it is `current`.
+    fn release_replaced(&self, path: &Path, current: Option<&NamespaceId>) {
+        let earlier = self.overlays.take_recorded(path);
+        earlier.iter().filter(|earlier| Some(*earlier) != current).for_each(|earlier| self.close_sockets(earlier));
     }
 
-    /// Has nothing of ours keep a namespace alive.
-    pub(super) fn forget(&self, id: &NamespaceId) {
-        self.overlays.forget(id);
+    /// Closes all sockets that would keep the namespace alive.
+    pub(super) fn close_sockets(&self, id: &NamespaceId) {
+        self.overlays.close_sockets(id);
         self.unwatch(id);
     }
 
     fn clear(&self, overlay: &SandboxPath) -> Result<(), Error> {
-        let namespace = match self.ground.sandbox(overlay) {
+        let namespace = match self.context.sandbox(overlay) {
             Err(error) if error.is_namespace_gone() => return Ok(()),
             namespace => namespace?,
         };
-        let _inside = namespace.enter()?;
+        let _guard = namespace.enter()?;
         let mut socket = host::open_socket()?;
         let mut found = observe::links(&mut socket)?;
         found.retain(|link| link.kind != SeenKind::Loopback);
-        // What holds something outside goes first: a VXLAN device its port and VNI, a veth its other end.
+        // Delete bridges last, because VXLAN devices and veths hold resources outside the namespace.
         found.sort_by_key(|link| (link.kind == SeenKind::Bridge, link.index));
         let listener = delete::listen()?;
         for link in found {
             let request = host::open_socket()?;
-            match delete::delete(&self.ground.deleters, request, &listener, link.index) {
+            match delete::delete(&self.context.deleters, request, &listener, link.index) {
                 Ok(()) => {}
-                // Every namespace's own, such as `sit0`: not to be deleted, and gone with it.
-                Err(refusal) if refusal.errno == libc::EOPNOTSUPP => {}
-                Err(refusal) => return Err(refusal.named(format!("link del {}", link.name))),
+                // Fallback devices such as `sit0` cannot be deleted and disappear with the namespace.
+                Err(error) if error.errno == libc::EOPNOTSUPP => {}
+                Err(error) => return Err(error.with_op(format!("link del {}", link.name))),
             }
         }
         Ok(())
@@ -142,57 +142,56 @@ impl Rtnl {
         let read =
             entries.and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, io::Error>>());
         let mut found = read.map_err(|error| Error::io(format!("list {}", directory.display()), &error))?;
-        found.retain(|path| namespace::identify(path, &self.ground.boot).is_ok());
+        found.retain(|path| namespace::identify(path, &self.context.boot).is_ok());
         found.sort();
         Ok(found)
     }
 }
 
-/// Makes a directory a mount of its own whose mounts are shared with other mount namespaces (a service's private
-/// one, a container's), so that an unmount here takes their copies away, too: each would keep the namespace alive.
+/// Makes `directory` a shared mount, so that unmounts propagate to other mount namespaces. A copy of a mount left in a
+/// service or container would keep the network namespace alive.
 fn share(directory: &Path) -> Result<(), Error> {
     let shared = || mount_change(directory, MountPropagationFlags::SHARED | MountPropagationFlags::REC);
     let result = match shared() {
-        // No mount yet.
+        // The directory is not a mount point yet.
         Err(Errno::INVAL) => mount_bind_recursive(directory, directory).and_then(|()| shared()),
         result => result,
     };
     result.map_err(|errno| refused("enable shared mount propagation on", directory, errno))
 }
 
-/// A thread of its own makes the namespace, mounts it and ends: this one stays where it is.
+/// Creates and mounts a namespace on a temporary thread, so that the calling thread's namespace is unchanged.
 fn in_new_namespace(path: &Path, forwards: bool) -> Result<(), Error> {
-    let made = thread::scope(|scope| {
+    let created = thread::scope(|scope| {
         let body = || {
-            // SAFETY: a new network namespace for this thread alone; no memory or descriptor table is taken apart,
-            // which is what makes other flags unsafe.
+            // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
             unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
                 .map_err(|errno| refused("create network namespace", path, errno))?;
-            furnish(forwards)?;
+            configure(forwards)?;
             mount_bind("/proc/thread-self/ns/net", path)
                 .map_err(|errno| refused("mount network namespace on", path, errno))
         };
         thread::Builder::new().name("kernel-netns".into()).spawn_scoped(scope, body).map(thread::ScopedJoinHandle::join)
     });
-    match made {
+    match created {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(refused("create network namespace", path, Errno::IO)),
         Err(error) => Err(Error::io("start a thread", &error)),
     }
 }
 
-/// Sets the calling thread's fresh namespace up.
-fn furnish(forwards: bool) -> Result<(), Error> {
+/// Brings up `lo` and writes the sysctls in the calling thread's new namespace.
+fn configure(forwards: bool) -> Result<(), Error> {
     let mut socket = host::open_socket()?;
-    let named = |refusal: super::socket::Refusal| refusal.named("link set lo up");
+    let with_op = |error: super::socket::Refusal| error.with_op("link set lo up");
     let lo = name_to_index(&socket, "lo").map_err(|errno| Error::refused("link set lo up", errno.raw_os_error()))?;
-    socket.ask(links::set_up(lo), 0).map_err(named)?;
-    let forwarding = FORWARDING.map(|(key, must)| (key, if forwards { "1" } else { "0" }, must));
-    for (key, value, must) in forwarding.into_iter().chain(SETTINGS) {
+    socket.ask(links::set_up(lo), 0).map_err(with_op)?;
+    let forwarding = FORWARDING.map(|(key, required)| (key, if forwards { "1" } else { "0" }, required));
+    for (key, value, required) in forwarding.into_iter().chain(SETTINGS) {
         let file = Path::new("/proc/sys/net").join(key);
         match std::fs::write(&file, value) {
-            // A kernel without IPv6, or without br_netfilter.
-            Err(error) if !must && error.kind() == io::ErrorKind::NotFound => {}
+            // The kernel lacks IPv6 or br_netfilter.
+            Err(error) if !required && error.kind() == io::ErrorKind::NotFound => {}
             result => {
                 let name = format!("sysctl net.{}={value}", key.replace('/', "."));
                 result.map_err(|error| Error::io(name, &error))?;

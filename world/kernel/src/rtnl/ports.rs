@@ -1,7 +1,7 @@
-//! Ports of bridges, and what else of a bridge keeps those behind them honest.
+//! Configures and reads bridge ports, including the settings that prevent spoofing.
 
 use super::{
-    neighbours::{self, Change, RTM_NEWNEIGH, Table},
+    neighbors::{self, Change, RTM_NEWNEIGH, Table},
     observe::read_link,
     socket::{Refusal, Socket, text},
 };
@@ -13,7 +13,7 @@ use netlink_packet_route::{
 };
 use plan::{LinkInfo, Neighbour, Port, SeenKind, SeenPort, Sysctl, SysctlFamily};
 
-// linux/if_link.h.
+// Attribute types from linux/if_link.h.
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_AF_SPEC: u16 = 26;
 const IFLA_INFO_SLAVE_KIND: u16 = 4;
@@ -25,11 +25,11 @@ const IFLA_BRPORT_LOCKED: u16 = 39;
 const IFLA_INET_CONF: u16 = 1;
 const IFLA_INET6_FLAGS: u16 = 1;
 const IFLA_INET6_CONF: u16 = 2;
-/// net/if_inet6.h: the last router advertisement had flag M.
+/// Set if the last router advertisement had the Managed flag (net/if_inet6.h).
 const IF_RA_MANAGED: u32 = 0x40;
 
-/// What is looked at of a bridge's settings: a family's array in IFLA_AF_SPEC, the place there, and the name
-/// (linux/ip.h, IPV4_DEVCONF_*, of which the first is 1; linux/ipv6.h, DEVCONF_*).
+/// The bridge sysctls to report, as (family, index in the family's IFLA_AF_SPEC array, name). The indexes are
+/// IPV4_DEVCONF_* minus 1 (linux/ip.h) and DEVCONF_* (linux/ipv6.h).
 const SETTINGS: [(SysctlFamily, usize, &str); 6] = [
     (SysctlFamily::Ipv4, 3, "accept_redirects"),
     (SysctlFamily::Ipv4, 25, "route_localnet"),
@@ -39,10 +39,10 @@ const SETTINGS: [(SysctlFamily, usize, &str); 6] = [
     (SysctlFamily::Ipv6, 26, "disable_ipv6"),
 ];
 
-/// Makes the link with this index a port of the bridge with that one.
+/// Adds `link` to `bridge` and applies the port settings.
 pub(super) fn set(socket: &mut Socket, link: u32, bridge: u32, port: &Port) -> Result<(), Refusal> {
     socket.ask(super::links::set_master(link, bridge), 0)?;
-    // Before the port is locked: an endpoint that runs goes on being heard.
+    // Add the FDB entry before locking the port, so that a running endpoint loses no traffic.
     let station = port.station.map(|mac| Change::PutStation { link, mac });
     let known = port.neighbours().map(|n| Change::PutNeighbour { link: bridge, address: n.address, mac: n.mac });
     change(socket, &station.into_iter().chain(known).collect::<Vec<_>>())?;
@@ -50,7 +50,7 @@ pub(super) fn set(socket: &mut Socket, link: u32, bridge: u32, port: &Port) -> R
         InfoBridgePort::Isolated(port.isolated),
         InfoBridgePort::Learning(port.learns()),
         InfoBridgePort::UnicastFlood(port.station.is_none()),
-        // Kernels that don't know it pass it over.
+        // Older kernels ignore this attribute.
         InfoBridgePort::Locked(port.station.is_some()),
     ];
     let mut message = LinkMessage::default();
@@ -62,29 +62,29 @@ pub(super) fn set(socket: &mut Socket, link: u32, bridge: u32, port: &Port) -> R
     socket.ask(RouteNetlinkMessage::NewLink(message), 0)
 }
 
-/// Carries out changes of the neighbour and forwarding tables; a refusal is one of theirs.
+/// Applies neighbor and FDB changes in one batch. If several fail, returns the last error.
 pub(super) fn change(socket: &mut Socket, changes: &[Change]) -> Result<(), Refusal> {
     let mut refused = None;
-    let sent = socket.batch(changes, neighbours::write, |_, refusal| refused = Some(refusal));
+    let sent = socket.batch(changes, neighbors::write, |_, error| refused = Some(error));
     sent.and(refused.map_or(Ok(()), Err))
 }
 
-/// A link as its message describes it.
-pub(super) struct ReadLink {
+/// A parsed link message, including bridge and port details.
+pub(super) struct ParsedLink {
     pub(super) link: LinkInfo,
-    /// As a port of a bridge.
+    /// The port settings, if the link is a bridge port.
     pub(super) port: Option<SeenPort>,
-    /// A bridge's.
+    /// The sysctls, if the link is a bridge.
     pub(super) settings: Vec<Sysctl>,
-    /// Whether its router says that a DHCPv6 server has addresses.
+    /// Whether the last router advertisement indicated that addresses are available through DHCPv6.
     pub(super) managed: bool,
 }
 
-pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ReadLink> {
+pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
     let link = read_link(kind, payload)?;
     let is_bridge = link.kind == SeenKind::Bridge;
-    let mut read = ReadLink { link, port: None, settings: Vec::new(), managed: false };
-    // `ifinfomsg` has 16 bytes.
+    let mut read = ParsedLink { link, port: None, settings: Vec::new(), managed: false };
+    // Skip the 16-byte `ifinfomsg` header.
     for attribute in NlasIterator::new(payload.get(16..)?).map_while(Result::ok) {
         match attribute.kind() {
             IFLA_LINKINFO => read.port = read_port(attribute.value()),
@@ -100,7 +100,7 @@ fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
     let length = |at: usize| Some(usize::from(u16::from_ne_bytes(attributes.get(at..at + 2)?.try_into().ok()?)));
     let mut at = 0;
     while let Some(length) = length(at).filter(|length| *length >= 4) {
-        // The highest bits say that there are attributes within, and in which order bytes are.
+        // Mask out NLA_F_NESTED and NLA_F_NET_BYTEORDER.
         let there = u16::from_ne_bytes(attributes.get(at + 2..at + 4)?.try_into().ok()?) & 0x3fff;
         if there == kind {
             return attributes.get(at + 4..at + length);
@@ -136,36 +136,38 @@ fn read_settings(families: &[u8]) -> Vec<Sysctl> {
         SysctlFamily::Ipv4 => find(find(families, libc::AF_INET as u16)?, IFLA_INET_CONF),
         SysctlFamily::Ipv6 => find(find(families, libc::AF_INET6 as u16)?, IFLA_INET6_CONF),
     };
-    let value = |family, place: usize| {
-        let value = array(family)?.get(place * 4..place * 4 + 4)?;
+    let value = |family, index: usize| {
+        let value = array(family)?.get(index * 4..index * 4 + 4)?;
         value.try_into().ok().map(i32::from_ne_bytes)
     };
-    let setting = |(family, place, key): (SysctlFamily, usize, &str)| {
-        Some(Sysctl { family, key: key.to_owned(), value: value(family, place)?.to_string() })
+    let setting = |(family, index, key): (SysctlFamily, usize, &str)| {
+        Some(Sysctl { family, key: key.to_owned(), value: value(family, index)?.to_string() })
     };
     SETTINGS.into_iter().filter_map(setting).collect()
 }
 
-/// The MAC addresses of a port's static entries.
+/// Returns the MAC addresses of a port's static FDB entries.
 pub(super) fn stations(socket: &mut Socket, port: u32) -> Result<Vec<MacAddr>, Refusal> {
     let read = |kind, payload: &[u8]| match kind {
-        RTM_NEWNEIGH => neighbours::read(payload).filter(|seen| seen.link == port && seen.fixed).and_then(|s| s.mac),
+        RTM_NEWNEIGH => {
+            neighbors::read(payload).filter(|observed| observed.link == port && observed.is_static).and_then(|s| s.mac)
+        }
         _ => None,
     };
-    let mut found: Vec<MacAddr> = socket.dump(neighbours::get_all(Table::Fdb, port), read)?;
-    // A kernel that can filter VLANs (CONFIG_BRIDGE_VLAN_FILTERING) adds each entry for the port's own VLAN, too.
+    let mut found: Vec<MacAddr> = socket.dump(neighbors::get_all(Table::Fdb, port), read)?;
+    // With CONFIG_BRIDGE_VLAN_FILTERING, the kernel duplicates each entry for the port's default VLAN.
     found.sort_unstable();
     found.dedup();
     Ok(found)
 }
 
-/// A bridge's permanent neighbours.
-pub(super) fn neighbours_of(socket: &mut Socket, bridge: u32) -> Result<Vec<Neighbour>, Refusal> {
+/// Returns a bridge's permanent neighbor entries.
+pub(super) fn neighbors_of(socket: &mut Socket, bridge: u32) -> Result<Vec<Neighbour>, Refusal> {
     let read = |kind, payload: &[u8]| {
-        let seen = neighbours::read(payload).filter(|seen| kind == RTM_NEWNEIGH && seen.link == bridge)?;
-        Some(Neighbour { address: seen.address?, mac: seen.mac.filter(|_| seen.permanent)? })
+        let observed = neighbors::read(payload).filter(|observed| kind == RTM_NEWNEIGH && observed.link == bridge)?;
+        Some(Neighbour { address: observed.address?, mac: observed.mac.filter(|_| observed.permanent)? })
     };
-    let mut found = socket.dump(neighbours::get_all(Table::Neighbours4, bridge), read)?;
-    found.extend(socket.dump(neighbours::get_all(Table::Neighbours6, bridge), read)?);
+    let mut found = socket.dump(neighbors::get_all(Table::Neighbors4, bridge), read)?;
+    found.extend(socket.dump(neighbors::get_all(Table::Neighbors6, bridge), read)?);
     Ok(found)
 }

@@ -1,4 +1,4 @@
-//! How the host reaches an address, and whether it answers.
+//! Route lookups and ICMP echo probes from the host.
 
 use super::{links, observe, routes, socket::Socket};
 use crate::{Error, RouteTo};
@@ -15,38 +15,36 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Echo requests in the time given.
-const TRIES: u32 = 3;
+/// The number of echo requests sent within a probe's timeout.
+const ATTEMPTS: u32 = 3;
 
 pub(super) fn route_to(socket: &mut Socket, address: IpAddr) -> Result<Option<RouteTo>, Error> {
     let op = || format!("route get {address}");
-    let answer = match socket.get(routes::get(address), routes::read_answer) {
-        // No route, or one that says so: `unreachable`, `prohibit`, `blackhole`.
-        Err(refusal)
-            if matches!(refusal.errno, libc::ENETUNREACH | libc::EHOSTUNREACH | libc::EACCES | libc::EINVAL) =>
-        {
+    let response = match socket.get(routes::get(address), routes::read_lookup) {
+        // There is no route, or the route is `unreachable`, `prohibit` or `blackhole`.
+        Err(error) if matches!(error.errno, libc::ENETUNREACH | libc::EHOSTUNREACH | libc::EACCES | libc::EINVAL) => {
             return Ok(None);
         }
-        answer => answer.map_err(|refusal| refusal.named(op()))?,
+        response => response.map_err(|error| error.with_op(op()))?,
     };
-    let Some(answer) = answer else { return Ok(None) };
-    let link = match socket.get(links::get_index(answer.link), observe::read_link) {
-        // Gone since.
-        Err(refusal) if refusal.errno == libc::ENODEV => None,
-        link => link.map_err(|refusal| refusal.named(op()))?,
+    let Some(response) = response else { return Ok(None) };
+    let link = match socket.get(links::get_index(response.link), observe::read_link) {
+        // The link was deleted after the route lookup.
+        Err(error) if error.errno == libc::ENODEV => None,
+        link => link.map_err(|error| error.with_op(op()))?,
     };
     Ok(link.map(|link| RouteTo {
-        link: answer.link,
+        link: response.link,
         name: link.name,
-        via: answer.via,
-        source: answer.source,
-        mtu: answer.mtu.unwrap_or(link.mtu),
-        is_local: answer.is_local,
+        via: response.via,
+        source: response.source,
+        mtu: response.mtu.unwrap_or(link.mtu),
+        is_local: response.is_local,
     }))
 }
 
-/// A raw ICMP socket in the calling thread's namespace. Not a ping socket: those are for the groups of
-/// net.ipv4.ping_group_range, of which there are none as a rule.
+/// Opens a raw ICMP socket in the calling thread's namespace. Ping sockets are limited to net.ipv4.ping_group_range,
+/// which is often empty.
 pub(super) fn open(address: IpAddr) -> Result<OwnedFd, Error> {
     let (family, protocol): (_, Protocol) = match address {
         IpAddr::V4(_) => (AddressFamily::INET, ipproto::ICMP),
@@ -56,24 +54,24 @@ pub(super) fn open(address: IpAddr) -> Result<OwnedFd, Error> {
         .map_err(|errno| Error::refused("open ICMP socket", errno.raw_os_error()))
 }
 
-/// Whether the address answers an echo request (RFC 792, RFC 4443 section 4.1) in time.
+/// Returns whether `address` replies to an echo request within `timeout` (RFC 792, RFC 4443 section 4.1).
 pub(super) fn probe(socket: &OwnedFd, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
-    let named = |errno: rustix::io::Errno| Error::refused(format!("probe {address}"), errno.raw_os_error());
-    // From then on it hears this address alone.
+    let with_op = |errno: rustix::io::Errno| Error::refused(format!("probe {address}"), errno.raw_os_error());
+    // A connected socket receives packets only from this address.
     match connect(socket, &SocketAddrAny::from(SocketAddr::new(address, 0))) {
         Err(errno) if is_unreachable(errno) => return Ok(false),
-        connected => connected.map_err(named)?,
+        connected => connected.map_err(with_op)?,
     }
-    let begin = Instant::now();
-    for number in 0..TRIES {
+    let start = Instant::now();
+    for number in 0..ATTEMPTS {
         let request = echo(address, number as u16);
         match send(socket, &request, SendFlags::empty()) {
-            // An earlier request's error may be told here.
+            // `send` may report an error caused by an earlier request.
             Err(errno) if is_unreachable(errno) => {}
-            sent => sent.map(drop).map_err(named)?,
+            sent => sent.map(drop).map_err(with_op)?,
         }
-        let until = begin + timeout * (number + 1) / TRIES;
-        if hears_reply(socket, address, until).map_err(named)? {
+        let until = start + timeout * (number + 1) / ATTEMPTS;
+        if await_reply(socket, address, until).map_err(with_op)? {
             return Ok(true);
         }
     }
@@ -88,8 +86,8 @@ fn is_unreachable(errno: rustix::io::Errno) -> bool {
     )
 }
 
-/// What is in all our requests: this process, in place of an identifier, which two bytes are too few for.
-fn mark() -> [u8; 12] {
+/// Returns the echo payload that identifies this process. The 16-bit ICMP identifier is too small for a PID.
+fn echo_payload() -> [u8; 12] {
     let [a, b, c, d] = std::process::id().to_be_bytes();
     let [t, r, u, n, k, l, i, e] = *b"trunklin";
     [t, r, u, n, k, l, i, e, a, b, c, d]
@@ -99,7 +97,7 @@ fn echo(address: IpAddr, number: u16) -> Vec<u8> {
     let kind = if address.is_ipv4() { 8 } else { 128 };
     let mut message = vec![kind, 0, 0, 0, b't', b'l'];
     message.extend(number.to_be_bytes());
-    message.extend(mark());
+    message.extend(echo_payload());
     // The kernel writes the checksum of ICMPv6 itself.
     if address.is_ipv4() {
         let checksum = packet::internet_checksum(&message);
@@ -108,8 +106,8 @@ fn echo(address: IpAddr, number: u16) -> Vec<u8> {
     message
 }
 
-/// Waits for an answer to one of our requests.
-fn hears_reply(socket: &OwnedFd, address: IpAddr, until: Instant) -> Result<bool, rustix::io::Errno> {
+/// Waits for an echo reply. Returns `false` if none arrives by `until`.
+fn await_reply(socket: &OwnedFd, address: IpAddr, until: Instant) -> Result<bool, rustix::io::Errno> {
     use rustix::io::Errno;
     let mut buffer = [0; 1500];
     loop {
@@ -125,14 +123,14 @@ fn hears_reply(socket: &OwnedFd, address: IpAddr, until: Instant) -> Result<bool
         match recv(socket, &mut buffer, RecvFlags::DONTWAIT) {
             Ok((length, _)) if is_reply(address, buffer.get(..length).unwrap_or_default()) => return Ok(true),
             Ok(_) | Err(Errno::AGAIN | Errno::INTR) => {}
-            // Told of a request: not answered, so far.
+            // Keep waiting after an ICMP error, because a reply may still arrive.
             Err(errno) if is_unreachable(errno) => {}
             Err(errno) => return Err(errno),
         }
     }
 }
 
-/// Whether a packet, over IPv4 with its IP header, is an echo reply to this process.
+/// Returns whether `packet` is an echo reply to this process. IPv4 packets include the IP header.
 pub(super) fn is_reply(address: IpAddr, packet: &[u8]) -> bool {
     let (message, kind) = match address {
         IpAddr::V4(_) => {
@@ -141,7 +139,7 @@ pub(super) fn is_reply(address: IpAddr, packet: &[u8]) -> bool {
         }
         IpAddr::V6(_) => (packet, 129),
     };
-    message.first() == Some(&kind) && message.get(4..6) == Some(b"tl") && message.get(8..20) == Some(&mark())
+    message.first() == Some(&kind) && message.get(4..6) == Some(b"tl") && message.get(8..20) == Some(&echo_payload())
 }
 
 #[cfg(test)]
@@ -149,18 +147,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_replies_to_this_process_count() {
+    fn is_reply_accepts_only_replies_to_this_process() {
         for (address, reply) in [("192.0.2.1", 0), ("2001:db8::1", 129)] {
             let address: IpAddr = address.parse().unwrap();
             let header = if address.is_ipv4() { vec![0x45; 20] } else { Vec::new() };
             let request = [header, echo(address, 1)].concat();
             assert!(!is_reply(address, &request));
             let at = request.len() - 20;
-            let mut answer = request.clone();
-            answer[at] = reply;
-            assert!(is_reply(address, &answer));
-            *answer.last_mut().unwrap() ^= 1;
-            assert!(!is_reply(address, &answer));
+            let mut response = request.clone();
+            response[at] = reply;
+            assert!(is_reply(address, &response));
+            *response.last_mut().unwrap() ^= 1;
+            assert!(!is_reply(address, &response));
         }
         assert_eq!(packet::internet_checksum(&echo([192, 0, 2, 1].into(), 1)), 0);
     }

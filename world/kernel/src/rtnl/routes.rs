@@ -1,4 +1,4 @@
-//! Route messages.
+//! Builds and parses rtnetlink route messages.
 
 use ipnet::IpNet;
 use netlink_packet_core::Parseable;
@@ -14,25 +14,25 @@ use std::net::IpAddr;
 
 pub(crate) const RTM_NEWROUTE: u16 = 24;
 
-/// A route that the kernel shows.
+/// A route reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SeenRoute {
-    /// The index of the link that it leaves by.
+pub(crate) struct ObservedRoute {
+    /// The index of the outgoing link.
     pub(crate) link: u32,
     pub(crate) route: Route,
-    /// Derived from an address (protocol `kernel`) or a router advertisement (`ra`).
+    /// Whether the route was derived from an address (protocol `kernel`) or a router advertisement (`ra`).
     pub(crate) automatic: bool,
 }
 
-/// RTM_GETROUTE for the main table of both families. Asked for AF_UNSPEC: a dump of AF_INET alone
-/// is refused with ENOENT in a namespace whose main table was never written to.
+/// Builds a request to dump the main table for both families. It uses AF_UNSPEC, because an AF_INET dump fails with
+/// ENOENT if the namespace's main table was never written.
 pub(crate) fn get_all() -> RouteNetlinkMessage {
     let mut message = RouteMessage::default();
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     RouteNetlinkMessage::GetRoute(message)
 }
 
-/// RTM_GETROUTE for one destination: what the kernel would do with a packet to it.
+/// Builds a route lookup request, like `ip route get`.
 pub(crate) fn get(destination: IpAddr) -> RouteNetlinkMessage {
     let mut message = RouteMessage::default();
     (message.header.address_family, message.header.destination_prefix_length) = match destination {
@@ -43,9 +43,9 @@ pub(crate) fn get(destination: IpAddr) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetRoute(message)
 }
 
-/// The answer to [`get`].
+/// The result of a route lookup with [`get`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct RouteLookup {
     pub(crate) link: u32,
     pub(crate) via: Option<IpAddr>,
     pub(crate) source: Option<IpAddr>,
@@ -53,8 +53,8 @@ pub(crate) struct Answer {
     pub(crate) is_local: bool,
 }
 
-/// The answer to [`get`], if the packet would go anywhere.
-pub(crate) fn read_answer(kind: u16, payload: &[u8]) -> Option<Answer> {
+/// Parses the response to [`get`]. Returns `None` unless the route is unicast or local.
+pub(crate) fn read_lookup(kind: u16, payload: &[u8]) -> Option<RouteLookup> {
     let message = RouteMessage::parse(payload).ok().filter(|_| kind == RTM_NEWROUTE)?;
     let is_local = match message.header.kind {
         RouteType::Local => true,
@@ -74,10 +74,10 @@ pub(crate) fn read_answer(kind: u16, payload: &[u8]) -> Option<Answer> {
         RouteMetric::Mtu(mtu) => Some(*mtu).filter(|mtu| *mtu != 0),
         _ => None,
     });
-    Some(Answer { link, via, source, mtu, is_local })
+    Some(RouteLookup { link, via, source, mtu, is_local })
 }
 
-/// Whether the answer to [`get`] is that the packet is for this namespace itself.
+/// Parses the response to [`get`] and returns whether the destination is local.
 pub(crate) fn read_is_local(kind: u16, payload: &[u8]) -> Option<bool> {
     let message = RouteMessage::parse(payload).ok().filter(|_| kind == RTM_NEWROUTE)?;
     Some(message.header.kind == RouteType::Local)
@@ -91,8 +91,8 @@ fn message(index: u32, route: &Route) -> RouteMessage {
     header.table = RouteHeader::RT_TABLE_MAIN;
     header.protocol = RouteProtocol::Static;
     header.kind = RouteType::Unicast;
-    // fib_semantics.c: a next hop is looked for in a narrower scope than its route's, and a route
-    // without one is of link scope. IPv6 has no scopes.
+    // An IPv4 route without a gateway needs link scope, because gateways are resolved only through routes of narrower
+    // scope (fib_semantics.c). IPv6 routes have no scope.
     header.scope = match (route.destination, route.via) {
         (IpNet::V4(_), None) => RouteScope::Link,
         _ => RouteScope::Universe,
@@ -103,7 +103,7 @@ fn message(index: u32, route: &Route) -> RouteMessage {
     }
     match (route.destination, route.via) {
         (_, None) => {}
-        // An IPv4 route by an IPv6 neighbour (RFC 5549).
+        // An IPv4 route with an IPv6 next hop (RFC 5549).
         (IpNet::V4(_), Some(IpAddr::V6(via))) => attributes.push(RouteAttribute::Via(RouteVia::Inet6(via))),
         (_, Some(via)) => attributes.push(RouteAttribute::Gateway(via.into())),
     }
@@ -113,12 +113,12 @@ fn message(index: u32, route: &Route) -> RouteMessage {
     message
 }
 
-/// RTM_NEWROUTE.
+/// Builds an RTM_NEWROUTE request for a route through the link with `index`.
 pub fn add(index: u32, route: &Route) -> RouteNetlinkMessage {
     RouteNetlinkMessage::NewRoute(message(index, route))
 }
 
-/// RTM_DELROUTE of this very route.
+/// Builds an RTM_DELROUTE request.
 pub(crate) fn delete(index: u32, route: &Route) -> RouteNetlinkMessage {
     let mut message = message(index, route);
     // RT_SCOPE_NOWHERE matches any scope (fib_trie.c, fib_table_delete), protocol 0 any protocol.
@@ -127,9 +127,9 @@ pub(crate) fn delete(index: u32, route: &Route) -> RouteNetlinkMessage {
     RouteNetlinkMessage::DelRoute(message)
 }
 
-/// The routes of an RTM_NEWROUTE of a dump: one for each next hop; none if it is not a unicast
-/// route of the main table.
-pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<Vec<SeenRoute>> {
+/// Parses an RTM_NEWROUTE message into one route per next hop. Returns `None` unless it is a unicast route in the main
+/// table.
+pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<Vec<ObservedRoute>> {
     if kind != RTM_NEWROUTE {
         return None;
     }
@@ -148,22 +148,22 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<Vec<SeenRoute>> {
         match attribute {
             RouteAttribute::Destination(to) => destination = ip(to)?,
             RouteAttribute::PrefSource(from) => source = ip(from),
-            // The kernel shows the one that it chose itself, too.
-            RouteAttribute::Priority(priority) => metric = Some(*priority).filter(|m| *m != usual_metric(any)),
+            // Report the kernel's default metric as unset.
+            RouteAttribute::Priority(priority) => metric = Some(*priority).filter(|m| *m != default_metric(any)),
             RouteAttribute::MultiPath(several) => hops = several,
             _ => {}
         }
     }
     let destination = IpNet::new(destination, header.destination_prefix_length).ok()?;
     let automatic = matches!(header.protocol, RouteProtocol::Kernel | RouteProtocol::Ra);
-    let seen = |link, via| SeenRoute { link, route: Route { destination, via, source, metric }, automatic };
-    let mut routes: Vec<_> = next_hop(&message.attributes).map(|(link, via)| seen(link, via)).into_iter().collect();
-    routes.extend(hops.iter().map(|hop: &RouteNextHop| seen(hop.interface_index, gateway(&hop.attributes))));
+    let observed = |link, via| ObservedRoute { link, route: Route { destination, via, source, metric }, automatic };
+    let mut routes: Vec<_> = next_hop(&message.attributes).map(|(link, via)| observed(link, via)).into_iter().collect();
+    routes.extend(hops.iter().map(|hop: &RouteNextHop| observed(hop.interface_index, gateway(&hop.attributes))));
     Some(routes)
 }
 
-/// What the kernel gives a route that asks for none (net/ipv6/route.c, IP6_RT_PRIO_USER).
-fn usual_metric(family: IpAddr) -> u32 {
+/// Returns the metric that the kernel assigns by default (net/ipv6/route.c, IP6_RT_PRIO_USER).
+fn default_metric(family: IpAddr) -> u32 {
     if family.is_ipv6() { 1024 } else { 0 }
 }
 

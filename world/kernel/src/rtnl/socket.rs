@@ -1,4 +1,4 @@
-//! One blocking rtnetlink socket and the exchange of messages over it.
+//! A blocking rtnetlink socket for requests and dumps.
 
 mod batch;
 
@@ -11,25 +11,24 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_sys::{SocketAddr, protocols::NETLINK_ROUTE};
 use std::{io, os::fd::AsFd};
 
-/// The most that the kernel puts into one datagram of a dump (net/netlink/af_netlink.c,
-/// `netlink_dump`: at most 32 KiB, and no more than the reader's buffer has shown to take).
-const BUFFER: usize = 32 * 1024;
+/// The maximum size of a dump datagram (net/netlink/af_netlink.c, `netlink_dump`).
+const MAX_DATAGRAM_BYTES: usize = 32 * 1024;
 
-/// Room for an acknowledgement: a header, an errno, the header of the request and some words.
-const ACKNOWLEDGEMENT: usize = 1024;
+/// The buffer size for an acknowledgment: its header, the errno, the request's header and an error message.
+const MAX_ACK_BYTES: usize = 1024;
 
-/// A dump that the kernel interrupted (NLM_F_DUMP_INTR) is begun again this often.
-const DUMPS: usize = 64;
+/// The maximum number of attempts at a dump that concurrent changes interrupt (NLM_F_DUMP_INTR).
+const MAX_DUMP_ATTEMPTS: usize = 64;
 
 /// NLMSGERR_ATTR_MSG of linux/netlink.h.
 const EXTACK_MESSAGE: u16 = 1;
 
-/// Why a request failed, still without the name of the operation.
+/// A netlink error, without the context of the failed operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The kernel's number.
+    /// The positive error number.
     pub errno: i32,
-    /// Its words beside it (NLMSGERR_ATTR_MSG), if it had any.
+    /// The kernel's error message (NLMSGERR_ATTR_MSG), if any.
     pub extack: Option<String>,
 }
 
@@ -38,7 +37,7 @@ impl Refusal {
         Self { errno, extack: None }
     }
 
-    pub(crate) fn named(self, op: impl Into<String>) -> Error {
+    pub(crate) fn with_op(self, op: impl Into<String>) -> Error {
         Error::Refused { op: op.into(), errno: self.errno, extack: self.extack }
     }
 }
@@ -49,18 +48,18 @@ impl From<io::Error> for Refusal {
     }
 }
 
-/// A socket in the namespace in which the thread was that opened it.
+/// An rtnetlink socket, tied to the namespace in which it was opened.
 pub struct Socket {
     inner: netlink_sys::Socket,
     sequence: u32,
     outgoing: Vec<u8>,
     incoming: Vec<u8>,
-    /// Whether an exchange broke off, so that stale answers may be queued.
+    /// Whether a request was interrupted, so that stale responses may be queued.
     broken: bool,
 }
 
 impl Socket {
-    /// One with extended acknowledgements and strictly checked requests.
+    /// Opens a socket with extended acknowledgments and strict request checking.
     pub fn open() -> Result<Self, Refusal> {
         let inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
         inner.set_ext_ack(true)?;
@@ -69,7 +68,7 @@ impl Socket {
         Ok(Self { inner, sequence: 0, outgoing: Vec::new(), incoming: Vec::new(), broken: false })
     }
 
-    /// A bare socket that hears these multicast groups.
+    /// Opens a raw socket subscribed to the given multicast groups.
     pub(crate) fn listening(groups: &[u32]) -> Result<netlink_sys::Socket, Refusal> {
         let mut inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
         inner.bind_auto()?;
@@ -109,17 +108,18 @@ impl Socket {
         }
     }
 
-    /// Room for any answer. Most sockets live for a few acknowledgements only.
-    fn make_room(&mut self) {
+    /// Grows the receive buffer to fit any response. This is done lazily because most sockets receive only
+    /// acknowledgments.
+    fn reserve_buffer(&mut self) {
         self.incoming.clear();
-        self.incoming.reserve(BUFFER);
+        self.incoming.reserve(MAX_DATAGRAM_BYTES);
     }
 
     fn receive(&mut self) -> Result<(), Refusal> {
         loop {
             self.incoming.clear();
             match self.inner.recv_from(&mut self.incoming, libc::MSG_TRUNC) {
-                // Only the kernel has port 0; nobody else has answers for us.
+                // Ignore messages that are not from the kernel, whose port is 0.
                 Ok((_, from)) if from.port_number() != 0 => {}
                 Ok((length, _)) if length > self.incoming.len() => return Err(Refusal::of(libc::EMSGSIZE)),
                 Ok(_) => return Ok(()),
@@ -129,34 +129,35 @@ impl Socket {
         }
     }
 
-    /// One change, one answer. A list of changes goes out one by one: in a batch the kernel would go
-    /// on after one that failed, and the system call that it saves is a hundredth of what a change takes.
+    /// Sends one request and waits for its acknowledgment.
+    ///
+    /// Requests are not batched, because the kernel continues a batch after a failure, and the saved system call is
+    /// only 1% of the cost of a change.
     pub fn ask(&mut self, message: RouteNetlinkMessage, flags: u16) -> Result<(), Refusal> {
         self.incoming.clear();
-        self.incoming.reserve(ACKNOWLEDGEMENT);
+        self.incoming.reserve(MAX_ACK_BYTES);
         self.collect(&message, flags | NLM_F_ACK, &|_, _| None::<()>).map(|_| ())
     }
 
-    /// The object that a request for one answers with.
+    /// Requests a single object and parses it with `read`.
     pub fn get<T>(
         &mut self,
         message: RouteNetlinkMessage,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Option<T>, Refusal> {
-        self.make_room();
+        self.reserve_buffer();
         let (mut objects, _) = self.collect(&message, NLM_F_ACK, &read)?;
         Ok(objects.pop())
     }
 
-    /// All objects of a dump that `read` takes, consistent: the kernel marks a dump during which
-    /// the table changed, and then it is begun again.
+    /// Runs a dump and returns the objects that `read` accepts. Restarts the dump if the table changes during it.
     pub fn dump<T>(
         &mut self,
         message: RouteNetlinkMessage,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Vec<T>, Refusal> {
-        self.make_room();
-        for _ in 0..DUMPS {
+        self.reserve_buffer();
+        for _ in 0..MAX_DUMP_ATTEMPTS {
             let (objects, interrupted) = self.collect(&message, NLM_F_DUMP, &read)?;
             if !interrupted {
                 return Ok(objects);
@@ -202,7 +203,7 @@ impl AsFd for Socket {
     }
 }
 
-/// The messages of a datagram; what is cut off ends it.
+/// An iterator over the messages in a datagram. Stops at a truncated message.
 pub(crate) struct Messages<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Iterator for Messages<'a> {
@@ -210,7 +211,7 @@ impl<'a> Iterator for Messages<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
-            // The usual end, of which the check would make an error with words.
+            // Return early, because `new_checked` would format an error message for the normal end of input.
             return None;
         }
         let message = NetlinkBuffer::new_checked(self.0).ok()?;
@@ -221,8 +222,8 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-/// The verdict of an NLMSG_ERROR or NLMSG_DONE: a negative errno, for an error the header of the
-/// request (all of it, unless capped), and attributes.
+/// Parses the result in an NLMSG_ERROR or NLMSG_DONE message. The payload holds a negative errno, then the original
+/// request for NLMSG_ERROR (only its header if capped), then attributes.
 pub(super) fn acknowledgement(message: &NetlinkBuffer<&[u8]>) -> Result<(), Refusal> {
     let payload = message.payload();
     let code = payload.get(..4).and_then(|code| code.try_into().ok()).map_or(0, i32::from_ne_bytes);
@@ -249,7 +250,7 @@ pub(super) fn acknowledgement(message: &NetlinkBuffer<&[u8]>) -> Result<(), Refu
     Err(Refusal { errno: code.saturating_neg(), extack })
 }
 
-/// A C string out of an attribute; what is no UTF-8 in it is replaced: others may have written it.
+/// Reads a C string attribute. Invalid UTF-8 is replaced, because other processes can set these strings.
 pub(crate) fn text(value: &[u8]) -> String {
     let end = value.iter().position(|byte| *byte == 0).unwrap_or(value.len());
     String::from_utf8_lossy(&value[..end]).into_owned()

@@ -1,10 +1,10 @@
-//! Finding out what kinds of links the kernel can make: by making one.
+//! Detects support for a link kind by creating a link.
 
 use super::{
+    editor::{create, new_link_error},
     host, links,
     observe::index,
     socket::{Refusal, Socket},
-    visit::{make, new_link_error},
 };
 use crate::Error;
 use model::{IpvlanFlag, IpvlanMode, LinkName, MacvlanMode, VlanId, VlanProtocol, VlanTag};
@@ -12,20 +12,19 @@ use plan::{Link, LinkKind, LinkTag, LinkTitle};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use std::thread;
 
-/// Makes a link of this kind in a namespace that ends with the thread. The kernel loads the module
-/// if it can (`request_module("rtnl-link-KIND")`).
-pub(super) fn try_out(kind: &str) -> Result<(), Error> {
+/// Creates a link of this kind in a temporary namespace. The kernel loads the module if it can
+/// (`request_module("rtnl-link-KIND")`).
+pub(super) fn probe(kind: &str) -> Result<(), Error> {
     let op = format!("probe {kind} support");
     let in_own_namespace = || {
-        // SAFETY: a new network namespace for this thread alone; no memory or descriptor table is
-        // taken apart, which is what makes other flags unsafe.
+        // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.map_err(|errno| Error::io(&op, &errno.into()))?;
-        try_here(kind, &op)
+        probe_in_current_namespace(kind, &op)
     };
     thread::scope(|scope| scope.spawn(in_own_namespace).join()).unwrap_or_else(|_| Err(Error::refused(&op, libc::EIO)))
 }
 
-fn try_here(kind: &str, op: &str) -> Result<(), Error> {
+fn probe_in_current_namespace(kind: &str, op: &str) -> Result<(), Error> {
     let mut socket = host::open_socket()?;
     let vlan = VlanId::try_from(2).map_err(|_| Error::refused(op, libc::EINVAL))?;
     let known = match kind {
@@ -35,17 +34,17 @@ fn try_here(kind: &str, op: &str) -> Result<(), Error> {
         _ => None,
     };
     let Some(upper) = known else {
-        return match make(&mut socket, links::create_plain("new", kind)) {
+        return match create(&mut socket, links::create_plain("new", kind)) {
             Ok(()) => Ok(()),
-            Err(refusal) => match new_link_error(refusal, kind, op.into()) {
+            Err(error) => match new_link_error(error, kind, op.into()) {
                 missing @ Error::MissingModule { .. } => Err(missing),
-                // It knows the kind, and misses what else such a link needs (a VXLAN's number …).
+                // The kind is supported but requires more attributes, such as a VNI.
                 Error::Refused { errno: libc::EINVAL, .. } => Ok(()),
                 other => Err(other),
             },
         };
     };
-    let lower = lower_link(&mut socket).map_err(|refusal| refusal.named(format!("{op}: create parent interface")))?;
+    let lower = lower_link(&mut socket).map_err(|error| error.with_op(format!("{op}: create parent interface")))?;
     let name = |text: &str| text.parse::<LinkName>().map_err(|_| Error::refused(op, libc::EINVAL));
     let link = Link {
         title: LinkTitle::Exact(name("new")?),
@@ -56,15 +55,15 @@ fn try_here(kind: &str, op: &str) -> Result<(), Error> {
         tag: LinkTag(1),
         alias: String::new(),
     };
-    make(&mut socket, links::create(&link, "new", Some(lower), None))
-        .map_err(|refusal| new_link_error(refusal, kind, op.into()))
+    create(&mut socket, links::create(&link, "new", Some(lower), None))
+        .map_err(|error| new_link_error(error, kind, op.into()))
 }
 
-/// Something to make the link on: whatever of these the kernel has.
+/// Creates a lower link of the first supported kind and returns its index.
 fn lower_link(socket: &mut Socket) -> Result<u32, Refusal> {
     let mut result = Err(Refusal::of(libc::EOPNOTSUPP));
     for kind in ["dummy", "veth", "bridge"] {
-        result = make(socket, links::create_plain("lower", kind));
+        result = create(socket, links::create_plain("lower", kind));
         if result.is_ok() {
             break;
         }

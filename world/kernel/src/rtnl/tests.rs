@@ -1,10 +1,10 @@
-use super::{addresses, links, neighbours, neighbours::Change, peers, routes, socket};
+use super::{addresses, links, neighbors, neighbors::Change, peers, routes, socket};
 use model::MacAddr;
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use proptest::prelude::*;
 
-/// The body of a message as the kernel would see it.
+/// Serializes a message and strips its netlink header.
 fn body(message: RouteNetlinkMessage) -> Vec<u8> {
     let mut message: NetlinkMessage<RouteNetlinkMessage> = NetlinkMessage::from(message);
     assert!(matches!(message.payload, NetlinkPayload::InnerMessage(_)));
@@ -15,7 +15,7 @@ fn body(message: RouteNetlinkMessage) -> Vec<u8> {
 }
 
 #[test]
-fn routes_read_back_as_they_were_written() {
+fn route_messages_round_trip() {
     for (destination, via, metric) in [
         ("0.0.0.0/0", Some("10.0.0.1"), None),
         ("0.0.0.0/0", Some("10.0.0.1"), Some(100)),
@@ -32,25 +32,25 @@ fn routes_read_back_as_they_were_written() {
             metric,
         };
         let read = routes::read(routes::RTM_NEWROUTE, &body(routes::add(7, &route))).unwrap();
-        assert_eq!(read, [routes::SeenRoute { link: 7, route, automatic: false }]);
+        assert_eq!(read, [routes::ObservedRoute { link: 7, route, automatic: false }]);
     }
 }
 
 #[test]
-fn addresses_read_back_as_they_were_written() {
+fn address_messages_round_trip() {
     for text in ["10.0.0.2/24", "10.0.0.2/31", "fd00::2/64"] {
         let address = text.parse().unwrap();
         let read = addresses::read(addresses::RTM_NEWADDR, &body(addresses::add(7, address, false))).unwrap();
-        assert_eq!(read, addresses::SeenAddress { link: 7, address, automatic: false, leased: false });
+        assert_eq!(read, addresses::ObservedAddress { link: 7, address, automatic: false, leased: false });
     }
 }
 
 #[test]
-fn a_name_that_is_no_utf8_hides_no_link() {
+fn link_parses_when_alias_is_invalid_utf8() {
     let mut bytes = body(links::set_alias(9, "alias"));
     let alias = bytes.windows(5).position(|part| part == b"alias").unwrap();
     bytes[alias] = 0xff;
-    // IFLA_MTU, without which it would be a wireless event.
+    // Append IFLA_MTU, without which the parser would skip the message as a wireless event.
     bytes.extend([8, 0, 4, 0]);
     bytes.extend(1500_u32.to_ne_bytes());
     let link = links::read(&bytes).unwrap();
@@ -58,15 +58,15 @@ fn a_name_that_is_no_utf8_hides_no_link() {
 }
 
 #[test]
-fn changes_of_tables_byte_by_byte() {
+fn neighbor_and_fdb_changes_match_wire_format() {
     let mac = MacAddr([0x02, 0x42, 10, 9, 0, 3]);
     let written = |change: Change| {
         let mut bytes = Vec::new();
-        let kind = neighbours::write(&change, &mut bytes);
+        let kind = neighbors::write(&change, &mut bytes);
         (kind, bytes)
     };
     let index = 7_u32.to_ne_bytes();
-    // ndmsg: family, three of padding, index, state, flags, type. NDA_DST 1, NDA_LLADDR 2.
+    // `ndmsg` is family, 3 padding bytes, index, state, flags and type. NDA_DST is 1 and NDA_LLADDR is 2.
     let head = |family: u8, state: u8, flags: u8| [&[family, 0, 0, 0][..], &index, &[state, 0, flags, 0]].concat();
     let lladdr = [10, 0, 2, 0, 0x02, 0x42, 10, 9, 0, 3, 0, 0];
     let dst = [8, 0, 1, 0, 10, 9, 0, 3];
@@ -82,19 +82,19 @@ fn changes_of_tables_byte_by_byte() {
     assert_eq!(written(fdb), (put, [&head(7, 0x80, 2)[..], &lladdr, &dst].concat()));
     let fdb = Change::DeleteFdb { link: 7, mac, vtep: [10, 9, 0, 3].into() };
     assert_eq!(written(fdb), (delete, [&head(7, 0x80, 2)[..], &lladdr, &dst].concat()));
-    // NUD_NOARP; NTF_MASTER and NTF_STICKY.
+    // The state is NUD_NOARP, and the flags are NTF_MASTER and NTF_STICKY.
     let station = Change::PutStation { link: 7, mac };
     assert_eq!(written(station), (put, [&head(7, 0x40, 0x44)[..], &lladdr].concat()));
 }
 
 #[test]
-fn entries_read_back_as_they_were_written() {
+fn peer_entries_round_trip() {
     let (mac, name) = (MacAddr([0x02, 0x42, 10, 9, 0, 3]), "vxlan0".parse::<model::LinkName>().unwrap());
     for address in ["10.9.0.3", "fd09::3"].map(|text| text.parse().unwrap()) {
         let read = |change| {
             let mut bytes = Vec::new();
-            neighbours::write(&change, &mut bytes);
-            peers::entry(&neighbours::read(&bytes).unwrap(), 7, &name)
+            neighbors::write(&change, &mut bytes);
+            peers::entry(&neighbors::read(&bytes).unwrap(), 7, &name)
         };
         let link = name.clone();
         let neighbour = plan::PeerEntry::Neighbour { link: link.clone(), address, mac };
@@ -102,14 +102,14 @@ fn entries_read_back_as_they_were_written() {
         assert_eq!(read(Change::PutNeighbour { link: 8, address, mac }), None);
         let fdb = plan::PeerEntry::Fdb { link, mac, vtep: address };
         assert_eq!(read(Change::PutFdb { link: 7, mac, vtep: address }), Some(fdb));
-        // The default destination, and what the bridge keeps.
+        // The default destination and bridge FDB entries are not peer entries.
         assert_eq!(read(Change::PutFdb { link: 7, mac: MacAddr([0; 6]), vtep: address }), None);
         assert_eq!(read(Change::PutStation { link: 7, mac }), None);
     }
 }
 
-/// A link as NEWLINK describes it, which is how the kernel shows it, but for the MTU that ends the message.
-fn seen(link: &plan::Link, lower: Option<u32>) -> plan::SeenKind {
+/// Encodes `link` as RTM_NEWLINK, appends the MTU that the parser requires, and returns the parsed kind.
+fn round_trip_kind(link: &plan::Link, lower: Option<u32>) -> plan::SeenKind {
     let mut bytes = body(links::create(link, "new", lower, None));
     bytes.extend([8, 0, 4, 0]);
     bytes.extend(1500_u32.to_ne_bytes());
@@ -129,7 +129,7 @@ fn new(kind: plan::LinkKind) -> plan::Link {
 }
 
 #[test]
-fn vxlan_devices_read_back_as_they_were_written() {
+fn vxlan_link_messages_round_trip() {
     for (local, remote) in [
         (None, None),
         (Some("192.168.56.1"), None),
@@ -148,24 +148,24 @@ fn vxlan_devices_read_back_as_they_were_written() {
                 misses: flag,
             };
             let link = new(plan::LinkKind::Vxlan(vxlan));
-            assert_eq!(seen(&link, Some(9)), plan::SeenKind::Vxlan(vxlan));
-            // The device below stands in IFLA_VXLAN_LINK, not in IFLA_LINK; the port in network byte order.
+            assert_eq!(round_trip_kind(&link, Some(9)), plan::SeenKind::Vxlan(vxlan));
+            // The lower link is in IFLA_VXLAN_LINK rather than IFLA_LINK, and the port is in network byte order.
             let bytes = body(links::create(&link, "new", Some(9), None));
             let below = [&[8, 0, 3, 0][..], &9_u32.to_ne_bytes()].concat();
             assert!(bytes.windows(8).any(|part| part == below));
             assert!(bytes.windows(6).any(|part| part == [6, 0, 15, 0, 0x12, 0xb5]));
         }
     }
-    assert_eq!(seen(&new(plan::LinkKind::Bridge), None), plan::SeenKind::Bridge);
-    assert_eq!(seen(&new(plan::LinkKind::Veth(None)), None), plan::SeenKind::Veth);
+    assert_eq!(round_trip_kind(&new(plan::LinkKind::Bridge), None), plan::SeenKind::Bridge);
+    assert_eq!(round_trip_kind(&new(plan::LinkKind::Veth(None)), None), plan::SeenKind::Veth);
 }
 
 #[test]
-fn a_pairs_other_end_is_in_the_message() {
+fn veth_request_includes_peer_attributes() {
     let peer = plan::VethPeer { place: None, title: plan::LinkTitle::Numbered("veth".into()), tag: plan::LinkTag(5) };
     let bytes = body(links::create(&new(plan::LinkKind::Veth(Some(peer))), "eth%d", None, None));
     let has = |part: &[u8]| bytes.windows(part.len()).filter(|there| *there == part).count();
-    // IFLA_IFNAME 3, IFLA_GROUP 27, and IFLA_MTU 4 at both ends.
+    // IFLA_IFNAME is 3, IFLA_GROUP is 27 and IFLA_MTU is 4. Both ends have an MTU.
     assert_eq!(has(b"\x0a\0\x03\0eth%d\0"), 1);
     assert_eq!(has(b"\x0b\0\x03\0veth%d\0"), 1);
     assert_eq!(has(&[&[8, 0, 27, 0][..], &5_u32.to_ne_bytes()].concat()), 1);
@@ -174,12 +174,12 @@ fn a_pairs_other_end_is_in_the_message() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_a_reader_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn parsers_do_not_panic_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = links::read(&bytes);
         let _ = addresses::read(addresses::RTM_NEWADDR, &bytes);
         let _ = routes::read(routes::RTM_NEWROUTE, &bytes);
-        let _ = routes::read_answer(routes::RTM_NEWROUTE, &bytes);
-        let _ = neighbours::read(&bytes);
+        let _ = routes::read_lookup(routes::RTM_NEWROUTE, &bytes);
+        let _ = neighbors::read(&bytes);
         prop_assert!(socket::Messages(&bytes).count() <= bytes.len() / 16);
     }
 }

@@ -1,17 +1,16 @@
-//! Hearing of changes: the host's own, and the end of sandboxes and of links in them.
+//! Watches the host, sandboxes and overlays for changes on one thread.
 //!
-//! Two sockets in the host's namespace. One hears the host's links. The other
-//! hears, by NETLINK_LISTEN_ALL_NSID, the links of every namespace that has a number (nsid) in the
-//! host's, and the end of such numbers. A number keeps nothing alive, so a sandbox is watched
-//! without a descriptor into it. Overlays are ours: in each of them stand sockets of their own
-//! ([`super::watch_overlay`]), read by the same thread.
+//! Sockets in the host namespace receive the host's link, address and nftables notifications. Another uses
+//! NETLINK_LISTEN_ALL_NSID to receive link deletions from every namespace that has an nsid, and the removal of nsids.
+//! Unlike a descriptor, an nsid does not keep a sandbox alive. Each overlay has its own sockets
+//! ([`super::watch_overlay`]).
 
 use super::{
     links::{self, RTM_DELLINK, RTM_NEWLINK},
-    notifications::{QUEUE, Received, grow, keep_only, receive},
+    notifications::{RECEIVE_BUFFER_BYTES, Received, filter_types, receive, set_buffer_size},
     socket::{Messages, Refusal, Socket},
-    watch_overlay::Ear,
-    watch_rules::Rules,
+    watch_overlay::OverlayWatcher,
+    watch_rules::RulesWatcher,
     watched::Watched,
 };
 use crate::{Error, Events, KernelEvent, namespace::Namespace, stream::Publisher};
@@ -21,13 +20,14 @@ use netlink_packet_route::{
     RouteNetlinkMessage,
     nsid::{NsidAttribute, NsidMessage},
 };
+use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io, mem,
     os::fd::{AsFd, AsRawFd, OwnedFd},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicI32, Ordering},
     },
     thread::{self, JoinHandle},
@@ -40,8 +40,8 @@ const RTM_DELNSID: u16 = 89;
 /// RTNLGRP_LINK of linux/rtnetlink.h.
 const HOST_GROUPS: [u32; 1] = [1];
 
-/// RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR. Heard on a socket of their own: the host's new address must not be
-/// given to an endpoint in the moment in which changes of links are left alone.
+/// RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR. These use a separate socket that is not debounced, so that a new host
+/// address is not allocated to an endpoint in the meantime.
 const ADDRESS_GROUPS: [u32; 2] = [5, 9];
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
@@ -49,20 +49,19 @@ const RTM_DELADDR: u16 = 21;
 /// RTNLGRP_LINK and RTNLGRP_NSID.
 const SANDBOX_GROUPS: [u32; 2] = [1, 28];
 
-/// So many misses at a time are a storm, and then they are left alone for a moment: all but the first of a kind
-/// are thrown away, and other threads have work to do.
-const STORM: usize = 64;
-const LULL: Duration = Duration::from_millis(5);
+/// The number of misses in one read that triggers a backoff. Most are duplicates, and reading them takes CPU time from
+/// other threads.
+const MISS_STORM_THRESHOLD: usize = 64;
+const MISS_BACKOFF: Duration = Duration::from_millis(5);
 
-/// How long a change of the host's own links is left alone before it is read: it seldom comes alone. Each attach has
-/// several of its lower link's, and is held up if this thread takes the other processor for them while the store's
-/// commit waits for it. What anything else has to say is heard at once.
-const REST: Duration = Duration::from_millis(5);
+/// The delay before reading host link notifications. Each attach causes several for its parent, and handling them
+/// immediately would compete with the store commit for a CPU.
+const LINK_DEBOUNCE: Duration = Duration::from_millis(5);
 
-/// What the thread is asked to do.
-enum Order {
-    Hear(Ear),
-    Leave(NamespaceId),
+/// A command for the watcher thread.
+enum Command {
+    WatchOverlay(OverlayWatcher),
+    UnwatchOverlay(NamespaceId),
     Stop,
 }
 
@@ -70,219 +69,216 @@ enum Order {
 struct Shared {
     publisher: Publisher,
     watched: Mutex<Watched>,
-    /// The number to try for the next sandbox.
+    /// The nsid to request for the next sandbox.
     next: AtomicI32,
-    orders: Mutex<Vec<Order>>,
-    /// The watched overlays, as ordered.
+    commands: Mutex<Vec<Command>>,
+    /// The watched overlays, including those whose command is still queued.
     overlays: Mutex<BTreeSet<NamespaceId>>,
 }
 
-/// The thread that listens; it ends when this is dropped.
+/// A handle to the watcher thread, which exits when this is dropped.
 pub(super) struct Watcher {
     shared: Arc<Shared>,
-    bell: Arc<OwnedFd>,
+    waker: Arc<OwnedFd>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Watcher {
     pub(super) fn start(host: Arc<Namespace>) -> Result<Self, Error> {
-        let named = |refusal: Refusal| refusal.named("subscribe to netlink notifications");
-        let (own, addresses, all, rules) = {
-            let _inside = host.enter()?;
-            let own = Socket::listening(&HOST_GROUPS).map_err(named)?;
-            let addresses = Socket::listening(&ADDRESS_GROUPS).map_err(named)?;
-            let all = Socket::listening(&SANDBOX_GROUPS).map_err(named)?;
-            (own, addresses, all, Rules::listen())
+        let with_op = |error: Refusal| error.with_op("subscribe to netlink notifications");
+        let (host_links, addresses, sandboxes, rules) = {
+            let _guard = host.enter()?;
+            let host_links = Socket::listening(&HOST_GROUPS).map_err(with_op)?;
+            let addresses = Socket::listening(&ADDRESS_GROUPS).map_err(with_op)?;
+            let sandboxes = Socket::listening(&SANDBOX_GROUPS).map_err(with_op)?;
+            (host_links, addresses, sandboxes, RulesWatcher::listen())
         };
-        // A kernel without nftables has no such rules either.
+        // Failure is not fatal, because a kernel without nftables has no rules to watch.
         let rules = rules.inspect_err(|error| tracing::info!(%error, "failed to subscribe to nftables changes")).ok();
-        keep_only(&all, &[RTM_DELLINK, RTM_DELNSID])
+        filter_types(&sandboxes, &[RTM_DELLINK, RTM_DELNSID])
             .map_err(|error| Error::io("filter netlink notifications", &error))?;
-        all.set_listen_all_namespaces(true)
+        sandboxes
+            .set_listen_all_namespaces(true)
             .map_err(|error| Error::io("subscribe to notifications from all namespaces", &error))?;
-        for socket in [&own, &all] {
-            grow(socket, QUEUE).map_err(named)?;
+        for socket in [&host_links, &sandboxes] {
+            set_buffer_size(socket, RECEIVE_BUFFER_BYTES).map_err(with_op)?;
         }
         let flags = EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK;
-        let bell = eventfd(0, flags).map_err(|errno| Error::io("eventfd", &errno.into()))?;
-        let (shared, bell) = (Arc::<Shared>::default(), Arc::new(bell));
+        let waker = eventfd(0, flags).map_err(|errno| Error::io("eventfd", &errno.into()))?;
+        let (shared, waker) = (Arc::<Shared>::default(), Arc::new(waker));
         let buffer = vec![0; 64 * 1024];
         let listener = Listener {
             shared: Arc::clone(&shared),
-            own,
-            all,
+            host_links,
+            sandboxes,
             addresses,
             rules,
-            ears: Vec::new(),
-            rest: None,
-            rested: false,
-            lull: None,
+            overlays: Vec::new(),
+            debounce_until: None,
+            debouncing: false,
+            miss_backoff_until: None,
             buffer,
         };
-        let theirs = Arc::clone(&bell);
+        let thread_waker = Arc::clone(&waker);
         let thread = thread::Builder::new()
             .name("kernel-watch".into())
             .spawn(move || {
-                // The thread that started this one may have been in a sandbox.
-                match host.stay() {
-                    Ok(()) => listener.listen(&theirs),
+                // A new thread inherits its creator's namespace, which may be a sandbox.
+                match host.enter_permanently() {
+                    Ok(()) => listener.listen(&thread_waker),
                     Err(error) => tracing::error!(%error, "failed to start watching for kernel network changes"),
                 }
             })
             .map_err(|error| Error::io("start a thread", &error))?;
-        Ok(Self { shared, bell, thread: Some(thread) })
+        Ok(Self { shared, waker, thread: Some(thread) })
     }
 
     pub(super) fn subscribe(&self) -> Events {
         self.shared.publisher.subscribe()
     }
 
-    fn order(&self, order: Order) {
-        lock(&self.shared.orders).push(order);
-        // An eventfd takes a write at any time but at its maximum.
-        let _ = rustix::io::write(&*self.bell, &1_u64.to_ne_bytes());
+    fn send(&self, command: Command) {
+        self.shared.commands.lock().push(command);
+        // Writing to an eventfd succeeds unless its counter would overflow.
+        let _ = rustix::io::write(&*self.waker, &1_u64.to_ne_bytes());
     }
 
-    /// Listens in an overlay, from now on.
-    pub(super) fn hear(&self, namespace: &Namespace, id: &NamespaceId) -> Result<(), Error> {
-        let mut overlays = lock(&self.shared.overlays);
+    /// Starts watching an overlay, unless it is already watched.
+    pub(super) fn watch_overlay(&self, namespace: &Namespace, id: &NamespaceId) -> Result<(), Error> {
+        let mut overlays = self.shared.overlays.lock();
         if !overlays.contains(id) {
-            let ear = {
-                let _inside = namespace.enter()?;
-                Ear::open(id.clone())?
+            let overlay = {
+                let _guard = namespace.enter()?;
+                OverlayWatcher::open(id.clone())?
             };
             overlays.insert(id.clone());
-            self.order(Order::Hear(ear));
+            self.send(Command::WatchOverlay(overlay));
         }
         Ok(())
     }
 
-    /// Listens there no more: the thread closes its sockets in a moment.
-    pub(super) fn leave(&self, id: &NamespaceId) {
-        if lock(&self.shared.overlays).remove(id) {
-            self.order(Order::Leave(id.clone()));
+    /// Stops watching an overlay. Its sockets are closed asynchronously.
+    pub(super) fn unwatch_overlay(&self, id: &NamespaceId) {
+        if self.shared.overlays.lock().remove(id) {
+            self.send(Command::UnwatchOverlay(id.clone()));
         }
     }
 
-    /// Has a number given to the namespace in the host's, over a socket there, and notes it. The
-    /// caller holds the namespace open, so that the end of the number comes later than this.
+    /// Assigns and records an nsid for `namespace`, using a host socket. The caller holds the namespace open, so
+    /// RTM_DELNSID cannot arrive before the nsid is recorded.
     pub(super) fn watch(&self, socket: &mut Socket, namespace: &Namespace, id: &NamespaceId) -> Result<(), Error> {
-        let mine = self.shared.next.fetch_add(1, Ordering::Relaxed).max(0);
-        let number = match number_of(socket, namespace, mine) {
-            Ok(Some(number)) => number,
+        let preferred = self.shared.next.fetch_add(1, Ordering::Relaxed).max(0);
+        let nsid = match ensure_nsid(socket, namespace, preferred) {
+            Ok(Some(nsid)) => nsid,
             Ok(None) => return Err(Error::refused(format!("watch namespace {id}"), libc::ENOENT)),
-            Err(refusal) => return Err(refusal.named(format!("watch namespace {id}"))),
+            Err(error) => return Err(error.with_op(format!("watch namespace {id}"))),
         };
-        if number != mine {
-            self.shared.next.fetch_max(number.saturating_add(1), Ordering::Relaxed);
+        if nsid != preferred {
+            self.shared.next.fetch_max(nsid.saturating_add(1), Ordering::Relaxed);
         }
-        lock(&self.shared.watched).insert(number, id);
+        self.shared.watched.lock().insert(nsid, id);
         Ok(())
     }
 
-    /// No longer takes a namespace for watched.
-    pub(super) fn doubt(&self, id: &NamespaceId) {
-        lock(&self.shared.watched).doubt(id);
+    /// Marks a namespace's nsid as unconfirmed, so that the next watch request registers it again.
+    pub(super) fn invalidate(&self, id: &NamespaceId) {
+        self.shared.watched.lock().invalidate(id);
     }
 
-    /// The number of a watched namespace.
-    pub(super) fn number(&self, id: &NamespaceId) -> Option<i32> {
-        lock(&self.shared.watched).number(id)
+    /// Returns the nsid of a watched namespace.
+    pub(super) fn nsid(&self, id: &NamespaceId) -> Option<i32> {
+        self.shared.watched.lock().nsid(id)
     }
 
-    /// Whether a watched namespace has this number.
-    pub(super) fn is_taken(&self, number: i32) -> bool {
-        lock(&self.shared.watched).owner(number).is_some()
+    /// Returns whether a watched namespace has this nsid.
+    pub(super) fn is_taken(&self, nsid: i32) -> bool {
+        self.shared.watched.lock().owner(nsid).is_some()
     }
 
-    /// Whether a namespace of this identity is watched, its end not seen yet.
-    pub(super) fn knows(&self, id: &NamespaceId) -> bool {
-        lock(&self.shared.watched).knows(id)
+    /// Returns whether the namespace is watched and has not been reported destroyed.
+    pub(super) fn is_watched(&self, id: &NamespaceId) -> bool {
+        self.shared.watched.lock().is_watched(id)
     }
 }
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.order(Order::Stop);
+        self.send(Command::Stop);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-pub(super) fn read_number(kind: u16, payload: &[u8]) -> Option<i32> {
+pub(super) fn read_nsid(kind: u16, payload: &[u8]) -> Option<i32> {
     if !matches!(kind, RTM_NEWNSID | RTM_DELNSID) {
         return None;
     }
     NsidMessage::parse(payload).ok()?.attributes.into_iter().find_map(|attribute| match attribute {
-        NsidAttribute::Id(number) => Some(number),
+        NsidAttribute::Id(nsid) => Some(nsid),
         _ => None,
     })
 }
 
-/// The number of a namespace in that of the socket. One without gets `wanted`, or another if that is taken: the
-/// kernel gives some out itself, to namespaces that links lead to.
-fn number_of(socket: &mut Socket, namespace: &Namespace, wanted: i32) -> Result<Option<i32>, Refusal> {
+/// Returns the nsid of `namespace`, assigning one if necessary. Tries `preferred` first, which may be taken because the
+/// kernel also assigns nsids for cross-namespace links.
+fn ensure_nsid(socket: &mut Socket, namespace: &Namespace, preferred: i32) -> Result<Option<i32>, Refusal> {
     let fd = NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32);
     let about = |attributes| {
         let mut message = NsidMessage::default();
         message.attributes = attributes;
         message
     };
-    // -1: any that is free.
-    for number in [wanted, -1] {
-        match socket.ask(RouteNetlinkMessage::NewNsId(about(vec![fd.clone(), NsidAttribute::Id(number)])), 0) {
-            Ok(()) if number >= 0 => return Ok(Some(number)),
-            // It has one already, or another has this one (net_namespace.c, `rtnl_net_newid`).
-            Err(refusal) if refusal.errno != libc::EEXIST => return Err(refusal),
+    // With -1, the kernel chooses a free nsid.
+    for nsid in [preferred, -1] {
+        match socket.ask(RouteNetlinkMessage::NewNsId(about(vec![fd.clone(), NsidAttribute::Id(nsid)])), 0) {
+            Ok(()) if nsid >= 0 => return Ok(Some(nsid)),
+            // EEXIST means that the namespace already has an nsid or this one is taken (net_namespace.c,
+            // `rtnl_net_newid`).
+            Err(error) if error.errno != libc::EEXIST => return Err(error),
             _ => {}
         }
-        let there = socket.get(RouteNetlinkMessage::GetNsId(about(vec![fd.clone()])), read_number)?;
-        if let Some(number) = there.filter(|number| *number >= 0) {
-            return Ok(Some(number));
+        let there = socket.get(RouteNetlinkMessage::GetNsId(about(vec![fd.clone()])), read_nsid)?;
+        if let Some(nsid) = there.filter(|nsid| *nsid >= 0) {
+            return Ok(Some(nsid));
         }
     }
     Ok(None)
 }
 
-/// Whether a namespace has a number in that of the socket: every sandbox that was ever watched has, as long as it
-/// lives.
-pub(super) fn has_number(socket: &mut Socket, namespace: &Namespace) -> bool {
+/// Returns whether `namespace` has an nsid in the socket's namespace. Once watched, a sandbox keeps its nsid for life.
+pub(super) fn has_nsid(socket: &mut Socket, namespace: &Namespace) -> bool {
     let mut message = NsidMessage::default();
     message.attributes = vec![NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32)];
-    let number = socket.get(RouteNetlinkMessage::GetNsId(message), read_number);
-    number.is_ok_and(|number| number.is_some_and(|number| number >= 0))
+    let nsid = socket.get(RouteNetlinkMessage::GetNsId(message), read_nsid);
+    nsid.is_ok_and(|nsid| nsid.is_some_and(|nsid| nsid >= 0))
 }
 
-/// The numbers of all namespaces that have one in the socket's.
-pub(super) fn numbers(socket: &mut Socket) -> Result<Vec<i32>, Refusal> {
-    socket.dump(RouteNetlinkMessage::GetNsId(NsidMessage::default()), read_number)
+/// Lists all nsids in the socket's namespace.
+pub(super) fn nsids(socket: &mut Socket) -> Result<Vec<i32>, Refusal> {
+    socket.dump(RouteNetlinkMessage::GetNsId(NsidMessage::default()), read_nsid)
 }
 
 struct Listener {
     shared: Arc<Shared>,
-    own: netlink_sys::Socket,
-    all: netlink_sys::Socket,
+    host_links: netlink_sys::Socket,
+    sandboxes: netlink_sys::Socket,
     addresses: netlink_sys::Socket,
-    rules: Option<Rules>,
-    ears: Vec<Ear>,
-    /// Until when changes of the host's own links are left alone.
-    rest: Option<Instant>,
-    /// They have been, or are until then.
-    rested: bool,
-    /// Until when no misses are read.
-    lull: Option<Instant>,
+    rules: Option<RulesWatcher>,
+    overlays: Vec<OverlayWatcher>,
+    /// The time until which host link notifications are not read.
+    debounce_until: Option<Instant>,
+    /// Whether the debounce delay has started for the pending link notifications.
+    debouncing: bool,
+    /// The time until which VXLAN misses are not read.
+    miss_backoff_until: Option<Instant>,
     buffer: Vec<u8>,
 }
 
 impl Listener {
-    fn listen(mut self, bell: &OwnedFd) {
+    fn listen(mut self, waker: &OwnedFd) {
         loop {
-            let ready = match self.wait(bell) {
+            let ready = match self.wait(waker) {
                 Ok(ready) => ready,
                 Err(rustix::io::Errno::INTR) => continue,
                 Err(errno) => {
@@ -290,113 +286,114 @@ impl Listener {
                     return;
                 }
             };
-            let (host, ears) = ready.split_at((4 + usize::from(self.rules.is_some())).min(ready.len()));
-            if host.first() == Some(&true) && !self.obey(bell) {
+            let (host, overlays) = ready.split_at((4 + usize::from(self.rules.is_some())).min(ready.len()));
+            if host.first() == Some(&true) && !self.run_commands(waker) {
                 return;
             }
             if host.get(1) == Some(&true) {
-                self.hear_own();
+                self.debounce_host_links();
             }
             if host.get(2) == Some(&true) {
-                self.read_all();
+                self.read_sandboxes();
             }
             if host.get(3) == Some(&true) && self.addresses_have_changed() {
-                self.tell(&KernelEvent::AddressesChanged);
+                self.publish(&KernelEvent::AddressesChanged);
             }
             if host.get(4) == Some(&true) && self.rules.as_mut().is_some_and(|r| r.have_changed(&mut self.buffer)) {
-                self.tell(&KernelEvent::RulesChanged);
+                self.publish(&KernelEvent::RulesChanged);
             }
-            // If an order has changed the ears, the next round shows who has something to say.
+            // A command may have changed the overlay list and invalidated the ready flags, so poll again first.
             if host.first() != Some(&true) {
-                self.read_ears(ears);
+                self.read_overlays(overlays);
             }
         }
     }
 
-    /// Waits until something comes. Which: the bell, the sockets of the host, and of each ear the changes and the
-    /// misses.
-    fn wait(&mut self, bell: &OwnedFd) -> Result<Vec<bool>, rustix::io::Errno> {
+    /// Polls all descriptors and returns their ready flags in this order: the waker, the host sockets, and each
+    /// overlay's change and miss sockets.
+    fn wait(&mut self, waker: &OwnedFd) -> Result<Vec<bool>, rustix::io::Errno> {
         let now = Instant::now();
-        for pause in [&mut self.rest, &mut self.lull] {
+        for pause in [&mut self.debounce_until, &mut self.miss_backoff_until] {
             *pause = pause.filter(|until| *until > now);
         }
         let unless = |pause: Option<Instant>| if pause.is_some() { PollFlags::empty() } else { PollFlags::IN };
-        let misses = unless(self.lull);
-        let rules_rest = self.rules.as_mut().and_then(|rules| rules.rest(now));
+        let misses = unless(self.miss_backoff_until);
+        let rules_debounce = self.rules.as_mut().and_then(|rules| rules.debounce_until(now));
         let mut ready = vec![
-            PollFd::from_borrowed_fd(bell.as_fd(), PollFlags::IN),
-            PollFd::new(&self.own, unless(self.rest)),
-            PollFd::new(&self.all, PollFlags::IN),
+            PollFd::from_borrowed_fd(waker.as_fd(), PollFlags::IN),
+            PollFd::new(&self.host_links, unless(self.debounce_until)),
+            PollFd::new(&self.sandboxes, PollFlags::IN),
             PollFd::new(&self.addresses, PollFlags::IN),
         ];
         if let Some(rules) = &self.rules {
-            ready.push(PollFd::from_borrowed_fd(rules.descriptor(), unless(rules_rest)));
+            ready.push(PollFd::from_borrowed_fd(rules.descriptor(), unless(rules_debounce)));
         }
-        for [changed, missed] in self.ears.iter().map(Ear::descriptors) {
+        for [changed, missed] in self.overlays.iter().map(OverlayWatcher::descriptors) {
             ready.push(PollFd::from_borrowed_fd(changed, PollFlags::IN));
             ready.push(PollFd::from_borrowed_fd(missed, misses));
         }
-        let timeout = self.rest.into_iter().chain(self.lull).chain(rules_rest).min().map(|until| {
-            let left = until.saturating_duration_since(now);
-            Timespec { tv_sec: left.as_secs() as i64, tv_nsec: i64::from(left.subsec_nanos()) }
-        });
+        let timeout =
+            self.debounce_until.into_iter().chain(self.miss_backoff_until).chain(rules_debounce).min().map(|until| {
+                let left = until.saturating_duration_since(now);
+                Timespec { tv_sec: left.as_secs() as i64, tv_nsec: i64::from(left.subsec_nanos()) }
+            });
         poll(&mut ready, timeout.as_ref())?;
         Ok(ready.iter().map(|entry| !entry.revents().is_empty()).collect())
     }
 
-    /// Does what was ordered; false: stop.
-    fn obey(&mut self, bell: &OwnedFd) -> bool {
-        let _ = rustix::io::read(bell, &mut [0; 8]);
-        for order in mem::take(&mut *lock(&self.shared.orders)) {
-            match order {
-                Order::Hear(ear) => self.ears.push(ear),
-                Order::Leave(id) => self.ears.retain(|ear| *ear.id() != id),
-                Order::Stop => return false,
+    /// Runs the queued commands. Returns `false` if the thread must exit.
+    fn run_commands(&mut self, waker: &OwnedFd) -> bool {
+        let _ = rustix::io::read(waker, &mut [0; 8]);
+        for command in mem::take(&mut *self.shared.commands.lock()) {
+            match command {
+                Command::WatchOverlay(overlay) => self.overlays.push(overlay),
+                Command::UnwatchOverlay(id) => self.overlays.retain(|overlay| *overlay.id() != id),
+                Command::Stop => return false,
             }
         }
         true
     }
 
-    fn read_ears(&mut self, ready: &[bool]) {
-        let mut most = 0;
-        for (ear, ready) in self.ears.iter_mut().zip(ready.chunks(2)) {
+    fn read_overlays(&mut self, ready: &[bool]) {
+        let mut max_misses = 0;
+        for (overlay, ready) in self.overlays.iter_mut().zip(ready.chunks(2)) {
             if ready.first() == Some(&true) {
-                ear.hear_changes(&mut self.buffer, &self.shared.publisher);
+                overlay.read_changes(&mut self.buffer, &self.shared.publisher);
             }
             if ready.get(1) == Some(&true) {
-                most = most.max(ear.hear_misses(&mut self.buffer, &self.shared.publisher));
+                max_misses = max_misses.max(overlay.read_misses(&mut self.buffer, &self.shared.publisher));
             }
         }
-        if most >= STORM {
-            self.lull = Some(Instant::now() + LULL);
+        if max_misses >= MISS_STORM_THRESHOLD {
+            self.miss_backoff_until = Some(Instant::now() + MISS_BACKOFF);
         }
     }
 
-    fn tell(&self, event: &KernelEvent) {
-        self.shared.publisher.tell(event);
+    fn publish(&self, event: &KernelEvent) {
+        self.shared.publisher.publish(event);
     }
 
-    /// Reads what has rested; else lets it rest.
-    fn hear_own(&mut self) {
-        self.rested = !self.rested;
-        match self.rested {
-            true => self.rest = Some(Instant::now() + REST),
-            false => self.read_own(),
+    /// Starts the debounce delay, or reads the host link notifications if it has elapsed.
+    fn debounce_host_links(&mut self) {
+        self.debouncing = !self.debouncing;
+        match self.debouncing {
+            true => self.debounce_until = Some(Instant::now() + LINK_DEBOUNCE),
+            false => self.read_host_links(),
         }
     }
 
-    /// Reads what the host's socket holds, and tells of it together; of several changes of a link, of the last.
-    fn read_own(&mut self) {
-        let mut heard: Vec<KernelEvent> = Vec::new();
+    /// Drains the host link socket and publishes the events together, keeping only the latest change of each link.
+    fn read_host_links(&mut self) {
+        let mut events: Vec<KernelEvent> = Vec::new();
         let mut changed: BTreeMap<u32, usize> = BTreeMap::new();
         loop {
-            let received = receive(&self.own, &mut self.buffer);
+            let received = receive(&self.host_links, &mut self.buffer);
             let length = match received {
                 Received::Datagram { length, .. } => length,
-                Received::Foreign => continue,
-                Received::Nothing => return self.shared.publisher.tell_all(&heard),
+                Received::Ignored => continue,
+                Received::Empty => return self.shared.publisher.publish_all(&events),
                 Received::Overrun => {
-                    heard.push(KernelEvent::Overrun);
+                    events.push(KernelEvent::Overrun);
                     continue;
                 }
             };
@@ -406,34 +403,34 @@ impl Listener {
                 let Some(link) = link.flatten() else { continue };
                 if kind == RTM_DELLINK {
                     changed.remove(&link.index);
-                    heard.push(KernelEvent::LinkGone { index: link.index, name: link.name });
+                    events.push(KernelEvent::LinkGone { index: link.index, name: link.name });
                     continue;
                 }
-                match changed.get(&link.index).and_then(|place| heard.get_mut(*place)) {
+                match changed.get(&link.index).and_then(|place| events.get_mut(*place)) {
                     Some(KernelEvent::LinkChanged(earlier)) if earlier.name == link.name => *earlier = link,
                     _ => {
-                        changed.insert(link.index, heard.len());
-                        heard.push(KernelEvent::LinkChanged(link));
+                        changed.insert(link.index, events.len());
+                        events.push(KernelEvent::LinkChanged(link));
                     }
                 }
             }
         }
     }
 
-    /// Reads all that the host's socket for addresses holds; whether any of it matters.
+    /// Drains the address socket and returns whether an address with wider than link scope may have changed.
     fn addresses_have_changed(&mut self) -> bool {
         let mut changed = false;
         loop {
             let length = match receive(&self.addresses, &mut self.buffer) {
                 Received::Datagram { length, .. } => length,
-                Received::Foreign => continue,
-                Received::Nothing => return changed,
+                Received::Ignored => continue,
+                Received::Empty => return changed,
                 Received::Overrun => {
                     changed = true;
                     continue;
                 }
             };
-            // The fourth byte of `struct ifaddrmsg` is the scope; every link has an address of RT_SCOPE_LINK.
+            // The fourth byte of `ifaddrmsg` is the scope. Ignore link-local addresses, which every link has.
             let matters = |payload: &[u8]| payload.get(3).is_some_and(|scope| *scope < libc::RT_SCOPE_LINK);
             let about_addresses = |kind: u16| matches!(kind, RTM_NEWADDR | RTM_DELADDR);
             let mut messages = Messages(&self.buffer[..length]);
@@ -441,29 +438,29 @@ impl Listener {
         }
     }
 
-    fn read_all(&mut self) {
+    fn read_sandboxes(&mut self) {
         loop {
-            let (length, number) = match receive(&self.all, &mut self.buffer) {
-                Received::Datagram { length, number } => (length, number),
-                Received::Foreign => continue,
-                Received::Nothing => return,
+            let (length, nsid) = match receive(&self.sandboxes, &mut self.buffer) {
+                Received::Datagram { length, nsid } => (length, nsid),
+                Received::Ignored => continue,
+                Received::Empty => return,
                 Received::Overrun => {
                     self.recover();
                     continue;
                 }
             };
             for message in Messages(&self.buffer[..length]) {
-                match (message.message_type(), number) {
-                    // The host's own: one of its numbers is free again.
+                match (message.message_type(), nsid) {
+                    // An nsid was removed from the host namespace, so its namespace was destroyed.
                     (RTM_DELNSID, None) => {
-                        let number = read_number(RTM_DELNSID, message.payload());
-                        let ended = number.and_then(|number| lock(&self.shared.watched).remove(number));
-                        ended.into_iter().for_each(|id| self.tell(&KernelEvent::NamespaceGone(id)));
+                        let nsid = read_nsid(RTM_DELNSID, message.payload());
+                        let ended = nsid.and_then(|nsid| self.shared.watched.lock().remove(nsid));
+                        ended.into_iter().for_each(|id| self.publish(&KernelEvent::NamespaceGone(id)));
                     }
-                    (RTM_DELLINK, Some(number)) => {
-                        let Some(namespace) = lock(&self.shared.watched).owner(number).cloned() else { continue };
+                    (RTM_DELLINK, Some(nsid)) => {
+                        let Some(namespace) = self.shared.watched.lock().owner(nsid).cloned() else { continue };
                         if let Some(link) = links::read(message.payload()) {
-                            self.tell(&KernelEvent::SandboxLinkGone { namespace, name: link.name });
+                            self.publish(&KernelEvent::SandboxLinkGone { namespace, name: link.name });
                         }
                     }
                     _ => {}
@@ -472,16 +469,16 @@ impl Listener {
         }
     }
 
-    /// After lost notifications: tells of the sandboxes whose number is gone. One whose number has
-    /// been given to another since is found when the engine, told of the overrun, watches afresh.
+    /// Recovers from lost notifications by reporting the sandboxes whose nsid no longer exists. Reused nsids are
+    /// detected when the engine handles the overrun and watches its sandboxes again.
     fn recover(&self) {
-        match Socket::open().and_then(|mut socket| numbers(&mut socket)) {
-            Ok(numbers) => {
-                let ended = lock(&self.shared.watched).retain(&numbers);
-                ended.into_iter().for_each(|id| self.tell(&KernelEvent::NamespaceGone(id)));
+        match Socket::open().and_then(|mut socket| nsids(&mut socket)) {
+            Ok(nsids) => {
+                let ended = self.shared.watched.lock().retain(&nsids);
+                ended.into_iter().for_each(|id| self.publish(&KernelEvent::NamespaceGone(id)));
             }
-            Err(refusal) => tracing::warn!(errno = refusal.errno, "failed to list network namespace IDs"),
+            Err(error) => tracing::warn!(errno = error.errno, "failed to list network namespace IDs"),
         }
-        self.tell(&KernelEvent::Overrun);
+        self.publish(&KernelEvent::Overrun);
     }
 }

@@ -1,7 +1,6 @@
-//! Hearing of changes of the host's nftables rules: firewalld and others flush and load theirs as a whole, and with
-//! them what was put in there for our bridges.
+//! Watches the host's nftables ruleset, because a firewall reload removes the accept rules for egress bridges.
 
-use super::notifications::{QUEUE, Received, grow, keep_only, receive};
+use super::notifications::{RECEIVE_BUFFER_BYTES, Received, filter_types, receive, set_buffer_size};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use std::{
     io,
@@ -12,51 +11,50 @@ use std::{
 /// NFNLGRP_NFTABLES of linux/netfilter/nfnetlink.h.
 const GROUP: u32 = 7;
 
-/// NFT_MSG_NEWGEN of the subsystem NFNL_SUBSYS_NFTABLES: the end of each transaction, told by itself
-/// (nf_tables_api.c, `nf_tables_gen_notify`). What it changed is told before, rule by rule: thrown away.
+/// NFT_MSG_NEWGEN in NFNL_SUBSYS_NFTABLES, sent at the end of each transaction (nf_tables_api.c,
+/// `nf_tables_gen_notify`). The per-rule notifications that precede it are filtered out.
 const NEW_GENERATION: u16 = (10 << 8) | 15;
 
-/// How long further changes are left alone: whoever loads rules anew does it in several transactions, and looking at
-/// all rules is dear.
-const REST: Duration = Duration::from_millis(500);
+/// The minimum interval between reports. A reload takes several transactions, and inspecting the ruleset is expensive.
+const DEBOUNCE: Duration = Duration::from_millis(500);
 
-pub(super) struct Rules {
+pub(super) struct RulesWatcher {
     socket: netlink_sys::Socket,
-    rest: Option<Instant>,
+    debounce_until: Option<Instant>,
 }
 
-impl Rules {
-    /// Listens in the namespace that the calling thread is in.
+impl RulesWatcher {
+    /// Subscribes to nftables notifications in the calling thread's namespace.
     pub(super) fn listen() -> io::Result<Self> {
         let mut socket = netlink_sys::Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
-        keep_only(&socket, &[NEW_GENERATION])?;
-        grow(&socket, QUEUE).map_err(|refusal| io::Error::from_raw_os_error(refusal.errno))?;
+        filter_types(&socket, &[NEW_GENERATION])?;
+        set_buffer_size(&socket, RECEIVE_BUFFER_BYTES).map_err(|error| io::Error::from_raw_os_error(error.errno))?;
         socket.add_membership(GROUP)?;
-        Ok(Self { socket, rest: None })
+        Ok(Self { socket, debounce_until: None })
     }
 
     pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
-    /// Until when they are left alone.
-    pub(super) fn rest(&mut self, now: Instant) -> Option<Instant> {
-        self.rest = self.rest.filter(|until| *until > now);
-        self.rest
+    /// Returns the end of the current debounce interval, if any.
+    pub(super) fn debounce_until(&mut self, now: Instant) -> Option<Instant> {
+        self.debounce_until = self.debounce_until.filter(|until| *until > now);
+        self.debounce_until
     }
 
-    /// Reads all that came. Whether there was a change, or one may have been lost.
+    /// Drains the socket and returns whether the rules changed or a notification was lost.
     pub(super) fn have_changed(&mut self, buffer: &mut [u8]) -> bool {
         let mut changed = false;
         loop {
             match receive(&self.socket, buffer) {
                 Received::Datagram { .. } | Received::Overrun => changed = true,
-                Received::Foreign => {}
-                Received::Nothing => break,
+                Received::Ignored => {}
+                Received::Empty => break,
             }
         }
-        self.rest = Some(Instant::now() + REST);
+        self.debounce_until = Some(Instant::now() + DEBOUNCE);
         changed
     }
 }

@@ -1,4 +1,4 @@
-//! Which sandboxes are watched, by their number (nsid) in the host's namespace.
+//! Maps watched sandboxes to their nsids in the host namespace.
 
 use model::NamespaceId;
 use std::collections::BTreeMap;
@@ -6,56 +6,56 @@ use std::collections::BTreeMap;
 /// The watched sandboxes.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
-    numbers: BTreeMap<i32, NamespaceId>,
-    /// The newest number of those that certainly have theirs still. An identity can have an older one too: the
-    /// inode of a namespace that ended is given to the next.
-    certain: BTreeMap<NamespaceId, i32>,
+    nsids: BTreeMap<i32, NamespaceId>,
+    /// The latest confirmed nsid of each namespace. An ID can also have a stale nsid, because the kernel reuses the
+    /// inodes of destroyed namespaces.
+    confirmed: BTreeMap<NamespaceId, i32>,
 }
 
 impl Watched {
-    /// Notes the number that a namespace was given.
-    pub(super) fn insert(&mut self, number: i32, id: &NamespaceId) {
-        // Whoever had the number is gone, and its end was not read yet.
-        self.remove(number);
-        self.numbers.insert(number, id.clone());
-        self.certain.insert(id.clone(), number);
+    /// Records the nsid assigned to a namespace.
+    pub(super) fn insert(&mut self, nsid: i32, id: &NamespaceId) {
+        // Any previous owner of this nsid was destroyed, although its notification is still unread.
+        self.remove(nsid);
+        self.nsids.insert(nsid, id.clone());
+        self.confirmed.insert(id.clone(), nsid);
     }
 
-    /// Forgets whoever had this number: it is free again.
-    pub(super) fn remove(&mut self, number: i32) -> Option<NamespaceId> {
-        let id = self.numbers.remove(&number)?;
-        if self.certain.get(&id) == Some(&number) {
-            self.certain.remove(&id);
+    /// Removes an nsid and returns the namespace that had it.
+    pub(super) fn remove(&mut self, nsid: i32) -> Option<NamespaceId> {
+        let id = self.nsids.remove(&nsid)?;
+        if self.confirmed.get(&id) == Some(&nsid) {
+            self.confirmed.remove(&id);
         }
         Some(id)
     }
 
-    /// Forgets those that have none of these numbers, all there are, and returns them. Of the others none is
-    /// certain any more: a number may be another's by now.
-    pub(super) fn retain(&mut self, numbers: &[i32]) -> Vec<NamespaceId> {
-        self.certain.clear();
-        let ended: Vec<i32> = self.numbers.keys().filter(|number| !numbers.contains(number)).copied().collect();
-        ended.into_iter().filter_map(|number| self.remove(number)).collect()
+    /// Removes and returns the namespaces whose nsid is not in `nsids`. Marks the rest as unconfirmed, because their
+    /// nsids may have been reused.
+    pub(super) fn retain(&mut self, nsids: &[i32]) -> Vec<NamespaceId> {
+        self.confirmed.clear();
+        let ended: Vec<i32> = self.nsids.keys().filter(|nsid| !nsids.contains(nsid)).copied().collect();
+        ended.into_iter().filter_map(|nsid| self.remove(nsid)).collect()
     }
 
-    /// No longer takes a namespace for watched.
-    pub(super) fn doubt(&mut self, id: &NamespaceId) {
-        self.certain.remove(id);
+    /// Marks a namespace's nsid as unconfirmed.
+    pub(super) fn invalidate(&mut self, id: &NamespaceId) {
+        self.confirmed.remove(id);
     }
 
-    /// The number of a namespace of this identity that certainly has one still.
-    pub(super) fn number(&self, id: &NamespaceId) -> Option<i32> {
-        self.certain.get(id).copied()
+    /// Returns a namespace's confirmed nsid.
+    pub(super) fn nsid(&self, id: &NamespaceId) -> Option<i32> {
+        self.confirmed.get(id).copied()
     }
 
-    /// Whether a namespace of this identity is watched, its end not seen yet.
-    pub(super) fn knows(&self, id: &NamespaceId) -> bool {
-        self.certain.contains_key(id)
+    /// Returns whether a namespace has a confirmed nsid.
+    pub(super) fn is_watched(&self, id: &NamespaceId) -> bool {
+        self.confirmed.contains_key(id)
     }
 
-    /// Whose number this is.
-    pub(super) fn owner(&self, number: i32) -> Option<&NamespaceId> {
-        self.numbers.get(&number)
+    /// Returns the namespace recorded for an nsid.
+    pub(super) fn owner(&self, nsid: i32) -> Option<&NamespaceId> {
+        self.nsids.get(&nsid)
     }
 }
 
@@ -68,37 +68,37 @@ mod tests {
     }
 
     #[test]
-    fn a_late_end_leaves_the_one_with_the_same_inode_watched() {
+    fn late_removal_keeps_namespace_that_reused_the_inode() {
         let mut watched = Watched::default();
         let id = namespace(7);
         watched.insert(0, &id);
-        // The namespace ends, the next has its inode and is watched, and then the end is read.
+        // A new namespace reuses the inode and is watched before the old one's destruction is processed.
         watched.insert(1, &id);
         assert_eq!(watched.remove(0), Some(id.clone()));
-        assert!(watched.knows(&id) && watched.owner(1) == Some(&id));
+        assert!(watched.is_watched(&id) && watched.owner(1) == Some(&id));
         assert_eq!(watched.remove(1), Some(id.clone()));
-        assert!(!watched.knows(&id));
+        assert!(!watched.is_watched(&id));
     }
 
     #[test]
-    fn a_number_that_is_given_again_is_no_longer_the_elders() {
+    fn reused_nsid_replaces_previous_owner() {
         let mut watched = Watched::default();
         watched.insert(3, &namespace(7));
         watched.insert(3, &namespace(8));
-        assert!(!watched.knows(&namespace(7)) && watched.knows(&namespace(8)));
+        assert!(!watched.is_watched(&namespace(7)) && watched.is_watched(&namespace(8)));
         assert_eq!(watched.remove(3), Some(namespace(8)));
         assert_eq!(watched.remove(3), None);
     }
 
     #[test]
-    fn after_lost_notifications_nothing_is_certain() {
+    fn retain_marks_remaining_nsids_unconfirmed() {
         let mut watched = Watched::default();
         watched.insert(0, &namespace(7));
         watched.insert(1, &namespace(8));
         assert_eq!(watched.retain(&[1, 5]), [namespace(7)]);
-        assert!(!watched.knows(&namespace(8)) && watched.owner(1) == Some(&namespace(8)));
+        assert!(!watched.is_watched(&namespace(8)) && watched.owner(1) == Some(&namespace(8)));
         watched.insert(1, &namespace(8));
-        watched.doubt(&namespace(8));
-        assert!(!watched.knows(&namespace(8)));
+        watched.invalidate(&namespace(8));
+        assert!(!watched.is_watched(&namespace(8)));
     }
 }

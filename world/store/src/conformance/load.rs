@@ -1,4 +1,4 @@
-//! Many threads at once.
+//! Conformance cases for concurrent clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::scope;
@@ -8,9 +8,9 @@ use crate::{Error, EventKind, Store, Txn};
 
 const THREADS: usize = 32;
 
-/// Every commit of every thread lands, under a revision of its own.
-pub(super) fn all_land_once(store: &dyn Store) {
-    const EACH: usize = 25;
+/// Checks that every concurrent commit is applied and gets a unique revision.
+pub(super) fn unique_revisions(store: &dyn Store) {
+    const COMMITS_PER_THREAD: usize = 25;
     let revisions: Vec<u64> = scope(|scope| {
         let client = |thread| {
             move || {
@@ -22,19 +22,19 @@ pub(super) fn all_land_once(store: &dyn Store) {
                     assert_eq!((entry.revision, entry.value), (revision, i.to_string().into_bytes()));
                     revision
                 };
-                (0..EACH).map(commit).collect::<Vec<u64>>()
+                (0..COMMITS_PER_THREAD).map(commit).collect::<Vec<u64>>()
             }
         };
         let clients: Vec<_> = (0..THREADS).map(|thread| scope.spawn(client(thread))).collect();
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
-    assert_eq!(revisions.iter().collect::<BTreeSet<_>>().len(), THREADS * EACH);
-    assert_eq!(keys(store, "t/").len(), THREADS * EACH);
+    assert_eq!(revisions.iter().collect::<BTreeSet<_>>().len(), THREADS * COMMITS_PER_THREAD);
+    assert_eq!(keys(store, "t/").len(), THREADS * COMMITS_PER_THREAD);
 }
 
-/// Counting by compare-and-set loses no step.
+/// Checks that concurrent compare-and-set increments lose no updates.
 pub(super) fn counters(store: &dyn Store) {
-    const EACH: u64 = 10;
+    const COMMITS_PER_THREAD: u64 = 10;
     let step = || {
         loop {
             let entry = store.get("counter").unwrap();
@@ -51,13 +51,13 @@ pub(super) fn counters(store: &dyn Store) {
     };
     scope(|scope| {
         for _ in 0..8 {
-            scope.spawn(|| (0..EACH).for_each(|_| step()));
+            scope.spawn(|| (0..COMMITS_PER_THREAD).for_each(|_| step()));
         }
     });
-    assert_eq!(value(store, "counter").map(|value| text(&value)), Some((8 * EACH).to_string()));
+    assert_eq!(value(store, "counter").map(|value| text(&value)), Some((8 * COMMITS_PER_THREAD).to_string()));
 }
 
-/// Of many claims to one key exactly one wins, and what lost left nothing behind.
+/// Checks that exactly one concurrent claim of a key succeeds and that the others write nothing.
 pub(super) fn one_wins(store: &dyn Store) {
     for round in 0..5 {
         let claim = format!("address/{round}");
@@ -89,13 +89,13 @@ pub(super) fn one_wins(store: &dyn Store) {
     }
 }
 
-/// List, then watch: the two together always give the store's state, whatever went on meanwhile.
+/// Checks that a list followed by a watch reproduces the store's state despite concurrent writes.
 pub(super) fn watch_under_load(store: &dyn Store) {
-    const EACH: usize = 40;
+    const COMMITS_PER_THREAD: usize = 40;
     scope(|scope| {
         for thread in 0..4 {
             scope.spawn(move || {
-                for i in 0..EACH {
+                for i in 0..COMMITS_PER_THREAD {
                     let (on, off) = (format!("w/{thread}/{i}"), format!("w/{thread}/{}", i.wrapping_sub(3)));
                     store.commit(Txn::new().put(on, i.to_string()).delete(off)).unwrap();
                 }

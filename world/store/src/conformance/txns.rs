@@ -1,4 +1,4 @@
-//! Transactions and reads.
+//! Conformance cases for transactions and reads.
 
 use super::{keys, value};
 use crate::{Condition, Entry, Error, MAX_BYTES, MAX_KEY, MAX_OPERATIONS, Store, Txn};
@@ -8,7 +8,7 @@ pub(super) fn get_and_put(store: &dyn Store) {
     let first = store.commit(Txn::new().put("a", "1")).unwrap().revision;
     let entry = |value: &[u8], revision| Some(Entry { key: "a".into(), value: value.into(), revision });
     assert_eq!(store.get("a").unwrap(), entry(b"1", first));
-    // Any bytes, none too; and the same value again is a change.
+    // Values can be arbitrary bytes or empty. Rewriting the same value creates a new revision.
     let bytes: Vec<u8> = (0..=255).collect();
     let second = store.commit(Txn::new().put("a", bytes.clone())).unwrap().revision;
     assert_eq!(store.get("a").unwrap(), entry(&bytes, second));
@@ -30,20 +30,20 @@ pub(super) fn conditions(store: &dyn Store) {
     let key = || "k".to_owned();
     conflict(Txn::new().exists("k"), Condition::Exists(key()), None);
     conflict(Txn::new().unchanged("k", 1), Condition::Revision(key(), 1), None);
-    let made = store.commit(Txn::new().absent("k").put("k", "1")).unwrap().revision;
-    conflict(Txn::new().absent("k"), Condition::Absent(key()), Some(made));
-    conflict(Txn::new().unchanged("k", made + 1), Condition::Revision(key(), made + 1), Some(made));
-    let set = store.commit(Txn::new().exists("k").unchanged("k", made).put("k", "2")).unwrap().revision;
-    conflict(Txn::new().unchanged("k", made), Condition::Revision(key(), made), Some(set));
+    let created = store.commit(Txn::new().absent("k").put("k", "1")).unwrap().revision;
+    conflict(Txn::new().absent("k"), Condition::Absent(key()), Some(created));
+    conflict(Txn::new().unchanged("k", created + 1), Condition::Revision(key(), created + 1), Some(created));
+    let set = store.commit(Txn::new().exists("k").unchanged("k", created).put("k", "2")).unwrap().revision;
+    conflict(Txn::new().unchanged("k", created), Condition::Revision(key(), created), Some(set));
     assert_eq!(value(store, "k").as_deref(), Some(&b"2"[..]));
-    // A condition may be about a key that the transaction leaves alone.
+    // A condition can test a key that the transaction does not modify.
     store.commit(Txn::new().unchanged("k", set).put("other", "")).unwrap();
     assert_eq!(store.get("k").unwrap().map(|entry| entry.revision), Some(set));
-    // A key that was deleted and made again is another one.
+    // A deleted and recreated key does not match its old revision.
     store.commit(Txn::new().unchanged("k", set).delete("k")).unwrap();
     let again = store.commit(Txn::new().absent("k").put("k", "2")).unwrap().revision;
     conflict(Txn::new().unchanged("k", set), Condition::Revision(key(), set), Some(again));
-    // Conditions alone.
+    // A transaction can consist of conditions only.
     store.commit(Txn::new().unchanged("k", again)).unwrap();
     assert!(store.commit(Txn::new().absent("k")).unwrap_err().is_conflict());
 }
@@ -71,7 +71,7 @@ pub(super) fn one_revision(store: &dyn Store) {
     assert_eq!(entries.len(), 3);
     assert!(entries.iter().all(|entry| entry.revision == revision), "{entries:?}");
     assert!(at >= revision);
-    // As large as a transaction may be.
+    // A transaction of the maximum size also gets a single revision.
     let many = (0..MAX_OPERATIONS).fold(Txn::new(), |txn, i| txn.put(format!("many/{i}"), ""));
     let revision = store.commit(many).unwrap().revision;
     let (entries, _) = store.list("many/").unwrap();
@@ -91,7 +91,7 @@ pub(super) fn no_change(store: &dyn Store) {
 pub(super) fn list(store: &dyn Store) {
     let empty = store.list("").unwrap();
     assert!(empty.0.is_empty());
-    // In order of bytes: '-' < '/' < '0' < 'a' < 'ä'.
+    // Keys sort bytewise: '-' < '/' < '0' < 'a' < 'ä'.
     let sorted = ["n-1", "n/", "n/10", "n/2", "n/2/", "n/2/a", "n/ä", "n0", "z"];
     for key in sorted.iter().rev() {
         store.commit(Txn::new().put(*key, *key)).unwrap();
@@ -109,7 +109,7 @@ pub(super) fn list(store: &dyn Store) {
 pub(super) fn invalid(store: &dyn Store) {
     let long = "x".repeat(MAX_KEY + 1);
     let many = (0..=MAX_OPERATIONS).fold(Txn::new(), |txn, i| txn.put(format!("k{i}"), ""));
-    let refused = [
+    let rejected = [
         Txn::new().put("", ""),
         Txn::new().put("/a", ""),
         Txn::new().absent("a//b"),
@@ -118,19 +118,19 @@ pub(super) fn invalid(store: &dyn Store) {
         Txn::new().put("a", vec![0; MAX_BYTES]),
         many,
     ];
-    for txn in refused {
+    for txn in rejected {
         let error = store.commit(txn).unwrap_err();
         assert!(matches!(error, Error::Invalid { .. }), "{error}");
     }
     assert_eq!(keys(store, ""), [""; 0]);
-    // At the limits.
+    // A key and value exactly at the size limits are accepted.
     let (key, value) = ("x".repeat(MAX_KEY), vec![7; MAX_BYTES - MAX_KEY]);
     store.commit(Txn::new().put(key.as_str(), value.clone())).unwrap();
     assert_eq!(store.get(&key).unwrap().map(|entry| entry.value), Some(value));
 }
 
 pub(super) fn pending(store: &dyn Store) {
-    // Submitted transactions take effect in their order, whenever they are waited for.
+    // Transactions are applied in submission order, regardless of the order of the `wait` calls.
     let first = store.submit(Txn::new().absent("a").put("a", "1"));
     let second = store.submit(Txn::new().exists("a").put("b", "2"));
     let third = store.submit(Txn::new().absent("a").put("c", "3"));
@@ -139,7 +139,7 @@ pub(super) fn pending(store: &dyn Store) {
     let (fourth, first, second) = (fourth.wait().unwrap(), first.wait().unwrap(), second.wait().unwrap());
     assert!(first.revision < second.revision && second.revision < fourth.revision);
     assert_eq!(keys(store, ""), ["b"]);
-    // One that nobody waits for takes effect all the same.
+    // Dropping the handle does not cancel the transaction.
     drop(store.submit(Txn::new().put("dropped", "")));
     store.commit(Txn::new().exists("dropped")).unwrap();
 }

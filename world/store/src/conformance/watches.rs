@@ -1,4 +1,4 @@
-//! Watches.
+//! Conformance cases for watches.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ pub(super) fn order(store: &dyn Store) {
     let second = store.commit(Txn::new().put("a", "2").delete("b").delete("never")).unwrap().revision;
     assert!(store.commit(Txn::new().exists("b").put("a", "lost")).unwrap_err().is_conflict());
     let third = store.commit(Txn::new().delete("a")).unwrap().revision;
-    let seen = up_to(&mut watch, third);
+    let received = up_to(&mut watch, third);
     let expected =
         [put("b", "1", first), put("a", "1", first), put("a", "2", second), deleted("b", second), deleted("a", third)];
-    assert_events(store, &seen, &expected);
-    assert_eq!(watch.try_recv().unwrap(), None, "nothing else");
+    assert_events(store, &received, &expected);
+    assert_eq!(watch.try_recv().unwrap(), None, "unexpected extra batch");
     if store.capabilities().every_change {
         let mut watch = store.watch("", Some(first - 1)).unwrap();
         let batch = watch.recv().unwrap();
-        assert_eq!((batch.revision, batch.events.len()), (first, 2), "a transaction at a time");
+        assert_eq!((batch.revision, batch.events.len()), (first, 2), "each batch must hold one transaction");
     }
 }
 
@@ -34,9 +34,9 @@ pub(super) fn prefix(store: &dyn Store) {
     assert_events(store, &up_to(&mut other, last), &[put("n/2", "2", first), put("n/2/b", "3", last)]);
 }
 
-/// What was added to a watch is told from its own revision on, beside what was watched before.
+/// Checks that an added prefix is watched from its own start revision and that existing prefixes keep working.
 pub(super) fn several_prefixes(store: &dyn Store) {
-    let begin = store.commit(Txn::new().put("a/0", "")).unwrap().revision;
+    let start = store.commit(Txn::new().put("a/0", "")).unwrap().revision;
     let mut watch = store.watch("a/", None).unwrap();
     let Some(scope) = watch.scope() else {
         assert!(!store.capabilities().several_prefixes);
@@ -45,10 +45,10 @@ pub(super) fn several_prefixes(store: &dyn Store) {
     assert!(store.capabilities().several_prefixes);
     let first = store.commit(Txn::new().put("a/1", "1").put("b/1", "1").put("c/1", "1")).unwrap().revision;
     assert_eq!(up_to(&mut watch, first), [put("a/1", "1", first)]);
-    // Somebody waits for the next change while the scope grows.
+    // Add a prefix while another thread is blocked in `recv`.
     std::thread::scope(|threads| {
         let waiting = threads.spawn(|| watch.recv().unwrap());
-        scope.add("b/", begin);
+        scope.add("b/", start);
         assert_eq!(waiting.join().unwrap().events, [put("b/1", "1", first)]);
     });
     scope.add("c/", first);
@@ -70,13 +70,13 @@ pub(super) fn resume(store: &dyn Store) {
     let all = [put("a", "1", first), put("b", "2", second), deleted("a", third)];
     for (after, expected) in [(listed, &all[..]), (first, &all[1..]), (second, &all[2..])] {
         let mut watch = match store.watch("", Some(after)) {
-            // A backend without history sends its callers to a list; one with it must know this.
+            // Only a backend without history may require the caller to list again here.
             Err(error) if error.needs_list() && !store.capabilities().every_change => continue,
             other => other.unwrap(),
         };
         assert_events(store, &up_to(&mut watch, third), expected);
     }
-    // Where a watch left off, another one goes on.
+    // A new watch can resume from the last batch of a previous one.
     let mut watch = store.watch("", Some(third)).unwrap();
     let fourth = store.commit(Txn::new().put("c", "3")).unwrap().revision;
     let batch = watch.recv().unwrap();
@@ -105,7 +105,7 @@ pub(super) fn timeouts(store: &dyn Store) {
     let revision = store.commit(Txn::new().put("a/b", "1")).unwrap().revision;
     let batch = watch.recv_timeout(Duration::from_secs(3600)).unwrap().unwrap();
     assert_eq!(batch.events.iter().map(|event| event.revision).collect::<Vec<_>>(), [revision]);
-    // Patience beyond what a clock can tell.
+    // A timeout that overflows `Instant` must not panic.
     let revision = store.commit(Txn::new().put("a/b", "2")).unwrap().revision;
     assert_eq!(watch.recv_timeout(Duration::MAX).unwrap().unwrap().revision, revision);
     // A blocked receiver wakes up.
@@ -116,11 +116,11 @@ pub(super) fn timeouts(store: &dyn Store) {
     });
 }
 
-/// More changes than a bounded history keeps: a watch gets all of them or is told that it can't.
+/// Checks that a watch that lags far behind either receives every change or fails with `Compacted`.
 pub(super) fn long_history(store: &dyn Store) {
-    let begin = store.commit(Txn::new().put("a", "")).unwrap().revision;
-    let mut idle = store.watch("", Some(begin)).unwrap();
-    let (mut last, mut expected) = (begin, Vec::new());
+    let start = store.commit(Txn::new().put("a", "")).unwrap().revision;
+    let mut idle = store.watch("", Some(start)).unwrap();
+    let (mut last, mut expected) = (start, Vec::new());
     for round in 0..100 {
         let key = |i| format!("k/{i}");
         let txn = (0..MAX_OPERATIONS).fold(Txn::new(), |txn, i| txn.put(key(i), round.to_string()));
@@ -128,23 +128,23 @@ pub(super) fn long_history(store: &dyn Store) {
         let event = |i| Event { key: key(i), kind: EventKind::Put(round.to_string().into()), revision: last };
         expected.extend((0..MAX_OPERATIONS).map(event));
     }
-    let mut seen = Vec::new();
+    let mut received = Vec::new();
     let error = loop {
         match idle.recv() {
-            Ok(batch) => seen.extend(batch.events),
+            Ok(batch) => received.extend(batch.events),
             Err(error) => break Some(error),
         }
-        if seen.last().is_some_and(|event| event.revision >= last) {
+        if received.last().is_some_and(|event| event.revision >= last) {
             break None;
         }
     };
     match error {
-        None => assert_events(store, &seen, &expected),
+        None => assert_events(store, &received, &expected),
         Some(error) => {
             assert!(error.needs_list(), "{error}");
-            assert_eq!(idle.recv().unwrap_err(), error, "it stays ended");
+            assert_eq!(idle.recv().unwrap_err(), error, "a watch error must be permanent");
             let Error::Compacted { oldest } = error else { panic!("{error}") };
-            assert!(oldest > begin && oldest <= last);
+            assert!(oldest > start && oldest <= last);
             let mut watch = store.watch("", Some(oldest)).unwrap();
             let rest: Vec<Event> = expected.into_iter().filter(|event| event.revision > oldest).collect();
             assert_events(store, &up_to(&mut watch, last), &rest);

@@ -1,6 +1,4 @@
-//! HTTP/1.1 to one server: a connection for each request under way.
-
-use std::sync::{Mutex, PoisonError};
+//! An HTTP/1.1 client for one Consul server, with one connection per request in progress.
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
@@ -8,26 +6,27 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderMap, HeaderValue};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::Semaphore;
 
 use crate::Endpoint;
-use crate::remote::Fault;
+use crate::remote::RequestError;
 use crate::remote::net::{Driver, Tls, chain};
 
-/// Far beyond what a cluster's records come to.
-const LARGEST: usize = 256 << 20;
-/// Requests at once, watches not counted: Consul takes 200 connections of one client.
-const AT_ONCE: usize = 64;
-/// Idle connections that are kept.
-const IDLE: usize = 16;
+/// Maximum response body size, far above the total size of a cluster's records.
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+/// Limit on concurrent requests, excluding watches. Consul allows 200 connections per client.
+const MAX_CONCURRENT_REQUESTS: usize = 64;
+const MAX_IDLE_CONNECTIONS: usize = 16;
 
-/// A server, and connections to it.
+/// A connection pool for one Consul server.
 pub(crate) struct Server {
     endpoint: Endpoint,
     tls: Tls,
     token: Mutex<Option<HeaderValue>>,
     idle: Mutex<Vec<Connection>>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 struct Connection {
@@ -35,17 +34,17 @@ struct Connection {
     driver: Driver,
 }
 
-/// What a server said.
+/// A fully buffered HTTP response.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) status: u16,
-    /// `X-Consul-Index`: the revision of what was asked for.
+    /// The `X-Consul-Index` header: the revision of the requested data.
     pub(super) index: Option<u64>,
     pub(super) body: Bytes,
 }
 
-impl Answer {
-    /// The body as text, for messages.
+impl Response {
+    /// Formats the body and status code for an error message.
     pub(super) fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
         format!("{} (HTTP {})", text.trim(), self.status)
@@ -54,38 +53,38 @@ impl Answer {
 
 impl Server {
     pub(super) fn new(endpoint: &Endpoint, tls: &Tls, token: Option<HeaderValue>) -> Server {
-        let (idle, room) = (Mutex::default(), Semaphore::new(AT_ONCE));
-        Server { endpoint: endpoint.clone(), tls: tls.clone(), token: Mutex::new(token), idle, room }
+        let (idle, permits) = (Mutex::default(), Semaphore::new(MAX_CONCURRENT_REQUESTS));
+        Server { endpoint: endpoint.clone(), tls: tls.clone(), token: Mutex::new(token), idle, permits }
     }
 
-    /// What requests are sent with from now on.
+    /// Sets the ACL token sent with all subsequent requests.
     pub(super) fn set_token(&self, token: Option<HeaderValue>) {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        *self.token.lock() = token;
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Answer, Fault> {
-        let _room = self.room.acquire().await.map_err(|error| Fault::Refused(error.to_string()))?;
-        self.ask(Method::GET, path, Vec::new()).await
+    pub(super) async fn get(&self, path: &str) -> Result<Response, RequestError> {
+        let _permit = self.permits.acquire().await.map_err(|error| RequestError::Retryable(error.to_string()))?;
+        self.send(Method::GET, path, Vec::new()).await
     }
 
-    /// A blocking query: it may take minutes, and counts for no room.
-    pub(super) async fn wait(&self, path: &str) -> Result<Answer, Fault> {
-        self.ask(Method::GET, path, Vec::new()).await
+    /// Sends a blocking query. These can take minutes, so they do not count toward the concurrency limit.
+    pub(super) async fn wait(&self, path: &str) -> Result<Response, RequestError> {
+        self.send(Method::GET, path, Vec::new()).await
     }
 
-    pub(super) async fn put(&self, path: &str, body: Vec<u8>) -> Result<Answer, Fault> {
-        let _room = self.room.acquire().await.map_err(|error| Fault::Refused(error.to_string()))?;
-        self.ask(Method::PUT, path, body).await
+    pub(super) async fn put(&self, path: &str, body: Vec<u8>) -> Result<Response, RequestError> {
+        let _permit = self.permits.acquire().await.map_err(|error| RequestError::Retryable(error.to_string()))?;
+        self.send(Method::PUT, path, body).await
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Answer, Fault> {
+    async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Response, RequestError> {
         let mut request = Request::builder().method(method).uri(path).header(HOST, self.endpoint.to_string());
-        let token = self.token.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let token = self.token.lock().clone();
         if let Some(token) = token {
             request = request.header("X-Consul-Token", token);
         }
         let request = request.body(Full::new(Bytes::from(body)));
-        let mut request = request.map_err(|error| Fault::Denied(format!("{path}: {error}")))?;
+        let mut request = request.map_err(|error| RequestError::Denied(format!("{path}: {error}")))?;
         loop {
             let (mut connection, fresh) = match self.idle() {
                 Some(connection) => (connection, false),
@@ -94,32 +93,36 @@ impl Server {
             match connection.sender.try_send_request(request).await {
                 Ok(response) => {
                     let (head, body) = response.into_parts();
-                    let body = Limited::new(body, LARGEST).collect().await;
-                    let body = body.map_err(|error| Fault::Lost(error.to_string()))?.to_bytes();
-                    self.keep(connection).await;
-                    return Ok(Answer { status: head.status.as_u16(), index: index(&head.headers), body });
+                    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+                    let body = body.map_err(|error| RequestError::Lost(error.to_string()))?.to_bytes();
+                    self.release(connection).await;
+                    return Ok(Response { status: head.status.as_u16(), index: index(&head.headers), body });
                 }
                 Err(mut error) => match error.take_message() {
-                    // The server has closed it while it was idle.
-                    Some(back) if !fresh => request = back,
-                    back => {
+                    // The server closed the idle connection before the request was sent. Retry on another one.
+                    Some(unsent) if !fresh => request = unsent,
+                    unsent => {
                         let reason = connection.driver.reason(error.error()).await;
-                        return Err(if back.is_some() { Fault::Refused(reason) } else { Fault::Lost(reason) });
+                        return Err(if unsent.is_some() {
+                            RequestError::Retryable(reason)
+                        } else {
+                            RequestError::Lost(reason)
+                        });
                     }
                 },
             }
         }
     }
 
-    async fn connect(&self) -> Result<Connection, Fault> {
+    async fn connect(&self) -> Result<Connection, RequestError> {
         let stream = self.tls.connect(&self.endpoint).await?;
         let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = handshake.map_err(|error| Fault::Refused(chain(&error)))?;
+        let (sender, connection) = handshake.map_err(|error| RequestError::Retryable(chain(&error)))?;
         Ok(Connection { sender, driver: Driver::spawn(connection) })
     }
 
     fn idle(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         loop {
             let connection = idle.pop()?;
             if connection.sender.is_ready() {
@@ -128,10 +131,10 @@ impl Server {
         }
     }
 
-    async fn keep(&self, mut connection: Connection) {
+    async fn release(&self, mut connection: Connection) {
         if connection.sender.ready().await.is_ok() {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            if idle.len() < IDLE {
+            let mut idle = self.idle.lock();
+            if idle.len() < MAX_IDLE_CONNECTIONS {
                 idle.push(connection);
             }
         }
@@ -142,23 +145,16 @@ fn index(headers: &HeaderMap) -> Option<u64> {
     headers.get("X-Consul-Index")?.to_str().ok()?.parse().ok()
 }
 
-/// A key in a path.
+/// Percent-encodes a key for use in a URL path, preserving slashes and RFC 3986 unreserved characters.
 pub(super) fn escape(key: &str) -> String {
-    let mut path = String::with_capacity(key.len());
-    for byte in key.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
-            path.push(char::from(byte));
-        } else {
-            path.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    path
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+    utf8_percent_encode(key, ESCAPED).to_string()
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn keys_in_paths() {
+    fn escape_encodes_reserved_characters_except_slash() {
         assert_eq!(super::escape("a/b-1/2001:db8::1 %?ü/"), "a/b-1/2001%3Adb8%3A%3A1%20%25%3F%C3%BC/");
     }
 }

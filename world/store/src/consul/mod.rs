@@ -1,39 +1,38 @@
-//! Consul, over its HTTP API.
+//! The Consul backend, using the HTTP API.
 //!
-//! A revision is Consul's index. A lease is a session that deletes its keys; a watch is a list that
-//! is asked for again and again, each time with the index of the last one, and compared with it.
+//! Revisions map to Consul indexes, and leases to sessions that delete their keys. A watch repeatedly lists its prefix
+//! with a blocking query and compares each result with the previous one.
 
-mod answers;
 mod http;
+mod responses;
 mod sessions;
 mod txn;
 mod watch;
 
-use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::HeaderValue;
 
-use crate::prefix::{OWN, Prefix};
+use crate::prefix::{INTERNAL_MARKER, Prefix};
 use crate::remote::credential::Credential;
 use crate::remote::net::Tls;
-use crate::remote::{Fault, Outcome, Protocol, Remote, STANDS, Seen, Sender};
+use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender};
 use crate::{Capabilities, Commit, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn};
-use answers::{Pair, TxnDone};
-use http::{Answer, Server, escape};
-use txn::Refusal;
-use watch::{Lists, Place};
+use http::{Response, Server, escape};
+use responses::{Pair, TxnResponse};
+use txn::Rejection;
+use watch::{ListCache, WatchCursor};
 
-/// How often a transaction is tried again whose failed condition holds by the time its key is read.
-const TRIES: usize = 16;
+/// Limit on commit attempts. A rejected transaction is retried if its failed condition holds when the key is read back.
+const MAX_COMMIT_ATTEMPTS: usize = 16;
 
 pub(crate) struct Consul {
     prefix: Prefix,
     tls: Tls,
     token: Option<Credential>,
-    seen: Seen,
-    lists: Lists,
+    revisions: RevisionTracker,
+    lists: ListCache,
 }
 
 pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store>, Error> {
@@ -46,74 +45,78 @@ pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store
     }
     let token = options.token.clone().map(|token| Credential::new(token, options.secret_file.clone()));
     let (prefix, tls) = (Prefix::new(&options.prefix)?, Tls::new(servers.tls, options, b"http/1.1")?);
-    let protocol = Consul { prefix, tls, token, seen: Seen::new(), lists: Lists::default() };
+    let protocol = Consul { prefix, tls, token, revisions: RevisionTracker::new(), lists: ListCache::default() };
     Ok(Arc::new(Remote::start(protocol, servers, options.timeout)?))
 }
 
 impl Consul {
     fn token(&self) -> Option<HeaderValue> {
-        let mut token = HeaderValue::from_str(&self.token.as_ref()?.now()).ok()?;
+        let mut token = HeaderValue::from_str(&self.token.as_ref()?.current()).ok()?;
         token.set_sensitive(true);
         Some(token)
     }
 
-    /// A read that a majority must confirm, of a key that does not exist: it comes with the index
-    /// of all keys.
-    async fn confirm(&self, server: &Server) -> Result<u64, Fault> {
-        let asked = self.seen.ask();
-        let path = format!("/v1/kv/{}?consistent", escape(&self.prefix.full(&format!("{OWN}probe"))));
-        let answer = server.get(&path).await?;
-        let index = match (answer.status, answer.index) {
+    /// Checks that the cluster has a quorum and returns the index of the whole KV store, which Consul reports for a
+    /// consistent read of a missing key.
+    async fn quorum_read(&self, server: &Server) -> Result<u64, RequestError> {
+        let baseline = self.revisions.baseline();
+        let path = format!("/v1/kv/{}?consistent", escape(&self.prefix.full(&format!("{INTERNAL_MARKER}probe"))));
+        let response = server.get(&path).await?;
+        let index = match (response.status, response.index) {
             (200 | 404, Some(index)) => index,
             (200 | 404, None) => {
-                return Err(Fault::Denied(
+                return Err(RequestError::Denied(
                     "response has no X-Consul-Index header, so the server does not appear to be Consul".to_owned(),
                 ));
             }
-            _ => return Err(fault(&answer)),
+            _ => return Err(request_error(&response)),
         };
-        self.seen.answer(asked, index);
+        self.revisions.observe(baseline, index);
         self.lists.reached(index);
         Ok(index)
     }
 
-    /// The pairs below a prefix of the server's, and their index. `how`: more of the query.
-    fn pairs(&self, answer: &Answer) -> Result<(Vec<Pair>, u64), Fault> {
-        let index = match (answer.status, answer.index) {
+    /// Parses a KV response into its pairs and index. HTTP 404 yields an empty list.
+    fn pairs(&self, response: &Response) -> Result<(Vec<Pair>, u64), RequestError> {
+        let index = match (response.status, response.index) {
             (200 | 404, Some(index)) => index,
-            (200 | 404, None) => return Err(Fault::Lost("response has no X-Consul-Index header".to_owned())),
-            _ => return Err(fault(answer)),
+            (200 | 404, None) => return Err(RequestError::Lost("response has no X-Consul-Index header".to_owned())),
+            _ => return Err(request_error(response)),
         };
-        let pairs = if answer.status == 404 { Vec::new() } else { answers::read(&answer.body).map_err(Fault::Lost)? };
+        let pairs = if response.status == 404 {
+            Vec::new()
+        } else {
+            responses::read(&response.body).map_err(RequestError::Lost)?
+        };
         Ok((pairs, index))
     }
 
-    /// A list that is as new as anything that was answered before.
-    async fn consistent(&self, server: &Server, prefix: &str) -> Result<(Vec<Pair>, u64), Fault> {
+    /// Lists `prefix` in Consul's `list_consistent` mode, which reflects every acknowledged write.
+    async fn list_consistent(&self, server: &Server, prefix: &str) -> Result<(Vec<Pair>, u64), RequestError> {
         let path = format!("/v1/kv/{}?recurse&consistent", escape(&self.prefix.full(prefix)));
         self.pairs(&server.get(&path).await?)
     }
 
-    async fn find(&self, server: &Server, key: &str) -> Result<Option<Pair>, Fault> {
+    async fn find(&self, server: &Server, key: &str) -> Result<Option<Pair>, RequestError> {
         let path = format!("/v1/kv/{}?consistent", escape(&self.prefix.full(key)));
         let (pairs, _) = self.pairs(&server.get(&path).await?)?;
         Ok(pairs.into_iter().next())
     }
 }
 
-fn entry(key: String, pair: &Pair) -> Result<Entry, Fault> {
-    Ok(Entry { key, value: pair.value().map_err(Fault::Lost)?, revision: pair.modify_index })
+fn entry(key: String, pair: &Pair) -> Result<Entry, RequestError> {
+    Ok(Entry { key, value: pair.value().map_err(RequestError::Lost)?, revision: pair.modify_index })
 }
 
 impl Protocol for Consul {
     type Conn = Server;
-    type Place = Place;
+    type WatchCursor = WatchCursor;
     const CAPABILITIES: Capabilities =
-        Capabilities { every_change: false, several_prefixes: false, least_ttl: Duration::from_secs(10) };
+        Capabilities { every_change: false, several_prefixes: false, min_ttl: Duration::from_secs(10) };
 
-    async fn connect(&self, endpoint: &Endpoint) -> Result<Server, Fault> {
+    async fn connect(&self, endpoint: &Endpoint) -> Result<Server, RequestError> {
         let server = Server::new(endpoint, &self.tls, self.token());
-        self.confirm(&server).await.map_err(|fault| self.tls.hint(fault))?;
+        self.quorum_read(&server).await.map_err(|error| self.tls.hint(error))?;
         Ok(server)
     }
 
@@ -121,126 +124,130 @@ impl Protocol for Consul {
         true
     }
 
-    async fn probe(&self, server: &Server) -> Result<(), Fault> {
+    async fn probe(&self, server: &Server) -> Result<(), RequestError> {
         server.set_token(self.token());
-        self.confirm(server).await.map(drop)
+        self.quorum_read(server).await.map(drop)
     }
 
-    async fn get(&self, server: &Server, key: &str) -> Result<Option<Entry>, Fault> {
+    async fn get(&self, server: &Server, key: &str) -> Result<Option<Entry>, RequestError> {
         match self.find(server, key).await? {
             None => Ok(None),
             Some(pair) => entry(key.to_owned(), &pair).map(Some),
         }
     }
 
-    async fn list(&self, server: &Server, prefix: &str) -> Result<(Vec<Entry>, u64), Fault> {
-        let (pairs, index) = self.consistent(server, prefix).await?;
-        self.seen.reached(index);
-        self.lists.keep(prefix, index, &self.held(&pairs));
-        let theirs = pairs.iter().filter_map(|pair| Some((self.prefix.strip(&pair.key)?, pair)));
-        let mut entries = theirs.map(|(key, pair)| entry(key, pair)).collect::<Result<Vec<Entry>, Fault>>()?;
+    async fn list(&self, server: &Server, prefix: &str) -> Result<(Vec<Entry>, u64), RequestError> {
+        let (pairs, index) = self.list_consistent(server, prefix).await?;
+        self.revisions.reached(index);
+        self.lists.insert(prefix, index, &self.key_revisions(&pairs));
+        let visible = pairs.iter().filter_map(|pair| Some((self.prefix.strip(&pair.key)?, pair)));
+        let mut entries = visible.map(|(key, pair)| entry(key, pair)).collect::<Result<Vec<Entry>, RequestError>>()?;
         entries.sort_by(|a, b| a.key.cmp(&b.key));
         Ok((entries, index))
     }
 
-    async fn commit(&self, server: &Server, txn: &Txn, fence: &str) -> Result<Outcome, Fault> {
+    async fn commit(&self, server: &Server, txn: &Txn, fence: &str) -> Result<Outcome, RequestError> {
         let encoded = txn::encode(txn, &self.prefix, fence);
-        for _ in 0..TRIES {
-            let answer = server.put("/v1/txn", encoded.body.clone()).await?;
-            let done: TxnDone = match answer.status {
-                200 | 409 => answers::read(&answer.body).map_err(Fault::Lost)?,
-                _ => return Err(fault(&answer)),
+        for _ in 0..MAX_COMMIT_ATTEMPTS {
+            let response = server.put("/v1/txn", encoded.body.clone()).await?;
+            let done: TxnResponse = match response.status {
+                200 | 409 => responses::read(&response.body).map_err(RequestError::Lost)?,
+                _ => return Err(request_error(&response)),
             };
-            if answer.status == 200 {
-                let lost = || Fault::Lost("transaction response has no revision".to_owned());
+            if response.status == 200 {
+                let lost = || RequestError::Lost("transaction response has no revision".to_owned());
                 let revision = txn::revision(&done).ok_or_else(lost)?;
-                self.seen.reached(revision);
+                self.revisions.reached(revision);
                 return Ok(Outcome::Committed(Commit { revision }));
             }
-            let condition = match encoded.refusal(&done) {
-                Refusal::Fenced => return Ok(Outcome::Fenced),
-                Refusal::NoLease(lease) => return Err(Fault::Answer(Error::NoLease { lease })),
-                Refusal::Other(reason) => return Err(Fault::Denied(reason)),
-                Refusal::Condition(i) => txn.conditions.get(i),
+            let condition = match encoded.rejection(&done) {
+                Rejection::Fenced => return Ok(Outcome::Fenced),
+                Rejection::NoLease(lease) => return Err(RequestError::Final(Error::NoLease { lease })),
+                Rejection::Other(reason) => return Err(RequestError::Denied(reason)),
+                Rejection::Condition(i) => txn.conditions.get(i),
             };
             let Some(condition) = condition.cloned() else { continue };
-            let found = self.find(server, condition.key()).await.map_err(unchanged)?;
+            let found = self.find(server, condition.key()).await.map_err(into_retryable)?;
             let found = found.map(|pair| pair.modify_index);
             if !condition.holds(found) {
-                return Err(Fault::Answer(Error::Conflict { condition, found }));
+                return Err(RequestError::Final(Error::Conflict { condition, found }));
             }
         }
-        Err(Fault::Refused("transaction conflicted with concurrent writes on every attempt".to_owned()))
+        Err(RequestError::Retryable("transaction conflicted with concurrent writes on every attempt".to_owned()))
     }
 
-    async fn fence(&self, server: &Server, fence: &str) -> Result<(), Fault> {
-        let session = self.grant(server, STANDS).await?;
-        // A transaction of its own, as any other: all that it says is that the key is there.
-        let encoded = txn::encode(&Txn::new().put_leased(fence, "", session), &self.prefix, &format!("{OWN}none"));
-        let answer = server.put("/v1/txn", encoded.body).await?;
-        if answer.status == 200 { Ok(()) } else { Err(fault(&answer)) }
+    async fn fence(&self, server: &Server, fence: &str) -> Result<(), RequestError> {
+        let session = self.grant(server, FENCE_TTL).await?;
+        // Write the fence key with an ordinary transaction, guarded by a dummy fence that is never set.
+        let encoded =
+            txn::encode(&Txn::new().put_leased(fence, "", session), &self.prefix, &format!("{INTERNAL_MARKER}none"));
+        let response = server.put("/v1/txn", encoded.body).await?;
+        if response.status == 200 { Ok(()) } else { Err(request_error(&response)) }
     }
 
-    async fn grant(&self, server: &Server, ttl: Duration) -> Result<LeaseId, Fault> {
-        self.create_session(server, ttl.max(Self::CAPABILITIES.least_ttl)).await
+    async fn grant(&self, server: &Server, ttl: Duration) -> Result<LeaseId, RequestError> {
+        self.create_session(server, ttl.max(Self::CAPABILITIES.min_ttl)).await
     }
 
-    async fn keep_alive(&self, server: &Server, lease: LeaseId) -> Result<(), Fault> {
+    async fn keep_alive(&self, server: &Server, lease: LeaseId) -> Result<(), RequestError> {
         self.renew_session(server, lease).await
     }
 
-    async fn revoke(&self, server: &Server, lease: LeaseId) -> Result<(), Fault> {
+    async fn revoke(&self, server: &Server, lease: LeaseId) -> Result<(), RequestError> {
         self.destroy_session(server, lease).await
     }
 
-    async fn place(&self, server: &Server, prefix: &str, after: Option<u64>) -> Result<Place, Fault> {
-        self.begin_watch(server, prefix, after).await
+    async fn cursor(&self, server: &Server, prefix: &str, after: Option<u64>) -> Result<WatchCursor, RequestError> {
+        self.start_watch(server, prefix, after).await
     }
 
-    async fn follow(&self, server: &Server, place: &mut Place, sender: &Sender) -> Fault {
-        match self.follow_watch(server, place, sender).await {
+    async fn watch(&self, server: &Server, cursor: &mut WatchCursor, sender: &Sender) -> RequestError {
+        match self.run_watch(server, cursor, sender).await {
             Ok(never) => match never {},
-            Err(fault) => fault,
+            Err(error) => error,
         }
     }
 
-    fn seen(&self) -> &Seen {
-        &self.seen
+    fn revisions(&self) -> &RevisionTracker {
+        &self.revisions
     }
 }
 
-/// A read that follows a refusal: that its answer was lost leaves nothing unknown.
-fn unchanged(fault: Fault) -> Fault {
-    if let Fault::Lost(reason) = fault { Fault::Refused(reason) } else { fault }
+/// Makes a lost response retryable. Used for the read after a rejected transaction, when nothing can have been applied.
+fn into_retryable(error: RequestError) -> RequestError {
+    if let RequestError::Lost(reason) = error { RequestError::Retryable(reason) } else { error }
 }
 
-/// What an answer other than the expected means.
-fn fault(answer: &Answer) -> Fault {
-    let text = answer.text();
-    match answer.status {
-        400..=428 => Fault::Denied(text),
-        // Too many requests; a server without a leader has passed nothing on.
-        429 => Fault::Refused(text),
-        500 if text.contains("No cluster leader") => Fault::Refused(text),
-        // Consul 1.8 says 500 to a token that it does not know.
-        500 if text.contains("ACL not found") || text.contains("Permission denied") => Fault::Denied(text),
-        _ => Fault::Lost(text),
+/// Classifies an error response by whether the request may have been applied and whether it can be retried.
+fn request_error(response: &Response) -> RequestError {
+    let text = response.text();
+    match response.status {
+        400..=428 => RequestError::Denied(text),
+        // A rate-limited or leaderless server has not forwarded the request, so a retry is safe.
+        429 => RequestError::Retryable(text),
+        500 if text.contains("No cluster leader") => RequestError::Retryable(text),
+        // Consul 1.8 returns HTTP 500 for an unknown token.
+        500 if text.contains("ACL not found") || text.contains("Permission denied") => RequestError::Denied(text),
+        _ => RequestError::Lost(text),
     }
 }
 
-/// Gives bytes to every reader of what a server sent, for the fuzzer.
-pub(crate) fn read_all(bytes: &[u8]) {
-    for pair in answers::read::<Vec<Pair>>(bytes).unwrap_or_default() {
+/// Feeds `bytes` to every Consul response decoder.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzz_decoders(bytes: &[u8]) {
+    use std::hint::black_box;
+
+    for pair in responses::read::<Vec<Pair>>(bytes).unwrap_or_default() {
         let _ = black_box(pair.value());
     }
-    if let (Ok(done), Ok(prefix)) = (answers::read::<TxnDone>(bytes), Prefix::new("p")) {
-        let asked = Txn::new().absent("a").exists("b").put_leased("c", "", LeaseId(1));
-        let _ = black_box((txn::encode(&asked, &prefix, ".fence").refusal(&done), txn::revision(&done)));
+    if let (Ok(done), Ok(prefix)) = (responses::read::<TxnResponse>(bytes), Prefix::new("p")) {
+        let request = Txn::new().absent("a").exists("b").put_leased("c", "", LeaseId(1));
+        let _ = black_box((txn::encode(&request, &prefix, ".fence").rejection(&done), txn::revision(&done)));
     }
-    for session in answers::read::<Option<Vec<answers::Session>>>(bytes).ok().flatten().unwrap_or_default() {
-        // There and back.
-        if let Some(number) = answers::session_number(&session.id) {
-            assert_eq!(answers::session_text(number), session.id.to_lowercase());
+    for session in responses::read::<Option<Vec<responses::Session>>>(bytes).ok().flatten().unwrap_or_default() {
+        // A valid session ID must survive a round trip.
+        if let Some(number) = responses::parse_session_id(&session.id) {
+            assert_eq!(responses::format_session_id(number), session.id.to_lowercase());
         }
     }
 }

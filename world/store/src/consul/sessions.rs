@@ -1,62 +1,62 @@
-//! Leases as sessions that delete their keys.
+//! Implements leases as Consul sessions that delete their keys when they expire.
 
 use std::time::Duration;
 
 use serde_json::json;
 
-use super::answers::{self, Session, session_number, session_text};
 use super::http::Server;
-use super::{Consul, fault};
-use crate::remote::Fault;
+use super::responses::{self, Session, format_session_id, parse_session_id};
+use super::{Consul, request_error};
+use crate::remote::RequestError;
 use crate::{Error, LeaseId};
 
-/// Consul's greatest.
-const GREATEST: Duration = Duration::from_secs(86_400);
+/// The longest session TTL that Consul accepts.
+const MAX_TTL: Duration = Duration::from_secs(86_400);
 
 impl Consul {
-    pub(super) async fn create_session(&self, server: &Server, ttl: Duration) -> Result<LeaseId, Fault> {
-        if ttl > GREATEST {
-            let reason = format!("TTL exceeds the Consul session limit of {GREATEST:?}");
-            return Err(Fault::Answer(Error::Invalid { object: format!("lease of {ttl:?}"), reason }));
+    pub(super) async fn create_session(&self, server: &Server, ttl: Duration) -> Result<LeaseId, RequestError> {
+        if ttl > MAX_TTL {
+            let reason = format!("TTL exceeds the Consul session limit of {MAX_TTL:?}");
+            return Err(RequestError::Final(Error::Invalid { object: format!("lease of {ttl:?}"), reason }));
         }
-        // Without the health check of the agent's node, which it has unless told: a session of ours
-        // is kept alive by us. Older versions call the field Checks, newer ones NodeChecks.
+        // Disable the default node health check, so that only renewals keep the session alive. Older Consul versions
+        // call the field `Checks`, newer ones `NodeChecks`.
         let none: [&str; 0] = [];
         let body = json!({
             "TTL": format!("{}ms", ttl.as_millis()), "Behavior": "delete", "LockDelay": "0s",
             "Checks": none, "NodeChecks": none,
         });
-        let answer = server.put("/v1/session/create", body.to_string().into_bytes()).await?;
-        if answer.status != 200 {
-            return Err(fault(&answer));
+        let response = server.put("/v1/session/create", body.to_string().into_bytes()).await?;
+        if response.status != 200 {
+            return Err(request_error(&response));
         }
-        let session: Session = answers::read(&answer.body).map_err(Fault::Lost)?;
-        let id =
-            session_number(&session.id).ok_or_else(|| Fault::Lost(format!("invalid session ID {:?}", session.id)))?;
+        let session: Session = responses::read(&response.body).map_err(RequestError::Lost)?;
+        let id = parse_session_id(&session.id)
+            .ok_or_else(|| RequestError::Lost(format!("invalid session ID {:?}", session.id)))?;
         Ok(LeaseId(id))
     }
 
-    pub(super) async fn renew_session(&self, server: &Server, lease: LeaseId) -> Result<(), Fault> {
-        let answer = server.put(&format!("/v1/session/renew/{}", session_text(lease.0)), Vec::new()).await?;
-        match answer.status {
+    pub(super) async fn renew_session(&self, server: &Server, lease: LeaseId) -> Result<(), RequestError> {
+        let response = server.put(&format!("/v1/session/renew/{}", format_session_id(lease.0)), Vec::new()).await?;
+        match response.status {
             200 => Ok(()),
-            404 => Err(Fault::Answer(Error::NoLease { lease })),
-            _ => Err(fault(&answer)),
+            404 => Err(RequestError::Final(Error::NoLease { lease })),
+            _ => Err(request_error(&response)),
         }
     }
 
-    /// Consul destroys what is not there, too: so first it is asked.
-    pub(super) async fn destroy_session(&self, server: &Server, lease: LeaseId) -> Result<(), Fault> {
-        let id = session_text(lease.0);
-        let answer = server.get(&format!("/v1/session/info/{id}?consistent")).await?;
-        if answer.status != 200 {
-            return Err(fault(&answer));
+    /// Destroys a session. Checks first that it exists, because Consul also reports success for an unknown session.
+    pub(super) async fn destroy_session(&self, server: &Server, lease: LeaseId) -> Result<(), RequestError> {
+        let id = format_session_id(lease.0);
+        let response = server.get(&format!("/v1/session/info/{id}?consistent")).await?;
+        if response.status != 200 {
+            return Err(request_error(&response));
         }
-        let found: Option<Vec<Session>> = answers::read(&answer.body).map_err(Fault::Lost)?;
+        let found: Option<Vec<Session>> = responses::read(&response.body).map_err(RequestError::Lost)?;
         if found.unwrap_or_default().is_empty() {
-            return Err(Fault::Answer(Error::NoLease { lease }));
+            return Err(RequestError::Final(Error::NoLease { lease }));
         }
-        let answer = server.put(&format!("/v1/session/destroy/{id}"), Vec::new()).await?;
-        if answer.status == 200 { Ok(()) } else { Err(fault(&answer)) }
+        let response = server.put(&format!("/v1/session/destroy/{id}"), Vec::new()).await?;
+        if response.status == 200 { Ok(()) } else { Err(request_error(&response)) }
     }
 }

@@ -1,8 +1,7 @@
-//! Transactions as `/v1/txn` takes them: conditions are operations that fail.
+//! Encodes transactions for `/v1/txn`. Each condition becomes an operation that fails if it does not hold.
 //!
-//! A key keeps the session that locked it when it is merely set again, so a key that is set is
-//! deleted first: then it hangs on the lease that it is given now, or on none. Not where a condition
-//! says that it is new.
+//! Overwriting a key in Consul does not release its session. Each put is therefore preceded by a delete, so that the
+//! key has only the lease given in the put. The delete is omitted if a condition requires the key to be absent.
 
 use std::collections::HashSet;
 
@@ -10,11 +9,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::answers::{TxnDone, session_text};
-use crate::prefix::{OWN, Prefix};
+use super::responses::{TxnResponse, format_session_id};
+use crate::prefix::{INTERNAL_MARKER, Prefix};
 use crate::{Change, Condition, LeaseId, Txn};
 
-/// A transaction's body, and what each of its operations is for.
+/// A transaction request body, with the purpose of each operation for interpreting errors.
 pub(super) struct Encoded {
     pub(super) body: Vec<u8>,
     purposes: Vec<Purpose>,
@@ -23,16 +22,16 @@ pub(super) struct Encoded {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Fence,
-    /// By its place among the conditions.
+    /// Checks the condition at this index of `Txn::conditions`.
     Condition(usize),
     Change(Option<LeaseId>),
 }
 
-/// Why a transaction did not take effect.
+/// The reason Consul rolled back a transaction.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     Fenced,
-    /// The condition at this place does not hold.
+    /// The condition at this index of `Txn::conditions` does not hold.
     Condition(usize),
     NoLease(LeaseId),
     Other(String),
@@ -74,39 +73,39 @@ pub(super) fn encode(txn: &Txn, prefix: &Prefix, fence: &str) -> Encoded {
                 match lease {
                     None => add(Purpose::Change(None), "set", key, json!({ "Value": value })),
                     Some(id) => {
-                        let more = json!({ "Value": value, "Session": session_text(id.0) });
+                        let more = json!({ "Value": value, "Session": format_session_id(id.0) });
                         add(Purpose::Change(Some(*id)), "lock", key, more);
                     }
                 }
             }
         }
     }
-    // Only what was set comes back with its revision.
+    // Consul returns a revision only for keys that were set, so set a dummy key if there are no puts.
     if puts == 0 {
-        add(Purpose::Change(None), "set", &format!("{OWN}revision"), json!({ "Value": "" }));
+        add(Purpose::Change(None), "set", &format!("{INTERNAL_MARKER}revision"), json!({ "Value": "" }));
     }
     let (purposes, operations): (Vec<Purpose>, Vec<Value>) = operations.into_iter().unzip();
     Encoded { body: Value::Array(operations).to_string().into_bytes(), purposes }
 }
 
 impl Encoded {
-    /// Why it was refused, by the first operation that failed.
-    pub(super) fn refusal(&self, done: &TxnDone) -> Refusal {
+    /// Determines why the transaction was rejected from its first failed operation.
+    pub(super) fn rejection(&self, done: &TxnResponse) -> Rejection {
         let errors = done.errors.as_deref().unwrap_or_default();
         let Some(first) = errors.iter().min_by_key(|error| error.op_index) else {
-            return Refusal::Other("transaction rejected with no error message".to_owned());
+            return Rejection::Other("transaction rejected with no error message".to_owned());
         };
         match self.purposes.get(first.op_index) {
-            Some(Purpose::Fence) => Refusal::Fenced,
-            Some(Purpose::Condition(i)) => Refusal::Condition(*i),
-            Some(Purpose::Change(Some(lease))) if first.what.contains("invalid session") => Refusal::NoLease(*lease),
-            _ => Refusal::Other(first.what.clone()),
+            Some(Purpose::Fence) => Rejection::Fenced,
+            Some(Purpose::Condition(i)) => Rejection::Condition(*i),
+            Some(Purpose::Change(Some(lease))) if first.what.contains("invalid session") => Rejection::NoLease(*lease),
+            _ => Rejection::Other(first.what.clone()),
         }
     }
 }
 
-/// The revision of a transaction that took effect.
-pub(super) fn revision(done: &TxnDone) -> Option<u64> {
+/// Returns the revision of a committed transaction, or `None` if the response contains no keys.
+pub(super) fn revision(done: &TxnResponse) -> Option<u64> {
     let results = done.results.as_deref().unwrap_or_default();
     results.iter().filter_map(|result| result.pair.as_ref()).map(|pair| pair.modify_index).max()
 }

@@ -1,5 +1,6 @@
-//! gRPC over one HTTP/2 connection, as far as etcd needs it
-//! (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>).
+//! A minimal gRPC client over one HTTP/2 connection (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>).
+//!
+//! It distinguishes a request that was never sent from one whose response was lost, which fencing depends on.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -11,54 +12,55 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use percent_encoding::percent_decode;
+use prost::Message;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::wire::Writer;
 use crate::Endpoint;
-use crate::remote::Fault;
+use crate::remote::RequestError;
 use crate::remote::net::{Driver, Stream, Tls, chain};
 
-/// Above etcd's own limits of what a client may send and store; a list comes in pages.
-const LARGEST: usize = 64 << 20;
-/// What the server may send before it is acknowledged: a list of 10,000 endpoints at once.
-const WINDOW: u32 = 8 << 20;
+/// Maximum response message size. This exceeds etcd's own request limit, and lists are paginated.
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
+/// HTTP/2 flow-control window in bytes, large enough for a list of 10,000 endpoints.
+const WINDOW_BYTES: u32 = 8 << 20;
 
-/// A connection; what is under way ends with it.
+/// A gRPC connection. Dropping it aborts all calls in progress.
 pub(crate) struct Channel {
-    sender: SendRequest<Asked>,
+    sender: SendRequest<RequestBody>,
     origin: String,
     token: Option<HeaderValue>,
     driver: Driver,
 }
 
-/// gRPC's status of an answer.
+/// The `grpc-status` and `grpc-message` of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) code: u32,
     pub(super) message: String,
 }
 
-/// Why a call has no answer.
+/// The reason a gRPC call failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// It never left.
+    /// The request was never sent.
     NotSent(String),
-    /// It was sent, and the connection ended.
+    /// The request was sent, but no valid response arrived.
     Lost(String),
-    /// The server said no.
+    /// The server returned an error status.
     Status(Status),
 }
 
 impl Channel {
-    pub(super) async fn connect(tls: &Tls, endpoint: &Endpoint) -> Result<Channel, Fault> {
+    pub(super) async fn connect(tls: &Tls, endpoint: &Endpoint) -> Result<Channel, RequestError> {
         let stream: Stream = tls.connect(endpoint).await?;
         let handshake = http2::Builder::new(TokioExecutor::new())
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW * 4)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES * 4)
             .handshake(TokioIo::new(stream))
             .await;
-        let (sender, connection) = handshake.map_err(|error| Fault::Refused(chain(&error)))?;
-        let scheme = if tls.is_on() { "https" } else { "http" };
+        let (sender, connection) = handshake.map_err(|error| RequestError::Retryable(chain(&error)))?;
+        let scheme = if tls.is_enabled() { "https" } else { "http" };
         let origin = format!("{scheme}://{endpoint}");
         Ok(Channel { sender, origin, token: None, driver: Driver::spawn(connection) })
     }
@@ -67,37 +69,37 @@ impl Channel {
         !self.sender.is_closed()
     }
 
-    /// Goes with each call from now on.
-    pub(super) fn set_token(&mut self, token: &str) -> Result<(), Fault> {
+    /// Sets the authentication token sent with all subsequent calls.
+    pub(super) fn set_token(&mut self, token: &str) -> Result<(), RequestError> {
         let value = HeaderValue::from_str(token);
-        let mut value =
-            value.map_err(|_| Fault::Denied("authentication failed: etcd returned an invalid token".to_owned()))?;
+        let mut value = value
+            .map_err(|_| RequestError::Denied("authentication failed: etcd returned an invalid token".to_owned()))?;
         value.set_sensitive(true);
         self.token = Some(value);
         Ok(())
     }
 
-    /// Asks for one message.
-    pub(super) async fn call(&self, path: &str, message: Writer) -> Result<Vec<u8>, Failure> {
-        let mut answers = self.open(path, Asked::One(Some(frame(message)))).await?;
-        match answers.next().await? {
-            Some(message) => Ok(message),
+    /// Performs a unary call and decodes the response.
+    pub(super) async fn call<R: Message + Default>(&self, path: &str, message: &impl Message) -> Result<R, Failure> {
+        let mut responses = self.open(path, RequestBody::Unary(Some(frame(message)))).await?;
+        match responses.next().await? {
+            Some(message) => decode(&message),
             None => Err(Failure::Lost("empty gRPC response".to_owned())),
         }
     }
 
-    /// Asks for any number of messages.
-    pub(super) async fn open(&self, path: &str, asked: Asked) -> Result<Answers, Failure> {
+    /// Starts a call and returns its stream of responses.
+    pub(super) async fn open(&self, path: &str, body: RequestBody) -> Result<ResponseStream, Failure> {
         let unsendable = |error: hyper::http::Error| Failure::NotSent(error.to_string());
         let mut request = Request::post(format!("{}{path}", self.origin))
             .header(CONTENT_TYPE, "application/grpc")
             .header(TE, "trailers")
-            // A member without a leader then ends watches, which would go silent.
+            // Tells a member that has lost its leader to cancel watches, which would otherwise stall silently.
             .header("hasleader", "true");
         if let Some(token) = &self.token {
             request = request.header("token", token);
         }
-        let request = request.body(asked).map_err(unsendable)?;
+        let request = request.body(body).map_err(unsendable)?;
         let mut sender = self.sender.clone();
         if let Err(error) = sender.ready().await {
             return Err(Failure::NotSent(self.driver.reason(&error).await));
@@ -112,13 +114,18 @@ impl Channel {
                 });
             }
         };
-        Answers::new(response)
+        ResponseStream::new(response)
     }
 }
 
-/// A message as it travels: a flag (not compressed), its length, itself.
-pub(super) fn frame(message: Writer) -> Bytes {
-    let message = message.finish();
+/// Decodes a response message. A malformed response counts as lost, because the request may have been applied.
+pub(super) fn decode<R: Message + Default>(bytes: &[u8]) -> Result<R, Failure> {
+    R::decode(bytes).map_err(|_| Failure::Lost("invalid etcd response".to_owned()))
+}
+
+/// Encodes a gRPC frame: a compression flag (always 0), a 4-byte length, and the message.
+pub(super) fn frame(message: &impl Message) -> Bytes {
+    let message = message.encode_to_vec();
     let mut framed = Vec::with_capacity(message.len() + 5);
     framed.push(0);
     framed.extend_from_slice(&(message.len() as u32).to_be_bytes());
@@ -126,42 +133,42 @@ pub(super) fn frame(message: Writer) -> Bytes {
     framed.into()
 }
 
-/// What a call asks.
-pub(super) enum Asked {
-    /// One message.
-    One(Option<Bytes>),
-    /// Messages as they come: our side of the call stays open as long as somebody may send one.
+/// The framed messages of a gRPC request.
+pub(super) enum RequestBody {
+    /// A single message, or `None` once it has been sent.
+    Unary(Option<Bytes>),
+    /// A client stream, which stays open until all senders are dropped.
     Stream(UnboundedReceiver<Bytes>),
 }
 
-impl Body for Asked {
+impl Body for RequestBody {
     type Data = Bytes;
     type Error = Infallible;
 
-    fn poll_frame(mut self: Pin<&mut Self>, at: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let message = match &mut *self {
-            Self::One(message) => message.take(),
-            Self::Stream(messages) => ready!(messages.poll_recv(at)),
+            Self::Unary(message) => message.take(),
+            Self::Stream(messages) => ready!(messages.poll_recv(cx)),
         };
         Poll::Ready(message.map(|message| Ok(Frame::data(message))))
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self, Self::One(None))
+        matches!(self, Self::Unary(None))
     }
 }
 
-/// The messages of an answer, as they come.
+/// The stream of response messages of one call.
 #[derive(Debug)]
-pub(super) struct Answers {
+pub(super) struct ResponseStream {
     body: Incoming,
-    messages: Messages,
+    messages: FrameDecoder,
 }
 
-impl Answers {
-    fn new(response: Response<Incoming>) -> Result<Answers, Failure> {
+impl ResponseStream {
+    fn new(response: Response<Incoming>) -> Result<ResponseStream, Failure> {
         let http = response.status();
-        // An answer of nothing but a status has it in its headers.
+        // A Trailers-Only response carries its status in the headers.
         if let Some(status) = status(response.headers()) {
             if status.code != 0 {
                 return Err(Failure::Status(status));
@@ -169,10 +176,10 @@ impl Answers {
         } else if !http.is_success() {
             return Err(Failure::Lost(format!("expected an etcd gRPC response, received HTTP {http}")));
         }
-        Ok(Answers { body: response.into_body(), messages: Messages::default() })
+        Ok(ResponseStream { body: response.into_body(), messages: FrameDecoder::default() })
     }
 
-    /// The next message; `None` when the server has no more.
+    /// Returns the next encoded message, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         loop {
             if let Some(message) = self.messages.next().map_err(Failure::Lost)? {
@@ -193,18 +200,18 @@ impl Answers {
     }
 }
 
-/// Cuts the bytes of an answer into messages.
+/// Buffers response bytes and splits them into gRPC messages.
 #[derive(Debug, Default)]
-pub(super) struct Messages(pub(super) Vec<u8>);
+pub(super) struct FrameDecoder(pub(super) Vec<u8>);
 
-impl Messages {
+impl FrameDecoder {
     pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
         let Some(([flag, length @ ..], rest)) = self.0.split_first_chunk::<5>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
         if *flag != 0 {
             return Err("unexpected compressed response".to_owned());
         }
-        if length > LARGEST {
+        if length > MAX_MESSAGE_BYTES {
             return Err(format!("response is too large ({length} bytes)"));
         }
         if rest.len() < length {
@@ -222,39 +229,30 @@ fn status(headers: &HeaderMap) -> Option<Status> {
     Some(Status { code, message })
 }
 
-/// Takes percent signs out of a message.
-pub(super) fn unescape(text: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((first, tail)) = rest.split_first() {
-        let code = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok()).filter(|hex| !hex.starts_with('+'));
-        match code.filter(|_| *first == b'%').and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) => (bytes.push(byte), rest = &tail[2..]).1,
-            None => (bytes.push(*first), rest = tail).1,
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+fn unescape(text: &[u8]) -> String {
+    percent_decode(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::etcd::messages::{LeaseRequest, LeaseResponse};
 
     #[test]
-    fn messages_come_in_any_pieces() {
-        let bytes = [&frame(Writer::new().number(1, 1))[..], &frame(Writer::new()), &frame(Writer::new().number(2, 3))];
-        let (mut messages, mut seen) = (Messages::default(), Vec::new());
+    fn decoder_reassembles_split_frames() {
+        let bytes = [frame(&LeaseRequest { id: 1 }), frame(&()), frame(&LeaseResponse { id: 3, ttl: 0 })];
+        let (mut messages, mut decoded) = (FrameDecoder::default(), Vec::new());
         for byte in bytes.concat() {
             messages.0.push(byte);
-            seen.extend(messages.next().unwrap());
+            decoded.extend(messages.next().unwrap());
         }
-        assert_eq!(seen, [&[0x08, 1][..], &[], &[0x10, 3]]);
-        assert!(Messages(vec![1, 0, 0, 0, 0]).next().is_err());
-        assert!(Messages(vec![0, 255, 0, 0, 0]).next().is_err());
+        assert_eq!(decoded, [&[0x08, 1][..], &[], &[0x10, 3]]);
+        assert!(FrameDecoder(vec![1, 0, 0, 0, 0]).next().is_err());
+        assert!(FrameDecoder(vec![0, 255, 0, 0, 0]).next().is_err());
     }
 
     #[test]
-    fn percent_signs() {
+    fn status_message_is_percent_decoded() {
         assert_eq!(unescape(b"a%20b%2"), "a b%2");
         assert_eq!(unescape("%C3%BC%+1ü".as_bytes()), "ü%+1ü");
     }

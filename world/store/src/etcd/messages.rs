@@ -1,31 +1,237 @@
-//! etcd's messages: `rpc.proto` and `kv.proto` of its API, version 3.
+//! The messages and fields of etcd's v3 API that this client uses. Tags follow `rpc.proto` and `kv.proto`.
+//!
+//! Revisions and IDs are `int64` upstream and `uint64` here, which has the same encoding. Nested messages marked
+//! `required` decode to their default value when absent.
 
-use super::wire::{Malformed, Reader, Value, Writer};
+use prost::{Enumeration, Message, Oneof};
 
-/// `RangeRequest`, as it is used here.
-#[derive(Debug, Default)]
-pub(super) struct Range<'a> {
-    pub(super) key: &'a str,
-    /// Exclusive; empty for the key alone.
-    pub(super) end: &'a [u8],
-    pub(super) limit: u64,
+#[derive(PartialEq, Message)]
+pub(super) struct ResponseHeader {
+    #[prost(uint64, tag = "3")]
     pub(super) revision: u64,
-    pub(super) keys_only: bool,
 }
 
-impl Range<'_> {
-    pub(super) fn encode(&self) -> Writer {
-        Writer::new()
-            .bytes(1, self.key.as_bytes())
-            .bytes(2, self.end)
-            .number(3, self.limit)
-            .number(4, self.revision)
-            .number(8, u64::from(self.keys_only))
+#[derive(PartialEq, Message)]
+pub(super) struct KeyValue {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) key: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub(super) mod_revision: u64,
+    #[prost(bytes = "vec", tag = "5")]
+    pub(super) value: Vec<u8>,
+}
+
+impl KeyValue {
+    /// Returns the key, or an empty string if it is not UTF-8 and so was not written by this crate.
+    pub(super) fn key_str(&self) -> &str {
+        std::str::from_utf8(&self.key).unwrap_or_default()
     }
 }
 
-/// The first key after all that begin with `prefix`: `range_end` for a prefix. As in etcd's clients,
-/// `\0` stands for no end.
+#[derive(PartialEq, Message)]
+pub(super) struct RangeRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) key: Vec<u8>,
+    /// Exclusive end of the range, or empty to read only `key`.
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) range_end: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub(super) limit: u64,
+    /// The revision to read at, or 0 for the latest.
+    #[prost(uint64, tag = "4")]
+    pub(super) revision: u64,
+    #[prost(bool, tag = "8")]
+    pub(super) keys_only: bool,
+}
+
+impl RangeRequest {
+    /// Creates a request for the latest version of a single key.
+    pub(super) fn single(key: &str) -> Self {
+        Self { key: key.into(), ..Self::default() }
+    }
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct RangeResponse {
+    #[prost(message, required, tag = "1")]
+    pub(super) header: ResponseHeader,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) kvs: Vec<KeyValue>,
+    #[prost(bool, tag = "3")]
+    pub(super) more: bool,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct PutRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) value: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub(super) lease: u64,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct DeleteRangeRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) key: Vec<u8>,
+}
+
+/// A transaction condition. The revisions are a `oneof` upstream, so set at most one. etcd reads an unset one as 0.
+#[derive(PartialEq, Message)]
+pub(super) struct Compare {
+    #[prost(enumeration = "CompareResult", tag = "1")]
+    pub(super) result: i32,
+    #[prost(enumeration = "CompareTarget", tag = "2")]
+    pub(super) target: i32,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) key: Vec<u8>,
+    #[prost(uint64, tag = "5")]
+    pub(super) create_revision: u64,
+    #[prost(uint64, tag = "6")]
+    pub(super) mod_revision: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
+pub(super) enum CompareResult {
+    Equal = 0,
+    Greater = 1,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
+pub(super) enum CompareTarget {
+    Version = 0,
+    Create = 1,
+    Mod = 2,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct RequestOp {
+    #[prost(oneof = "Request", tags = "1, 2, 3")]
+    pub(super) request: Option<Request>,
+}
+
+#[derive(PartialEq, Oneof)]
+pub(super) enum Request {
+    #[prost(message, tag = "1")]
+    Range(RangeRequest),
+    #[prost(message, tag = "2")]
+    Put(PutRequest),
+    #[prost(message, tag = "3")]
+    DeleteRange(DeleteRangeRequest),
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct ResponseOp {
+    #[prost(message, optional, tag = "1")]
+    pub(super) response_range: Option<RangeResponse>,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct TxnRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) compare: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) success: Vec<RequestOp>,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) failure: Vec<RequestOp>,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct TxnResponse {
+    #[prost(message, required, tag = "1")]
+    pub(super) header: ResponseHeader,
+    #[prost(bool, tag = "2")]
+    pub(super) succeeded: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) responses: Vec<ResponseOp>,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct WatchRequest {
+    #[prost(message, required, tag = "1")]
+    pub(super) create_request: WatchCreateRequest,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct WatchCreateRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) range_end: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub(super) start_revision: u64,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct WatchResponse {
+    #[prost(uint64, tag = "2")]
+    pub(super) watch_id: u64,
+    #[prost(bool, tag = "3")]
+    pub(super) created: bool,
+    #[prost(bool, tag = "4")]
+    pub(super) canceled: bool,
+    #[prost(uint64, tag = "5")]
+    pub(super) compact_revision: u64,
+    #[prost(string, tag = "6")]
+    pub(super) cancel_reason: String,
+    #[prost(message, repeated, tag = "11")]
+    pub(super) events: Vec<Event>,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct Event {
+    #[prost(enumeration = "EventType", tag = "1")]
+    pub(super) kind: i32,
+    #[prost(message, required, tag = "2")]
+    pub(super) kv: KeyValue,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
+pub(super) enum EventType {
+    Put = 0,
+    Delete = 1,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct LeaseGrantRequest {
+    /// Requested time to live in seconds.
+    #[prost(uint64, tag = "1")]
+    pub(super) ttl: u64,
+}
+
+/// `LeaseKeepAliveRequest` and `LeaseRevokeRequest`, which have the same layout.
+#[derive(PartialEq, Message)]
+pub(super) struct LeaseRequest {
+    #[prost(uint64, tag = "1")]
+    pub(super) id: u64,
+}
+
+/// The fields shared by `LeaseGrantResponse` and `LeaseKeepAliveResponse`.
+#[derive(PartialEq, Message)]
+pub(super) struct LeaseResponse {
+    #[prost(uint64, tag = "2")]
+    pub(super) id: u64,
+    /// Time to live in seconds. Zero or negative if the lease has expired.
+    #[prost(int64, tag = "3")]
+    pub(super) ttl: i64,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct AuthenticateRequest {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(string, tag = "2")]
+    pub(super) password: String,
+}
+
+#[derive(PartialEq, Message)]
+pub(super) struct AuthenticateResponse {
+    #[prost(string, tag = "2")]
+    pub(super) token: String,
+}
+
+/// Returns the exclusive end of the range of keys that start with `prefix`. etcd treats `\0` as unbounded.
 pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.last_mut() {
@@ -38,187 +244,12 @@ pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
-pub(super) fn put(key: &str, value: &[u8], lease: u64) -> Writer {
-    Writer::new().bytes(1, key.as_bytes()).bytes(2, value).number(3, lease)
-}
-
-pub(super) fn delete(key: &str) -> Writer {
-    Writer::new().bytes(1, key.as_bytes())
-}
-
-/// `KeyValue`.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct KeyValue {
-    pub(super) key: String,
-    pub(super) value: Vec<u8>,
-    pub(super) mod_revision: u64,
-}
-
-/// Keys that are no UTF-8 are not ours: they are read as if they had none.
-fn key_value(bytes: &[u8]) -> Result<KeyValue, Malformed> {
-    let mut kv = KeyValue::default();
-    each(bytes, |field, value| {
-        match field {
-            1 => kv.key = String::from_utf8(value.bytes()?.to_vec()).unwrap_or_default(),
-            3 => kv.mod_revision = value.number()?,
-            5 => kv.value = value.bytes()?.to_vec(),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(kv)
-}
-
-/// The store's revision in `ResponseHeader`.
-fn header(bytes: &[u8]) -> Result<u64, Malformed> {
-    let mut revision = 0;
-    each(bytes, |field, value| {
-        if field == 3 {
-            revision = value.number()?;
-        }
-        Ok(())
-    })?;
-    Ok(revision)
-}
-
-/// `RangeResponse`.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Found {
-    pub(super) revision: u64,
-    pub(super) kvs: Vec<KeyValue>,
-    pub(super) more: bool,
-}
-
-pub(super) fn found(bytes: &[u8]) -> Result<Found, Malformed> {
-    let mut found = Found::default();
-    each(bytes, |field, value| {
-        match field {
-            1 => found.revision = header(value.bytes()?)?,
-            2 => found.kvs.push(key_value(value.bytes()?)?),
-            3 => found.more = value.number()? != 0,
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(found)
-}
-
-/// `TxnResponse`, with the ranges among its responses.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct TxnDone {
-    pub(super) revision: u64,
-    pub(super) succeeded: bool,
-    pub(super) ranges: Vec<Found>,
-}
-
-pub(super) fn txn_done(bytes: &[u8]) -> Result<TxnDone, Malformed> {
-    let mut done = TxnDone::default();
-    each(bytes, |field, value| {
-        match field {
-            1 => done.revision = header(value.bytes()?)?,
-            2 => done.succeeded = value.number()? != 0,
-            3 => each(value.bytes()?, |field, value| {
-                if field == 1 {
-                    done.ranges.push(found(value.bytes()?)?);
-                }
-                Ok(())
-            })?,
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(done)
-}
-
-/// A change, in `WatchResponse`.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Changed {
-    pub(super) deleted: bool,
-    pub(super) kv: KeyValue,
-}
-
-/// `WatchResponse`.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Watched {
-    /// Which of a stream's watches it is about.
-    pub(super) id: u64,
-    pub(super) created: bool,
-    pub(super) canceled: bool,
-    pub(super) compact_revision: u64,
-    pub(super) reason: String,
-    pub(super) events: Vec<Changed>,
-}
-
-pub(super) fn watched(bytes: &[u8]) -> Result<Watched, Malformed> {
-    let mut watched = Watched::default();
-    each(bytes, |field, value| {
-        match field {
-            2 => watched.id = value.number()?,
-            3 => watched.created = value.number()? != 0,
-            4 => watched.canceled = value.number()? != 0,
-            5 => watched.compact_revision = value.number()?,
-            6 => watched.reason = value.text()?,
-            11 => watched.events.push(changed(value.bytes()?)?),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(watched)
-}
-
-fn changed(bytes: &[u8]) -> Result<Changed, Malformed> {
-    let mut changed = Changed { deleted: false, kv: KeyValue::default() };
-    each(bytes, |field, value| {
-        match field {
-            1 => changed.deleted = value.number()? == 1,
-            2 => changed.kv = key_value(value.bytes()?)?,
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(changed)
-}
-
-/// `LeaseGrantResponse` and `LeaseKeepAliveResponse`: identifier and seconds.
-pub(super) fn lease(bytes: &[u8]) -> Result<(u64, i64), Malformed> {
-    let (mut id, mut ttl) = (0, 0);
-    each(bytes, |field, value| {
-        match field {
-            2 => id = value.number()?,
-            3 => ttl = value.number()?.cast_signed(),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok((id, ttl))
-}
-
-/// `AuthenticateResponse`.
-pub(super) fn token(bytes: &[u8]) -> Result<String, Malformed> {
-    let mut token = String::new();
-    each(bytes, |field, value| {
-        if field == 2 {
-            token = value.text()?;
-        }
-        Ok(())
-    })?;
-    Ok(token)
-}
-
-fn each<'a>(bytes: &'a [u8], mut take: impl FnMut(u64, Value<'a>) -> Result<(), Malformed>) -> Result<(), Malformed> {
-    let mut reader = Reader(bytes);
-    while let Some((field, value)) = reader.next()? {
-        take(field, value)?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_prefix() {
+    fn range_end_is_first_key_after_prefix() {
         assert_eq!(range_end(b"a/"), b"a0");
         assert_eq!(range_end(b"a\xff"), b"b");
         assert_eq!(range_end(b"\xff"), b"\0");
@@ -226,13 +257,16 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_answers() {
-        let kv = Writer::new().bytes(1, b"k").number(3, 7).bytes(5, b"v");
-        let event = Writer::new().number(1, 1).message(2, kv);
-        let answer = Writer::new().message(1, Writer::new().number(3, 9)).number(3, 1).message(11, event).finish();
-        let watched = watched(&answer).unwrap();
-        assert!(watched.created && !watched.canceled);
+    fn watch_response_decodes_delete_event() {
+        let bytes = b"\x0a\x02\x18\x09\x18\x01\x5a\x0c\x08\x01\x12\x08\x0a\x01k\x18\x07\x2a\x01v";
+        let response = WatchResponse::decode(&bytes[..]).unwrap();
+        assert!(response.created && !response.canceled);
         let kv = KeyValue { key: "k".into(), value: b"v".into(), mod_revision: 7 };
-        assert_eq!(watched.events, [Changed { deleted: true, kv }]);
+        assert_eq!(response.events, [Event { kind: EventType::Delete.into(), kv }]);
+    }
+
+    #[test]
+    fn non_utf8_key_reads_as_empty() {
+        assert_eq!(KeyValue::decode(&b"\x0a\x01\xff"[..]).unwrap().key_str(), "");
     }
 }

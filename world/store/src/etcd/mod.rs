@@ -1,29 +1,26 @@
-//! etcd, version 3, over its gRPC API.
-//!
-//! The messages are few and small, so they are written and read by hand ([`wire`], [`messages`]):
-//! no generated code, no protoc. Reads are linearizable: a majority is asked.
+//! The etcd backend, using the v3 gRPC API. All reads are linearizable.
 
 mod grpc;
 mod messages;
 mod txn;
 mod watch;
-mod wire;
 
-use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::prefix::{OWN, Prefix};
+use crate::prefix::{INTERNAL_MARKER, Prefix};
 use crate::remote::credential::Credential;
 use crate::remote::net::Tls;
-use crate::remote::{Fault, Outcome, Protocol, Remote, STANDS, Seen, Sender};
+use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender};
 use crate::{Capabilities, Change, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn};
 use grpc::{Channel, Failure, Status};
-use messages::{Found, Range, range_end};
-use wire::{Malformed, Writer};
+use messages::{
+    AuthenticateRequest, AuthenticateResponse, LeaseGrantRequest, LeaseRequest, LeaseResponse, PutRequest,
+    RangeRequest, RangeResponse, TxnResponse, range_end,
+};
 
-/// Entries in one page of a list.
-const PAGE: u64 = 5000;
+/// Maximum number of entries per page of a list.
+const PAGE_SIZE: u64 = 5000;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -37,7 +34,7 @@ pub(crate) struct Etcd {
     prefix: Prefix,
     tls: Tls,
     login: Option<(String, Credential)>,
-    seen: Seen,
+    revisions: RevisionTracker,
 }
 
 pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store>, Error> {
@@ -50,12 +47,12 @@ pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store
         prefix: Prefix::new(&options.prefix)?,
         tls: Tls::new(servers.tls, options, b"h2")?,
         login: login(servers, options),
-        seen: Seen::new(),
+        revisions: RevisionTracker::new(),
     };
     Ok(Arc::new(Remote::start(protocol, servers, options.timeout)?))
 }
 
-/// A user and password in the address are nobody's file's.
+/// Returns the username and password. Credentials in the address take precedence and are never reloaded from a file.
 fn login(servers: &Servers, options: &Options) -> Option<(String, Credential)> {
     let (found, file) = match &servers.login {
         Some(login) => (Some(login), None),
@@ -65,67 +62,66 @@ fn login(servers: &Servers, options: &Options) -> Option<(String, Credential)> {
 }
 
 impl Etcd {
-    async fn range(&self, channel: &Channel, range: &Range<'_>) -> Result<Found, Fault> {
-        let asked = self.seen.ask();
-        let answer = channel.call(RANGE, range.encode()).await.map_err(fault)?;
-        let found = messages::found(&answer).map_err(malformed)?;
-        self.seen.answer(asked, found.revision);
+    async fn range(&self, channel: &Channel, range: &RangeRequest) -> Result<RangeResponse, RequestError> {
+        let baseline = self.revisions.baseline();
+        let found: RangeResponse = channel.call(RANGE, range).await.map_err(request_error)?;
+        self.revisions.observe(baseline, found.header.revision);
         Ok(found)
     }
 
-    /// A read that a majority must confirm, of a key that was changed at a revision that is known:
-    /// another history shows at once.
-    async fn confirm(&self, channel: &Channel) -> Result<(), Fault> {
-        let asked = self.seen.ask();
-        let Some((key, revision)) = self.seen.witness() else {
-            let key = self.prefix.full(&format!("{OWN}probe"));
-            return self.range(channel, &Range { key: &key, ..Range::default() }).await.map(drop);
+    /// Checks that the cluster has a quorum and has not been restored from a backup.
+    ///
+    /// Reads back the last known write at its revision. If the write is missing, the history has been replaced.
+    async fn quorum_read(&self, channel: &Channel) -> Result<(), RequestError> {
+        let baseline = self.revisions.baseline();
+        let Some((key, revision)) = self.revisions.last_write() else {
+            let key = self.prefix.full(&format!("{INTERNAL_MARKER}probe"));
+            return self.range(channel, &RangeRequest::single(&key)).await.map(drop);
         };
-        let range = Range { key: &key, revision, keys_only: true, ..Range::default() };
-        match channel.call(RANGE, range.encode()).await {
-            Ok(answer) => {
-                let found = messages::found(&answer).map_err(malformed)?;
-                let there = found.kvs.first().is_some_and(|kv| kv.mod_revision == revision);
-                if there {
-                    self.seen.answer(asked, found.revision)
+        let range = RangeRequest { revision, keys_only: true, ..RangeRequest::single(&key) };
+        match channel.call::<RangeResponse>(RANGE, &range).await {
+            Ok(found) => {
+                let present = found.kvs.first().is_some_and(|kv| kv.mod_revision == revision);
+                if present {
+                    self.revisions.observe(baseline, found.header.revision)
                 } else {
-                    self.seen.replaced(asked, found.revision)
+                    self.revisions.replaced(baseline, found.header.revision)
                 }
                 Ok(())
             }
-            // Compacted since, or (after a fall) not reached: the present revision tells.
+            // The revision was compacted, or is in the future after a restore. Check the current revision instead.
             Err(Failure::Status(Status { code: OUT_OF_RANGE, .. })) => {
-                self.range(channel, &Range { key: &key, keys_only: true, ..Range::default() }).await.map(drop)
+                self.range(channel, &RangeRequest { keys_only: true, ..RangeRequest::single(&key) }).await.map(drop)
             }
-            Err(failure) => Err(fault(failure)),
+            Err(failure) => Err(request_error(failure)),
         }
     }
 
     fn entry(&self, kv: messages::KeyValue) -> Option<Entry> {
-        Some(Entry { key: self.prefix.strip(&kv.key)?, value: kv.value, revision: kv.mod_revision })
+        Some(Entry { key: self.prefix.strip(kv.key_str())?, value: kv.value, revision: kv.mod_revision })
     }
 }
 
 impl Protocol for Etcd {
     type Conn = Channel;
-    type Place = watch::Place;
-    /// The shortest lease is one and a half election timeouts, in whole seconds: 2 s unless the
-    /// servers were told otherwise, which then raise it themselves.
+    type WatchCursor = watch::WatchCursor;
+    /// etcd's minimum lease TTL is 1.5 election timeouts, rounded up to seconds: 2 s by default. Servers with a longer
+    /// election timeout raise the TTL themselves.
     const CAPABILITIES: Capabilities =
-        Capabilities { every_change: true, several_prefixes: true, least_ttl: Duration::from_secs(2) };
+        Capabilities { every_change: true, several_prefixes: true, min_ttl: Duration::from_secs(2) };
 
-    async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, Fault> {
+    async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, RequestError> {
         let mut channel = Channel::connect(&self.tls, endpoint).await?;
         if let Some((user, password)) = &self.login {
-            let request = Writer::new().bytes(1, user.as_bytes()).bytes(2, password.now().as_bytes());
-            match channel.call(AUTHENTICATE, request).await {
-                Ok(answer) => channel.set_token(&messages::token(&answer).map_err(malformed)?)?,
-                // A login that isn't needed does no harm.
+            let request = AuthenticateRequest { name: user.clone(), password: password.current() };
+            match channel.call::<AuthenticateResponse>(AUTHENTICATE, &request).await {
+                Ok(response) => channel.set_token(&response.token)?,
+                // Ignore the credentials if the server does not require them.
                 Err(Failure::Status(status)) if status.message.contains("authentication is not enabled") => {}
-                Err(failure) => return Err(self.tls.hint(fault(failure))),
+                Err(failure) => return Err(self.tls.hint(request_error(failure))),
             }
         }
-        self.confirm(&channel).await.map_err(|fault| self.tls.hint(fault))?;
+        self.quorum_read(&channel).await.map_err(|error| self.tls.hint(error))?;
         Ok(channel)
     }
 
@@ -133,31 +129,33 @@ impl Protocol for Etcd {
         channel.is_open()
     }
 
-    async fn probe(&self, channel: &Channel) -> Result<(), Fault> {
-        self.confirm(channel).await
+    async fn probe(&self, channel: &Channel) -> Result<(), RequestError> {
+        self.quorum_read(channel).await
     }
 
-    async fn get(&self, channel: &Channel, key: &str) -> Result<Option<Entry>, Fault> {
+    async fn get(&self, channel: &Channel, key: &str) -> Result<Option<Entry>, RequestError> {
         let key = self.prefix.full(key);
-        let found = self.range(channel, &Range { key: &key, ..Range::default() }).await?;
+        let found = self.range(channel, &RangeRequest::single(&key)).await?;
         Ok(found.kvs.into_iter().find_map(|kv| self.entry(kv)))
     }
 
-    async fn list(&self, channel: &Channel, prefix: &str) -> Result<(Vec<Entry>, u64), Fault> {
+    async fn list(&self, channel: &Channel, prefix: &str) -> Result<(Vec<Entry>, u64), RequestError> {
         let full = self.prefix.full(prefix);
         let end = range_end(full.as_bytes());
-        // All pages at one revision.
-        let (mut entries, mut begin, mut revision) = (Vec::new(), full, 0);
+        // Read every page at the revision of the first, so that the list is a consistent snapshot.
+        let (mut entries, mut start_key, mut revision) = (Vec::new(), full, 0);
         loop {
-            // The empty key is the first one in etcd's words, too: "\0".
-            let key = if begin.is_empty() { "\0" } else { &begin };
-            let found = self.range(channel, &Range { key, end: &end, limit: PAGE, revision, keys_only: false }).await?;
+            // etcd uses "\0" to mean the start of the key space.
+            let key = if start_key.is_empty() { "\0" } else { &start_key };
+            let request =
+                RangeRequest { key: key.into(), range_end: end.clone(), limit: PAGE_SIZE, revision, keys_only: false };
+            let found = self.range(channel, &request).await?;
             if revision == 0 {
-                revision = found.revision;
+                revision = found.header.revision;
             }
             let more = found.more && !found.kvs.is_empty();
             if let Some(last) = found.kvs.last() {
-                begin = format!("{}\0", last.key);
+                start_key = format!("{}\0", last.key_str());
             }
             entries.extend(found.kvs.into_iter().filter_map(|kv| self.entry(kv)));
             if !more {
@@ -166,70 +164,73 @@ impl Protocol for Etcd {
         }
     }
 
-    async fn commit(&self, channel: &Channel, txn: &Txn, fence: &str) -> Result<Outcome, Fault> {
-        let asked = self.seen.ask();
-        let answer = channel.call(TXN, txn::encode(txn, &self.prefix, fence)).await;
-        let answer = answer.map_err(|failure| match &failure {
+    async fn commit(&self, channel: &Channel, txn: &Txn, fence: &str) -> Result<Outcome, RequestError> {
+        let baseline = self.revisions.baseline();
+        let response = channel.call(TXN, &txn::encode(txn, &self.prefix, fence)).await;
+        let done: TxnResponse = response.map_err(|failure| match &failure {
             Failure::Status(status) if status.message.contains("requested lease not found") => no_lease(txn),
-            _ => fault(failure),
+            _ => request_error(failure),
         })?;
-        let done = messages::txn_done(&answer).map_err(malformed)?;
-        self.seen.answer(asked, done.revision);
+        self.revisions.observe(baseline, done.header.revision);
         let outcome = txn::outcome(txn, &done)?;
         if let (Outcome::Committed(commit), Some(put)) = (&outcome, txn.changes.iter().find(|c| is_put(c))) {
-            self.seen.saw(&self.prefix.full(put.key()), commit.revision);
+            self.revisions.record_write(&self.prefix.full(put.key()), commit.revision);
         }
         Ok(outcome)
     }
 
-    async fn fence(&self, channel: &Channel, fence: &str) -> Result<(), Fault> {
-        let lease = self.grant(channel, STANDS).await?;
-        let request = messages::put(&self.prefix.full(fence), b"", lease.0 as u64);
-        channel.call(PUT, request).await.map(drop).map_err(fault)
+    async fn fence(&self, channel: &Channel, fence: &str) -> Result<(), RequestError> {
+        let lease = self.grant(channel, FENCE_TTL).await?;
+        let request = PutRequest { key: self.prefix.full(fence).into(), value: Vec::new(), lease: lease.0 as u64 };
+        channel.call(PUT, &request).await.map_err(request_error)
     }
 
-    async fn grant(&self, channel: &Channel, ttl: Duration) -> Result<LeaseId, Fault> {
-        // etcd's greatest.
-        const GREATEST: Duration = Duration::from_secs(9_000_000_000);
-        if ttl > GREATEST {
+    async fn grant(&self, channel: &Channel, ttl: Duration) -> Result<LeaseId, RequestError> {
+        // The longest TTL that etcd accepts.
+        const MAX_TTL: Duration = Duration::from_secs(9_000_000_000);
+        if ttl > MAX_TTL {
             let reason = "TTL is too long".to_owned();
-            return Err(Fault::Answer(Error::Invalid { object: format!("lease of {ttl:?}"), reason }));
+            return Err(RequestError::Final(Error::Invalid { object: format!("lease of {ttl:?}"), reason }));
         }
-        let ttl = ttl.max(Self::CAPABILITIES.least_ttl);
+        let ttl = ttl.max(Self::CAPABILITIES.min_ttl);
         let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
-        let answer = channel.call(GRANT, Writer::new().number(1, seconds)).await.map_err(fault)?;
-        let (id, _) = messages::lease(&answer).map_err(malformed)?;
-        Ok(LeaseId(u128::from(id)))
+        let response: LeaseResponse =
+            channel.call(GRANT, &LeaseGrantRequest { ttl: seconds }).await.map_err(request_error)?;
+        Ok(LeaseId(u128::from(response.id)))
     }
 
-    async fn keep_alive(&self, channel: &Channel, lease: LeaseId) -> Result<(), Fault> {
-        let gone = || Fault::Answer(Error::NoLease { lease });
-        let Ok(id) = u64::try_from(lease.0) else { return Err(gone()) };
-        let answer = channel.call(KEEP_ALIVE, Writer::new().number(1, id)).await.map_err(fault)?;
-        let (_, ttl) = messages::lease(&answer).map_err(malformed)?;
-        if ttl > 0 { Ok(()) } else { Err(gone()) }
+    async fn keep_alive(&self, channel: &Channel, lease: LeaseId) -> Result<(), RequestError> {
+        let expired = || RequestError::Final(Error::NoLease { lease });
+        let Ok(id) = u64::try_from(lease.0) else { return Err(expired()) };
+        let response: LeaseResponse = channel.call(KEEP_ALIVE, &LeaseRequest { id }).await.map_err(request_error)?;
+        if response.ttl > 0 { Ok(()) } else { Err(expired()) }
     }
 
-    async fn revoke(&self, channel: &Channel, lease: LeaseId) -> Result<(), Fault> {
-        let gone = || Fault::Answer(Error::NoLease { lease });
-        let Ok(id) = u64::try_from(lease.0) else { return Err(gone()) };
-        match channel.call(REVOKE, Writer::new().number(1, id)).await {
-            Ok(_) => Ok(()),
-            Err(Failure::Status(status)) if status.message.contains("requested lease not found") => Err(gone()),
-            Err(failure) => Err(fault(failure)),
+    async fn revoke(&self, channel: &Channel, lease: LeaseId) -> Result<(), RequestError> {
+        let expired = || RequestError::Final(Error::NoLease { lease });
+        let Ok(id) = u64::try_from(lease.0) else { return Err(expired()) };
+        match channel.call(REVOKE, &LeaseRequest { id }).await {
+            Ok(()) => Ok(()),
+            Err(Failure::Status(status)) if status.message.contains("requested lease not found") => Err(expired()),
+            Err(failure) => Err(request_error(failure)),
         }
     }
 
-    async fn place(&self, channel: &Channel, prefix: &str, after: Option<u64>) -> Result<watch::Place, Fault> {
-        self.begin_watch(channel, prefix, after).await
+    async fn cursor(
+        &self,
+        channel: &Channel,
+        prefix: &str,
+        after: Option<u64>,
+    ) -> Result<watch::WatchCursor, RequestError> {
+        self.start_watch(channel, prefix, after).await
     }
 
-    async fn follow(&self, channel: &Channel, place: &mut watch::Place, sender: &Sender) -> Fault {
-        self.follow_watch(channel, place, sender).await
+    async fn watch(&self, channel: &Channel, cursor: &mut watch::WatchCursor, sender: &Sender) -> RequestError {
+        self.run_watch(channel, cursor, sender).await
     }
 
-    fn seen(&self) -> &Seen {
-        &self.seen
+    fn revisions(&self) -> &RevisionTracker {
+        &self.revisions
     }
 }
 
@@ -237,21 +238,17 @@ fn is_put(change: &Change) -> bool {
     matches!(change, Change::Put { .. })
 }
 
-/// The lease of a transaction that etcd does not know. It names none, and a transaction has one.
-fn no_lease(txn: &Txn) -> Fault {
+/// Builds a `NoLease` error for the first lease in `txn`, because etcd does not report which lease is missing.
+fn no_lease(txn: &Txn) -> RequestError {
     let mut leases = txn.changes.iter().filter_map(|change| match change {
         Change::Put { lease, .. } => *lease,
         Change::Delete(_) => None,
     });
     let lease = leases.next().unwrap_or(LeaseId(0));
-    Fault::Answer(Error::NoLease { lease })
+    RequestError::Final(Error::NoLease { lease })
 }
 
-fn malformed(Malformed: Malformed) -> Fault {
-    Fault::Lost("invalid etcd response".to_owned())
-}
-
-/// gRPC's codes.
+// gRPC status codes.
 const INVALID_ARGUMENT: u32 = 3;
 const PERMISSION_DENIED: u32 = 7;
 const RESOURCE_EXHAUSTED: u32 = 8;
@@ -261,35 +258,40 @@ const UNIMPLEMENTED: u32 = 12;
 const UNAVAILABLE: u32 = 14;
 const UNAUTHENTICATED: u32 = 16;
 
-/// What a failed call means for what was asked.
-fn fault(failure: Failure) -> Fault {
+/// Classifies a failed call by whether it may have been applied and whether it can be retried.
+fn request_error(failure: Failure) -> RequestError {
     let status = match failure {
-        Failure::NotSent(reason) => return Fault::Refused(reason),
-        Failure::Lost(reason) => return Fault::Lost(reason),
+        Failure::NotSent(reason) => return RequestError::Retryable(reason),
+        Failure::Lost(reason) => return RequestError::Lost(reason),
         Failure::Status(status) => status,
     };
     let reason = status.message.strip_prefix("etcdserver: ").unwrap_or(&status.message).to_owned();
     match status.code {
-        // The token has ended, or the member was restarted: a new connection brings a new one.
-        UNAUTHENTICATED => Fault::Refused(reason),
-        // Before anything was proposed to the cluster.
-        UNAVAILABLE if reason.contains("no leader") || reason.contains("not capable") => Fault::Refused(reason),
-        RESOURCE_EXHAUSTED if reason.contains("too many requests") => Fault::Refused(reason),
-        INVALID_ARGUMENT if reason.contains("revision of auth store is old") => Fault::Refused(reason),
+        // The token expired or the member restarted. Reconnecting obtains a new token.
+        UNAUTHENTICATED => RequestError::Retryable(reason),
+        // etcd returns these errors before it proposes the request to the cluster, so a retry is safe.
+        UNAVAILABLE if reason.contains("no leader") || reason.contains("not capable") => {
+            RequestError::Retryable(reason)
+        }
+        RESOURCE_EXHAUSTED if reason.contains("too many requests") => RequestError::Retryable(reason),
+        INVALID_ARGUMENT if reason.contains("revision of auth store is old") => RequestError::Retryable(reason),
         INVALID_ARGUMENT | PERMISSION_DENIED | RESOURCE_EXHAUSTED | FAILED_PRECONDITION | OUT_OF_RANGE
-        | UNIMPLEMENTED => Fault::Denied(reason),
-        _ => Fault::Lost(reason),
+        | UNIMPLEMENTED => RequestError::Denied(reason),
+        _ => RequestError::Lost(reason),
     }
 }
 
-/// Gives bytes to every reader of what a server sent, for the fuzzer.
-pub(crate) fn read_all(bytes: &[u8]) {
-    let mut stream = grpc::Messages(bytes.to_vec());
+/// Feeds `bytes` to every etcd response decoder.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzz_decoders(bytes: &[u8]) {
+    use std::hint::black_box;
+
+    let mut stream = grpc::FrameDecoder(bytes.to_vec());
     while let Ok(Some(_)) = stream.next() {}
-    if let Ok(done) = messages::txn_done(bytes) {
+    if let Ok(done) = grpc::decode(bytes) {
         let conditions = Txn::new().absent("a").exists("b").unchanged("c", 1);
         let _ = black_box(txn::outcome(&conditions, &done));
     }
-    let _ = black_box((messages::found(bytes), messages::watched(bytes), messages::lease(bytes)));
-    let _ = black_box((messages::token(bytes), grpc::unescape(bytes)));
+    let _ = black_box((grpc::decode::<RangeResponse>(bytes), grpc::decode::<messages::WatchResponse>(bytes)));
+    let _ = black_box((grpc::decode::<LeaseResponse>(bytes), grpc::decode::<AuthenticateResponse>(bytes)));
 }

@@ -1,78 +1,74 @@
-//! Transactions: conditions are etcd's compares; when one fails, the keys are read in the same
-//! step, so that the answer names the first that did not hold.
+//! Encodes transactions for etcd.
+//!
+//! etcd does not report which comparison failed, so the failure branch reads every compared key in order.
 
-use super::messages::{self, Range, TxnDone};
-use super::wire::Writer;
+use std::iter::once;
+
+use super::messages::{
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, Request, RequestOp,
+    TxnRequest, TxnResponse,
+};
 use crate::prefix::Prefix;
-use crate::remote::{Fault, Outcome};
+use crate::remote::{Outcome, RequestError};
 use crate::{Change, Commit, Condition, Error, Txn};
 
-/// `Compare.CompareResult`: EQUAL is 0.
-const GREATER: u64 = 1;
-/// `Compare.CompareTarget`: the version is 0.
-const CREATE: u64 = 1;
-const MOD: u64 = 2;
+/// A value that matches no revision or lease ID in practice.
+const NO_MATCH: u64 = i64::MAX as u64;
 
-/// `TxnRequest`.
-pub(super) fn encode(txn: &Txn, prefix: &Prefix, fence: &str) -> Writer {
-    let fence = prefix.full(fence);
-    let mut request = Writer::new().message(1, created(&fence, 0));
-    for condition in &txn.conditions {
-        let key = prefix.full(condition.key());
-        request = request.message(1, compare(condition, &key));
+/// Builds a request that applies `txn` only if the key `fence` does not exist.
+pub(super) fn encode(txn: &Txn, prefix: &Prefix, fence: &str) -> TxnRequest {
+    let unfenced = Condition::Absent(fence.to_owned());
+    let conditions = once(&unfenced).chain(&txn.conditions);
+    TxnRequest {
+        compare: conditions.clone().map(|condition| compare(condition, prefix)).collect(),
+        success: txn.changes.iter().map(|change| write_op(change, prefix)).collect(),
+        failure: conditions.map(|condition| read_op(&prefix.full(condition.key()))).collect(),
     }
-    for change in &txn.changes {
-        let key = prefix.full(change.key());
-        request = request.message(
-            2,
-            match change {
-                Change::Put { value, lease, .. } => {
-                    // etcd's leases are 64 bits wide; another backend's names none of them.
-                    let lease = lease.map_or(0, |lease| u64::try_from(lease.0).unwrap_or(u64::MAX >> 1));
-                    Writer::new().message(2, messages::put(&key, value, lease))
-                }
-                Change::Delete(_) => Writer::new().message(3, messages::delete(&key)),
-            },
-        );
-    }
-    let read = |key: &str| Writer::new().message(1, Range { key, keys_only: true, ..Range::default() }.encode());
-    request = request.message(3, read(&fence));
-    for condition in &txn.conditions {
-        request = request.message(3, read(&prefix.full(condition.key())));
-    }
-    request
 }
 
-/// The condition on when a key was made; 0: it does not exist.
-fn created(key: &str, revision: u64) -> Writer {
-    Writer::new().number(2, CREATE).bytes(3, key.as_bytes()).number(5, revision)
+fn compare(condition: &Condition, prefix: &Prefix) -> Compare {
+    // etcd gives a missing key a create revision and a mod revision of 0.
+    let (result, target, mod_revision) = match condition {
+        Condition::Absent(_) => (CompareResult::Equal, CompareTarget::Create, 0),
+        Condition::Exists(_) => (CompareResult::Greater, CompareTarget::Create, 0),
+        Condition::Revision(_, 0) => (CompareResult::Equal, CompareTarget::Mod, NO_MATCH),
+        Condition::Revision(_, revision) => (CompareResult::Equal, CompareTarget::Mod, *revision),
+    };
+    let key = prefix.full(condition.key()).into_bytes();
+    Compare { result: result.into(), target: target.into(), key, create_revision: 0, mod_revision }
 }
 
-fn compare(condition: &Condition, key: &str) -> Writer {
-    match condition {
-        Condition::Absent(_) => created(key, 0),
-        Condition::Exists(_) => Writer::new().number(1, GREATER).number(2, CREATE).bytes(3, key.as_bytes()),
-        // Revision 0 stands for a key that does not exist, and no key was ever changed at it.
-        Condition::Revision(_, revision) => {
-            let revision = if *revision == 0 { u64::MAX >> 1 } else { *revision };
-            Writer::new().number(2, MOD).bytes(3, key.as_bytes()).number(6, revision)
+fn write_op(change: &Change, prefix: &Prefix) -> RequestOp {
+    let key = prefix.full(change.key()).into_bytes();
+    let request = match change {
+        Change::Put { value, lease, .. } => {
+            // An ID wider than 64 bits comes from another backend and must not match an etcd lease.
+            let lease = lease.map_or(0, |lease| u64::try_from(lease.0).unwrap_or(NO_MATCH));
+            Request::Put(PutRequest { key, value: value.clone(), lease })
         }
-    }
+        Change::Delete(_) => Request::DeleteRange(DeleteRangeRequest { key }),
+    };
+    RequestOp { request: Some(request) }
 }
 
-/// What the answer means.
-pub(super) fn outcome(txn: &Txn, done: &TxnDone) -> Result<Outcome, Fault> {
-    if done.succeeded {
-        return Ok(Outcome::Committed(Commit { revision: done.revision }));
+fn read_op(key: &str) -> RequestOp {
+    RequestOp { request: Some(Request::Range(RangeRequest { keys_only: true, ..RangeRequest::single(key) })) }
+}
+
+/// Interprets the response to a request built by [`encode`]. A failed condition becomes [`Error::Conflict`].
+pub(super) fn outcome(txn: &Txn, response: &TxnResponse) -> Result<Outcome, RequestError> {
+    if response.succeeded {
+        return Ok(Outcome::Committed(Commit { revision: response.header.revision }));
     }
-    let mut found = done.ranges.iter().map(|found| found.kvs.first().map(|kv| kv.mod_revision));
+    let ranges = response.responses.iter().filter_map(|op| op.response_range.as_ref());
+    let mut found = ranges.map(|range| range.kvs.first().map(|kv| kv.mod_revision));
     if found.next().flatten().is_some() {
         return Ok(Outcome::Fenced);
     }
     for (condition, found) in txn.conditions.iter().zip(found) {
         if !condition.holds(found) {
-            return Err(Fault::Answer(Error::Conflict { condition: condition.clone(), found }));
+            return Err(RequestError::Final(Error::Conflict { condition: condition.clone(), found }));
         }
     }
-    Err(Fault::Refused("etcd rejected a transaction even though its conditions were met".to_owned()))
+    Err(RequestError::Retryable("etcd rejected a transaction even though its conditions were met".to_owned()))
 }

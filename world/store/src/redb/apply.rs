@@ -1,4 +1,4 @@
-//! The tables, and what a batch of transactions does to them.
+//! The redb table definitions, and the code that reads them and applies transactions to them.
 
 use std::collections::HashSet;
 
@@ -9,11 +9,11 @@ use super::writer::Work;
 use crate::lease::Leases;
 use crate::{Batch, Change, Commit, Entry, Error, Event, EventKind, LeaseId, Txn};
 
-/// key -> revision of the last change, value
+/// Maps each key to the revision of its last change and its value.
 const ENTRIES: TableDefinition<'_, &str, (u64, &[u8])> = TableDefinition::new("entries");
-/// key -> lease, for the keys that have one
+/// Maps each leased key to its lease ID.
 const LEASED: TableDefinition<'_, &str, u128> = TableDefinition::new("leased");
-/// "schema" and "revision", and of the journal "journal" and "epoch" (`checkpoint`)
+/// Store metadata: the schema version, the current revision, and the journal's ID and epoch.
 pub(super) const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
 pub(super) const SCHEMA: &str = "schema";
 const REVISION: &str = "revision";
@@ -46,39 +46,39 @@ fn entry(key: &str, (revision, value): (u64, &[u8])) -> Entry {
     Entry { key: key.to_owned(), value: value.to_owned(), revision }
 }
 
-/// What a batch came to, to be told once it is durable.
+/// The results of a batch. They must not be published until the batch is durable.
 pub(super) struct Applied {
-    /// One for each piece of work, in its order.
-    pub(super) answers: Vec<Result<Commit, Error>>,
-    /// The changes, one batch for each transaction that made any.
+    /// The result of each work item, in order.
+    pub(super) results: Vec<Result<Commit, Error>>,
+    /// Watch events, with one batch for each transaction that changed something.
     pub(super) batches: Vec<Batch>,
-    /// The store's revision before them.
+    /// The store's revision before the batch.
     pub(super) base: u64,
-    /// The store's revision after them.
+    /// The store's revision after the batch.
     pub(super) revision: u64,
-    /// The changes as the journal is to have them.
+    /// The changes, encoded for the journal.
     pub(super) body: Body,
 }
 
-/// Looks at each piece of work against what the earlier ones made of the tables, and makes its
-/// changes. An error is the database's, and the whole batch is then to be given up.
+/// Applies the work items in order, so that each sees the effects of earlier ones. An error is a database failure,
+/// after which the caller must abort the whole batch.
 pub(super) fn apply(txn: &WriteTransaction, works: Vec<Work>, leases: &Leases) -> Result<Applied, DbError> {
     let mut tables = Tables::open(txn)?;
     let base = tables.revision;
     let mut ended = HashSet::new();
-    let (mut answers, mut batches) = (Vec::with_capacity(works.len()), Vec::new());
+    let (mut results, mut batches) = (Vec::with_capacity(works.len()), Vec::new());
     for work in works {
         let outcome = match work {
-            Work::Txn(txn) => match tables.refuse(&txn, leases, &ended)? {
+            Work::Txn(txn) => match tables.check(&txn, leases, &ended)? {
                 Some(error) => Err(error),
                 None => Ok(tables.change(txn)?),
             },
-            Work::End(lease) => {
+            Work::ExpireLease(lease) => {
                 ended.insert(lease);
-                Ok(tables.end(lease)?)
+                Ok(tables.delete_lease_keys(lease)?)
             }
         };
-        answers.push(outcome.map(|events| {
+        results.push(outcome.map(|events| {
             if !events.is_empty() {
                 batches.push(Batch { revision: tables.revision, events });
             }
@@ -88,11 +88,10 @@ pub(super) fn apply(txn: &WriteTransaction, works: Vec<Work>, leases: &Leases) -
     if tables.revision != base {
         tables.meta.insert(REVISION, tables.revision)?;
     }
-    Ok(Applied { answers, batches, base, revision: tables.revision, body: tables.body })
+    Ok(Applied { results, batches, base, revision: tables.revision, body: tables.body })
 }
 
-/// Deletes the keys of leases of an earlier process. Returns the store's revision, and what the journal is to have if
-/// that changed.
+/// Deletes all leased keys left by a previous process. Returns the new revision and the deletions as a journal body.
 pub(super) fn drop_leased(txn: &WriteTransaction) -> Result<(u64, Body), DbError> {
     let mut tables = Tables::open(txn)?;
     let keys: Result<Vec<String>, DbError> = tables.leased.iter()?.map(|item| Ok(item?.0.value().to_owned())).collect();
@@ -102,9 +101,10 @@ pub(super) fn drop_leased(txn: &WriteTransaction) -> Result<(u64, Body), DbError
     Ok((tables.revision, tables.body))
 }
 
-/// Makes the changes of the journal's records that the tables do not have yet: redb may have made commits durable
-/// that were not asked to be, as it does when it is closed. Returns the store's revision, or
-/// what is wrong with the records.
+/// Replays journal records. Records that the tables already contain are skipped, because redb can persist non-durable
+/// commits, for example on close.
+///
+/// The inner result is the new revision, or an error message if the records do not match the tables.
 pub(super) fn replay(txn: &WriteTransaction, records: Vec<Record>) -> Result<Result<u64, String>, DbError> {
     let mut tables = Tables::open(txn)?;
     for Record { base, transactions } in records {
@@ -134,7 +134,7 @@ struct Tables<'t> {
     leased: Table<'t, &'static str, u128>,
     meta: Table<'t, &'static str, u64>,
     revision: u64,
-    /// What was changed, for the journal.
+    /// The changes made so far, encoded for the journal.
     body: Body,
 }
 
@@ -146,23 +146,23 @@ impl<'t> Tables<'t> {
         Ok(Tables { entries, leased, meta, revision, body: Body::default() })
     }
 
-    /// Why the transaction can't take effect, if it can't.
-    fn refuse(&self, txn: &Txn, leases: &Leases, ended: &HashSet<LeaseId>) -> Result<Option<Error>, DbError> {
+    /// Returns the error with which to reject `txn` if a condition fails or one of its leases has expired.
+    fn check(&self, txn: &Txn, leases: &Leases, ended: &HashSet<LeaseId>) -> Result<Option<Error>, DbError> {
         for condition in &txn.conditions {
             let found = self.entries.get(condition.key())?.map(|guard| guard.value().0);
             if !condition.holds(found) {
                 return Ok(Some(Error::Conflict { condition: condition.clone(), found }));
             }
         }
-        let wanted = txn.changes.iter().filter_map(|change| match change {
+        let required = txn.changes.iter().filter_map(|change| match change {
             Change::Put { lease, .. } => *lease,
             Change::Delete(_) => None,
         });
-        let mut gone = wanted.filter(|lease| ended.contains(lease) || !leases.is_alive(*lease));
-        Ok(gone.next().map(|lease| Error::NoLease { lease }))
+        let mut expired = required.filter(|lease| ended.contains(lease) || !leases.is_alive(*lease));
+        Ok(expired.next().map(|lease| Error::NoLease { lease }))
     }
 
-    /// Makes the changes under a new revision, which is only taken when something changes.
+    /// Applies the changes of `txn`. Increments the revision only if something changed.
     fn change(&mut self, txn: Txn) -> Result<Vec<Event>, DbError> {
         let revision = self.revision + 1;
         let mut events = Vec::with_capacity(txn.changes.len());
@@ -188,15 +188,15 @@ impl<'t> Tables<'t> {
             }
         }
         if events.is_empty() {
-            self.body.back_to(begin);
+            self.body.truncate(begin);
         } else {
             self.revision = revision;
         }
         Ok(events)
     }
 
-    /// Deletes the keys that hang on a lease.
-    fn end(&mut self, lease: LeaseId) -> Result<Vec<Event>, DbError> {
+    /// Deletes all keys attached to `lease`.
+    fn delete_lease_keys(&mut self, lease: LeaseId) -> Result<Vec<Event>, DbError> {
         let mut changes = Vec::new();
         for item in self.leased.iter()? {
             let (key, owner) = item?;

@@ -1,4 +1,4 @@
-//! Opening the file: what it may be, and what is said about it when it is something else.
+//! Creates, opens and validates the store file.
 
 use std::any::Any;
 use std::fs::{self, File, OpenOptions};
@@ -14,62 +14,63 @@ use ::redb::{
 };
 
 use super::apply;
-use super::checkpoint::{self, Leased};
+use super::checkpoint::{self, LeasedKeys};
 use super::journal::{self, Journal};
 use crate::Error;
 
-/// The version of the tables' layout that this program writes.
+/// Schema version of a store file that is complete without its journal.
 pub(super) const VERSION: u64 = 1;
-/// The same, of a store that is not whole without its journal.
+/// Schema version of a store file whose journal must be replayed. The table layout is the same as in version 1.
 pub(super) const JOURNALED: u64 = 2;
-/// redb's page cache. Records are small and few; its default of 1 GiB is meant for more.
-const CACHE: usize = 16 << 20;
-/// Ends the name of a store's file while it is being made; the process id follows.
-const DRAFT: &str = ".new-";
+/// Size of redb's page cache. The default of 1 GiB is far more than these small records need.
+const CACHE_BYTES: usize = 16 << 20;
+/// Suffix of a file that is still being created. The process ID is appended to it.
+const TEMP_SUFFIX: &str = ".new-";
 
-/// A database whose tables are there, its revision, and the journal of what will be committed.
+/// An initialized database with its current revision and its journal.
 pub(super) struct Opened {
     pub(super) database: Database,
     pub(super) revision: u64,
     pub(super) journal: Journal,
 }
 
-/// Opens the database again after an I/O error, with a checkpoint or without (`checkpoint::load`).
+/// Reopens the database after an I/O error. The argument is passed to [`checkpoint::load`].
 pub(super) type Opener = Box<dyn Fn(Durability) -> Result<Opened, Error> + Send>;
 
 pub(super) fn open(path: &Path) -> Result<Opened, Error> {
     match fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_file() && metadata.len() == 0 => refuse_lost(path, "empty")?,
+        Ok(metadata) if metadata.is_file() && metadata.len() == 0 => reject_orphaned_journal(path, "empty")?,
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            refuse_lost(path, "missing")?;
+            reject_orphaned_journal(path, "missing")?;
             create(path)?;
         }
         Err(error) => return Err(open_error(path, &error)),
     }
-    let opened = checkpoint::either(|durability| {
+    let opened = checkpoint::load_with_fallback(|durability| {
         let database = database(path, existing(path)?)?;
         prepare(&database, path)?;
-        make_private(path)?;
-        // Leases end with their process, which was another one.
-        checkpoint::load(database, path, Leased::Go, durability)
+        restrict_permissions(path)?;
+        // Leases do not survive a restart.
+        checkpoint::load(database, path, LeasedKeys::Delete, durability)
     })?;
-    sweep_drafts(path);
-    sweep_drafts(&checkpoint::journal_path(path)?);
+    remove_temp_files(path);
+    remove_temp_files(&checkpoint::journal_path(path)?);
     Ok(opened)
 }
 
-/// Refuses to begin anew where a store was: its journal is made after the file, and never without it.
-fn refuse_lost(path: &Path, found: &'static str) -> Result<(), Error> {
-    let journal = checkpoint::beside(path);
-    match journal::is_of_a_store(&journal) {
+/// Fails if a used journal exists for a missing or empty store file. The journal is always created after the store
+/// file, so the store must have been lost.
+fn reject_orphaned_journal(path: &Path, found: &'static str) -> Result<(), Error> {
+    let journal = checkpoint::with_journal_suffix(path);
+    match journal::has_records(&journal) {
         true => Err(Error::Lost { path: path.to_owned(), found, journal }),
         false => Ok(()),
     }
 }
 
-/// Once it is known that the file is a store: else it might be some other program's.
-fn make_private(path: &Path) -> Result<(), Error> {
+/// Restricts the file to mode 0600. Call this only after verifying that the file is a store.
+fn restrict_permissions(path: &Path) -> Result<(), Error> {
     let failed = |error: io::Error| open_error(path, &error);
     if fs::metadata(path).map_err(failed)?.permissions().mode() & 0o077 != 0 {
         fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
@@ -77,11 +78,11 @@ fn make_private(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Opens the file again in the same process, whose leases live on.
+/// Reopens the store within the same process, keeping leased keys.
 pub(super) fn reopen(path: &Path, durability: Durability) -> Result<Opened, Error> {
     let database = database(path, existing(path)?)?;
     prepare(&database, path)?;
-    checkpoint::load(database, path, Leased::Stay, durability)
+    checkpoint::load(database, path, LeasedKeys::Keep, durability)
 }
 
 pub(super) fn in_memory() -> Result<Opened, Error> {
@@ -91,9 +92,9 @@ pub(super) fn in_memory() -> Result<Opened, Error> {
     Ok(Opened { database, revision, journal: Journal::none() })
 }
 
-/// Makes an empty store beside `path` and then links it there. A process killed in between would
-/// else leave a file without redb's magic number, which nothing could open again; and of two
-/// processes that do this at once the link lets one win.
+/// Creates an empty store in a temporary file and hard-links it to `path`.
+///
+/// A crash therefore cannot leave an uninitialized file at `path`, and only one of two racing processes succeeds.
 fn create(path: &Path) -> Result<(), Error> {
     let directory = directory(path);
     let failed = |error: io::Error| match error.kind() {
@@ -103,41 +104,41 @@ fn create(path: &Path) -> Result<(), Error> {
         }
         _ => open_error(path, &error),
     };
-    let draft = draft(path);
-    // Truncates what an earlier process with this id left.
+    let temp_path = temp_path(path);
+    // Truncate any file left by an earlier process with the same PID.
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(true).mode(0o600);
-    let backend = FileBackend::new(options.open(&draft).map_err(failed)?);
+    let backend = FileBackend::new(options.open(&temp_path).map_err(failed)?);
     let backend = backend.map_err(|error| database_error(path, error))?;
-    let made = database(path, backend).and_then(|database| prepare(&database, path));
-    let linked = made.and_then(|_| match fs::hard_link(&draft, path) {
-        // Another process was faster (and may have swept the draft): its file is opened then.
+    let created = database(path, backend).and_then(|database| prepare(&database, path));
+    let linked = created.and_then(|_| match fs::hard_link(&temp_path, path) {
+        // Another process won the race and may have removed our temporary file. Use its store.
         Err(_) if fs::symlink_metadata(path).is_ok() => Ok(()),
         other => other.map_err(failed),
     });
-    // What can't be removed now is swept by a later start.
-    let _ = fs::remove_file(&draft);
+    // If this fails, the next startup removes the file.
+    let _ = fs::remove_file(&temp_path);
     linked?;
-    // The name must be as durable as what the first commit will write under it.
+    // Sync the directory entry, or a power failure could lose the file along with its commits.
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)
 }
 
-/// The name of a file while this process makes it.
-pub(super) fn draft(path: &Path) -> PathBuf {
-    let mut draft = path.as_os_str().to_owned();
-    draft.push(format!("{DRAFT}{}", std::process::id()));
-    draft.into()
+/// Returns the temporary path under which this process creates `path`.
+pub(super) fn temp_path(path: &Path) -> PathBuf {
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(format!("{TEMP_SUFFIX}{}", std::process::id()));
+    temp_path.into()
 }
 
-/// Removes the drafts of processes that were killed while they made the store. Whoever calls this
-/// holds the store, so no draft can become it any more.
-fn sweep_drafts(path: &Path) {
+/// Removes temporary files left by crashed processes. The caller must hold the store's lock, which guarantees that none
+/// of them can still become the store.
+fn remove_temp_files(path: &Path) {
     let Some(name) = path.file_name() else { return };
     let mut prefix = name.to_owned();
-    prefix.push(DRAFT);
+    prefix.push(TEMP_SUFFIX);
     for entry in fs::read_dir(directory(path)).into_iter().flatten().flatten() {
         if entry.file_name().as_encoded_bytes().starts_with(prefix.as_encoded_bytes()) {
-            // Litter at worst: the next start tries again.
+            // A leftover file is harmless, and the next startup tries again.
             let _ = fs::remove_file(entry.path());
         }
     }
@@ -160,12 +161,12 @@ fn existing(path: &Path) -> Result<FileBackend, Error> {
     FileBackend::new(file).map_err(|error| database_error(path, error))
 }
 
-/// Opens redb on a backend. It verifies every page, so that a damaged file is refused here and not
-/// found out later; and since redb asserts on some kinds of damage, a panic counts as one.
+/// Opens redb on `backend` and verifies every page to detect corruption early. redb panics on some kinds of corruption,
+/// so a panic is also reported as [`Error::Damaged`].
 pub(super) fn database(path: &Path, backend: impl StorageBackend) -> Result<Database, Error> {
     let open = || {
         let mut builder = Builder::new();
-        builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
+        builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         builder.create_with_backend(backend)
     };
     match catch_unwind(AssertUnwindSafe(open)) {
@@ -174,8 +175,7 @@ pub(super) fn database(path: &Path, backend: impl StorageBackend) -> Result<Data
     }
 }
 
-/// Checks whose tables and of which version they are; makes them in an empty database. Returns the
-/// store's revision.
+/// Validates the schema, or creates the tables if the database is empty. Returns the store's revision.
 pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
     let foreign = |reason: String| Error::Foreign { path: path.to_owned(), reason };
     match schema(database) {
@@ -201,11 +201,11 @@ pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
     apply::revision(&txn).map_err(|error| db_error(path, error))
 }
 
-/// The schema's version; `None` in a database without any tables.
+/// Returns the schema version, or `None` if the database has no tables.
 fn schema(database: &Database) -> Result<Option<u64>, DbError> {
     let txn = database.begin_read()?;
     match txn.open_table(apply::META) {
-        // Version 0: there are tables, but not ours.
+        // A `meta` table without a version belongs to another application. Report it as the invalid version 0.
         Ok(meta) => Ok(Some(meta.get(apply::SCHEMA)?.map_or(0, |guard| guard.value()))),
         Err(TableError::TableDoesNotExist(_)) => match txn.list_tables()?.next() {
             None => Ok(None),
@@ -215,7 +215,7 @@ fn schema(database: &Database) -> Result<Option<u64>, DbError> {
     }
 }
 
-/// Runs `f` in a write transaction of its own and commits it durably.
+/// Runs `f` in a new write transaction and commits it durably.
 fn write<T>(
     database: &Database,
     f: impl FnOnce(&::redb::WriteTransaction) -> Result<T, DbError>,
@@ -242,11 +242,11 @@ fn database_error(path: &Path, error: DatabaseError) -> Error {
     let path = path.to_owned();
     match error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => Error::Held { path },
-        // How redb reports a file that does not begin with its magic number.
+        // redb returns `InvalidData` if the magic number is wrong.
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() == ErrorKind::InvalidData => {
             Error::Foreign { path, reason: "not a Trunkline store".to_owned() }
         }
-        // A file that is shorter than its own header says.
+        // The file is shorter than the size in its header.
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
             Error::Damaged { path, reason: "unexpected end of file".to_owned() }
         }

@@ -1,14 +1,13 @@
-//! The store of one host: a file, through the embedded database redb.
+//! The embedded single-host backend, built on redb.
 //!
-//! Reads come from redb's own read transactions. Changes queue up while a durable commit is under way, and the next
-//! one takes them all (`writer`). It is durable in a file beside redb's (`journal`), until redb makes it durable in
-//! its own (`checkpoint`). Watches and leases are this process's own: redb has neither. Only one process may have the
-//! file open.
+//! Reads use redb's read transactions. Writes are group-committed (`writer`) to a write-ahead log (`journal`) and later
+//! persisted in the redb file (`checkpoint`). Watches and leases are implemented in memory because redb has neither.
+//! Only one process can have the file open.
 
 mod apply;
 mod checkpoint;
 mod file;
-pub(crate) mod journal;
+mod journal;
 mod placement;
 mod queue;
 mod recover;
@@ -17,40 +16,43 @@ mod tests;
 mod writer;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ::redb::{Database, ReadTransaction, ReadableDatabase};
+use parking_lot::{Mutex, RwLock};
 
 use crate::history::History;
 use crate::lease::Leases;
 use crate::{Capabilities, Commit, Entry, Error, Health, LeaseId, Pending, Store, Txn, Watch};
 use file::{Opened, Opener};
-use writer::{Desk, Job, Work};
+#[cfg(feature = "fuzzing")]
+pub(crate) use journal::{fuzz_body, fuzz_records};
+use writer::{Job, Work, WriteQueue};
 
-/// A store in one file and its journal, or in memory.
+/// An embedded store, backed by a file and its journal or by memory.
 ///
-/// Dropping it commits what was submitted, makes a checkpoint and closes the file. Leases end with the process: their
-/// keys are deleted when the file is opened again.
+/// Dropping it commits pending transactions, takes a checkpoint and closes the file. Leases are not persisted: their
+/// keys are deleted the next time the file is opened.
 #[derive(Debug)]
 pub struct Redb {
     shared: Arc<Shared>,
-    desk: Arc<Desk>,
+    writes: Arc<WriteQueue>,
     writer: Option<JoinHandle<()>>,
 }
 
-/// What the writer and the readers have in common.
+/// State shared between the writer and readers.
 struct Shared {
-    /// The file's name, or what stands for it in messages.
+    /// The file path or "in memory", for logs and errors.
     name: String,
-    /// The database, or why there is none: after an I/O error redb must be opened anew.
+    /// The open database, or the error that closed it. redb must be reopened after an I/O error.
     database: RwLock<Result<Database, String>>,
     history: Arc<History>,
     leases: Leases,
     counters: Counters,
-    /// As it was when it was last asked for.
+    /// The result of the last call to [`Store::health`].
     health: Mutex<Health>,
 }
 
@@ -61,30 +63,31 @@ struct Counters {
     largest: AtomicU64,
 }
 
-/// What the writer has done since the store was opened.
+/// Commit statistics since the store was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stats {
-    /// Durable commits: records of the journal, and commits of redb that carried transactions.
+    /// Number of durable writes, to the journal or the redb file, that contained transactions.
     pub commits: u64,
-    /// Transactions that took effect in them, ends of leases included.
+    /// Number of transactions that changed the store, including lease expirations.
     pub transactions: u64,
-    /// The most transactions that one commit has carried.
+    /// The largest number of transactions in a single commit.
     pub largest: u64,
 }
 
 impl Redb {
-    /// Opens the store in the file at `path`, and makes the file (mode 0600) where there is none;
-    /// the directory must exist. Reads the whole file once to see whether it is sound.
+    /// Opens the store at `path` and verifies the whole file. Creates the file with mode 0600 if it does not exist; the
+    /// directory must exist.
     ///
-    /// Beside it stands its journal, `PATH.journal`, of 1 MiB. The file of a store that was closed needs
-    /// it no more; one whose process was killed is opened with it alone. Where there is no room for a
-    /// journal the store does without.
+    /// A 1 MiB journal is kept at `PATH.journal`. It is needed to open the store after a crash, but not after a clean
+    /// shutdown. If there is no disk space for it, the store runs without one.
     ///
-    /// [`Error::Held`], [`Error::Foreign`], [`Error::Damaged`], [`Error::Journal`], [`Error::Schema`] and
-    /// [`Error::Open`] name the file; one that is not a store is left as it was.
+    /// # Errors
+    ///
+    /// Returns [`Error::Held`], [`Error::Foreign`], [`Error::Damaged`], [`Error::Lost`], [`Error::Journal`],
+    /// [`Error::Schema`] or [`Error::Open`]. A file that is not a store is left unmodified.
     pub fn open(path: impl AsRef<Path>) -> Result<Redb, Error> {
         let path = path.as_ref();
-        // It may be opened again later, when the process may stand in another directory.
+        // The working directory may change before the file is reopened.
         let path = std::path::absolute(path)
             .map_err(|error| Error::Open { path: path.to_owned(), reason: error.to_string() })?;
         let opened = file::open(&path)?;
@@ -92,14 +95,14 @@ impl Redb {
         Redb::start(name, opened, Box::new(move |durability| file::reopen(&path, durability)))
     }
 
-    /// An empty store that lives as long as this value.
+    /// Creates an empty in-memory store.
     pub fn in_memory() -> Result<Redb, Error> {
         let name = "in memory";
         let opened = file::in_memory()?;
         Redb::start(name.to_owned(), opened, Box::new(|_| Err(Error::Closed)))
     }
 
-    /// What the writer has done.
+    /// Returns commit statistics since the store was opened.
     pub fn stats(&self) -> Stats {
         let counters = &self.shared.counters;
         Stats {
@@ -118,24 +121,24 @@ impl Redb {
             counters: Counters::default(),
             health: Mutex::new(Health { reachable: true, since: Instant::now(), endpoint: name.clone(), error: None }),
         });
-        let desk = Arc::new(Desk::new(Arc::clone(&shared), opened.journal, reopen));
+        let writes = Arc::new(WriteQueue::new(Arc::clone(&shared), opened.journal, reopen));
         let thread = std::thread::Builder::new().name("store-writer".to_owned());
-        let its = Arc::clone(&desk);
-        let writer = thread.spawn(move || its.run()).map_err(|error| Error::Unavailable {
+        let worker = Arc::clone(&writes);
+        let writer = thread.spawn(move || worker.run()).map_err(|error| Error::Unavailable {
             operation: "start writer thread for store",
             object: name,
             reason: error.to_string(),
         })?;
-        Ok(Redb { shared, desk, writer: Some(writer) })
+        Ok(Redb { shared, writes, writer: Some(writer) })
     }
 
     fn send(&self, work: Work) -> Pending {
-        let (answer, pending) = Pending::channel();
-        if !self.desk.queue.push(Job { work, answer: Some(answer) }) {
+        let (responder, pending) = Pending::channel();
+        if !self.writes.queue.push(Job { work, responder: Some(responder) }) {
             return Pending::ready(Err(Error::Closed));
         }
-        let desk = Arc::clone(&self.desk);
-        pending.helped_by(move || desk.help())
+        let writes = Arc::clone(&self.writes);
+        pending.before_blocking(move || writes.try_commit_inline())
     }
 
     fn read<T>(
@@ -145,7 +148,7 @@ impl Redb {
         f: impl FnOnce(&ReadTransaction) -> Result<T, ::redb::Error>,
     ) -> Result<T, Error> {
         let unavailable = |reason: String| Error::Unavailable { operation, object: object.to_owned(), reason };
-        let guard = self.shared.database.read().unwrap_or_else(PoisonError::into_inner);
+        let guard = self.shared.database.read();
         let database = guard.as_ref().map_err(|reason| unavailable(reason.clone()))?;
         let result = database.begin_read().map_err(::redb::Error::from).and_then(|txn| f(&txn));
         result.map_err(|error| unavailable(error.to_string()))
@@ -169,14 +172,14 @@ impl Store for Redb {
     }
 
     fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
-        let reached = || self.read("watch", prefix, apply::revision);
-        self.shared.history.follow(prefix, after, reached).map(Watch::new)
+        let store_revision = || self.read("watch", prefix, apply::revision);
+        self.shared.history.subscribe(prefix, after, store_revision).map(Watch::new)
     }
 
     fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
         let id = self.shared.leases.grant(ttl, Instant::now())?;
-        // The writer sleeps until the next lease ends, which may be this one now.
-        self.desk.queue.nudge();
+        // Wake the writer, because this lease may expire before its current deadline.
+        self.writes.queue.nudge();
         Ok(id)
     }
 
@@ -186,16 +189,15 @@ impl Store for Redb {
 
     fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
         self.shared.leases.end(lease)?;
-        self.send(Work::End(lease)).wait().map(|Commit { .. }| ())
+        self.send(Work::ExpireLease(lease)).wait().map(|Commit { .. }| ())
     }
 
     fn health(&self) -> Health {
-        let mut health = self.shared.health.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut health = self.shared.health.lock();
         let error = match self.shared.database.try_read() {
-            Ok(database) => database.as_ref().err().cloned(),
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner().as_ref().err().cloned(),
-            // Which may take a while, after an error alone.
-            Err(TryLockError::WouldBlock) => Some("the store file is being reopened".to_owned()),
+            Some(database) => database.as_ref().err().cloned(),
+            // The write lock is held while reopening after an error, which can be slow.
+            None => Some("the store file is being reopened".to_owned()),
         };
         if health.reachable != error.is_none() {
             health.since = Instant::now();
@@ -205,23 +207,23 @@ impl Store for Redb {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities { every_change: true, several_prefixes: true, least_ttl: Duration::from_millis(1) }
+        Capabilities { every_change: true, several_prefixes: true, min_ttl: Duration::from_millis(1) }
     }
 }
 
 impl Drop for Redb {
     fn drop(&mut self) {
-        self.desk.queue.close();
+        self.writes.queue.close();
         if let Some(writer) = self.writer.take() {
-            // A writer that panicked has nothing left to close.
+            // If the writer panicked, there is nothing left to close.
             let _ = writer.join();
         }
     }
 }
 
-impl std::fmt::Debug for Desk {
+impl std::fmt::Debug for WriteQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Desk").finish_non_exhaustive()
+        f.debug_struct("WriteQueue").finish_non_exhaustive()
     }
 }
 

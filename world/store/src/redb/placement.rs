@@ -1,23 +1,22 @@
-//! Where the writer's thread runs.
+//! CPU affinity of the writer thread.
 //!
-//! It is woken so that a commit overlaps the submitter's own work. The scheduler would choose an idle processor for
-//! it; but where processors are virtual, it takes one that is halted for one that the hypervisor keeps from running
-//! (kernel/sched/fair.c: `available_idle_cpu`, `vcpu_is_preempted`), and puts the thread before its waker: the one
-//! waits for the other, with a processor idle beside them. So a lone submitter keeps the thread off its own processor.
-//! Nothing depends on it: where it may not, or has one processor only, it goes on as before.
+//! The writer thread exists so that a commit overlaps the submitter's own work. In a VM, however, the scheduler treats
+//! a halted vCPU as preempted (`available_idle_cpu` and `vcpu_is_preempted`, used in kernel/sched/fair.c) and runs the
+//! writer on the submitter's CPU while another CPU is idle. A lone submitter therefore excludes its own CPU from the
+//! writer's affinity mask. This is only an optimization, and is skipped on errors or with a single CPU.
 
 use rustix::thread::{Pid, gettid, sched_getaffinity, sched_getcpu, sched_setaffinity};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// No processor.
+/// Sentinel for "no CPU is excluded".
 const NONE: usize = usize::MAX;
 
-/// The writer's thread, as those see it who wake it.
+/// Lets submitters adjust the writer thread's CPU affinity.
 #[derive(Debug)]
 pub(super) struct Placement {
     thread: OnceLock<Pid>,
-    /// The processor that it is kept off.
+    /// The CPU currently excluded from the writer's affinity mask.
     avoided: AtomicUsize,
 }
 
@@ -28,32 +27,32 @@ impl Default for Placement {
 }
 
 impl Placement {
-    /// The calling thread is the writer's.
-    pub(super) fn is_mine(&self) {
+    /// Registers the calling thread as the writer.
+    pub(super) fn register_writer(&self) {
         let _ = self.thread.set(gettid());
     }
 
-    /// Keeps the writer's thread off the calling thread's processor.
-    pub(super) fn apart(&self) {
-        self.keep_off(sched_getcpu());
+    /// Excludes the calling thread's CPU from the writer's affinity mask.
+    pub(super) fn avoid_current_cpu(&self) {
+        self.exclude(sched_getcpu());
     }
 
-    /// Lets it run on any processor: there is more than one submitter, and the scheduler knows best.
-    pub(super) fn anywhere(&self) {
-        self.keep_off(NONE);
+    /// Lets the writer run on any CPU. Used when there are several submitters.
+    pub(super) fn allow_all_cpus(&self) {
+        self.exclude(NONE);
     }
 
-    fn keep_off(&self, processor: usize) {
-        if self.avoided.load(Relaxed) == processor {
+    fn exclude(&self, cpu: usize) {
+        if self.avoided.load(Relaxed) == cpu {
             return;
         }
-        // What this thread is allowed, the whole process is.
-        let (Some(thread), Ok(mut processors)) = (self.thread.get(), sched_getaffinity(None)) else { return };
-        if processor != NONE {
-            processors.unset(processor);
+        // Assume that the calling thread has the affinity mask of the whole process.
+        let (Some(thread), Ok(mut cpus)) = (self.thread.get(), sched_getaffinity(None)) else { return };
+        if cpu != NONE {
+            cpus.unset(cpu);
         }
-        if processors.count() > 0 && sched_setaffinity(Some(*thread), &processors).is_ok() {
-            self.avoided.store(processor, Relaxed);
+        if cpus.count() > 0 && sched_setaffinity(Some(*thread), &cpus).is_ok() {
+            self.avoided.store(cpu, Relaxed);
         }
     }
 }
@@ -63,24 +62,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_thread_is_kept_off_the_callers_processor() {
+    fn writer_affinity_excludes_callers_cpu() {
         let allowed = sched_getaffinity(None).unwrap();
         let placement = Placement::default();
-        // Nobody's yet.
-        placement.apart();
+        // This has no effect until a writer thread is registered.
+        placement.avoid_current_cpu();
         assert_eq!(placement.avoided.load(Relaxed), NONE);
-        let (tell, told) = std::sync::mpsc::channel::<()>();
+        let (stop, stopped) = std::sync::mpsc::channel::<()>();
         let ready = std::sync::Barrier::new(2);
         std::thread::scope(|scope| {
             let (placement, ready) = (&placement, &ready);
             scope.spawn(move || {
-                placement.is_mine();
+                placement.register_writer();
                 ready.wait();
-                let _ = told.recv();
+                let _ = stopped.recv();
             });
             ready.wait();
             let thread = *placement.thread.get().unwrap();
-            placement.apart();
+            placement.avoid_current_cpu();
             let avoided = placement.avoided.load(Relaxed);
             let now = sched_getaffinity(Some(thread)).unwrap();
             if allowed.count() > 1 {
@@ -89,9 +88,9 @@ mod tests {
             } else {
                 assert_eq!((avoided, now), (NONE, allowed));
             }
-            placement.anywhere();
+            placement.allow_all_cpus();
             assert_eq!(sched_getaffinity(Some(thread)).unwrap(), allowed);
-            drop(tell);
+            drop(stop);
         });
     }
 }

@@ -1,24 +1,25 @@
-//! What waits to be committed, and when the writer's thread takes it.
+//! The queue of pending writes, and the policy for batching them.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
 
 use super::placement::Placement;
 use super::writer::Job;
 
-/// Transactions in one commit, so that the first of a flood need not wait for all of it.
-const LARGEST_BATCH: usize = 1024;
-/// A commit that carried this many had a crowd before it, which comes again.
-const CROWD: usize = 4;
-/// How long the next commit waits at most for as many as the last one carried: a crowd keeps the
-/// processors busy, and a commit costs them a tenth of a millisecond and more whatever it carries.
-const GATHERING: Duration = Duration::from_micros(500);
+/// Maximum number of jobs per commit, which bounds the latency of the first job in a burst.
+const MAX_BATCH_SIZE: usize = 1024;
+/// A commit with at least this many jobs indicates a burst, which is expected to continue.
+const BURST_THRESHOLD: usize = 4;
+/// Maximum time to wait during a burst for a batch as large as the previous one. Batching saves CPU time, because each
+/// commit costs at least 0.1 ms regardless of its size.
+const BATCH_WINDOW: Duration = Duration::from_micros(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     state: Mutex<State>,
-    /// For the writer's thread alone.
+    /// Wakes the writer thread, which is the only waiter.
     wake: Condvar,
     pub(super) placement: Placement,
 }
@@ -26,98 +27,94 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 struct State {
     jobs: VecDeque<Job>,
-    /// How many the last commit carried, if that was a crowd: else 0.
-    crowd: usize,
-    /// A deadline may have changed.
+    /// Size of the last batch if it was a burst, otherwise 0.
+    burst_size: usize,
+    /// Set when the writer must recompute its deadlines.
     nudged: bool,
     closed: bool,
-    /// The thread sleeps until this many jobs are there.
-    sleeps_for: Option<usize>,
+    /// While the writer sleeps, the queue length at which to wake it.
+    wake_threshold: Option<usize>,
 }
 
-/// What the writer's thread wakes up for.
+/// The reason the writer thread woke up.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Call {
-    /// Jobs, or a deadline.
+pub(super) enum Wakeup {
+    /// Jobs are queued, or a deadline has passed or changed.
     Work,
-    /// No more jobs will come, and none is left.
-    End,
+    /// The queue is closed and empty.
+    Shutdown,
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds a job, unless the queue is closed.
+    /// Queues a job. Returns `false` if the queue is closed.
     pub(super) fn push(&self, job: Job) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return false;
         }
         state.jobs.push_back(job);
-        if state.sleeps_for.is_some_and(|count| state.jobs.len() >= count) {
-            state.sleeps_for = None;
-            let alone = state.crowd == 0;
+        if state.wake_threshold.is_some_and(|count| state.jobs.len() >= count) {
+            state.wake_threshold = None;
+            let alone = state.burst_size == 0;
             drop(state);
             if alone {
-                self.placement.apart()
+                self.placement.avoid_current_cpu()
             } else {
-                self.placement.anywhere()
+                self.placement.allow_all_cpus()
             }
             self.wake.notify_one();
         }
         true
     }
 
-    /// Lets the thread look at its deadlines again.
+    /// Wakes the writer so that it recomputes its deadlines.
     pub(super) fn nudge(&self) {
-        self.lock().nudged = true;
+        self.state.lock().nudged = true;
         self.wake.notify_one();
     }
 
-    /// Takes no more jobs.
+    /// Stops accepting jobs. Jobs already queued are still committed.
     pub(super) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.wake.notify_one();
     }
 
-    /// Whether there is a crowd, which the next commit waits for.
-    pub(super) fn is_crowded(&self) -> bool {
-        self.lock().crowd > 0
+    /// Returns whether the last batch was large enough to indicate a burst.
+    pub(super) fn in_burst(&self) -> bool {
+        self.state.lock().burst_size > 0
     }
 
-    /// The jobs of the next commit.
+    /// Removes and returns the jobs for the next commit.
     pub(super) fn take(&self) -> Vec<Job> {
-        let mut state = self.lock();
-        let count = state.jobs.len().min(LARGEST_BATCH);
+        let mut state = self.state.lock();
+        let count = state.jobs.len().min(MAX_BATCH_SIZE);
         if count > 0 {
-            state.crowd = if count >= CROWD { count } else { 0 };
+            state.burst_size = if count >= BURST_THRESHOLD { count } else { 0 };
         }
         state.jobs.drain(..count).collect()
     }
 
-    /// Sleeps until there is work: a job, after a crowd as many as it had, or `patience` over.
-    pub(super) fn sleep(&self, patience: Duration) -> Call {
-        let mut state = self.lock();
+    /// Blocks until there is work or `timeout` elapses. During a burst, waits briefly for a full batch.
+    pub(super) fn sleep(&self, timeout: Duration) -> Wakeup {
+        let mut state = self.state.lock();
         let begin = Instant::now();
         loop {
-            let passed = begin.elapsed();
-            let (wanted, limit) = match state.crowd {
-                0 => (1, patience),
-                crowd if passed < GATHERING => (crowd, GATHERING),
-                _ => (1, patience.max(GATHERING)),
+            let elapsed = begin.elapsed();
+            let (threshold, limit) = match state.burst_size {
+                0 => (1, timeout),
+                burst_size if elapsed < BATCH_WINDOW => (burst_size, BATCH_WINDOW),
+                _ => (1, timeout.max(BATCH_WINDOW)),
             };
-            if state.jobs.len() >= wanted || std::mem::take(&mut state.nudged) || passed >= patience {
-                return Call::Work;
+            if state.jobs.len() >= threshold || std::mem::take(&mut state.nudged) || elapsed >= timeout {
+                return Wakeup::Work;
             }
             if state.closed {
-                return if state.jobs.is_empty() { Call::End } else { Call::Work };
+                return if state.jobs.is_empty() { Wakeup::Shutdown } else { Wakeup::Work };
             }
-            state.sleeps_for = Some(wanted);
-            let rest = limit.saturating_sub(passed);
-            state = self.wake.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner).0;
-            state.sleeps_for = None;
+            state.wake_threshold = Some(threshold);
+            let remaining = limit.saturating_sub(elapsed);
+            self.wake.wait_for(&mut state, remaining);
+            state.wake_threshold = None;
         }
     }
 }

@@ -1,7 +1,7 @@
-//! After an I/O error redb refuses all further work until it is opened again; and a commit whose
-//! flush failed may be on the disk or not. Opening it again answers both.
-
-use std::sync::PoisonError;
+//! Recovery from I/O errors.
+//!
+//! After an I/O error, redb rejects all operations until it is reopened. Reopening also shows whether a commit whose
+//! flush failed reached the disk.
 
 use ::redb::Durability;
 
@@ -12,10 +12,10 @@ use super::writer::{Failure, Writer};
 use crate::Error;
 
 impl Writer {
-    /// Opens the database again after a failed batch, and looks whether the batch is in it.
-    pub(super) fn settle(&mut self, failure: Failure) -> Result<Applied, Error> {
+    /// Reopens the database after a failed commit. Returns the batch's results if it was persisted despite the error.
+    pub(super) fn resolve_failure(&mut self, failure: Failure) -> Result<Applied, Error> {
         let name = self.shared.name.clone();
-        let Some(opened) = self.open_again(&failure.reason) else {
+        let Some(opened) = self.reopen_database(&failure.reason) else {
             return Err(match failure.uncertain {
                 None => failure.unavailable(&name),
                 Some(_) => Error::Unknown { operation: "commit to store", object: name, reason: failure.reason },
@@ -30,15 +30,15 @@ impl Writer {
         }
     }
 
-    /// Opens the database again if an earlier failure has left it closed. What was uncertain then
-    /// and turns out to have been committed was not told to the watches: they begin anew.
-    pub(super) fn revive(&mut self) {
+    /// Reopens the database if an earlier failure left it closed. If a commit with an unknown outcome turns out to be
+    /// persisted, resets the history, because watches never received it.
+    pub(super) fn reopen_if_closed(&mut self) {
         let closed = {
-            let guard = self.shared.database.read().unwrap_or_else(PoisonError::into_inner);
+            let guard = self.shared.database.read();
             guard.as_ref().err().cloned()
         };
         let Some(reason) = closed else { return };
-        if let Some(revision) = self.open_again(&reason) {
+        if let Some(revision) = self.reopen_database(&reason) {
             tracing::info!(store = self.shared.name, revision, "reopened the store");
             if revision != self.shared.history.revision() {
                 self.shared.history.restart(revision);
@@ -46,25 +46,24 @@ impl Writer {
         }
     }
 
-    /// The revision of the database once it is open again; `None` when it can't be opened now, and
-    /// readers are then told `reason`.
-    pub(super) fn open_again(&mut self, reason: &str) -> Option<u64> {
-        // Readers hold this lock while they read, so redb is really closed, and has let go of the
-        // file's lock, when it is opened anew.
-        let mut database = self.shared.database.write().unwrap_or_else(PoisonError::into_inner);
+    /// Closes and reopens the database and returns its revision. Returns `None` on failure, after which reads fail with
+    /// `reason`.
+    pub(super) fn reopen_database(&mut self, reason: &str) -> Option<u64> {
+        // The write lock excludes all readers, so dropping the database releases its file lock before the reopen.
+        let mut database = self.shared.database.write();
         *database = Err(reason.to_owned());
         let opened = if self.journal.has_failed() {
-            // Its last record may be readable and yet not durable: it counts once it is durable in redb's file.
+            // The last journal record may be readable but not durable, so a checkpoint is required.
             (self.reopen)(Durability::Immediate)
         } else {
-            checkpoint::either(&self.reopen)
+            checkpoint::load_with_fallback(&self.reopen)
         };
         match opened {
             Ok(Opened { database: opened, revision, journal }) => {
                 *database = Ok(opened);
                 drop(database);
                 if self.journal.has_failed() {
-                    self.do_without_journal();
+                    self.disable_journal();
                 } else {
                     self.journal = journal;
                 }

@@ -1,4 +1,4 @@
-//! The file itself, grouping, and what happens when the disk fails.
+//! Tests of the embedded store's group commit, watches and leases. Submodules cover crashes and disk failures.
 
 mod crash;
 mod disk;
@@ -7,22 +7,23 @@ mod journal;
 mod journal_file;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ::redb::StorageBackend;
 use ::redb::backends::InMemoryBackend;
+use parking_lot::Mutex;
 
 use super::journal::Journal;
 use super::{Redb, file};
 use crate::{Error, EventKind, Store, Txn};
 
-/// Redb's memory backend whose flushes wait for the test: what comes in during one is grouped.
+/// An in-memory redb backend whose flushes block until the test releases them.
 #[derive(Debug)]
 struct Gated {
     memory: InMemoryBackend,
-    /// Tells the test that a flush has begun, and waits for its leave.
+    /// Channels that signal the start of a flush and let it proceed.
     gate: Mutex<Option<(Sender<()>, Receiver<()>)>>,
 }
 
@@ -40,10 +41,10 @@ impl StorageBackend for Gate {
         self.0.memory.write(offset, data)
     }
     fn sync_data(&self) -> std::io::Result<()> {
-        if let Some((begun, leave)) = &*self.0.gate.lock().unwrap() {
-            begun.send(()).unwrap();
-            // An error: the test has opened the gate for good.
-            let _ = leave.recv();
+        if let Some((started_tx, release)) = &*self.0.gate.lock() {
+            started_tx.send(()).unwrap();
+            // An error means that the test dropped the sender to open the gate permanently.
+            let _ = release.recv();
         }
         self.0.memory.sync_data()
     }
@@ -53,12 +54,12 @@ impl StorageBackend for Gate {
 struct Gate(Arc<Gated>);
 
 #[test]
-fn conformance_in_memory() {
+fn in_memory_store_passes_conformance_suite() {
     crate::conformance::run(|| Arc::new(Redb::in_memory().unwrap()));
 }
 
 #[test]
-fn conformance_in_a_file() {
+fn file_store_passes_conformance_suite() {
     let directory = tempfile::tempdir().unwrap();
     let count = std::sync::atomic::AtomicUsize::new(0);
     crate::conformance::run(|| {
@@ -68,7 +69,7 @@ fn conformance_in_a_file() {
 }
 
 #[test]
-fn what_comes_in_during_a_commit_shares_the_next_one() {
+fn transactions_submitted_during_commit_are_batched() {
     let gated = Arc::new(Gated { memory: InMemoryBackend::new(), gate: Mutex::new(None) });
     let name = Path::new("gated");
     let database = file::database(name, Gate(Arc::clone(&gated))).unwrap();
@@ -76,16 +77,16 @@ fn what_comes_in_during_a_commit_shares_the_next_one() {
     let opened = file::Opened { database, revision, journal: Journal::none() };
     let store = Redb::start("gated".into(), opened, Box::new(|_| Err(Error::Closed))).unwrap();
 
-    let (begun, begins) = channel();
-    let (leave, leaves) = channel();
-    *gated.gate.lock().unwrap() = Some((begun, leaves));
+    let (started_tx, started_rx) = channel();
+    let (release, release_rx) = channel();
+    *gated.gate.lock() = Some((started_tx, release_rx));
     let first = store.submit(Txn::new().put("first", ""));
-    begins.recv().unwrap();
-    // The writer is in the first one's flush now.
+    started_rx.recv().unwrap();
+    // The writer is now blocked flushing the first transaction.
     let claim = |i| Txn::new().absent(format!("k/{}", i / 2)).put(format!("k/{}", i / 2), "");
     let rest: Vec<_> = (0..64).map(|i| store.submit(claim(i))).collect();
-    assert_eq!(store.list("").unwrap().0, [], "nothing is seen before it is durable");
-    drop(leave);
+    assert_eq!(store.list("").unwrap().0, [], "changes must not be visible before they are durable");
+    drop(release);
     first.wait().unwrap();
     let outcomes: Vec<_> = rest.into_iter().map(|pending| pending.wait()).collect();
     let won: Vec<u64> = outcomes.iter().step_by(2).map(|o| o.as_ref().unwrap().revision).collect();
@@ -115,7 +116,7 @@ fn concurrent_clients_share_commits() {
 }
 
 #[test]
-fn nothing_is_committed_when_nothing_changes() {
+fn no_op_transaction_skips_commit() {
     let store = Redb::in_memory().unwrap();
     let revision = store.commit(Txn::new().put("a", "")).unwrap().revision;
     assert_eq!(store.commit(Txn::new().delete("b")).unwrap().revision, revision);
@@ -124,7 +125,7 @@ fn nothing_is_committed_when_nothing_changes() {
 }
 
 #[test]
-fn a_slow_watch_learns_what_it_missed() {
+fn slow_watch_fails_with_compacted() {
     let store = Redb::in_memory().unwrap();
     let mut watch = store.watch("a", Some(0)).unwrap();
     for _ in 0..crate::history::MAX_EVENTS / 16 + 1 {
@@ -139,7 +140,7 @@ fn a_slow_watch_learns_what_it_missed() {
 }
 
 #[test]
-fn watches_end_with_the_store() {
+fn watch_ends_when_store_is_dropped() {
     let store = Redb::in_memory().unwrap();
     let mut watch = store.watch("", None).unwrap();
     drop(store.submit(Txn::new().put("a", "")));
@@ -152,7 +153,7 @@ fn watches_end_with_the_store() {
 }
 
 #[test]
-fn dropping_a_watch_frees_it() {
+fn dropped_watch_releases_history() {
     let store = Redb::in_memory().unwrap();
     let watches: Vec<_> = (0..10).map(|_| store.watch("", None).unwrap()).collect();
     let held = Arc::strong_count(&store.shared.history);
@@ -161,7 +162,7 @@ fn dropping_a_watch_frees_it() {
 }
 
 #[test]
-fn leases_end_with_the_process() {
+fn reopen_deletes_leased_keys() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
@@ -173,9 +174,9 @@ fn leases_end_with_the_process() {
     let store = Redb::open(&path).unwrap();
     let (entries, revision) = store.list("").unwrap();
     assert_eq!(entries.iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), ["host/2", "n"]);
-    assert_eq!(revision, before + 2, "their end was a change");
+    assert_eq!(revision, before + 2, "deleting leased keys must increment the revision");
     assert_eq!(store.keep_alive(lease), Err(Error::NoLease { lease }));
-    // History does not outlive the process either.
+    // Watch history is not persisted across a restart.
     assert_eq!(store.watch("", Some(before)).unwrap_err(), Error::Compacted { oldest: revision });
     let mut watch = store.watch("", Some(revision)).unwrap();
     store.commit(Txn::new().delete("n")).unwrap();

@@ -1,39 +1,41 @@
-//! A password or a token, which may be renewed in the file that it came from.
+//! A password or token that can be rotated by rewriting its file.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 pub(crate) struct Credential {
     file: Option<PathBuf>,
-    known: Mutex<String>,
+    cached: Mutex<String>,
 }
 
 impl Credential {
     pub(crate) fn new(text: String, file: Option<PathBuf>) -> Self {
-        Self { file, known: Mutex::new(text) }
+        Self { file, cached: Mutex::new(text) }
     }
 
-    /// As the file has it now; as before where it cannot be read, or is empty because it is just being written.
-    pub(crate) fn now(&self) -> String {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Rereads the secret from its file. Returns the previous value if the file is unreadable, or is empty because it
+    /// is being rewritten.
+    pub(crate) fn current(&self) -> String {
+        let mut cached = self.cached.lock();
         let read = self.file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
         if let Some(text) = read.as_deref().map(|text| text.trim_end_matches(['\n', '\r'])).filter(|t| !t.is_empty()) {
-            text.clone_into(&mut known);
+            text.clone_into(&mut cached);
         }
-        known.clone()
+        cached.clone()
     }
 }
 
 #[test]
-fn a_credential_is_renewed_in_place() {
+fn credential_is_reloaded_when_file_changes() {
     let file = std::env::temp_dir().join(format!("trunkline-credential-{}", std::process::id()));
     std::fs::write(&file, "one\n").unwrap();
     let credential = Credential::new("one".into(), Some(file.clone()));
-    for (text, now) in [("two\n", "two"), ("", "two"), ("three", "three")] {
+    for (text, expected) in [("two\n", "two"), ("", "two"), ("three", "three")] {
         std::fs::write(&file, text).unwrap();
-        assert_eq!(credential.now(), now);
+        assert_eq!(credential.current(), expected);
     }
     std::fs::remove_file(&file).unwrap();
-    assert_eq!(credential.now(), "three");
-    assert_eq!(Credential::new("fixed".into(), None).now(), "fixed");
+    assert_eq!(credential.current(), "three");
+    assert_eq!(Credential::new("fixed".into(), None).current(), "fixed");
 }

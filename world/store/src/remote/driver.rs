@@ -1,4 +1,4 @@
-//! The thread on which a store's connections live.
+//! The background thread that performs a remote store's network I/O.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::Error;
 
-/// A runtime of one thread. Callers block on what it answers; they may be anyone's threads.
+/// A single-threaded tokio runtime to which any thread can submit work.
 #[derive(Debug)]
 pub(super) struct Driver {
     handle: Handle,
@@ -19,8 +19,8 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// Starts it. `last` runs when it is being stopped, before the tasks are dropped.
-    pub(super) fn start(last: impl Future<Output = ()> + Send + 'static) -> Result<Driver, Error> {
+    /// Starts the runtime thread. `on_shutdown` runs on drop, before the remaining tasks are canceled.
+    pub(super) fn start(on_shutdown: impl Future<Output = ()> + Send + 'static) -> Result<Driver, Error> {
         let failed = |error: std::io::Error| Error::Unavailable {
             operation: "start client for",
             object: "store".to_owned(),
@@ -32,9 +32,9 @@ impl Driver {
         let run = move || {
             runtime.block_on(async {
                 stopped.notified().await;
-                last.await;
+                on_shutdown.await;
             });
-            // A name that is being looked up sits in getaddrinfo, which nothing ends.
+            // Do not wait for DNS lookups, because `getaddrinfo` cannot be canceled.
             runtime.shutdown_background();
         };
         let thread = std::thread::Builder::new().name("store-net".to_owned()).spawn(run).map_err(failed)?;
@@ -49,16 +49,16 @@ impl Driver {
         self.handle.clone()
     }
 
-    /// Runs a task there, and waits for what it comes to.
+    /// Runs `task` on the runtime and blocks until it completes.
     pub(super) fn call<T: Send + 'static>(
         &self,
         task: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        let (answer, answered) = sync_channel(1);
+        let (sender, receiver) = sync_channel(1);
         self.handle.spawn(async move {
-            let _ = answer.try_send(task.await);
+            let _ = sender.try_send(task.await);
         });
-        answered.recv().unwrap_or(Err(Error::Closed))
+        receiver.recv().unwrap_or(Err(Error::Closed))
     }
 }
 
@@ -66,7 +66,7 @@ impl Drop for Driver {
     fn drop(&mut self) {
         self.stop.notify_one();
         if let Some(thread) = self.thread.take() {
-            // One that panicked has no connections left.
+            // If the thread panicked, its connections are already closed.
             let _ = thread.join();
         }
     }

@@ -1,11 +1,9 @@
-//! Fences: after a transaction whose answer was lost, nothing of it may happen late.
+//! Fencing prevents a transaction whose response was lost from being applied later.
 //!
-//! A server that hangs still holds the request in its buffers, and carries it out when it goes on:
-//! long after the caller has read the store and decided what to do. So each transaction has the
-//! condition that its fence does not exist. Before anything else is asked after a lost answer, the
-//! fence is set; once that is done the transaction has taken effect or never will, and what is read
-//! from then on tells which. The key vanishes with its lease an hour later, when no buffer holds
-//! the request any more.
+//! A stalled server can hold a request in its buffers and apply it long after the caller has moved on. Every
+//! transaction therefore requires that the client's current fence key does not exist. After a lost response, the client
+//! creates that key before it sends any other request. From then on the transaction either has been applied or never
+//! will be, and a read shows which. The key expires after an hour, when no buffer can still hold the request.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,58 +11,58 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use crate::prefix::OWN;
+use crate::prefix::INTERNAL_MARKER;
 
-/// How long a fence stands.
-pub(crate) const STANDS: Duration = Duration::from_secs(3600);
+/// Lifetime of a fence key.
+pub(crate) const FENCE_TTL: Duration = Duration::from_secs(3600);
 
-/// The fences of one process's use of a store.
+/// The fencing state of one store client.
 #[derive(Debug)]
 pub(super) struct Fence {
     id: String,
     generation: AtomicU64,
-    /// How many answers were lost.
+    /// Total number of lost commit responses.
     lost: AtomicU64,
-    /// How many of them there were when the last fence was begun that is set by now.
-    settled: AtomicU64,
+    /// Number of lost responses that are covered by a successfully written fence.
+    fenced: AtomicU64,
     setting: Mutex<()>,
 }
 
 impl Fence {
-    /// `id` must be random: transactions of two users of a store must not share a fence.
+    /// Creates the fencing state. `id` must be random so that no two clients share a fence key.
     pub(super) fn new(id: u64) -> Fence {
-        let (generation, lost, settled) = Default::default();
-        Fence { id: format!("{id:016x}"), generation, lost, settled, setting: Mutex::new(()) }
+        let (generation, lost, fenced) = Default::default();
+        Fence { id: format!("{id:016x}"), generation, lost, fenced, setting: Mutex::new(()) }
     }
 
     /// The key that must not exist for a transaction to take effect, relative to the prefix.
     pub(super) fn key(&self) -> String {
-        format!("{OWN}fence/{}/{}", self.id, self.generation.load(Ordering::Acquire))
+        format!("{INTERNAL_MARKER}fence/{}/{}", self.id, self.generation.load(Ordering::Acquire))
     }
 
-    /// A transaction's answer was lost.
-    pub(super) fn lose(&self) {
+    /// Records that the response to a commit was lost.
+    pub(super) fn record_lost_response(&self) {
         self.lost.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Returns when a fence is set that was begun after every answer that is lost by now. Whoever is first sets it;
-    /// when that fails, or his time is over in the middle, the next one does.
-    pub(super) async fn settle<E, F: Future<Output = Result<(), E>>>(
+    /// Waits until a fence covers every response lost so far. The first caller writes the fence with `set`. If that
+    /// fails or is canceled, the next caller tries.
+    pub(super) async fn ensure_fenced<E, F: Future<Output = Result<(), E>>>(
         &self,
         set: impl FnOnce(String) -> F,
     ) -> Result<(), E> {
         let lost = self.lost.load(Ordering::Acquire);
-        if self.settled.load(Ordering::Acquire) >= lost {
+        if self.fenced.load(Ordering::Acquire) >= lost {
             return Ok(());
         }
         let _setting = self.setting.lock().await;
-        if self.settled.load(Ordering::Acquire) >= lost {
+        if self.fenced.load(Ordering::Acquire) >= lost {
             return Ok(());
         }
         let covered = self.lost.load(Ordering::Acquire);
         set(self.key()).await?;
         self.generation.fetch_add(1, Ordering::AcqRel);
-        self.settled.store(covered, Ordering::Release);
+        self.fenced.store(covered, Ordering::Release);
         Ok(())
     }
 }
@@ -81,77 +79,81 @@ mod tests {
         future.poll(&mut Context::from_waker(Waker::noop()))
     }
 
-    /// Fences that were asked for, and what lets each be set.
+    /// A fake server that holds each fence request until the test completes it.
     #[derive(Default)]
     struct Server(RefCell<Vec<(String, oneshot::Sender<bool>)>>);
 
     impl Server {
         async fn set(&self, key: String) -> Result<(), ()> {
-            let (go, gone) = oneshot::channel();
-            self.0.borrow_mut().push((key, go));
-            if gone.await == Ok(true) { Ok(()) } else { Err(()) }
+            let (sender, receiver) = oneshot::channel();
+            self.0.borrow_mut().push((key, sender));
+            if receiver.await == Ok(true) { Ok(()) } else { Err(()) }
         }
 
-        fn asked(&self) -> usize {
+        fn pending(&self) -> usize {
             self.0.borrow().len()
         }
 
-        fn answer(&self, set: bool) {
-            let (_, go) = self.0.borrow_mut().pop().unwrap();
-            go.send(set).unwrap();
+        fn respond(&self, set: bool) {
+            let (_, sender) = self.0.borrow_mut().pop().unwrap();
+            sender.send(set).unwrap();
         }
     }
 
     #[test]
-    fn nobody_goes_on_before_the_fence_is_set() {
+    fn callers_wait_until_fence_is_written() {
         let (fence, server) = (Fence::new(7), Server::default());
-        assert_eq!(poll(pin!(fence.settle(|key| server.set(key)))), Poll::Ready(Ok(())), "nothing is lost");
+        assert_eq!(
+            poll(pin!(fence.ensure_fenced(|key| server.set(key)))),
+            Poll::Ready(Ok(())),
+            "no fence is needed before a response is lost"
+        );
         let before = fence.key();
-        fence.lose();
-        fence.lose();
+        fence.record_lost_response();
+        fence.record_lost_response();
         let (mut first, mut second) =
-            (pin!(fence.settle(|key| server.set(key))), pin!(fence.settle(|key| server.set(key))));
+            (pin!(fence.ensure_fenced(|key| server.set(key))), pin!(fence.ensure_fenced(|key| server.set(key))));
         assert!(poll(first.as_mut()).is_pending());
-        assert!(poll(second.as_mut()).is_pending(), "the fence is under way, not set");
+        assert!(poll(second.as_mut()).is_pending(), "must wait while the fence is being written");
         assert_eq!(server.0.borrow()[0].0, before);
-        server.answer(true);
+        server.respond(true);
         assert_eq!(poll(first), Poll::Ready(Ok(())));
-        assert_eq!(poll(second), Poll::Ready(Ok(())), "one fence for both");
-        assert_eq!(server.asked(), 0);
+        assert_eq!(poll(second), Poll::Ready(Ok(())), "one fence must cover both callers");
+        assert_eq!(server.pending(), 0);
         assert_ne!(fence.key(), before);
     }
 
     #[test]
-    fn an_answer_lost_while_a_fence_is_under_way_needs_the_next() {
+    fn response_lost_during_fencing_requires_another_fence() {
         let (fence, server) = (Fence::new(7), Server::default());
-        fence.lose();
-        let mut first = pin!(fence.settle(|key| server.set(key)));
+        fence.record_lost_response();
+        let mut first = pin!(fence.ensure_fenced(|key| server.set(key)));
         assert!(poll(first.as_mut()).is_pending());
-        fence.lose();
-        let mut second = pin!(fence.settle(|key| server.set(key)));
+        fence.record_lost_response();
+        let mut second = pin!(fence.ensure_fenced(|key| server.set(key)));
         assert!(poll(second.as_mut()).is_pending());
-        server.answer(true);
+        server.respond(true);
         assert_eq!(poll(first), Poll::Ready(Ok(())));
         assert!(poll(second.as_mut()).is_pending());
-        server.answer(true);
+        server.respond(true);
         assert_eq!(poll(second), Poll::Ready(Ok(())));
     }
 
     #[test]
-    fn who_fails_or_gives_up_leaves_it_to_the_next() {
+    fn next_caller_retries_failed_or_canceled_fence() {
         let (fence, server) = (Fence::new(7), Server::default());
-        fence.lose();
-        let mut failing = pin!(fence.settle(|key| server.set(key)));
+        fence.record_lost_response();
+        let mut failing = pin!(fence.ensure_fenced(|key| server.set(key)));
         assert!(poll(failing.as_mut()).is_pending());
-        server.answer(false);
+        server.respond(false);
         assert_eq!(poll(failing), Poll::Ready(Err(())));
         {
-            let mut given_up = Box::pin(fence.settle(|key| server.set(key)));
-            assert!(poll(given_up.as_mut()).is_pending());
+            let mut canceled = Box::pin(fence.ensure_fenced(|key| server.set(key)));
+            assert!(poll(canceled.as_mut()).is_pending());
         }
-        let mut third = pin!(fence.settle(|key| server.set(key)));
+        let mut third = pin!(fence.ensure_fenced(|key| server.set(key)));
         assert!(poll(third.as_mut()).is_pending());
-        server.answer(true);
+        server.respond(true);
         assert_eq!(poll(third), Poll::Ready(Ok(())));
     }
 }

@@ -1,17 +1,18 @@
-//! Transactions of one thread take effect one after the other; those of many threads run at once.
+//! Runs each thread's transactions in submission order, and those of different threads concurrently.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::ThreadId;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A queue for each thread that has something under way.
+/// One job queue for each thread that has a transaction in progress.
 #[derive(Default)]
 pub(super) struct Lanes {
     lanes: Mutex<HashMap<ThreadId, VecDeque<Job>>>,
@@ -19,10 +20,10 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    /// Runs `job` after those that this thread submitted before.
+    /// Runs `job` after all jobs previously submitted by the calling thread.
     pub(super) fn submit(self: &Arc<Self>, handle: &Handle, job: impl Future<Output = ()> + Send + 'static) {
         let thread = std::thread::current().id();
-        let mut lanes = self.lock();
+        let mut lanes = self.lanes.lock();
         if let Some(lane) = lanes.get_mut(&thread) {
             lane.push_back(Box::pin(job));
             return;
@@ -39,7 +40,7 @@ impl Lanes {
     }
 
     fn next(&self, thread: ThreadId) -> Option<Job> {
-        let mut lanes = self.lock();
+        let mut lanes = self.lanes.lock();
         let next = lanes.get_mut(&thread).and_then(VecDeque::pop_front);
         if next.is_none() {
             lanes.remove(&thread);
@@ -50,14 +51,10 @@ impl Lanes {
         next
     }
 
-    /// Until nothing is under way.
+    /// Waits until all submitted jobs have finished.
     pub(super) async fn idle(&self) {
-        while !self.lock().is_empty() {
+        while !self.lanes.lock().is_empty() {
             self.idle.notified().await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ThreadId, VecDeque<Job>>> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,7 @@
-//! What stores on servers have in common: one of several servers is asked, the next when it fails;
-//! every operation ends within its time; no lost answer takes effect late.
+//! Failover, timeouts and fencing shared by the etcd and Consul backends.
 //!
-//! A [`Protocol`] knows how to ask one server; [`Remote`] makes a [`Store`] of it. Connections live
-//! on a thread of their own ([`driver`]).
+//! A [`Protocol`] implements requests to a single server, and [`Remote`] turns it into a [`Store`]. Network I/O runs on
+//! a dedicated thread (see [`driver`]).
 
 pub(crate) mod credential;
 mod driver;
@@ -11,7 +10,7 @@ mod lanes;
 pub(crate) mod net;
 mod pool;
 mod queue;
-mod seen;
+mod revision;
 
 use std::fmt;
 use std::future::Future;
@@ -27,78 +26,91 @@ use fence::Fence;
 use lanes::Lanes;
 use pool::{Member, Pool};
 
-pub(crate) use fence::STANDS;
+pub(crate) use fence::FENCE_TTL;
 pub(crate) use queue::Sender;
-pub(crate) use seen::Seen;
+pub(crate) use revision::RevisionTracker;
 
-/// Between two attempts of one operation.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay between attempts of an operation.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Why a server did not do what it was asked.
+/// The failure of a request to one server, classified by whether it can be retried.
 #[derive(Debug, Clone)]
-pub(crate) enum Fault {
-    /// It answered; this is the operation's outcome.
-    Answer(Error),
-    /// It did nothing, and another server or a later time may do better.
-    Refused(String),
-    /// There is no answer: it may have been done.
+pub(crate) enum RequestError {
+    /// The server responded with a definitive error, which is returned to the caller.
+    Final(Error),
+    /// The request was not applied and may succeed later or on another server.
+    Retryable(String),
+    /// No response was received, so the request may have been applied.
     Lost(String),
-    /// It did nothing, and won't: the login, the permission.
+    /// The request was not applied and a retry will not help, as with an authentication or permission error.
     Denied(String),
 }
 
-impl Fault {
+impl RequestError {
     fn reason(&self) -> &str {
         match self {
-            Fault::Answer(_) => "answered",
-            Fault::Refused(reason) | Fault::Lost(reason) | Fault::Denied(reason) => reason,
+            RequestError::Final(_) => "answered",
+            RequestError::Retryable(reason) | RequestError::Lost(reason) | RequestError::Denied(reason) => reason,
         }
     }
 }
 
-/// How a transaction ended.
+/// The outcome of a commit request that did not fail.
 pub(crate) enum Outcome {
     Committed(Commit),
-    /// Its fence stands: it changed nothing.
+    /// The transaction was not applied because its fence key exists.
     Fenced,
 }
 
-/// How one kind of server is asked.
+/// The requests to a single server that a remote backend must implement.
 pub(crate) trait Protocol: Send + Sync + Sized + 'static {
-    /// A connection that was tried: a question that needs the whole cluster was answered.
+    /// A connection that has been verified with a quorum read.
     type Conn: Send + Sync + 'static;
-    /// Where a watch begins.
-    type Place: Send + 'static;
+    /// The position from which a watch starts or resumes.
+    type WatchCursor: Send + 'static;
     const CAPABILITIES: Capabilities;
 
-    fn connect(&self, endpoint: &crate::Endpoint) -> impl Future<Output = Result<Self::Conn, Fault>> + Send;
-    /// Whether the connection may be used, as far as it knows without asking.
+    fn connect(&self, endpoint: &crate::Endpoint) -> impl Future<Output = Result<Self::Conn, RequestError>> + Send;
+    /// Returns whether the connection appears usable, without performing I/O.
     fn is_open(&self, conn: &Self::Conn) -> bool;
-    /// Asks something that needs the whole cluster.
-    fn probe(&self, conn: &Self::Conn) -> impl Future<Output = Result<(), Fault>> + Send;
-    fn get(&self, conn: &Self::Conn, key: &str) -> impl Future<Output = Result<Option<Entry>, Fault>> + Send;
-    fn list(&self, conn: &Self::Conn, prefix: &str) -> impl Future<Output = Result<(Vec<Entry>, u64), Fault>> + Send;
-    fn commit(&self, conn: &Self::Conn, txn: &Txn, fence: &str) -> impl Future<Output = Result<Outcome, Fault>> + Send;
-    /// Makes the key that keeps transactions of this fence from taking effect, for [`STANDS`].
-    fn fence(&self, conn: &Self::Conn, fence: &str) -> impl Future<Output = Result<(), Fault>> + Send;
-    fn grant(&self, conn: &Self::Conn, ttl: Duration) -> impl Future<Output = Result<LeaseId, Fault>> + Send;
-    fn keep_alive(&self, conn: &Self::Conn, lease: LeaseId) -> impl Future<Output = Result<(), Fault>> + Send;
-    fn revoke(&self, conn: &Self::Conn, lease: LeaseId) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Where a watch after this revision begins.
-    fn place(
+    /// Checks the server's health with a read that requires a quorum.
+    fn probe(&self, conn: &Self::Conn) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn get(&self, conn: &Self::Conn, key: &str) -> impl Future<Output = Result<Option<Entry>, RequestError>> + Send;
+    fn list(
+        &self,
+        conn: &Self::Conn,
+        prefix: &str,
+    ) -> impl Future<Output = Result<(Vec<Entry>, u64), RequestError>> + Send;
+    fn commit(
+        &self,
+        conn: &Self::Conn,
+        txn: &Txn,
+        fence: &str,
+    ) -> impl Future<Output = Result<Outcome, RequestError>> + Send;
+    /// Creates the key `fence` with a TTL of [`FENCE_TTL`], which blocks all transactions guarded by it.
+    fn fence(&self, conn: &Self::Conn, fence: &str) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn grant(&self, conn: &Self::Conn, ttl: Duration) -> impl Future<Output = Result<LeaseId, RequestError>> + Send;
+    fn keep_alive(&self, conn: &Self::Conn, lease: LeaseId) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn revoke(&self, conn: &Self::Conn, lease: LeaseId) -> impl Future<Output = Result<(), RequestError>> + Send;
+    /// Returns a cursor for watching `prefix` after revision `after`, or from now on if it is `None`.
+    fn cursor(
         &self,
         conn: &Self::Conn,
         prefix: &str,
         after: Option<u64>,
-    ) -> impl Future<Output = Result<Self::Place, Fault>> + Send;
-    /// Hands on what changes on this server. Moves `place` along; ends when the watch can't go on
-    /// (`Answer`) or must go on elsewhere.
-    fn follow(&self, conn: &Self::Conn, place: &mut Self::Place, sender: &Sender)
-    -> impl Future<Output = Fault> + Send;
-    fn seen(&self) -> &Seen;
+    ) -> impl Future<Output = Result<Self::WatchCursor, RequestError>> + Send;
+    /// Streams changes to `sender` and advances `cursor` until an error occurs. A `Final` error ends the watch. After
+    /// any other error the caller reconnects.
+    fn watch(
+        &self,
+        conn: &Self::Conn,
+        cursor: &mut Self::WatchCursor,
+        sender: &Sender,
+    ) -> impl Future<Output = RequestError> + Send;
+    fn revisions(&self) -> &RevisionTracker;
 }
 
-/// A store on servers.
+/// A [`Store`] backed by a cluster of servers.
 pub(crate) struct Remote<P: Protocol> {
     inner: Arc<Inner<P>>,
     lanes: Arc<Lanes>,
@@ -123,92 +135,96 @@ impl<P: Protocol> Remote<P> {
         let pool = Pool::new(Arc::clone(&protocol), servers.endpoints.clone(), timeout);
         let inner = Arc::new(Inner { protocol, pool, fence: Fence::new(id), timeout });
         let lanes = Arc::<Lanes>::default();
-        let under_way = Arc::clone(&lanes);
+        let in_flight = Arc::clone(&lanes);
         let driver = Driver::start(async move {
-            let _ = self::timeout(timeout, under_way.idle()).await;
+            let _ = self::timeout(timeout, in_flight.idle()).await;
         })?;
         let supervised = Arc::clone(&inner);
         driver.spawn(async move { supervised.pool.supervise().await });
         Ok(Remote { inner, lanes, driver })
     }
 
-    /// An operation that may be asked twice.
-    fn read<T, F>(
+    /// Runs an operation that is safe to retry, after writing any outstanding fence.
+    fn call<T, F>(
         &self,
         operation: &'static str,
         object: &str,
-        ask: impl Fn(Arc<P>, Arc<Member<P::Conn>>) -> F + Send + Sync + 'static,
+        request: impl Fn(Arc<P>, Arc<Member<P::Conn>>) -> F + Send + Sync + 'static,
     ) -> Result<T, Error>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, Fault>> + Send + 'static,
+        F: Future<Output = Result<T, RequestError>> + Send + 'static,
     {
         let (inner, object) = (Arc::clone(&self.inner), object.to_owned());
         self.driver.call(async move {
             let deadline = Instant::now() + inner.timeout;
-            inner.settle(operation, &object, deadline).await?;
-            inner.repeat(operation, &object, deadline, &ask).await
+            inner.ensure_fenced(operation, &object, deadline).await?;
+            inner.retry(operation, &object, deadline, &request).await
         })
     }
 }
 
 impl<P: Protocol> Inner<P> {
-    /// Asks until there is an answer or the time is over.
-    async fn repeat<T, F: Future<Output = Result<T, Fault>> + Send>(
+    /// Retries `request` until it succeeds, fails permanently or reaches `deadline`.
+    async fn retry<T, F: Future<Output = Result<T, RequestError>> + Send>(
         &self,
         operation: &'static str,
         object: &str,
         deadline: Instant,
-        ask: &(impl Fn(Arc<P>, Arc<Member<P::Conn>>) -> F + Send + Sync),
+        request: &(impl Fn(Arc<P>, Arc<Member<P::Conn>>) -> F + Send + Sync),
     ) -> Result<T, Error> {
         loop {
             let member = self.member(operation, object, deadline).await?;
-            let asked = ask(Arc::clone(&self.protocol), Arc::clone(&member));
-            match self.attempt(&member, deadline, asked).await {
-                Ok(answer) => return Ok(answer),
-                Err(Fault::Answer(error)) => return Err(error),
-                Err(Fault::Denied(reason)) => return Err(unavailable(operation, object, member.name(&reason))),
-                Err(fault) => self.pause(operation, object, deadline, member.name(fault.reason())).await?,
+            let future = request(Arc::clone(&self.protocol), Arc::clone(&member));
+            match self.attempt(&member, deadline, future).await {
+                Ok(response) => return Ok(response),
+                Err(RequestError::Final(error)) => return Err(error),
+                Err(RequestError::Denied(reason)) => {
+                    return Err(unavailable(operation, object, member.annotate(&reason)));
+                }
+                Err(error) => self.backoff(operation, object, deadline, member.annotate(error.reason())).await?,
             }
         }
     }
 
-    /// A transaction: not asked twice when the first may have taken effect.
+    /// Commits `txn`. Retries only if the previous attempt is known not to have been applied.
     async fn commit(&self, txn: &Txn) -> Result<Commit, Error> {
         const OPERATION: &str = "commit";
         let deadline = Instant::now() + self.timeout;
         let object = || txn.changes.first().map_or("transaction", |change| change.key());
         loop {
-            self.settle(OPERATION, object(), deadline).await?;
+            self.ensure_fenced(OPERATION, object(), deadline).await?;
             let member = self.member(OPERATION, object(), deadline).await?;
             let fence = self.fence.key();
             match self.attempt(&member, deadline, self.protocol.commit(&member.conn, txn, &fence)).await {
                 Ok(Outcome::Committed(commit)) => return Ok(commit),
                 Ok(Outcome::Fenced) => {}
-                Err(Fault::Answer(error)) => return Err(error),
-                Err(Fault::Denied(reason)) => return Err(unavailable(OPERATION, object(), member.name(&reason))),
-                Err(Fault::Refused(reason)) => {
-                    self.pause(OPERATION, object(), deadline, member.name(&reason)).await?;
+                Err(RequestError::Final(error)) => return Err(error),
+                Err(RequestError::Denied(reason)) => {
+                    return Err(unavailable(OPERATION, object(), member.annotate(&reason)));
                 }
-                Err(Fault::Lost(reason)) => {
-                    self.fence.lose();
-                    let (object, reason) = (object().to_owned(), member.name(&reason));
+                Err(RequestError::Retryable(reason)) => {
+                    self.backoff(OPERATION, object(), deadline, member.annotate(&reason)).await?;
+                }
+                Err(RequestError::Lost(reason)) => {
+                    self.fence.record_lost_response();
+                    let (object, reason) = (object().to_owned(), member.annotate(&reason));
                     return Err(Error::Unknown { operation: OPERATION, object, reason });
                 }
             }
         }
     }
 
-    /// After a lost answer: makes sure that the transaction does not take effect later.
-    async fn settle(&self, operation: &'static str, object: &str, deadline: Instant) -> Result<(), Error> {
+    /// Writes a fence if a commit response was lost, so that the transaction cannot be applied later.
+    async fn ensure_fenced(&self, operation: &'static str, object: &str, deadline: Instant) -> Result<(), Error> {
         let set = |key: String| async move {
-            let ask = move |protocol: Arc<P>, member: Arc<Member<P::Conn>>| {
+            let request = move |protocol: Arc<P>, member: Arc<Member<P::Conn>>| {
                 let key = key.clone();
                 async move { protocol.fence(&member.conn, &key).await }
             };
-            self.repeat(operation, object, deadline, &ask).await
+            self.retry(operation, object, deadline, &request).await
         };
-        self.fence.settle(set).await
+        self.fence.ensure_fenced(set).await
     }
 
     async fn member(
@@ -220,15 +236,15 @@ impl<P: Protocol> Inner<P> {
         loop {
             match timeout_at(deadline, self.pool.member()).await {
                 Ok(Ok(member)) => return Ok(member),
-                Ok(Err(Fault::Refused(reason))) => self.pause(operation, object, deadline, reason).await?,
-                Ok(Err(fault)) => return Err(unavailable(operation, object, fault.reason().to_owned())),
-                Err(_) => return Err(unavailable(operation, object, self.silence())),
+                Ok(Err(RequestError::Retryable(reason))) => self.backoff(operation, object, deadline, reason).await?,
+                Ok(Err(error)) => return Err(unavailable(operation, object, error.reason().to_owned())),
+                Err(_) => return Err(unavailable(operation, object, self.timeout_reason())),
             }
         }
     }
 
-    /// What to say when nothing is known but that there was no answer.
-    fn silence(&self) -> String {
+    /// Returns the last connection error, or a generic timeout message if there is none.
+    fn timeout_reason(&self) -> String {
         let health = self.pool.health();
         health.error.unwrap_or_else(|| format!("{}: no response within {:?}", health.endpoint, self.timeout))
     }
@@ -237,57 +253,57 @@ impl<P: Protocol> Inner<P> {
         &self,
         member: &Member<P::Conn>,
         deadline: Instant,
-        asked: impl Future<Output = Result<T, Fault>>,
-    ) -> Result<T, Fault> {
+        future: impl Future<Output = Result<T, RequestError>>,
+    ) -> Result<T, RequestError> {
         let outcome = tokio::select! {
             biased;
-            outcome = asked => outcome,
-            reason = member.failed() => return Err(Fault::Lost(reason)),
-            () = sleep_until(deadline) => Err(Fault::Lost(format!("no response within {:?}", self.timeout))),
+            outcome = future => outcome,
+            reason = member.failed() => return Err(RequestError::Lost(reason)),
+            () = sleep_until(deadline) => Err(RequestError::Lost(format!("no response within {:?}", self.timeout))),
         };
-        if let Err(Fault::Refused(reason) | Fault::Lost(reason)) = &outcome {
+        if let Err(RequestError::Retryable(reason) | RequestError::Lost(reason)) = &outcome {
             self.pool.fail(member, reason);
         }
         outcome
     }
 
-    async fn pause(
+    async fn backoff(
         &self,
         operation: &'static str,
         object: &str,
         deadline: Instant,
         reason: String,
     ) -> Result<(), Error> {
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + RETRY_DELAY >= deadline {
             return Err(unavailable(operation, object, reason));
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         Ok(())
     }
 
-    /// Hands changes on from one server after the other. Ends with the watch.
-    async fn follow(&self, mut place: P::Place, sender: &Sender) -> Error {
-        let mut falls = self.protocol.seen().falls();
+    /// Runs a watch, failing over between servers as needed. Returns the error that ended it.
+    async fn watch(&self, mut cursor: P::WatchCursor, sender: &Sender) -> Error {
+        let mut rollbacks = self.protocol.revisions().rollbacks();
         loop {
             let Ok(member) = self.pool.connect().await else {
                 sender.connected(false);
                 tokio::select! {
-                    () = sleep(PAUSE) => continue,
-                    error = falls.next() => return error,
+                    () = sleep(RETRY_DELAY) => continue,
+                    error = rollbacks.next() => return error,
                 }
             };
-            let fault = tokio::select! {
+            let error = tokio::select! {
                 biased;
-                error = falls.next() => return error,
-                fault = self.protocol.follow(&member.conn, &mut place, sender) => fault,
-                reason = member.failed() => Fault::Lost(reason),
+                error = rollbacks.next() => return error,
+                error = self.protocol.watch(&member.conn, &mut cursor, sender) => error,
+                reason = member.failed() => RequestError::Lost(reason),
             };
             sender.connected(false);
-            match fault {
-                Fault::Answer(error) => return error,
-                fault => tracing::debug!(reason = fault.reason(), "store watch was interrupted; reconnecting"),
+            match error {
+                RequestError::Final(error) => return error,
+                error => tracing::debug!(reason = error.reason(), "store watch was interrupted; reconnecting"),
             }
-            sleep(PAUSE / 5).await;
+            sleep(RETRY_DELAY / 5).await;
         }
     }
 }
@@ -298,17 +314,17 @@ fn unavailable(operation: &'static str, object: &str, reason: String) -> Error {
 
 impl<P: Protocol> Store for Remote<P> {
     fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
-        let asked = Arc::<str>::from(key);
-        self.read("get", key, move |protocol, member| {
-            let key = Arc::clone(&asked);
+        let shared = Arc::<str>::from(key);
+        self.call("get", key, move |protocol, member| {
+            let key = Arc::clone(&shared);
             async move { protocol.get(&member.conn, &key).await }
         })
     }
 
     fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error> {
-        let asked = Arc::<str>::from(prefix);
-        self.read("list", prefix, move |protocol, member| {
-            let prefix = Arc::clone(&asked);
+        let shared = Arc::<str>::from(prefix);
+        self.call("list", prefix, move |protocol, member| {
+            let prefix = Arc::clone(&shared);
             async move { protocol.list(&member.conn, &prefix).await }
         })
     }
@@ -317,24 +333,24 @@ impl<P: Protocol> Store for Remote<P> {
         if let Err(error) = txn.validate() {
             return Pending::ready(Err(error));
         }
-        let (answer, pending) = Pending::channel();
+        let (responder, pending) = Pending::channel();
         let inner = Arc::clone(&self.inner);
-        self.lanes.submit(&self.driver.handle(), async move { answer.send(inner.commit(&txn).await) });
+        self.lanes.submit(&self.driver.handle(), async move { responder.send(inner.commit(&txn).await) });
         pending
     }
 
     fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
-        let asked = Arc::<str>::from(prefix);
-        let place = self.read("watch", prefix, move |protocol, member| {
-            let prefix = Arc::clone(&asked);
-            async move { protocol.place(&member.conn, &prefix, after).await }
+        let shared = Arc::<str>::from(prefix);
+        let cursor = self.call("watch", prefix, move |protocol, member| {
+            let prefix = Arc::clone(&shared);
+            async move { protocol.cursor(&member.conn, &prefix, after).await }
         })?;
         let (sender, receiver) = queue::queue(P::CAPABILITIES.several_prefixes);
         let inner = Arc::clone(&self.inner);
         self.driver.spawn(async move {
             tokio::select! {
-                () = sender.gone() => {}
-                error = inner.follow(place, &sender) => sender.end(error),
+                () = sender.closed() => {}
+                error = inner.watch(cursor, &sender) => sender.end(error),
             }
         });
         Ok(Watch::new(receiver))
@@ -345,23 +361,23 @@ impl<P: Protocol> Store for Remote<P> {
             let reason = "TTL must be greater than zero".to_owned();
             return Err(Error::Invalid { object: format!("lease of {ttl:?}"), reason });
         }
-        self.read("grant", "lease", move |protocol, member| async move { protocol.grant(&member.conn, ttl).await })
+        self.call("grant", "lease", move |protocol, member| async move { protocol.grant(&member.conn, ttl).await })
     }
 
     fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
-        self.read("renew", &format!("lease {lease}"), move |protocol, member| async move {
+        self.call("renew", &format!("lease {lease}"), move |protocol, member| async move {
             protocol.keep_alive(&member.conn, lease).await
         })
     }
 
     fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
-        let asked = Arc::<AtomicBool>::default();
-        self.read("revoke", &format!("lease {lease}"), move |protocol, member| {
-            let again = asked.swap(true, Ordering::Relaxed);
+        let attempted = Arc::<AtomicBool>::default();
+        self.call("revoke", &format!("lease {lease}"), move |protocol, member| {
+            let is_retry = attempted.swap(true, Ordering::Relaxed);
             async move {
                 match protocol.revoke(&member.conn, lease).await {
-                    // It was revoked by the first question, whose answer was lost.
-                    Err(Fault::Answer(Error::NoLease { .. })) if again => Ok(()),
+                    // An earlier attempt revoked the lease, but its response was lost.
+                    Err(RequestError::Final(Error::NoLease { .. })) if is_retry => Ok(()),
                     outcome => outcome,
                 }
             }

@@ -1,21 +1,22 @@
-//! Which of the servers is asked: one at a time, and the next as soon as it fails.
+//! Server selection and failover. One server is used at a time, until it fails.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Fault, Protocol};
+use super::{Protocol, RequestError};
 use crate::{Endpoint, Health};
 
-/// How often a server that answers is asked whether it still does.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// How often servers are tried while none answers.
-const RETRY: Duration = Duration::from_millis(250);
+/// Interval between health checks of the connected server.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between connection attempts while no server is reachable.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A server that answered, and the connection to it.
+/// An established connection to one cluster member.
 pub(crate) struct Member<T> {
     pub(crate) conn: T,
     endpoint: Endpoint,
@@ -23,7 +24,7 @@ pub(crate) struct Member<T> {
 }
 
 impl<T> Member<T> {
-    /// Until the connection is given up; then why.
+    /// Waits until the connection is marked as failed and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         let mut failed = self.failed.subscribe();
         let reason = failed.wait_for(Option::is_some).await;
@@ -34,8 +35,8 @@ impl<T> Member<T> {
         self.failed.borrow().is_some()
     }
 
-    /// A reason that names the server.
-    pub(crate) fn name(&self, reason: &str) -> String {
+    /// Prefixes `reason` with the server's address.
+    pub(crate) fn annotate(&self, reason: &str) -> String {
         format!("{}: {reason}", self.endpoint)
     }
 }
@@ -43,11 +44,11 @@ impl<T> Member<T> {
 pub(crate) struct Pool<P: Protocol> {
     protocol: Arc<P>,
     endpoints: Vec<Endpoint>,
-    /// What an operation may take altogether.
+    /// Total timeout of one store operation.
     timeout: Duration,
     current: tokio::sync::Mutex<Option<Arc<Member<P::Conn>>>>,
     health: Mutex<Health>,
-    /// Wakes the supervisor.
+    /// Wakes [`Pool::supervise`] when a connection fails.
     failed: Notify,
 }
 
@@ -59,18 +60,20 @@ impl<P: Protocol> Pool<P> {
         Pool { protocol, endpoints, timeout, current, health: Mutex::new(health), failed: Notify::new() }
     }
 
-    /// The server to ask. When none has answered for longer than an operation may take, says so at
-    /// once: the supervisor goes on trying.
-    pub(super) async fn member(&self) -> Result<Arc<Member<P::Conn>>, Fault> {
+    /// Returns the current server. Fails immediately if the store has been unreachable for longer than the operation
+    /// timeout; [`Pool::supervise`] keeps reconnecting in the background.
+    pub(super) async fn member(&self) -> Result<Arc<Member<P::Conn>>, RequestError> {
         let health = self.health();
         match health.error {
-            Some(reason) if !health.reachable && health.since.elapsed() >= self.timeout => Err(Fault::Denied(reason)),
+            Some(reason) if !health.reachable && health.since.elapsed() >= self.timeout => {
+                Err(RequestError::Denied(reason))
+            }
             _ => self.connect().await,
         }
     }
 
-    /// The server to ask, connecting to one where there is none.
-    pub(crate) async fn connect(&self) -> Result<Arc<Member<P::Conn>>, Fault> {
+    /// Returns the current server, connecting first if there is no usable connection.
+    pub(crate) async fn connect(&self) -> Result<Arc<Member<P::Conn>>, RequestError> {
         let mut current = self.current.lock().await;
         if let Some(member) = &*current
             && !member.is_failed()
@@ -82,20 +85,20 @@ impl<P: Protocol> Pool<P> {
             lost.failed.send_if_modified(|reason| reason.replace("connection lost".to_owned()).is_none());
         }
         let found = self.race().await;
-        self.note(found.as_ref());
+        self.update_health(found.as_ref());
         let member = Arc::new(found?);
         *current = Some(Arc::clone(&member));
         Ok(member)
     }
 
-    /// Tries all servers at once; the first that answers is taken.
-    async fn race(&self) -> Result<Member<P::Conn>, Fault> {
+    /// Connects to all servers concurrently and returns the first that responds.
+    async fn race(&self) -> Result<Member<P::Conn>, RequestError> {
         let mut attempts = JoinSet::new();
         for endpoint in self.endpoints.clone() {
-            let (protocol, limit) = (Arc::clone(&self.protocol), self.limit());
+            let (protocol, limit) = (Arc::clone(&self.protocol), self.server_timeout());
             attempts.spawn(async move {
-                let silent = || Fault::Refused(format!("no response within {limit:?}"));
-                let outcome = timeout(limit, protocol.connect(&endpoint)).await.unwrap_or_else(|_| Err(silent()));
+                let timed_out = || RequestError::Retryable(format!("no response within {limit:?}"));
+                let outcome = timeout(limit, protocol.connect(&endpoint)).await.unwrap_or_else(|_| Err(timed_out()));
                 (endpoint, outcome)
             });
         }
@@ -103,68 +106,68 @@ impl<P: Protocol> Pool<P> {
         while let Some(attempt) = attempts.join_next().await {
             match attempt {
                 Ok((endpoint, Ok(conn))) => return Ok(Member { conn, endpoint, failed: watch::Sender::new(None) }),
-                Ok((endpoint, Err(fault))) => {
-                    denied &= matches!(fault, Fault::Denied(_));
-                    reasons.push(format!("{endpoint}: {}", fault.reason()));
+                Ok((endpoint, Err(error))) => {
+                    denied &= matches!(error, RequestError::Denied(_));
+                    reasons.push(format!("{endpoint}: {}", error.reason()));
                 }
                 Err(error) => reasons.push(error.to_string()),
             }
         }
         let reasons = reasons.join("; ");
-        Err(if denied { Fault::Denied(reasons) } else { Fault::Refused(reasons) })
+        Err(if denied { RequestError::Denied(reasons) } else { RequestError::Retryable(reasons) })
     }
 
-    /// Gives a connection up: its requests and watches go to another one.
+    /// Marks a connection as failed, so that its requests and watches fail over.
     pub(crate) fn fail(&self, member: &Member<P::Conn>, reason: &str) {
         member.failed.send_if_modified(|failed| failed.replace(reason.to_owned()).is_none());
         self.failed.notify_one();
     }
 
-    /// Keeps a server at hand, and the health true. Never ends.
+    /// Probes the current server and reconnects as needed, which keeps the health status current. Never returns.
     pub(super) async fn supervise(&self) {
         loop {
             let Ok(member) = self.connect().await else {
-                sleep(RETRY).await;
+                sleep(RECONNECT_INTERVAL).await;
                 continue;
             };
-            let reason = match timeout(self.limit(), self.protocol.probe(&member.conn)).await {
+            let reason = match timeout(self.server_timeout(), self.protocol.probe(&member.conn)).await {
                 Ok(Ok(())) => {
                     tokio::select! {
-                        () = sleep(INTERVAL) => {}
+                        () = sleep(PROBE_INTERVAL) => {}
                         () = self.failed.notified() => {}
                         _ = member.failed() => {}
                     }
                     continue;
                 }
-                Ok(Err(fault)) => fault.reason().to_owned(),
-                Err(_) => format!("no response within {:?}", self.limit()),
+                Ok(Err(error)) => error.reason().to_owned(),
+                Err(_) => format!("no response within {:?}", self.server_timeout()),
             };
             tracing::debug!(endpoint = %member.endpoint, reason, "connection to store server failed");
             self.fail(&member, &reason);
-            sleep(RETRY / 10).await;
+            sleep(RECONNECT_INTERVAL / 10).await;
         }
     }
 
-    /// What one server may take before the next is tried.
-    fn limit(&self) -> Duration {
+    /// Returns the timeout for connecting to or probing a single server.
+    fn server_timeout(&self) -> Duration {
         self.timeout * 2 / 5
     }
 
     pub(super) fn health(&self) -> Health {
-        self.lock().clone()
+        self.health.lock().clone()
     }
 
-    fn note(&self, found: Result<&Member<P::Conn>, &Fault>) {
-        let mut health = self.lock();
+    fn update_health(&self, found: Result<&Member<P::Conn>, &RequestError>) {
+        let mut health = self.health.lock();
         let was = (health.reachable, health.error.is_none());
         match found {
             Ok(member) => {
                 (health.reachable, health.error) = (true, None);
                 health.endpoint = member.endpoint.to_string();
             }
-            Err(fault) => {
+            Err(error) => {
                 let names: Vec<String> = self.endpoints.iter().map(ToString::to_string).collect();
-                (health.reachable, health.error) = (false, Some(fault.reason().to_owned()));
+                (health.reachable, health.error) = (false, Some(error.reason().to_owned()));
                 health.endpoint = names.join(",");
             }
         }
@@ -175,9 +178,5 @@ impl<P: Protocol> Pool<P> {
                 Some(reason) => tracing::warn!(reason, "store is unreachable"),
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,82 +1,77 @@
-//! Between a watch's task and whoever receives from it.
+//! A bounded channel from an async watch task to its blocking receiver.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 use crate::{Batch, Error, Feed, Scope};
 
-/// Batches that wait for a slow receiver. When there are more, nothing is read from the server,
-/// which then keeps them.
-const WAITING: usize = 1024;
+/// Maximum number of queued batches. When the queue is full, the task stops reading from the server.
+const CAPACITY: usize = 1024;
 
 #[derive(Debug)]
 struct Queue {
     state: Mutex<State>,
     filled: Condvar,
     drained: Notify,
-    gone: Notify,
-    widened: Notify,
+    closed: Notify,
+    prefix_added: Notify,
 }
 
 #[derive(Debug)]
 struct State {
     batches: VecDeque<Batch>,
     ended: Option<Error>,
-    away: Option<Instant>,
+    disconnected_since: Option<Instant>,
     dropped: bool,
-    /// Prefixes that the task is still to watch, and after which revisions.
+    /// Newly added prefixes and their start revisions, not yet picked up by the watch task.
     added: Vec<(String, u64)>,
 }
 
-/// The task's end. When it is dropped the watch ends as closed, unless it ended otherwise.
+/// The watch task's half of the queue. Dropping it ends the watch with [`Error::Closed`] if no error was set.
 #[derive(Debug)]
 pub(crate) struct Sender(Arc<Queue>);
 
-/// The receiver's end.
+/// The consumer's half of the queue.
 pub(super) struct Receiver {
     queue: Arc<Queue>,
-    /// Whether the task takes further prefixes.
-    widens: bool,
+    /// Whether the backend supports adding prefixes to this watch.
+    extensible: bool,
 }
 
-pub(super) fn queue(widens: bool) -> (Sender, Receiver) {
-    let state = State { batches: VecDeque::new(), ended: None, away: None, dropped: false, added: Vec::new() };
+pub(super) fn queue(extensible: bool) -> (Sender, Receiver) {
+    let state =
+        State { batches: VecDeque::new(), ended: None, disconnected_since: None, dropped: false, added: Vec::new() };
     let queue = Arc::new(Queue {
         state: Mutex::new(state),
         filled: Condvar::new(),
         drained: Notify::new(),
-        gone: Notify::new(),
-        widened: Notify::new(),
+        closed: Notify::new(),
+        prefix_added: Notify::new(),
     });
-    (Sender(Arc::clone(&queue)), Receiver { queue, widens })
+    (Sender(Arc::clone(&queue)), Receiver { queue, extensible })
 }
 
 impl Scope for Queue {
     fn add(&self, prefix: &str, after: u64) {
-        self.lock().added.push((prefix.to_owned(), after));
-        self.widened.notify_one();
-    }
-}
-
-impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().added.push((prefix.to_owned(), after));
+        self.prefix_added.notify_one();
     }
 }
 
 impl Sender {
-    /// Waits for room.
+    /// Queues a batch, waiting while the queue is full. Discards it if the receiver was dropped.
     pub(crate) async fn push(&self, batch: Batch) {
         loop {
             {
-                let mut state = self.0.lock();
+                let mut state = self.0.state.lock();
                 if state.dropped {
                     return;
                 }
-                if state.batches.len() < WAITING {
+                if state.batches.len() < CAPACITY {
                     state.batches.push_back(batch);
                     drop(state);
                     self.0.filled.notify_all();
@@ -87,37 +82,37 @@ impl Sender {
         }
     }
 
-    /// The last that the receiver gets.
+    /// Ends the watch. The receiver gets `error` after it has drained the queue.
     pub(crate) fn end(&self, error: Error) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.ended.get_or_insert(error);
         drop(state);
         self.0.filled.notify_all();
     }
 
-    /// Tells whether the server's changes come in now.
+    /// Records whether the watch is connected to a server.
     pub(crate) fn connected(&self, connected: bool) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         match connected {
-            true => state.away = None,
-            false => _ = state.away.get_or_insert_with(Instant::now),
+            true => state.disconnected_since = None,
+            false => _ = state.disconnected_since.get_or_insert_with(Instant::now),
         }
     }
 
-    /// The prefixes that were added to the watch, and after which revisions, as soon as there are some.
+    /// Waits until prefixes are added to the watch and returns them with their start revisions.
     pub(crate) async fn added(&self) -> Vec<(String, u64)> {
         loop {
-            let added = std::mem::take(&mut self.0.lock().added);
+            let added = std::mem::take(&mut self.0.state.lock().added);
             if !added.is_empty() {
                 return added;
             }
-            self.0.widened.notified().await;
+            self.0.prefix_added.notified().await;
         }
     }
 
-    /// Until nobody receives any more.
-    pub(crate) async fn gone(&self) {
-        self.0.gone.notified().await;
+    /// Waits until the receiver is dropped.
+    pub(crate) async fn closed(&self) {
+        self.0.closed.notified().await;
     }
 }
 
@@ -128,10 +123,10 @@ impl Drop for Sender {
 }
 
 impl Feed for Receiver {
-    fn next(&mut self, patience: Option<Duration>) -> Result<Option<Batch>, Error> {
-        // A patience beyond the clock's range is for ever.
-        let deadline = patience.and_then(|patience| Instant::now().checked_add(patience));
-        let mut state = self.queue.lock();
+    fn next(&mut self, timeout: Option<Duration>) -> Result<Option<Batch>, Error> {
+        // A timeout that overflows `Instant` means no deadline.
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut state = self.queue.state.lock();
         loop {
             if let Some(batch) = state.batches.pop_front() {
                 drop(state);
@@ -141,32 +136,27 @@ impl Feed for Receiver {
             if let Some(error) = &state.ended {
                 return Err(error.clone());
             }
-            state = match deadline {
-                None => self.queue.filled.wait(state).unwrap_or_else(PoisonError::into_inner),
-                Some(deadline) => {
-                    let left = deadline.saturating_duration_since(Instant::now());
-                    if left.is_zero() {
-                        return Ok(None);
-                    }
-                    self.queue.filled.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
-                }
-            };
+            match deadline {
+                None => self.queue.filled.wait(&mut state),
+                Some(deadline) if Instant::now() >= deadline => return Ok(None),
+                Some(deadline) => _ = self.queue.filled.wait_until(&mut state, deadline),
+            }
         }
     }
 
-    fn away_since(&self) -> Option<Instant> {
-        self.queue.lock().away
+    fn disconnected_since(&self) -> Option<Instant> {
+        self.queue.state.lock().disconnected_since
     }
 
     fn scope(&self) -> Option<Arc<dyn Scope>> {
-        self.widens.then(|| Arc::clone(&self.queue) as Arc<dyn Scope>)
+        self.extensible.then(|| Arc::clone(&self.queue) as Arc<dyn Scope>)
     }
 }
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        self.queue.lock().dropped = true;
+        self.queue.state.lock().dropped = true;
         self.queue.drained.notify_one();
-        self.queue.gone.notify_one();
+        self.queue.closed.notify_one();
     }
 }

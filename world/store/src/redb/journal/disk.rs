@@ -1,4 +1,4 @@
-//! The journal's file: made once, in its full length, and found again.
+//! Creates, validates and writes the preallocated journal file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Seek, SeekFrom, Write};
@@ -8,36 +8,36 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
 use super::record::{self, BLOCK, Read, Record};
-use super::{Journal, Medium, SIZE, journal_error};
+use super::{JOURNAL_BYTES, Journal, Storage, journal_error};
 use crate::Error;
-use crate::redb::checkpoint::Mark;
-use crate::redb::file::{directory, draft, open_error};
+use crate::redb::checkpoint::JournalRef;
+use crate::redb::file::{directory, open_error, temp_path};
 
-/// Begins the file. The identifier follows (8 bytes), and the CRC-32 of both; then zeros to the block's end.
+/// Start of the header block. It is followed by the journal ID (8 bytes), a CRC-32 of both, and zero padding.
 const MAGIC: &[u8; 24] = b"trunkline store journal\n";
-/// What an operator writes into the journal's place to go on without the commits in it.
-const LOST: &[u8] = b"lost";
-const HEADER: usize = MAGIC.len() + 12;
+/// An operator overwrites the journal with this text to discard the commits in it.
+const DISCARD_MARKER: &[u8] = b"lost";
+const HEADER_BYTES: usize = MAGIC.len() + 12;
 
-/// A journal, and what is to be applied to the tables before anything is written to it.
-pub(in crate::redb) struct Found {
+/// An opened journal and the records that must be replayed before it is written to.
+pub(in crate::redb) struct OpenedJournal {
     pub(in crate::redb) journal: Journal,
     pub(in crate::redb) records: Vec<Record>,
-    /// Where the file goes on behind them.
+    /// File offset after the last valid record.
     pub(in crate::redb) end: u64,
 }
 
-/// Opens the journal at `path`, or makes it. `mark` is what the tables say of it: the store was not closed,
-/// and the records of that epoch belong to it; `None`: it needs none of what the file may hold.
+/// Opens or creates the journal at `path`.
 ///
-/// Where there is no room on the disk the store goes without.
-pub(in crate::redb) fn open(path: &Path, mark: Option<Mark>) -> Result<Found, Error> {
+/// `journal_ref` identifies the records to replay after an unclean shutdown. If it is `None`, nothing is replayed.
+/// Returns a disabled journal if there is no disk space for the file.
+pub(in crate::redb) fn open(path: &Path, journal_ref: Option<JournalRef>) -> Result<OpenedJournal, Error> {
     let none = || Read { records: Vec::new(), end: 0 };
-    let fresh = || Ok(Found { journal: create(path, mark)?, records: Vec::new(), end: BLOCK as u64 });
+    let fresh = || Ok(OpenedJournal { journal: create(path, journal_ref)?, records: Vec::new(), end: BLOCK as u64 });
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).custom_flags(OFlags::DSYNC.bits() as i32).open(path);
     let mut file = match file {
-        Err(error) if error.kind() == ErrorKind::NotFound && mark.is_none() => return fresh(),
+        Err(error) if error.kind() == ErrorKind::NotFound && journal_ref.is_none() => return fresh(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(journal_error(path.to_owned(), "file is missing after an unclean shutdown"));
         }
@@ -48,8 +48,8 @@ pub(in crate::redb) fn open(path: &Path, mark: Option<Mark>) -> Result<Found, Er
         return Err(Error::Open { path: path.to_owned(), reason: "not a regular file".to_owned() });
     }
     let mut bytes = Vec::new();
-    // Without direct I/O, a record of a process that was killed may be in the page cache alone.
-    match (file.sync_data().and_then(|()| file.read_to_end(&mut bytes)), mark) {
+    // Sync first: without direct I/O, a crashed process's last record may be only in the page cache.
+    match (file.sync_data().and_then(|()| file.read_to_end(&mut bytes)), journal_ref) {
         (Ok(_), _) => {}
         (Err(error), Some(_)) => return Err(journal_error(path.to_owned(), format!("read error: {error}"))),
         (Err(error), None) => {
@@ -57,17 +57,19 @@ pub(in crate::redb) fn open(path: &Path, mark: Option<Mark>) -> Result<Found, Er
             return fresh();
         }
     }
-    // An empty file alone says nothing: a copy that failed may have left it. Not even a crash makes ours empty.
-    if bytes.trim_ascii() == LOST || bytes.is_empty() && mark.is_none() {
+    // An empty file does not authorize discarding commits. A crash cannot produce one, but a failed copy can.
+    if bytes.trim_ascii() == DISCARD_MARKER || bytes.is_empty() && journal_ref.is_none() {
         return fresh();
     }
-    if mark.is_some() && (bytes.len() as u64) < SIZE {
-        // It was made in its full length. The records that went with its end would not be missed otherwise.
-        let reason = format!("file is truncated ({} of {SIZE} bytes)", bytes.len());
+    if journal_ref.is_some() && (bytes.len() as u64) < JOURNAL_BYTES {
+        // The file is preallocated, so it was truncated. No other check would notice the missing records.
+        let reason = format!("file is truncated ({} of {JOURNAL_BYTES} bytes)", bytes.len());
         return Err(journal_error(path.to_owned(), reason));
     }
-    let (id, read) = match (mark, identifier(&bytes)) {
-        (Some(mark), Some(id)) if id == mark.journal => (id, of_epoch(path, &bytes, mark.epoch)?),
+    let (id, read) = match (journal_ref, parse_id(&bytes)) {
+        (Some(journal_ref), Some(id)) if id == journal_ref.journal => {
+            (id, read_epoch(path, &bytes, journal_ref.epoch)?)
+        }
         (Some(_), Some(_)) => return Err(journal_error(path.to_owned(), "file belongs to a different store")),
         (Some(_), None) => return Err(journal_error(path.to_owned(), "block 0 is corrupt")),
         (None, Some(id)) => (id, none()),
@@ -80,18 +82,18 @@ pub(in crate::redb) fn open(path: &Path, mark: Option<Mark>) -> Result<Found, Er
     if file.metadata().map_err(failed)?.permissions().mode() & 0o077 != 0 {
         file.set_permissions(fs::Permissions::from_mode(0o600)).map_err(failed)?;
     }
-    let size = lengthen(&mut file, bytes.len() as u64).map_err(failed)?;
+    let size = preallocate(&mut file, bytes.len() as u64).map_err(failed)?;
     let end = (BLOCK + read.end) as u64;
-    Ok(Found { journal: journal(path, id, file, size), records: read.records, end })
+    Ok(OpenedJournal { journal: journal(path, id, file, size), records: read.records, end })
 }
 
-/// Whether this is the journal of a store that has had a commit.
-pub(in crate::redb) fn is_of_a_store(path: &Path) -> bool {
+/// Returns whether `path` is a valid journal to which at least one record has been written.
+pub(in crate::redb) fn has_records(path: &Path) -> bool {
     let bytes = fs::read(path).unwrap_or_default();
-    identifier(&bytes).is_some() && bytes.iter().skip(BLOCK).any(|byte| *byte != 0)
+    parse_id(&bytes).is_some() && bytes.iter().skip(BLOCK).any(|byte| *byte != 0)
 }
 
-fn of_epoch(path: &Path, bytes: &[u8], epoch: u64) -> Result<Read, Error> {
+fn read_epoch(path: &Path, bytes: &[u8], epoch: u64) -> Result<Read, Error> {
     let after = bytes.get(BLOCK..).unwrap_or_default();
     record::records(after, epoch).map_err(|reason| journal_error(path.to_owned(), reason))
 }
@@ -101,48 +103,48 @@ fn journal(path: &Path, id: u64, file: File, size: u64) -> Journal {
         tracing::warn!(journal = %path.display(), "no disk space for the store journal; commits will be slower");
         return Journal::none();
     }
-    Journal::new(Some(id), Box::new(Direct::new(file)), size)
+    Journal::new(Some(id), Box::new(DirectFile::new(file)), size)
 }
 
-/// The identifier in a journal's first block.
-fn identifier(bytes: &[u8]) -> Option<u64> {
-    let header = bytes.get(..HEADER).filter(|header| header.starts_with(MAGIC))?;
-    let (checked, crc) = header.split_at(HEADER - 4);
+/// Returns the journal ID from the header, or `None` if the header is invalid.
+fn parse_id(bytes: &[u8]) -> Option<u64> {
+    let header = bytes.get(..HEADER_BYTES).filter(|header| header.starts_with(MAGIC))?;
+    let (checked, crc) = header.split_at(HEADER_BYTES - 4);
     let id = u64::from_le_bytes(checked[MAGIC.len()..].try_into().ok()?);
     (crc32fast::hash(checked).to_le_bytes() == crc).then_some(id)
 }
 
-/// Makes the file under another name and renames it when it is whole and durable: the first record
-/// in it may be all that there is of a commit.
-fn create(path: &Path, mark: Option<Mark>) -> Result<Journal, Error> {
+/// Creates the journal under a temporary name and renames it once it is complete and durable. Its first record may be
+/// the only copy of a commit.
+fn create(path: &Path, journal_ref: Option<JournalRef>) -> Result<Journal, Error> {
     let failed = |error: io::Error| open_error(path, &error);
-    let id = match mark {
-        Some(mark) => mark.journal,
+    let id = match journal_ref {
+        Some(journal_ref) => journal_ref.journal,
         None => getrandom::u64().map_err(|error| failed(io::Error::other(error)))?,
     };
-    let draft = draft(path);
-    let made = fill(&draft, id).and_then(|made| {
-        let Some(file) = made else { return Ok(None) };
-        fs::rename(&draft, path)?;
+    let temp_path = temp_path(path);
+    let created = initialize(&temp_path, id).and_then(|created| {
+        let Some(file) = created else { return Ok(None) };
+        fs::rename(&temp_path, path)?;
         File::open(directory(path))?.sync_all()?;
         Ok(Some(file))
     });
-    if !matches!(made, Ok(Some(_))) {
-        // What can't be removed now is swept by a later start.
-        let _ = fs::remove_file(&draft);
+    if !matches!(created, Ok(Some(_))) {
+        // If this fails, the next startup removes the file.
+        let _ = fs::remove_file(&temp_path);
     }
-    let made = made.map_err(failed)?.map(|file| journal(path, id, file, SIZE));
-    Ok(made.unwrap_or_else(|| {
+    let created = created.map_err(failed)?.map(|file| journal(path, id, file, JOURNAL_BYTES));
+    Ok(created.unwrap_or_else(|| {
         tracing::warn!(journal = %path.display(), "no disk space for the store journal; commits will be slower");
         Journal::none()
     }))
 }
 
-/// `None`: there is no room for it.
-fn fill(draft: &PathBuf, id: u64) -> io::Result<Option<File>> {
+/// Writes a new journal file with its header and full size. Returns `None` if the disk is full.
+fn initialize(temp_path: &PathBuf, id: u64) -> io::Result<Option<File>> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.custom_flags(OFlags::DSYNC.bits() as i32).open(draft)?;
+    let mut file = options.custom_flags(OFlags::DSYNC.bits() as i32).open(temp_path)?;
     let mut header = MAGIC.to_vec();
     header.extend(id.to_le_bytes());
     header.extend(crc32fast::hash(&header).to_le_bytes());
@@ -151,47 +153,49 @@ fn fill(draft: &PathBuf, id: u64) -> io::Result<Option<File>> {
         Err(error) if is_full(&error) => return Ok(None),
         other => other?,
     }
-    Ok((lengthen(&mut file, BLOCK as u64)? == SIZE).then_some(file))
+    Ok((preallocate(&mut file, BLOCK as u64)? == JOURNAL_BYTES).then_some(file))
 }
 
-/// Writes zeros from `length` to the full size. Zeros that were written and not only promised, so that
-/// a record changes nothing but its blocks. Returns the length that there is room for.
-fn lengthen(file: &mut File, length: u64) -> io::Result<u64> {
-    if length < SIZE {
+/// Extends the file from `length` to the full size and returns the usable length, which is less if the disk is full.
+///
+/// Writes real zeros instead of reserving space, so that appending a record needs no metadata update.
+fn preallocate(file: &mut File, length: u64) -> io::Result<u64> {
+    if length < JOURNAL_BYTES {
         file.seek(SeekFrom::Start(length))?;
-        match file.write_all(&vec![0; (SIZE - length) as usize]).and_then(|()| file.sync_all()) {
+        match file.write_all(&vec![0; (JOURNAL_BYTES - length) as usize]).and_then(|()| file.sync_all()) {
             Err(error) if is_full(&error) => return Ok(length / BLOCK as u64 * BLOCK as u64),
             other => other?,
         }
     }
-    Ok(SIZE)
+    Ok(JOURNAL_BYTES)
 }
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }
 
-/// The file, past the page cache where the file system can do that: half the processor's time, and
-/// what is read after a failure is what the disk has. O_DSYNC lets the kernel write through the disk's own cache
-/// (FUA) instead of emptying all of it.
-struct Direct {
+/// The journal file, written with `O_DIRECT` if the file system supports it.
+///
+/// Direct I/O halves the CPU time and ensures that reads after a failure reflect the disk. `O_DSYNC` lets the kernel
+/// use Force Unit Access (FUA) writes instead of flushing the disk's whole cache.
+struct DirectFile {
     file: File,
     direct: bool,
 }
 
-impl Direct {
-    fn new(file: File) -> Direct {
-        // Refused by a file system without direct I/O.
+impl DirectFile {
+    fn new(file: File) -> DirectFile {
+        // This fails on file systems without direct I/O.
         let direct = fcntl_getfl(&file).and_then(|flags| fcntl_setfl(&file, flags | OFlags::DIRECT)).is_ok();
-        Direct { file, direct }
+        DirectFile { file, direct }
     }
 }
 
-impl Medium for Direct {
+impl Storage for DirectFile {
     fn write(&mut self, offset: u64, blocks: &[u8]) -> io::Result<()> {
         let written = self.file.write_all_at(blocks, offset);
         match written {
-            // The disk's blocks are larger than ours, or the file system sees only now that it can't.
+            // Fall back to buffered I/O: the disk needs larger alignment, or the file system rejects direct writes.
             Err(error) if self.direct && error.kind() == ErrorKind::InvalidInput => {
                 self.direct = false;
                 fcntl_setfl(&self.file, fcntl_getfl(&self.file)? - OFlags::DIRECT)?;

@@ -1,13 +1,12 @@
-//! The journal: a file beside redb's, in which a commit is durable after one small write.
+//! A write-ahead log that makes a commit durable with one small write.
 //!
-//! A commit of redb that is durable writes pages all over its file. So a commit goes into the tables in
-//! memory, and what it changed goes, as one record, to the journal's next blocks, which are there
-//! already: no length, no allocation, nothing but these blocks has to reach the disk. A *checkpoint* is a
-//! durable commit of redb; it makes all of the journal superfluous, which then begins anew. Who opens the
-//! store applies the records since the last checkpoint to the tables first (`checkpoint`).
+//! A durable redb commit writes pages throughout its file. Instead, each commit is applied to redb in memory and
+//! appended to the journal as one record. The journal is preallocated, so only the record's blocks must reach the disk.
+//! A *checkpoint* is a durable redb commit, after which the journal restarts from the beginning. Opening the store
+//! replays the records written since the last checkpoint.
 //!
-//! Records belong to an *epoch*, a random number that each checkpoint leaves in the tables. Those of
-//! other epochs are what is left of earlier rounds, or of another copy of the store, and count for nothing.
+//! Each record carries an *epoch*, a random number that every checkpoint stores in the database. Records with another
+//! epoch are stale or belong to another copy of the store, and are ignored.
 
 mod disk;
 mod record;
@@ -15,72 +14,71 @@ mod record;
 use std::io;
 use std::path::PathBuf;
 
-pub(super) use disk::{Found, is_of_a_store, open};
+pub(super) use disk::{OpenedJournal, has_records, open};
 use record::BLOCK;
 pub(super) use record::{Body, Record};
 
 use crate::Error;
 
-/// The journal's size in bytes, its first block included. About 255 commits to a checkpoint, which
-/// then takes one to two milliseconds.
-const SIZE: u64 = 1 << 20;
+/// Size of the journal file, including the header block. It holds about 255 commits, which take 1-2 ms to checkpoint.
+const JOURNAL_BYTES: u64 = 1 << 20;
 
-/// Where records go to.
-pub(in crate::redb) trait Medium: Send {
-    /// Writes whole blocks at an offset that is a block's. They are durable when it returns.
+/// The storage that journal records are written to. Tests wrap it to inject faults.
+pub(in crate::redb) trait Storage: Send {
+    /// Durably writes whole blocks at a block-aligned offset.
     fn write(&mut self, offset: u64, blocks: &[u8]) -> io::Result<()>;
 }
 
 pub(super) struct Journal {
-    /// What it is known by in the tables; `None`: there is no journal, or no use in it any more, and each commit is
-    /// redb's.
+    /// The ID by which the database references this journal. `None` if the journal is disabled or has failed, in which
+    /// case every commit is a checkpoint.
     pub(super) id: Option<u64>,
-    medium: Box<dyn Medium>,
-    blocks: Blocks,
-    /// The file's length.
+    storage: Box<dyn Storage>,
+    blocks: AlignedBuffer,
+    /// Usable length of the file in bytes.
     size: u64,
     epoch: u64,
-    /// Where the next record goes.
-    at: u64,
-    /// A write failed. Nothing is written after it; what is on the disk is to be read unless redb's file has all of it.
+    /// File offset of the next record.
+    offset: u64,
+    /// Set after a write error to block further writes. Existing records are still needed until the next checkpoint.
     failed: bool,
 }
 
 impl Journal {
-    /// No journal.
+    /// Creates a disabled journal, in which no record fits.
     pub(super) fn none() -> Journal {
-        Journal::new(None, Box::new(Nothing), 0)
+        Journal::new(None, Box::new(Disabled), 0)
     }
 
-    /// One whose file has `size` bytes. Takes no record before [`Journal::restart`].
-    fn new(id: Option<u64>, medium: Box<dyn Medium>, size: u64) -> Journal {
-        let blocks = Blocks::zeroed(size as usize);
-        Journal { id, medium, blocks, size, epoch: 0, at: size, failed: false }
+    /// Creates a journal of `size` bytes. It accepts no records until [`Journal::restart`] or [`Journal::resume`].
+    fn new(id: Option<u64>, storage: Box<dyn Storage>, size: u64) -> Journal {
+        let blocks = AlignedBuffer::zeroed(size as usize);
+        Journal { id, storage, blocks, size, epoch: 0, offset: size, failed: false }
     }
 
-    /// Begins at the beginning: all that it holds is in redb's file, durably, under this epoch.
+    /// Rewinds to the first record block with a new epoch. Call this only after a durable checkpoint.
     pub(super) fn restart(&mut self, epoch: u64) {
         self.epoch = epoch;
-        self.at = self.size.min(BLOCK as u64);
+        self.offset = self.size.min(BLOCK as u64);
     }
 
-    /// Goes on at `at`, behind the last record of this epoch.
-    pub(super) fn resume(&mut self, epoch: u64, at: u64) {
+    /// Continues `epoch` at `offset`, which must be the end of its last record.
+    pub(super) fn resume(&mut self, epoch: u64, offset: u64) {
         self.epoch = epoch;
-        self.at = at;
+        self.offset = offset;
     }
 
-    /// Whether there is no record since the last checkpoint.
+    /// Returns whether no record has been written since the last checkpoint.
     pub(super) fn is_empty(&self) -> bool {
-        self.at <= BLOCK as u64
+        self.offset <= BLOCK as u64
     }
 
-    /// Whether there is room for a record with this body.
+    /// Returns whether a record with this body can be appended.
     pub(super) fn fits(&self, body: &Body) -> bool {
-        !self.failed && self.at + record::size(body.bytes().len()) as u64 <= self.size
+        !self.failed && self.offset + record::size(body.bytes().len()) as u64 <= self.size
     }
 
-    /// Writes a record, which is durable when it returns. `base` is the store's revision before it.
+    /// Durably appends a record. `base` is the store's revision before the record's changes.
     pub(super) fn append(&mut self, base: u64, body: &Body) -> io::Result<()> {
         if !self.fits(body) {
             return Err(io::ErrorKind::StorageFull.into());
@@ -88,46 +86,45 @@ impl Journal {
         let size = record::size(body.bytes().len());
         let blocks = self.blocks.first(size);
         record::frame(blocks, self.epoch, base, body.bytes());
-        let written = self.medium.write(self.at, blocks);
-        self.at += size as u64;
+        let written = self.storage.write(self.offset, blocks);
+        self.offset += size as u64;
         if written.is_err() {
             (self.failed, self.id) = (true, None);
         }
         written
     }
 
-    /// Whether a write failed.
     pub(super) fn has_failed(&self) -> bool {
         self.failed
     }
 
-    /// As if the file had this many blocks.
+    /// Limits the journal to `blocks` blocks so that it fills up sooner.
     #[cfg(test)]
     pub(super) fn shortened(mut self, blocks: u64) -> Journal {
         self.size = blocks * BLOCK as u64;
         self
     }
 
-    /// Puts something between the journal and its file.
+    /// Wraps the underlying storage, for fault injection.
     #[cfg(test)]
-    pub(super) fn over(mut self, f: impl FnOnce(Box<dyn Medium>) -> Box<dyn Medium>) -> Journal {
-        self.medium = f(self.medium);
+    pub(super) fn wrap_storage(mut self, f: impl FnOnce(Box<dyn Storage>) -> Box<dyn Storage>) -> Journal {
+        self.storage = f(self.storage);
         self
     }
 }
 
-/// Memory at an address that direct I/O takes.
-struct Blocks {
+/// A block-aligned buffer, as direct I/O requires.
+struct AlignedBuffer {
     memory: Vec<u8>,
     start: usize,
 }
 
-impl Blocks {
-    /// The kernel gives the memory when it is used, which of most of it is never.
-    fn zeroed(size: usize) -> Blocks {
+impl AlignedBuffer {
+    /// Allocates a zeroed buffer. The kernel backs pages on first use, and most are never touched.
+    fn zeroed(size: usize) -> AlignedBuffer {
         let memory = vec![0; size + BLOCK];
         let start = memory.as_ptr().align_offset(BLOCK).min(BLOCK);
-        Blocks { memory, start }
+        AlignedBuffer { memory, start }
     }
 
     fn first(&mut self, size: usize) -> &mut [u8] {
@@ -135,10 +132,10 @@ impl Blocks {
     }
 }
 
-/// The medium of no journal, in which nothing fits.
-struct Nothing;
+/// Placeholder storage for a disabled journal.
+struct Disabled;
 
-impl Medium for Nothing {
+impl Storage for Disabled {
     fn write(&mut self, _: u64, _: &[u8]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -148,9 +145,9 @@ fn journal_error(path: PathBuf, reason: impl Into<String>) -> Error {
     Error::Journal { path, reason: reason.into() }
 }
 
-/// Bytes as a record's body, for the fuzzer: written again it is the same, and as a record it is read back, unless a
-/// bit of it changes.
-pub(crate) fn read_body(bytes: &[u8]) {
+/// Decodes `bytes` as a record body, then checks that it round-trips and that a flipped bit is detected.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzz_body(bytes: &[u8]) {
     let Some(transactions) = record::transactions(bytes) else { return };
     let mut body = Body::default();
     for changes in &transactions {
@@ -176,8 +173,9 @@ pub(crate) fn read_body(bytes: &[u8]) {
     assert_eq!(found(&framed[..size], 1), Ok((0, 0)));
 }
 
-/// Bytes as a journal, for the fuzzer, of the epoch that its first record has.
-pub(crate) fn read_records(bytes: &[u8]) {
+/// Decodes `bytes` as a sequence of records, using the epoch of the first.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzz_records(bytes: &[u8]) {
     let epoch = bytes.get(8..16).and_then(|epoch| epoch.try_into().ok()).map_or(0, u64::from_le_bytes);
     let _ = std::hint::black_box(record::records(bytes, epoch));
 }

@@ -1,48 +1,46 @@
-//! A journal's record, as bytes: what one commit changed.
+//! The on-disk format of a journal record, which holds the changes of one commit.
 //!
-//! | bytes | what (integers are little-endian) |
+//! | Bytes | Field (integers are little-endian) |
 //! |---|---|
-//! | 4 | CRC-32 of all that follows, without the padding |
-//! | 4 | length of the body |
-//! | 8 | epoch: the checkpoint that the record continues |
-//! | 8 | the store's revision before it |
-//! | … | the body: transactions, each one a revision later |
-//! | … | zeros to the end of the block |
+//! | 4 | CRC-32 of the rest of the record, excluding padding |
+//! | 4 | Body length |
+//! | 8 | Epoch of the preceding checkpoint |
+//! | 8 | Store revision before this record |
+//! | variable | Body: transactions with consecutive revisions |
+//! | variable | Zero padding to the end of the block |
 //!
-//! A record begins with a block of its own, so that no write touches one that was acknowledged: power
-//! that fails in the middle of a block may cost all of it.
+//! Each record starts on a new block. A power failure can destroy the whole block being written, so a write must never
+//! touch a block that holds an acknowledged record.
 
 use crate::{Change, LeaseId, MAX_KEY};
 
-/// What is written is aligned to this and a multiple of it: the largest unit of today's disks, which
-/// direct I/O asks for.
+/// Alignment of all journal writes in bytes. Direct I/O requires sector alignment, and this is the largest common size.
 pub(super) const BLOCK: usize = 4096;
-/// Bytes before the body.
-const HEADER: usize = 24;
+const HEADER_BYTES: usize = 24;
 
-/// Begins a transaction in a body.
+/// Tag that starts a transaction in a record body.
 const TRANSACTION: u8 = 0;
-/// A key to set: its length (2), itself, the value's length (4), the value.
+/// Tag of a put, followed by the key length (2 bytes), the key, the value length (4 bytes) and the value.
 const PUT: u8 = 1;
-/// The same, and the lease (16) on which it hangs.
+/// Tag of a leased put, followed by the fields of [`PUT`] and the lease ID (16 bytes).
 const PUT_LEASED: u8 = 2;
-/// A key to remove: its length (2), itself.
+/// Tag of a delete, followed by the key length (2 bytes) and the key.
 const DELETE: u8 = 3;
 
-/// The body of a record while it is made.
+/// Builds the encoded body of a record.
 #[derive(Debug, Default)]
 pub(in crate::redb) struct Body(Vec<u8>);
 
 impl Body {
-    /// Begins a transaction, and returns the place to come back to if it changes nothing.
+    /// Starts a transaction. Returns the offset to truncate to if the transaction turns out to be empty.
     pub(in crate::redb) fn begin(&mut self) -> usize {
-        let place = self.0.len();
+        let offset = self.0.len();
         self.0.push(TRANSACTION);
-        place
+        offset
     }
 
-    pub(in crate::redb) fn back_to(&mut self, place: usize) {
-        self.0.truncate(place);
+    pub(in crate::redb) fn truncate(&mut self, offset: usize) {
+        self.0.truncate(offset);
     }
 
     pub(in crate::redb) fn put(&mut self, key: &str, value: &[u8], lease: Option<LeaseId>) {
@@ -69,43 +67,42 @@ impl Body {
     }
 }
 
-/// A record that was read: whole, and of the epoch that was asked for.
+/// A decoded record with a valid checksum and the expected epoch.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::redb) struct Record {
-    /// The store's revision before it.
+    /// The store's revision before this record.
     pub(in crate::redb) base: u64,
-    /// The changes, by transaction; each takes the next revision.
+    /// The changes of each transaction. Each transaction increments the revision by one.
     pub(in crate::redb) transactions: Vec<Vec<Change>>,
 }
 
-/// What [`records`] found.
+/// The valid records found by [`records`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Read {
     pub(super) records: Vec<Record>,
-    /// Where the next record goes.
+    /// Byte offset after the last valid record.
     pub(super) end: usize,
 }
 
-/// How many bytes a record with a body of this length takes, padding included.
+/// Returns the size of a record with a `body`-byte body, including header and padding.
 pub(super) fn size(body: usize) -> usize {
-    (HEADER + body).next_multiple_of(BLOCK)
+    (HEADER_BYTES + body).next_multiple_of(BLOCK)
 }
 
-/// Writes a record to the beginning of `to`, which has room for it.
+/// Encodes a record at the start of `to`, which must be at least [`size`] bytes long.
 pub(super) fn frame(to: &mut [u8], epoch: u64, base: u64, body: &[u8]) {
-    let end = HEADER + body.len();
+    let end = HEADER_BYTES + body.len();
     to[4..8].copy_from_slice(&(body.len() as u32).to_le_bytes());
     to[8..16].copy_from_slice(&epoch.to_le_bytes());
     to[16..24].copy_from_slice(&base.to_le_bytes());
-    to[HEADER..end].copy_from_slice(body);
+    to[HEADER_BYTES..end].copy_from_slice(body);
     to[end..size(body.len())].fill(0);
     let crc = crc32fast::hash(&to[4..end]);
     to[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The records of an epoch, from the beginning of `bytes` to the first that is not whole. That one
-/// was under way when the power failed; if a later one is whole, it was not, and something damaged it:
-/// an error that says where.
+/// Decodes the records of `epoch` up to the first invalid one, which is treated as a write torn by a power failure.
+/// Fails if a valid record follows it, because that indicates corruption.
 pub(super) fn records(bytes: &[u8], epoch: u64) -> Result<Read, String> {
     let (mut records, mut at) = (Vec::new(), 0);
     while let Some((base, body)) = unframe(bytes.get(at..).unwrap_or_default(), epoch) {
@@ -125,19 +122,19 @@ pub(super) fn records(bytes: &[u8], epoch: u64) -> Result<Read, String> {
     }
 }
 
-/// Base and body of the record at the beginning of `bytes`, if it is whole and of this epoch.
+/// Returns the base revision and body of the first record in `bytes`, or `None` if it is invalid or from another epoch.
 fn unframe(bytes: &[u8], epoch: u64) -> Option<(u64, &[u8])> {
     let mut rest = bytes;
     let crc = u32::from_le_bytes(take(&mut rest)?);
     let checked = rest;
     let length = u32::from_le_bytes(take(&mut rest)?) as usize;
-    let its = u64::from_le_bytes(take(&mut rest)?);
+    let record_epoch = u64::from_le_bytes(take(&mut rest)?);
     let base = u64::from_le_bytes(take(&mut rest)?);
-    let body = rest.get(..length).filter(|_| its == epoch)?;
-    (crc32fast::hash(&checked[..HEADER - 4 + length]) == crc).then_some((base, body))
+    let body = rest.get(..length).filter(|_| record_epoch == epoch)?;
+    (crc32fast::hash(&checked[..HEADER_BYTES - 4 + length]) == crc).then_some((base, body))
 }
 
-/// Reads a body; `None` if it is not one.
+/// Decodes a record body. Returns `None` if it is malformed.
 pub(super) fn transactions(mut body: &[u8]) -> Option<Vec<Vec<Change>>> {
     let mut transactions: Vec<Vec<Change>> = Vec::new();
     while let Some((kind, rest)) = body.split_first() {
@@ -189,11 +186,11 @@ mod tests {
     struct Sample {
         bytes: Vec<u8>,
         records: Vec<Record>,
-        /// Where each begins and ends, without its padding.
+        /// Start and end offset of each record, excluding padding.
         extents: Vec<(usize, usize)>,
     }
 
-    /// Three records of one, three and one block, and one of an earlier epoch that was left after them.
+    /// Builds three records (1, 3 and 1 blocks long), followed by a stale record from another epoch.
     fn sample() -> Sample {
         let mut sample = Sample { bytes: vec![0; 8 * BLOCK], records: Vec::new(), extents: Vec::new() };
         let (mut at, mut base) = (0, 7);
@@ -207,7 +204,7 @@ mod tests {
             frame(&mut sample.bytes[at..], epoch, base, body.bytes());
             if epoch == EPOCH {
                 sample.records.push(Record { base, transactions: transactions(body.bytes()).unwrap() });
-                sample.extents.push((at, at + HEADER + body.bytes().len()));
+                sample.extents.push((at, at + HEADER_BYTES + body.bytes().len()));
             }
             at += size(body.bytes().len());
             base += 2;
@@ -216,31 +213,31 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_tail_ends_it_and_earlier_records_stay() {
-        let Sample { bytes, records: whole, extents } = sample();
+    fn torn_last_record_is_dropped_and_earlier_records_are_kept() {
+        let Sample { bytes, records: expected, extents } = sample();
         for cut in 0..=5 * BLOCK {
             let count = extents.iter().filter(|(_, end)| *end <= cut).count();
-            assert_eq!(records(&bytes[..cut], EPOCH).unwrap().records, whole[..count], "cut at {cut}");
+            assert_eq!(records(&bytes[..cut], EPOCH).unwrap().records, expected[..count], "cut at {cut}");
         }
         let (begin, end) = extents[2];
         for at in begin..begin + BLOCK {
             let mut torn = bytes.clone();
             torn[at] ^= 0x10;
             let count = if at < end { 2 } else { 3 };
-            assert_eq!(records(&torn, EPOCH).unwrap().records, whole[..count], "torn at {at}");
+            assert_eq!(records(&torn, EPOCH).unwrap().records, expected[..count], "torn at {at}");
         }
     }
 
     #[test]
-    fn damage_before_a_whole_record_is_told() {
-        let Sample { bytes, records: whole, extents } = sample();
+    fn corruption_before_intact_record_is_reported() {
+        let Sample { bytes, records: expected, extents } = sample();
         for at in 0..extents[2].0 {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
             match records(&damaged, EPOCH) {
                 Ok(found) => {
                     assert!(extents.iter().all(|(begin, end)| !(*begin..*end).contains(&at)), "damaged at {at}");
-                    assert_eq!(found.records, whole, "damaged at {at}");
+                    assert_eq!(found.records, expected, "damaged at {at}");
                 }
                 Err(reason) => assert!(reason.contains("is corrupt, but a later record"), "{reason}"),
             }
@@ -248,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_that_say_nothing_are_refused() {
+    fn malformed_record_bodies_are_rejected() {
         let body = |bytes: &[u8]| transactions(bytes).map(|found| found.len());
         assert_eq!(body(&[TRANSACTION, DELETE, 1, 0, b'a', TRANSACTION, DELETE, 1, 0, b'b']), Some(2));
         for bad in [

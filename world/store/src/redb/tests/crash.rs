@@ -1,28 +1,28 @@
-//! The store's files as they are at every step of commits, checkpoints, closing and opening: each is
-//! what a killed process, or a power cut, leaves.
+//! Simulates a crash or power failure at every I/O operation by copying the store's files and recovering the copy.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use ::redb::backends::FileBackend;
 use ::redb::{BackendError, Durability, ReadableDatabase, StorageBackend};
+use parking_lot::Mutex;
 
 use super::journal::scratch;
-use crate::redb::checkpoint::{self, Leased, journal_path};
+use crate::redb::checkpoint::{self, LeasedKeys, journal_path};
 use crate::redb::file::{self, Opened};
-use crate::redb::journal::Medium;
+use crate::redb::journal::Storage;
 use crate::redb::{Redb, apply};
 use crate::{Store, Txn};
 
-/// Commits of the first process.
+/// Number of commits before the first restart.
 const COMMITS: usize = 7;
 
-/// What the store holds after so many commits.
+/// Returns the expected contents of the store after `commits` commits.
 fn state(commits: usize) -> BTreeMap<String, Vec<u8>> {
     let first = commits.saturating_sub(3);
     let mut state: BTreeMap<_, _> = (first..commits).map(|i| (format!("k/{i}"), value(i))).collect();
@@ -41,7 +41,7 @@ fn commit(i: usize) -> Txn {
     if i < 3 { txn } else { txn.delete(format!("k/{}", i - 3)) }
 }
 
-/// What a write of the journal that fails leaves on the disk.
+/// The portion of a failed journal write that reaches the disk.
 #[derive(Debug, Clone, Copy)]
 enum Torn {
     Nothing,
@@ -49,34 +49,33 @@ enum Torn {
     Whole,
 }
 
-/// A write of the journal that fails, after which the file cannot be read any more.
+/// An injected journal write failure that also leaves the journal unreadable.
 #[derive(Debug)]
 struct Fault {
-    /// How many commits are acknowledged before.
+    /// Number of commits that succeed before the failure.
     after: usize,
     torn: Torn,
-    /// What the disk would give back if it could be read once more.
-    kept: Mutex<Option<Vec<u8>>>,
+    /// The journal's contents just before it was made unreadable.
+    saved: Mutex<Option<Vec<u8>>>,
 }
 
 #[derive(Debug)]
-struct Steps {
+struct CrashChecker {
     path: PathBuf,
-    /// The journal's blocks.
+    /// Size of the journal in blocks.
     blocks: u64,
     fault: Option<Fault>,
-    /// redb's file as of its last flush: all that a power cut need leave of it.
+    /// The redb file as of its last flush, which is all that is guaranteed to survive a power failure.
     flushed: Mutex<Vec<u8>>,
     acknowledged: AtomicUsize,
     checked: AtomicUsize,
 }
 
-impl Steps {
-    /// Opens copies of the files as they are now. At most the commit that is under way is there besides the
-    /// acknowledged ones.
+impl CrashChecker {
+    /// Recovers copies of the current files. They must contain all acknowledged commits and at most one more.
     fn check(&self) {
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
-        let mut images = vec![fs::read(&self.path).unwrap(), self.flushed.lock().unwrap().clone()];
+        let mut images = vec![fs::read(&self.path).unwrap(), self.flushed.lock().clone()];
         images.dedup();
         let journals = self.journals(acknowledged);
         for (redb, journal) in images.iter().flat_map(|redb| journals.iter().map(move |journal| (redb, journal))) {
@@ -95,44 +94,44 @@ impl Steps {
         self.checked.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// What a start may find of the journal. From the moment on that a commit behind its failure was acknowledged it
-    /// need not be readable.
+    /// Returns the journal contents that recovery must handle. An unreadable journal is included only once a commit has
+    /// been acknowledged after the failure.
     fn journals(&self, acknowledged: usize) -> Vec<Option<Vec<u8>>> {
         let now = fs::read(journal_path(&self.path).unwrap()).ok();
-        let fault = self.fault.as_ref().and_then(|fault| Some((fault.after, fault.kept.lock().unwrap().clone()?)));
+        let fault = self.fault.as_ref().and_then(|fault| Some((fault.after, fault.saved.lock().clone()?)));
         match fault {
             None => vec![now],
-            Some((after, kept)) if acknowledged > after => vec![Some(kept), now],
-            Some((_, kept)) => vec![Some(kept)],
+            Some((after, saved)) if acknowledged > after => vec![Some(saved), now],
+            Some((_, saved)) => vec![Some(saved)],
         }
     }
 
-    /// Whether this write of the journal is the one that fails; then it has.
-    fn fails(&self, medium: &mut dyn Medium, offset: u64, blocks: &[u8]) -> bool {
+    /// Injects the configured fault if it is due at this write, and returns whether it did.
+    fn inject_fault(&self, storage: &mut dyn Storage, offset: u64, blocks: &[u8]) -> bool {
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         let Some(fault) = self.fault.as_ref().filter(|fault| fault.after == acknowledged) else { return false };
         match fault.torn {
             Torn::Nothing => {}
-            Torn::FirstBlock => medium.write(offset, &blocks[..4096]).unwrap(),
-            Torn::Whole => medium.write(offset, blocks).unwrap(),
+            Torn::FirstBlock => storage.write(offset, &blocks[..4096]).unwrap(),
+            Torn::Whole => storage.write(offset, blocks).unwrap(),
         }
         let journal = journal_path(&self.path).unwrap();
-        *fault.kept.lock().unwrap() = Some(fs::read(&journal).unwrap());
-        spoil(&journal);
+        *fault.saved.lock() = Some(fs::read(&journal).unwrap());
+        corrupt_header(&journal);
         self.check();
         true
     }
 }
 
-/// Damages a journal's first block, so that nothing of it can be read.
-pub(super) fn spoil(journal: &Path) {
+/// Corrupts the journal's header, which makes the whole journal unreadable.
+pub(super) fn corrupt_header(journal: &Path) {
     let mut bytes = fs::read(journal).unwrap();
     bytes[30] ^= 1;
     fs::write(journal, bytes).unwrap();
 }
 
 #[derive(Debug)]
-struct Traced(FileBackend, Arc<Steps>);
+struct Traced(FileBackend, Arc<CrashChecker>);
 
 impl StorageBackend for Traced {
     fn len(&self) -> io::Result<u64> {
@@ -153,7 +152,7 @@ impl StorageBackend for Traced {
     }
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()?;
-        *self.1.flushed.lock().unwrap() = fs::read(&self.1.path)?;
+        *self.1.flushed.lock() = fs::read(&self.1.path)?;
         self.1.check();
         Ok(())
     }
@@ -180,15 +179,15 @@ impl StorageBackend for Traced {
     }
 }
 
-struct TracedJournal(Box<dyn Medium>, Arc<Steps>);
+struct TracedJournal(Box<dyn Storage>, Arc<CrashChecker>);
 
-impl Medium for TracedJournal {
+impl Storage for TracedJournal {
     fn write(&mut self, offset: u64, blocks: &[u8]) -> io::Result<()> {
         self.1.check();
-        if self.1.fails(self.0.as_mut(), offset, blocks) {
+        if self.1.inject_fault(self.0.as_mut(), offset, blocks) {
             return Err(io::Error::other("a bad block"));
         }
-        // Torn: its first block only, then all.
+        // Simulate a torn write by checking after only the first block is written.
         self.0.write(offset, &blocks[..4096])?;
         self.1.check();
         self.0.write(offset, blocks)?;
@@ -197,76 +196,76 @@ impl Medium for TracedJournal {
     }
 }
 
-fn open(path: &Path, steps: &Arc<Steps>) -> Redb {
+fn open(path: &Path, checker: &Arc<CrashChecker>) -> Redb {
     let file = OpenOptions::new().read(true).write(true).open(path).unwrap();
-    let traced = Traced(FileBackend::new(file).unwrap(), Arc::clone(steps));
+    let traced = Traced(FileBackend::new(file).unwrap(), Arc::clone(checker));
     let database = file::database(path, traced).unwrap();
     file::prepare(&database, path).unwrap();
-    let opened = checkpoint::load(database, path, Leased::Go, Durability::Immediate).unwrap();
-    let over = |file| -> Box<dyn Medium> { Box::new(TracedJournal(file, Arc::clone(steps))) };
-    let opened = Opened { journal: opened.journal.shortened(steps.blocks).over(over), ..opened };
-    let again = path.to_owned();
-    Redb::start("traced".into(), opened, Box::new(move |durability| file::reopen(&again, durability))).unwrap()
+    let opened = checkpoint::load(database, path, LeasedKeys::Delete, Durability::Immediate).unwrap();
+    let wrap_storage = |file| -> Box<dyn Storage> { Box::new(TracedJournal(file, Arc::clone(checker))) };
+    let opened = Opened { journal: opened.journal.shortened(checker.blocks).wrap_storage(wrap_storage), ..opened };
+    let reopen_path = path.to_owned();
+    Redb::start("traced".into(), opened, Box::new(move |durability| file::reopen(&reopen_path, durability))).unwrap()
 }
 
-fn steps(path: &Path, blocks: u64, fault: Option<Fault>) -> Arc<Steps> {
+fn checker(path: &Path, blocks: u64, fault: Option<Fault>) -> Arc<CrashChecker> {
     drop(Redb::open(path).unwrap());
     let flushed = Mutex::new(fs::read(path).unwrap());
     let (acknowledged, checked) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    Arc::new(Steps { path: path.to_owned(), blocks, fault, flushed, acknowledged, checked })
+    Arc::new(CrashChecker { path: path.to_owned(), blocks, fault, flushed, acknowledged, checked })
 }
 
-fn run(steps: &Arc<Steps>, range: std::ops::Range<usize>) -> Redb {
-    let store = open(&steps.path, steps);
+fn run(checker: &Arc<CrashChecker>, range: std::ops::Range<usize>) -> Redb {
+    let store = open(&checker.path, checker);
     for i in range {
         store.commit(commit(i)).unwrap();
-        steps.acknowledged.store(i + 1, Ordering::SeqCst);
+        checker.acknowledged.store(i + 1, Ordering::SeqCst);
     }
     store
 }
 
 #[test]
-fn killed_at_every_step() {
+fn commits_survive_crash_at_every_io_step() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
-    // Three small records to a checkpoint.
-    let steps = steps(&path, 4, None);
-    drop(run(&steps, 0..COMMITS));
-    // From here on, what a process finds that was killed.
-    let killed = run(&steps, COMMITS..COMMITS + 2);
-    steps.check();
+    // Four blocks force a checkpoint after every three small records.
+    let checker = checker(&path, 4, None);
+    drop(run(&checker, 0..COMMITS));
+    // Save the files of an open store, so that the next run also checks crashes during recovery.
+    let crash_image = run(&checker, COMMITS..COMMITS + 2);
+    checker.check();
     let copies = tempfile::tempdir().unwrap();
     for name in ["store", "store.journal"] {
         fs::copy(directory.path().join(name), copies.path().join(name)).unwrap();
     }
-    drop(killed);
+    drop(crash_image);
     for name in ["store", "store.journal"] {
         fs::copy(copies.path().join(name), directory.path().join(name)).unwrap();
     }
-    *steps.flushed.lock().unwrap() = fs::read(&path).unwrap();
-    drop(run(&steps, COMMITS + 2..COMMITS + 4));
-    let checked = steps.checked.load(Ordering::SeqCst);
+    *checker.flushed.lock() = fs::read(&path).unwrap();
+    drop(run(&checker, COMMITS + 2..COMMITS + 4));
+    let checked = checker.checked.load(Ordering::SeqCst);
     assert!(checked > 50, "{checked} steps");
 }
 
-/// What was acknowledged is in the journal alone, whose next write fails, and which cannot be read again: the process
-/// has it in memory.
+/// The journal holds the only durable copy of some commits when it becomes unwritable and unreadable. The store must
+/// checkpoint them from memory.
 #[test]
-fn killed_at_every_step_of_a_journal_that_fails() {
+fn commits_survive_crash_at_every_io_step_when_journal_fails() {
     for torn in [Torn::Nothing, Torn::FirstBlock, Torn::Whole] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
-        // Room for those before, of a block each, and for the one that fails, of two.
-        let fault = Fault { after: COMMITS - 1, torn, kept: Mutex::default() };
-        let steps = steps(&path, COMMITS as u64 + 2, Some(fault));
-        let store = run(&steps, 0..COMMITS + 2);
-        steps.check();
-        assert!(store.desk.writer().journal.is_empty());
+        // The journal needs one block per earlier commit and two for the failing one.
+        let fault = Fault { after: COMMITS - 1, torn, saved: Mutex::default() };
+        let checker = checker(&path, COMMITS as u64 + 2, Some(fault));
+        let store = run(&checker, 0..COMMITS + 2);
+        checker.check();
+        assert!(store.writes.writer().journal.is_empty());
         drop(store);
-        steps.check();
-        let kept = steps.fault.as_ref().unwrap().kept.lock().unwrap().take();
-        assert!(kept.is_some(), "no write failed");
-        let store = run(&steps, COMMITS + 2..COMMITS + 3);
-        assert!(!store.desk.writer().journal.is_empty(), "a start makes a new journal");
+        checker.check();
+        let saved = checker.fault.as_ref().unwrap().saved.lock().take();
+        assert!(saved.is_some(), "no write failed");
+        let store = run(&checker, COMMITS + 2..COMMITS + 3);
+        assert!(!store.writes.writer().journal.is_empty(), "a restart must create a new journal");
     }
 }

@@ -1,4 +1,4 @@
-//! A disk that fails: what was answered is true, and the store works again when the disk does.
+//! Injects disk failures to check that commit results are accurate and that the store recovers with the disk.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,28 +11,28 @@ use std::time::{Duration, Instant};
 use ::redb::backends::FileBackend;
 use ::redb::{BackendError, Durability, StorageBackend};
 
-use super::crash::spoil;
-use super::journal::killed;
-use crate::redb::checkpoint::{self, Leased};
+use super::crash::corrupt_header;
+use super::journal::crash_image;
+use crate::redb::checkpoint::{self, LeasedKeys};
 use crate::redb::file::{self, Opened};
-use crate::redb::journal::{Journal, Medium};
+use crate::redb::journal::{Journal, Storage};
 use crate::{Error, Redb, Store, Txn};
 
-const WORKS: u8 = 0;
+const HEALTHY: u8 = 0;
 /// Every write fails, as on a full disk.
 const FULL: u8 = 1;
-/// One flush fails, though the data got there.
+/// The next flush reports an error although the data was written.
 const ONE_FLUSH: u8 = 2;
-/// Flushes and writes fail from the next flush on, though the data got there.
+/// The next flush reports an error although the data was written, and then all I/O fails.
 const DYING: u8 = 3;
-/// Nothing works.
+/// All reads, writes and flushes fail.
 const DEAD: u8 = 4;
-/// There is no room for more of redb's file than `ROOM`; the journal has its place on the disk already.
-const NO_MORE_ROOM: u8 = 5;
-const ROOM: u64 = 512 << 10;
-/// The journal's place on the disk takes nothing.
+/// Writes to the redb file beyond `QUOTA_BYTES` fail. The preallocated journal still works.
+const QUOTA_LIMITED: u8 = 5;
+const QUOTA_BYTES: u64 = 512 << 10;
+/// Only journal writes fail.
 const NO_JOURNAL: u8 = 6;
-/// As `ONE_FLUSH`, and the next one fails as well.
+/// The next two flushes report an error although the data was written.
 const TWO_FLUSHES: u8 = 7;
 
 #[derive(Debug)]
@@ -47,13 +47,13 @@ impl Disk {
     }
 }
 
-/// The journal's file on the same disk.
+/// Applies the simulated disk state to journal writes.
 struct JournalOnDisk {
-    file: Box<dyn Medium>,
+    file: Box<dyn Storage>,
     state: Arc<AtomicU8>,
 }
 
-impl Medium for JournalOnDisk {
+impl Storage for JournalOnDisk {
     fn write(&mut self, offset: u64, blocks: &[u8]) -> io::Result<()> {
         check(&self.state, &[FULL, DEAD, NO_JOURNAL])?;
         self.file.write(offset, blocks)?;
@@ -66,10 +66,10 @@ fn check(state: &AtomicU8, failing: &[u8]) -> io::Result<()> {
     if failing.contains(&state) { Err(io::Error::from_raw_os_error(28)) } else { Ok(()) }
 }
 
-/// What comes of a flush whose data got there.
+/// Returns the simulated result of a flush whose data was written, and advances the disk state.
 fn flushed(state: &AtomicU8) -> io::Result<()> {
     let next = |state| match state {
-        ONE_FLUSH => Some(WORKS),
+        ONE_FLUSH => Some(HEALTHY),
         TWO_FLUSHES => Some(ONE_FLUSH),
         DYING => Some(DEAD),
         _ => None,
@@ -92,8 +92,8 @@ impl StorageBackend for Disk {
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.check(&[FULL, DEAD])?;
-        if offset + data.len() as u64 > ROOM {
-            self.check(&[NO_MORE_ROOM])?;
+        if offset + data.len() as u64 > QUOTA_BYTES {
+            self.check(&[QUOTA_LIMITED])?;
         }
         self.file.write(offset, data)
     }
@@ -124,86 +124,91 @@ impl StorageBackend for Disk {
     }
 }
 
-/// Where commits go to first.
+/// The file in which commits first become durable.
 #[derive(Debug, Clone, Copy)]
-enum To {
+enum CommitTarget {
     Journal,
-    /// As where the journal is full, or there is none.
+    /// Commit directly to redb, as when the journal is full or disabled.
     Redb,
 }
 
-fn open(path: &Path, state: &Arc<AtomicU8>, to: To, durability: Durability) -> Result<Opened, Error> {
+fn open(path: &Path, state: &Arc<AtomicU8>, target: CommitTarget, durability: Durability) -> Result<Opened, Error> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).unwrap();
     let disk = Disk { file: FileBackend::new(file).unwrap(), state: Arc::clone(state) };
     let database = file::database(path, disk)?;
     file::prepare(&database, path)?;
-    let opened = checkpoint::load(database, path, Leased::Stay, durability)?;
-    let journal = match to {
-        To::Journal => opened.journal.over(|file| Box::new(JournalOnDisk { file, state: Arc::clone(state) })),
-        To::Redb => Journal::none(),
+    let opened = checkpoint::load(database, path, LeasedKeys::Keep, durability)?;
+    let journal = match target {
+        CommitTarget::Journal => {
+            opened.journal.wrap_storage(|file| Box::new(JournalOnDisk { file, state: Arc::clone(state) }))
+        }
+        CommitTarget::Redb => Journal::none(),
     };
     Ok(Opened { journal, ..opened })
 }
 
-struct Rig {
+struct Fixture {
     store: Redb,
     state: Arc<AtomicU8>,
     path: PathBuf,
     _directory: tempfile::TempDir,
 }
 
-fn rig(to: To) -> Rig {
+fn fixture(target: CommitTarget) -> Fixture {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
-    let state = Arc::new(AtomicU8::new(WORKS));
-    let opened = open(&path, &state, to, Durability::Immediate).unwrap();
-    let (again, disk) = (path.clone(), Arc::clone(&state));
+    let state = Arc::new(AtomicU8::new(HEALTHY));
+    let opened = open(&path, &state, target, Durability::Immediate).unwrap();
+    let (reopen_path, disk) = (path.clone(), Arc::clone(&state));
     let store =
-        Redb::start("store".into(), opened, Box::new(move |durability| open(&again, &disk, to, durability))).unwrap();
+        Redb::start("store".into(), opened, Box::new(move |durability| open(&reopen_path, &disk, target, durability)))
+            .unwrap();
     store.commit(Txn::new().put("before", "1")).unwrap();
-    Rig { store, state, path, _directory: directory }
+    Fixture { store, state, path, _directory: directory }
 }
 
-/// Both ways to fail.
-fn rigs() -> [Rig; 2] {
-    [rig(To::Journal), rig(To::Redb)]
+/// Returns one store with a journal and one without.
+fn fixtures() -> [Fixture; 2] {
+    [fixture(CommitTarget::Journal), fixture(CommitTarget::Redb)]
 }
 
-/// Commits until one succeeds: the disk was just mended, and a batch may still see the failure.
-fn commit(rig: &Rig, key: &str) -> u64 {
-    rig.state.store(WORKS, Ordering::SeqCst);
-    rig.store.commit(Txn::new().put(key, "")).unwrap().revision
+/// Repairs the disk, commits `key` and returns its revision.
+fn commit(fixture: &Fixture, key: &str) -> u64 {
+    fixture.state.store(HEALTHY, Ordering::SeqCst);
+    fixture.store.commit(Txn::new().put(key, "")).unwrap().revision
 }
 
 #[test]
-fn a_full_disk_fails_the_batch_and_nothing_is_applied() {
-    for rig in rigs() {
-        let mut watch = rig.store.watch("", None).unwrap();
-        rig.state.store(FULL, Ordering::SeqCst);
-        let pending: Vec<_> = (0..8).map(|i| rig.store.submit(Txn::new().put(format!("k/{i}"), "x"))).collect();
+fn full_disk_fails_batch_without_applying_it() {
+    for fixture in fixtures() {
+        let mut watch = fixture.store.watch("", None).unwrap();
+        fixture.state.store(FULL, Ordering::SeqCst);
+        let pending: Vec<_> = (0..8).map(|i| fixture.store.submit(Txn::new().put(format!("k/{i}"), "x"))).collect();
         for pending in pending {
             let error = pending.wait().unwrap_err();
             assert!(matches!(error, Error::Unavailable { .. } | Error::Unknown { .. }), "{error}");
             assert!(error.to_string().contains("os error 28"), "{error}");
         }
-        let revision = commit(&rig, "after");
-        assert_eq!(rig.store.list("k/").unwrap().0, []);
-        assert_eq!(rig.store.get("before").unwrap().map(|entry| entry.revision), Some(1));
-        assert_eq!(revision, 2, "no revision was used up");
+        let revision = commit(&fixture, "after");
+        assert_eq!(fixture.store.list("k/").unwrap().0, []);
+        assert_eq!(fixture.store.get("before").unwrap().map(|entry| entry.revision), Some(1));
+        assert_eq!(revision, 2, "failed commits must not consume revisions");
         assert_eq!(watch.recv().unwrap().revision, revision);
-        drop(rig.store);
-        assert_eq!(Redb::open(&rig.path).unwrap().list("").unwrap().0.len(), 2);
+        drop(fixture.store);
+        assert_eq!(Redb::open(&fixture.path).unwrap().list("").unwrap().0.len(), 2);
     }
 }
 
 #[test]
-fn a_commit_that_got_there_in_spite_of_the_error_counts() {
-    for (rig, failure) in rigs().into_iter().zip([ONE_FLUSH; 2]).chain([(rig(To::Journal), TWO_FLUSHES)]) {
-        let mut watch = rig.store.watch("", None).unwrap();
-        rig.state.store(failure, Ordering::SeqCst);
-        let outcome = rig.store.commit(Txn::new().put("k", "x"));
-        let found = rig.store.get("k").unwrap().map(|entry| entry.revision);
-        // Whichever it was, the answer, the table and the watch agree.
+fn commit_result_matches_stored_data_after_flush_error() {
+    for (fixture, failure) in
+        fixtures().into_iter().zip([ONE_FLUSH; 2]).chain([(fixture(CommitTarget::Journal), TWO_FLUSHES)])
+    {
+        let mut watch = fixture.store.watch("", None).unwrap();
+        fixture.state.store(failure, Ordering::SeqCst);
+        let outcome = fixture.store.commit(Txn::new().put("k", "x"));
+        let found = fixture.store.get("k").unwrap().map(|entry| entry.revision);
+        // Either outcome is valid, but the result, the stored data and the watch must agree.
         match outcome {
             Ok(commit) => {
                 assert_eq!(found, Some(commit.revision));
@@ -214,189 +219,189 @@ fn a_commit_that_got_there_in_spite_of_the_error_counts() {
                 assert_eq!(found, None);
             }
         }
-        commit(&rig, "after");
+        commit(&fixture, "after");
         assert_eq!(watch.recv().unwrap().events[0].key, "after");
     }
 }
 
 #[test]
-fn a_commit_that_nobody_can_tell_about_is_unsettled() {
-    for rig in rigs() {
-        let mut watch = rig.store.watch("", None).unwrap();
-        rig.state.store(DYING, Ordering::SeqCst);
-        let error = rig.store.commit(Txn::new().put("k", "x")).unwrap_err();
+fn commit_outcome_is_unknown_when_disk_dies_during_flush() {
+    for fixture in fixtures() {
+        let mut watch = fixture.store.watch("", None).unwrap();
+        fixture.state.store(DYING, Ordering::SeqCst);
+        let error = fixture.store.commit(Txn::new().put("k", "x")).unwrap_err();
         assert!(error.unsettled(), "{error}");
-        assert!(matches!(rig.store.get("k"), Err(Error::Unavailable { .. })));
-        let later = rig.store.commit(Txn::new().put("later", "x")).unwrap_err();
+        assert!(matches!(fixture.store.get("k"), Err(Error::Unavailable { .. })));
+        let later = fixture.store.commit(Txn::new().put("later", "x")).unwrap_err();
         assert!(matches!(later, Error::Unavailable { .. }), "{later}");
-        let revision = commit(&rig, "after");
-        match rig.store.get("k").unwrap() {
-            // The watches were not told about it, so they must list.
+        let revision = commit(&fixture, "after");
+        match fixture.store.get("k").unwrap() {
+            // The watch missed this commit, so it must require a new list.
             Some(_) => assert!(watch.recv().unwrap_err().needs_list()),
             None => assert_eq!(watch.recv().unwrap().revision, revision),
         }
-        assert_eq!(rig.store.get("later").unwrap(), None);
+        assert_eq!(fixture.store.get("later").unwrap(), None);
     }
 }
 
-/// Reads come back by themselves, without a commit that would try.
+/// Reads must recover in the background, without a commit to trigger the reopen.
 #[test]
-fn the_store_opens_again_by_itself() {
-    for rig in rigs() {
-        rig.state.store(DEAD, Ordering::SeqCst);
-        rig.store.commit(Txn::new().put("k", "x")).unwrap_err();
-        rig.store.get("before").unwrap_err();
-        rig.state.store(WORKS, Ordering::SeqCst);
-        while rig.store.get("before").is_err() {
+fn store_reopens_automatically_after_disk_recovers() {
+    for fixture in fixtures() {
+        fixture.state.store(DEAD, Ordering::SeqCst);
+        fixture.store.commit(Txn::new().put("k", "x")).unwrap_err();
+        fixture.store.get("before").unwrap_err();
+        fixture.state.store(HEALTHY, Ordering::SeqCst);
+        while fixture.store.get("before").is_err() {
             std::thread::yield_now();
         }
     }
 }
 
 #[test]
-fn a_lease_whose_end_could_not_be_written_ends_later() {
-    for rig in rigs() {
-        let lease = rig.store.grant(Duration::from_secs(3600)).unwrap();
-        let made = rig.store.commit(Txn::new().put_leased("host", "", lease)).unwrap().revision;
-        rig.state.store(FULL, Ordering::SeqCst);
-        rig.store.revoke(lease).unwrap_err();
-        rig.state.store(WORKS, Ordering::SeqCst);
-        let mut watch = rig.store.watch("host", Some(made)).unwrap();
+fn lease_revocation_is_retried_after_write_failure() {
+    for fixture in fixtures() {
+        let lease = fixture.store.grant(Duration::from_secs(3600)).unwrap();
+        let created = fixture.store.commit(Txn::new().put_leased("host", "", lease)).unwrap().revision;
+        fixture.state.store(FULL, Ordering::SeqCst);
+        fixture.store.revoke(lease).unwrap_err();
+        fixture.state.store(HEALTHY, Ordering::SeqCst);
+        let mut watch = fixture.store.watch("host", Some(created)).unwrap();
         assert_eq!(watch.recv().unwrap().events[0].kind, crate::EventKind::Delete);
     }
 }
 
-/// Lets it be quiet for long enough for a checkpoint.
-fn quiet(rig: &Rig) {
-    let mut writer = rig.store.desk.writer();
-    writer.last = Instant::now() - Duration::from_secs(60);
-    writer.checkpoint_if_quiet();
+/// Backdates the last commit to trigger an idle checkpoint.
+fn trigger_checkpoint(fixture: &Fixture) {
+    let mut writer = fixture.store.writes.writer();
+    writer.last_commit = Instant::now() - Duration::from_secs(60);
+    writer.checkpoint_if_idle();
 }
 
 #[test]
-fn a_checkpoint_that_fails_loses_nothing() {
+fn failed_checkpoint_loses_no_commits() {
     for failure in [FULL, ONE_FLUSH, DYING, DEAD] {
-        let rig = rig(To::Journal);
-        let mut watch = rig.store.watch("", None).unwrap();
-        let committed = rig.store.commit(Txn::new().put("k", "x")).unwrap().revision;
-        rig.state.store(failure, Ordering::SeqCst);
-        quiet(&rig);
-        rig.state.store(WORKS, Ordering::SeqCst);
+        let fixture = fixture(CommitTarget::Journal);
+        let mut watch = fixture.store.watch("", None).unwrap();
+        let committed = fixture.store.commit(Txn::new().put("k", "x")).unwrap().revision;
+        fixture.state.store(failure, Ordering::SeqCst);
+        trigger_checkpoint(&fixture);
+        fixture.state.store(HEALTHY, Ordering::SeqCst);
         let found = loop {
-            if let Ok(found) = rig.store.get("k") {
+            if let Ok(found) = fixture.store.get("k") {
                 break found;
             }
             std::thread::yield_now();
         };
         assert_eq!(found.map(|entry| entry.revision), Some(committed));
-        assert_eq!(commit(&rig, "after"), committed + 1);
+        assert_eq!(commit(&fixture, "after"), committed + 1);
         assert_eq!(watch.recv().unwrap().revision, committed);
         assert_eq!(watch.recv().unwrap().revision, committed + 1);
-        let path = rig.path.clone();
-        drop(rig.store);
+        let path = fixture.path.clone();
+        drop(fixture.store);
         assert_eq!(Redb::open(path).unwrap().list("").unwrap().0.len(), 3);
     }
 }
 
-/// What was acknowledged is in the journal, and goes on being served from there.
+/// Acknowledged commits remain readable because they are replayed from the journal.
 #[test]
-fn a_disk_without_room_for_a_checkpoint() {
-    let rig = rig(To::Journal);
-    rig.state.store(NO_MORE_ROOM, Ordering::SeqCst);
+fn commits_stay_readable_without_space_for_checkpoint() {
+    let fixture = fixture(CommitTarget::Journal);
+    fixture.state.store(QUOTA_LIMITED, Ordering::SeqCst);
     let mut committed = 0;
-    let refused = loop {
-        match rig.store.commit(Txn::new().put(format!("k/{committed}"), vec![b'x'; 20_000])) {
+    let rejected = loop {
+        match fixture.store.commit(Txn::new().put(format!("k/{committed}"), vec![b'x'; 20_000])) {
             Ok(_) => committed += 1,
             Err(error) => break error,
         }
     };
-    assert!(matches!(refused, Error::Unavailable { .. }), "{refused}");
+    assert!(matches!(rejected, Error::Unavailable { .. }), "{rejected}");
     assert!(committed > 30, "{committed}");
-    quiet(&rig);
-    assert!(!rig.store.desk.writer().journal.is_empty(), "there is no checkpoint");
-    let before = rig.store.list("").unwrap();
+    trigger_checkpoint(&fixture);
+    assert!(!fixture.store.writes.writer().journal.is_empty(), "the checkpoint must have failed");
+    let before = fixture.store.list("").unwrap();
     assert_eq!(before.0.len(), committed + 1);
-    assert_eq!(Redb::open(killed(&rig.path).path).unwrap().list("").unwrap(), before);
-    // Leases of a process that began on such a disk.
-    let lease = rig.store.grant(Duration::from_secs(3600)).unwrap();
-    let revision = rig.store.commit(Txn::new().put_leased("host", "", lease)).unwrap().revision;
-    let next = killed(&rig.path);
+    assert_eq!(Redb::open(crash_image(&fixture.path).path).unwrap().list("").unwrap(), before);
+    // Starting without a checkpoint must delete leased keys exactly once.
+    let lease = fixture.store.grant(Duration::from_secs(3600)).unwrap();
+    let revision = fixture.store.commit(Txn::new().put_leased("host", "", lease)).unwrap().revision;
+    let next = crash_image(&fixture.path);
     let start = || {
         let database = file::database(
             &next.path,
             FileBackend::new(File::options().read(true).write(true).open(&next.path).unwrap()).unwrap(),
         )
         .unwrap();
-        checkpoint::load(database, &next.path, Leased::Go, Durability::None).unwrap().revision
+        checkpoint::load(database, &next.path, LeasedKeys::Delete, Durability::None).unwrap().revision
     };
     assert_eq!([start(), start()], [revision + 1; 2]);
     assert_eq!(Redb::open(&next.path).unwrap().list("").unwrap().0, before.0);
-    commit(&rig, "after");
-    drop(rig.store);
-    assert_eq!(Redb::open(&rig.path).unwrap().list("").unwrap().0.len(), committed + 2);
+    commit(&fixture, "after");
+    drop(fixture.store);
+    assert_eq!(Redb::open(&fixture.path).unwrap().list("").unwrap().0.len(), committed + 2);
 }
 
-/// A place on the disk that can't be written to costs the journal, not the store.
+/// A journal write error disables the journal but leaves the store usable.
 #[test]
-fn a_journal_that_fails_is_done_without() {
-    let rig = rig(To::Journal);
-    rig.state.store(ONE_FLUSH, Ordering::SeqCst);
-    let told = rig.store.commit(Txn::new().put("k", "x")).unwrap().revision;
-    assert_eq!(rig.store.get("k").unwrap().map(|entry| entry.revision), Some(told));
+fn journal_is_disabled_after_write_error() {
+    let fixture = fixture(CommitTarget::Journal);
+    fixture.state.store(ONE_FLUSH, Ordering::SeqCst);
+    let revision = fixture.store.commit(Txn::new().put("k", "x")).unwrap().revision;
+    assert_eq!(fixture.store.get("k").unwrap().map(|entry| entry.revision), Some(revision));
     for i in 0..3 {
-        rig.store.commit(Txn::new().put(format!("k/{i}"), "x")).unwrap();
-        assert!(rig.store.desk.writer().journal.is_empty());
+        fixture.store.commit(Txn::new().put(format!("k/{i}"), "x")).unwrap();
+        assert!(fixture.store.writes.writer().journal.is_empty());
     }
-    let killed = Redb::open(killed(&rig.path).path).unwrap();
-    assert_eq!(killed.list("").unwrap(), rig.store.list("").unwrap());
+    let crash_image = Redb::open(crash_image(&fixture.path).path).unwrap();
+    assert_eq!(crash_image.list("").unwrap(), fixture.store.list("").unwrap());
 }
 
-/// The journal takes nothing any more, nor gives back what it has: the process's memory has it all.
+/// If the journal becomes unwritable and unreadable, the in-memory tables still hold every commit.
 #[test]
-fn a_journal_that_is_lost_while_the_store_runs() {
-    let rig = rig(To::Journal);
-    let lease = rig.store.grant(Duration::from_secs(3600)).unwrap();
-    let mut watch = rig.store.watch("", None).unwrap();
-    let before = rig.store.commit(Txn::new().put("k", "1").put_leased("host", "", lease)).unwrap().revision;
-    rig.state.store(NO_JOURNAL, Ordering::SeqCst);
-    spoil(&checkpoint::journal_path(&rig.path).unwrap());
+fn running_store_survives_journal_loss() {
+    let fixture = fixture(CommitTarget::Journal);
+    let lease = fixture.store.grant(Duration::from_secs(3600)).unwrap();
+    let mut watch = fixture.store.watch("", None).unwrap();
+    let before = fixture.store.commit(Txn::new().put("k", "1").put_leased("host", "", lease)).unwrap().revision;
+    fixture.state.store(NO_JOURNAL, Ordering::SeqCst);
+    corrupt_header(&checkpoint::journal_path(&fixture.path).unwrap());
     for i in 1..4 {
-        let committed = rig.store.commit(Txn::new().put("k", i.to_string())).unwrap();
+        let committed = fixture.store.commit(Txn::new().put("k", i.to_string())).unwrap();
         assert_eq!(committed.revision, before + i);
     }
-    assert!(rig.store.health().reachable);
+    assert!(fixture.store.health().reachable);
     let revisions: Vec<u64> = (0..4).map(|_| watch.recv().unwrap().revision).collect();
-    assert_eq!(revisions, (before..before + 4).collect::<Vec<_>>(), "nobody is to list again");
+    assert_eq!(revisions, (before..before + 4).collect::<Vec<_>>(), "the watch must continue");
     let keys = |store: &Redb| store.list("").unwrap().0.into_iter().map(|entry| entry.key).collect::<Vec<_>>();
-    assert_eq!(keys(&rig.store), ["before", "host", "k"]);
-    rig.store.keep_alive(lease).unwrap();
-    assert_eq!(keys(&Redb::open(killed(&rig.path).path).unwrap()), ["before", "k"]);
-    rig.store.revoke(lease).unwrap();
-    let there = rig.store.list("").unwrap();
-    drop(rig.store);
-    assert_eq!(Redb::open(&rig.path).unwrap().list("").unwrap(), there);
+    assert_eq!(keys(&fixture.store), ["before", "host", "k"]);
+    fixture.store.keep_alive(lease).unwrap();
+    assert_eq!(keys(&Redb::open(crash_image(&fixture.path).path).unwrap()), ["before", "k"]);
+    fixture.store.revoke(lease).unwrap();
+    let expected = fixture.store.list("").unwrap();
+    drop(fixture.store);
+    assert_eq!(Redb::open(&fixture.path).unwrap().list("").unwrap(), expected);
 }
 
-/// Neither the journal nor redb's file can be written: what the journal has counts, once it can be read.
+/// If neither file is writable and the journal is corrupt, the store stays unavailable until the journal is restored.
 #[test]
-fn a_journal_that_is_lost_on_a_disk_that_takes_nothing() {
-    let rig = rig(To::Journal);
-    let there = rig.store.list("").unwrap();
-    let journal = checkpoint::journal_path(&rig.path).unwrap();
-    rig.state.store(FULL, Ordering::SeqCst);
-    let kept = std::fs::read(&journal).unwrap();
-    spoil(&journal);
-    let error = rig.store.commit(Txn::new().put("k", "")).unwrap_err();
+fn corrupt_journal_on_full_disk_blocks_store_until_restored() {
+    let fixture = fixture(CommitTarget::Journal);
+    let expected = fixture.store.list("").unwrap();
+    let journal = checkpoint::journal_path(&fixture.path).unwrap();
+    fixture.state.store(FULL, Ordering::SeqCst);
+    let saved = std::fs::read(&journal).unwrap();
+    corrupt_header(&journal);
+    let error = fixture.store.commit(Txn::new().put("k", "")).unwrap_err();
     assert!(error.unsettled(), "{error}");
-    rig.state.store(WORKS, Ordering::SeqCst);
-    let error = rig.store.commit(Txn::new().put("k", "")).unwrap_err();
+    fixture.state.store(HEALTHY, Ordering::SeqCst);
+    let error = fixture.store.commit(Txn::new().put("k", "")).unwrap_err();
     assert!(!error.unsettled(), "{error}");
-    assert!(!rig.store.health().reachable);
-    // At once, for the writer tries now and then.
+    assert!(!fixture.store.health().reachable);
+    // Replace the journal atomically, because the writer may try to reopen it at any time.
     let copy = journal.with_extension("copy");
-    std::fs::write(&copy, kept).unwrap();
+    std::fs::write(&copy, saved).unwrap();
     std::fs::rename(copy, &journal).unwrap();
-    let revision = commit(&rig, "after");
-    assert_eq!(revision, there.1 + 1);
-    assert_eq!(rig.store.list("").unwrap().0.len(), there.0.len() + 1);
+    let revision = commit(&fixture, "after");
+    assert_eq!(revision, expected.1 + 1);
+    assert_eq!(fixture.store.list("").unwrap().0.len(), expected.0.len() + 1);
 }

@@ -1,4 +1,4 @@
-//! What the path given to `open` may lead to.
+//! Tests of `Redb::open` with missing, locked, foreign and corrupt files.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -22,7 +22,7 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn made_once_private_and_kept() {
+fn reopen_keeps_data_restores_mode_and_removes_temp_files() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     let store = Redb::open(&path).unwrap();
@@ -30,7 +30,7 @@ fn made_once_private_and_kept() {
     let commit = store.commit(Txn::new().put("a", "1")).unwrap();
     drop(store);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    // What a process left that was killed while it made the store.
+    // Simulate a temporary file left by a crash during store creation.
     fs::write(directory.path().join("store.redb.new-1"), "").unwrap();
     let store = Redb::open(&path).unwrap();
     assert_eq!(mode(&path), 0o600);
@@ -39,14 +39,14 @@ fn made_once_private_and_kept() {
 }
 
 #[test]
-fn an_empty_file_becomes_a_store() {
+fn open_initializes_empty_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let store = Redb::open(file.path()).unwrap();
     store.commit(Txn::new().put("a", "1")).unwrap();
 }
 
 #[test]
-fn held_by_another() {
+fn open_fails_when_store_is_locked() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     let store = Redb::open(&path).unwrap();
@@ -59,7 +59,7 @@ fn held_by_another() {
 }
 
 #[test]
-fn no_place_for_a_file() {
+fn open_fails_for_unusable_paths() {
     let directory = tempfile::tempdir().unwrap();
     let open = |path: &Path| Redb::open(path).unwrap_err().to_string();
     let missing = directory.path().join("no/where/store");
@@ -69,11 +69,11 @@ fn no_place_for_a_file() {
         format!("failed to open store {}: directory {} does not exist", missing.display(), parent.display())
     );
     assert!(open(directory.path()).starts_with(&format!("failed to open store {}: ", directory.path().display())));
-    // A directory in which not even root may make a file.
-    let refused = Redb::open("/sys/store.redb").unwrap_err();
-    assert!(matches!(&refused, Error::Open { .. }), "{refused}");
-    assert!(refused.to_string().starts_with("failed to open store /sys/store.redb: "), "{refused}");
-    // A file in the place of a directory; and no file that can hold anything.
+    // Not even root can create a file in /sys.
+    let rejected = Redb::open("/sys/store.redb").unwrap_err();
+    assert!(matches!(&rejected, Error::Open { .. }), "{rejected}");
+    assert!(rejected.to_string().starts_with("failed to open store /sys/store.redb: "), "{rejected}");
+    // Try a path whose parent is a regular file, then a device node.
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
     assert!(matches!(Redb::open(file.join("store")), Err(Error::Open { .. })));
@@ -81,7 +81,7 @@ fn no_place_for_a_file() {
 }
 
 #[test]
-fn files_of_others_are_left_alone() {
+fn open_rejects_foreign_files_without_modifying_them() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("text");
     for text in ["x", "a text\n", &"long ".repeat(10_000), &"\0".repeat(5000)] {
@@ -107,7 +107,7 @@ fn files_of_others_are_left_alone() {
 }
 
 #[test]
-fn a_later_schema_is_refused() {
+fn open_rejects_newer_schema() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     drop(Redb::open(&path).unwrap());
@@ -120,9 +120,9 @@ fn a_later_schema_is_refused() {
     assert_eq!(error, Error::Schema { path: path.clone(), found: JOURNALED + 1, known: JOURNALED });
 }
 
-/// Whatever is damaged, `open` gives a store with every entry or an error that names the file.
+/// For any corruption, `open` must either return all entries or fail with an error that includes the path.
 #[test]
-fn damaged_files() {
+fn open_never_returns_partial_data_from_corrupt_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
@@ -132,27 +132,27 @@ fn damaged_files() {
     }
     let (entries, _) = store.list("").unwrap();
     drop(store);
-    let sound = fs::read(&path).unwrap();
-    let mut damages: Vec<Vec<u8>> =
-        [1, 100, 400, 4096, sound.len() / 2, sound.len() - 1].map(|length| sound[..length].to_vec()).into();
+    let intact = fs::read(&path).unwrap();
+    let mut corruptions: Vec<Vec<u8>> =
+        [1, 100, 400, 4096, intact.len() / 2, intact.len() - 1].map(|length| intact[..length].to_vec()).into();
     let page = |at: usize, fill: u8| {
-        let mut damaged = sound.clone();
+        let mut damaged = intact.clone();
         damaged[at..at + 512].fill(fill);
         damaged
     };
-    // Past the magic number, and then page by page; the file's end holds less.
-    damages.push(page(9, 0xff));
-    let pages = (0..sound.len()).step_by(4096).enumerate();
+    // Corrupt the header after the magic number, then individual pages. Sample the sparsely used tail.
+    corruptions.push(page(9, 0xff));
+    let pages = (0..intact.len()).step_by(4096).enumerate();
     let chosen = pages.filter(|(n, _)| *n < 48 || n % 16 == 0);
-    damages.extend(chosen.map(|(_, at)| page(at + 64, 0x5a)));
-    let mut refused = 0;
-    for damaged in damages {
+    corruptions.extend(chosen.map(|(_, at)| page(at + 64, 0x5a)));
+    let mut rejected = 0;
+    for damaged in corruptions {
         fs::write(&path, damaged).unwrap();
         match Redb::open(&path) {
-            // A page that held nothing.
+            // The corrupted page was unused.
             Ok(store) => assert_eq!(store.list("").unwrap().0, entries),
             Err(error) => {
-                refused += 1;
+                rejected += 1;
                 assert!(
                     error.to_string().starts_with(&format!("failed to open store {}: ", path.display())),
                     "{error}"
@@ -160,5 +160,5 @@ fn damaged_files() {
             }
         }
     }
-    assert!(refused > 10, "{refused}");
+    assert!(rejected > 10, "{rejected}");
 }

@@ -1,4 +1,4 @@
-//! What a journal gives back: every acknowledged commit, or after damage a beginning of them, or a refusal.
+//! Journal replay tests. Recovery yields every acknowledged commit or, after corruption, a prefix of them or an error.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,41 +9,41 @@ use proptest::prelude::*;
 
 use crate::{Error, LeaseId, Redb, Store, Txn};
 
-/// The files of a store that is open, as they are now.
-pub(super) struct Killed {
+/// A copy of an open store's files, as a crash would leave them.
+pub(super) struct CrashImage {
     pub(super) path: PathBuf,
     pub(super) journal: PathBuf,
     _directory: tempfile::TempDir,
 }
 
-/// A directory for copies that need not last; in memory where there is such a file system.
+/// Creates a temporary directory, on tmpfs if available.
 pub(super) fn scratch() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-pub(super) fn killed(store: &Path) -> Killed {
+pub(super) fn crash_image(store: &Path) -> CrashImage {
     let directory = scratch();
     let path = directory.path().join("store");
     let journal = directory.path().join("store.journal");
     fs::copy(store, &path).unwrap();
-    let mut beside = store.as_os_str().to_owned();
-    beside.push(".journal");
-    fs::copy(beside, &journal).unwrap();
-    Killed { path, journal, _directory: directory }
+    let mut source_journal = store.as_os_str().to_owned();
+    source_journal.push(".journal");
+    fs::copy(source_journal, &journal).unwrap();
+    CrashImage { path, journal, _directory: directory }
 }
 
-/// A checkpoint now, not after a quiet while.
+/// Forces a checkpoint without waiting for the idle delay.
 pub(super) fn checkpoint(store: &Redb) {
-    let mut writer = store.desk.writer();
-    writer.last = Instant::now() - Duration::from_secs(60);
-    writer.checkpoint_if_quiet();
+    let mut writer = store.writes.writer();
+    writer.last_commit = Instant::now() - Duration::from_secs(60);
+    writer.checkpoint_if_idle();
     assert!(writer.journal.is_empty());
 }
 
-/// Value, revision, and whether it hangs on a lease.
+/// The expected store contents: each key's value, its revision and whether it is leased.
 type Model = BTreeMap<String, (Vec<u8>, u64, bool)>;
 
-/// Changes of one transaction: key, the length of its value (`None`: removed), leased.
+/// One transaction: maps each key to its value length (`None` to delete it) and whether it is leased.
 type Changes = BTreeMap<u8, (Option<usize>, bool)>;
 
 fn commit(store: &Redb, model: &mut Model, changes: &Changes, lease: LeaseId) {
@@ -65,17 +65,17 @@ fn commit(store: &Redb, model: &mut Model, changes: &Changes, lease: LeaseId) {
     }
 }
 
-/// What another process finds: leased keys are gone.
+/// Returns the entries expected after a restart, which deletes leased keys.
 fn without_leased(model: &Model) -> Vec<(String, Vec<u8>, u64)> {
-    let lasting = model.iter().filter(|(_, (.., leased))| !leased);
-    lasting.map(|(key, (value, revision, _))| (key.clone(), value.clone(), *revision)).collect()
+    let unleased = model.iter().filter(|(_, (.., leased))| !leased);
+    unleased.map(|(key, (value, revision, _))| (key.clone(), value.clone(), *revision)).collect()
 }
 
-fn found(store: &Redb) -> Vec<(String, Vec<u8>, u64)> {
+fn contents(store: &Redb) -> Vec<(String, Vec<u8>, u64)> {
     store.list("").unwrap().0.into_iter().map(|entry| (entry.key, entry.value, entry.revision)).collect()
 }
 
-/// Where the records since the last checkpoint begin and end, without their padding.
+/// Returns the start and end offsets of the first `count` records, excluding padding.
 fn extents(journal: &[u8], count: usize) -> Vec<(usize, usize)> {
     let mut at = 4096;
     let extent = |_| {
@@ -89,12 +89,12 @@ fn extents(journal: &[u8], count: usize) -> Vec<(usize, usize)> {
 
 #[derive(Debug, Clone, Copy)]
 enum Damage {
-    Cut,
+    Truncate,
     Flip(u8),
 }
 
 fn damages() -> impl Strategy<Value = Damage> {
-    prop_oneof![Just(Damage::Cut), (0..8u8).prop_map(Damage::Flip)]
+    prop_oneof![Just(Damage::Truncate), (0..8u8).prop_map(Damage::Flip)]
 }
 
 fn changes() -> impl Strategy<Value = Changes> {
@@ -106,12 +106,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn damage_leaves_a_beginning_of_what_was_acknowledged(
+    fn corrupt_journal_recovers_commit_prefix_or_fails(
         before in proptest::collection::vec(changes(), 0..4),
         after in proptest::collection::vec(changes(), 0..7),
         damage in damages(),
-        // In the first 40 bytes, at a record's beginning or end, or anywhere.
-        (area, place) in (0..6u8, any::<prop::sample::Index>()),
+        // Selects where to corrupt: the file header, the start or end of a record, or anywhere.
+        (area, position) in (0..6u8, any::<prop::sample::Index>()),
     ) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
@@ -119,10 +119,10 @@ proptest! {
         let lease = store.grant(Duration::from_secs(3600)).unwrap();
         let mut model = Model::new();
         before.iter().for_each(|changes| commit(&store, &mut model, changes, lease));
-        if !store.desk.writer().journal.is_empty() {
+        if !store.writes.writer().journal.is_empty() {
             checkpoint(&store);
         }
-        // What it holds after each record.
+        // The expected contents after each journal record.
         let mut states = vec![model.clone()];
         for changes in &after {
             let commits = store.stats().commits;
@@ -131,19 +131,19 @@ proptest! {
                 states.push(model.clone());
             }
         }
-        let killed = killed(&path);
-        let mut bytes = fs::read(&killed.journal).unwrap();
+        let crash_image = crash_image(&path);
+        let mut bytes = fs::read(&crash_image.journal).unwrap();
         let extents = extents(&bytes, states.len() - 1);
         let end = extents.last().map_or(4096, |(_, end)| *end);
-        let at = match (area, place.index(extents.len().max(1))) {
-            (0, _) => place.index(40),
-            (1, n) if !extents.is_empty() => extents[n].0 + place.index(30),
-            (2, n) if !extents.is_empty() => extents[n].1 - 1 - place.index(30),
-            _ => place.index(end),
+        let at = match (area, position.index(extents.len().max(1))) {
+            (0, _) => position.index(40),
+            (1, n) if !extents.is_empty() => extents[n].0 + position.index(30),
+            (2, n) if !extents.is_empty() => extents[n].1 - 1 - position.index(30),
+            _ => position.index(end),
         };
-        // How many records are left; `None`: it is to be refused.
+        // The number of records that should survive, or `None` if opening must fail.
         let left = match damage {
-            Damage::Cut => {
+            Damage::Truncate => {
                 bytes.truncate(at);
                 None
             }
@@ -157,72 +157,72 @@ proptest! {
                 }
             }
         };
-        fs::write(&killed.journal, bytes).unwrap();
-        match (left, Redb::open(&killed.path)) {
-            (Some(left), Ok(opened)) => prop_assert_eq!(found(&opened), without_leased(&states[left])),
-            (None, Err(Error::Journal { path, .. })) => prop_assert_eq!(path, killed.journal),
+        fs::write(&crash_image.journal, bytes).unwrap();
+        match (left, Redb::open(&crash_image.path)) {
+            (Some(left), Ok(opened)) => prop_assert_eq!(contents(&opened), without_leased(&states[left])),
+            (None, Err(Error::Journal { path, .. })) => prop_assert_eq!(path, crash_image.journal),
             (left, opened) => prop_assert!(false, "{left:?} records are left, but: {opened:?}"),
         }
     }
 }
 
 #[test]
-fn a_full_journal_begins_again() {
+fn full_journal_restarts_after_checkpoint() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
     let mut rounds = 0;
     for i in 0..700 {
-        // One in fifty takes many blocks; two transactions in one commit may take more than there are.
+        // Every 50th value spans many blocks, so a record can exceed the journal's remaining space.
         let value = vec![i as u8; if i % 50 == 0 { 200_000 } else { 100 }];
         store.commit(Txn::new().put(format!("k/{i}"), value).put("n", i.to_string())).unwrap();
-        rounds += u32::from(store.desk.writer().journal.is_empty());
+        rounds += u32::from(store.writes.writer().journal.is_empty());
         if i % 97 == 0 {
-            // The records of earlier rounds are still in the file, behind those of this one.
-            let killed = Redb::open(killed(&path).path).unwrap();
-            assert_eq!(found(&killed), found(&store));
-            assert_eq!(killed.list("").unwrap().1, store.list("").unwrap().1);
+            // Replay must ignore the stale records of earlier epochs that follow the current ones.
+            let crash_image = Redb::open(crash_image(&path).path).unwrap();
+            assert_eq!(contents(&crash_image), contents(&store));
+            assert_eq!(crash_image.list("").unwrap().1, store.list("").unwrap().1);
         }
     }
     assert!(rounds > 3, "{rounds}");
 }
 
 #[test]
-fn a_batch_that_is_larger_than_the_journal() {
+fn batch_larger_than_journal_is_durable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
     let pending: Vec<_> = (0..40).map(|i| store.submit(Txn::new().put(format!("k/{i}"), vec![i; 100_000]))).collect();
     pending.into_iter().for_each(|pending| assert!(pending.wait().is_ok()));
-    assert_eq!(found(&Redb::open(killed(&path).path).unwrap()), found(&store));
+    assert_eq!(contents(&Redb::open(crash_image(&path).path).unwrap()), contents(&store));
 }
 
 #[test]
-fn leased_keys_of_a_killed_process_are_gone() {
+fn crash_recovery_deletes_leased_keys() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
     let lease = store.grant(Duration::from_secs(3600)).unwrap();
     store.commit(Txn::new().put_leased("host", "", lease).put_leased("other", "", lease).put("n", "")).unwrap();
     let before = store.commit(Txn::new().put("other", "kept")).unwrap().revision;
-    let store = Redb::open(killed(&path).path).unwrap();
+    let store = Redb::open(crash_image(&path).path).unwrap();
     let (entries, revision) = store.list("").unwrap();
     assert_eq!(entries.iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), ["n", "other"]);
-    assert_eq!(revision, before + 1, "their end was a change");
+    assert_eq!(revision, before + 1, "deleting leased keys must increment the revision");
     assert_eq!(store.watch("", Some(before)).unwrap_err(), Error::Compacted { oldest: revision });
 }
 
 #[test]
-fn a_quiet_moment_makes_a_checkpoint() {
+fn idle_store_takes_checkpoint() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
     store.commit(Txn::new().put("a", "1")).unwrap();
-    assert!(!store.desk.writer().journal.is_empty());
-    while !store.desk.writer().journal.is_empty() {
+    assert!(!store.writes.writer().journal.is_empty());
+    while !store.writes.writer().journal.is_empty() {
         std::thread::yield_now();
     }
-    let killed = killed(&path);
-    fs::write(&killed.journal, "lost").unwrap();
-    assert_eq!(found(&Redb::open(&killed.path).unwrap()), found(&store));
+    let crash_image = crash_image(&path);
+    fs::write(&crash_image.journal, "lost").unwrap();
+    assert_eq!(contents(&Redb::open(&crash_image.path).unwrap()), contents(&store));
 }

@@ -1,0 +1,392 @@
+//! Node state transitions (memberlist's `aliveNode`, `suspectNode` and `deadNode`).
+
+use super::origin::{MAX_DEAD_LISTENERS, MAX_LISTENERS, Origin, origin};
+use super::suspicion::{Suspicion, min_timeout};
+use super::table::Node;
+use super::{Notification, Swim, Timer};
+use crate::secret::Secret;
+use crate::wire::kind;
+use crate::wire::message::{Alive, SuspectOrDead, VERSIONS, Versions, is_unicast};
+use crate::wire::push_pull::{RemoteNode, State};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Compares incarnations with serial number arithmetic (RFC 1982). Because the numbers wrap, a node can refute any
+/// forged incarnation, even `u32::MAX`.
+fn is_later(incarnation: u32, than: u32) -> bool {
+    (incarnation.wrapping_sub(than) as i32) > 0
+}
+
+/// Returns whether a peer's protocol version ranges are compatible with this implementation.
+fn compatible(versions: &Versions) -> bool {
+    let [min, max, _, serf_min, serf_max, _] = *versions;
+    min > 0 && (min..=max).contains(&VERSIONS[2]) && serf_min <= VERSIONS[4] && serf_max >= VERSIONS[3]
+}
+
+impl Swim {
+    /// Sets the local node's metadata and broadcasts an alive message with a new incarnation.
+    pub(crate) fn announce(&mut self, now: Duration, meta: Vec<u8>) {
+        self.incarnation = self.incarnation.wrapping_add(1);
+        let (name, address, incarnation) = (self.name.clone(), self.advertise, self.incarnation);
+        let meta: Arc<[u8]> = meta.into();
+        match self.table.get_mut(&name) {
+            Some(local) => {
+                let changed = local.meta != meta;
+                (local.meta, local.incarnation) = (meta, incarnation);
+                if changed {
+                    self.notifications.push_back(Notification::Updated(name.clone()));
+                }
+            }
+            None => {
+                let (versions, state, since) = (VERSIONS, State::Alive, now);
+                let local = Node {
+                    name: name.clone(),
+                    address,
+                    meta,
+                    versions,
+                    incarnation,
+                    state,
+                    is_host: self.secret.is_some(),
+                    since,
+                    suspicion: None,
+                    timer: None,
+                };
+                self.table.insert(local, &mut *self.random);
+                self.notifications.push_back(Notification::Joined(name));
+            }
+        }
+        self.broadcast_self();
+        self.schedule_gossip(now);
+    }
+
+    fn broadcast_self(&mut self) {
+        if let Some(alive) = self.local_alive() {
+            self.broadcast_alive(self.name.clone(), alive);
+        }
+    }
+
+    /// Encodes an alive message for the local node.
+    pub(super) fn local_alive(&self) -> Option<Vec<u8>> {
+        let alive = Alive {
+            incarnation: self.incarnation,
+            node: &self.name,
+            address: self.advertise.ip(),
+            port: self.advertise.port(),
+            meta: &self.table.get(&self.name)?.meta,
+            versions: Some(VERSIONS),
+        };
+        Some(alive.encode())
+    }
+
+    /// Replaces the secret and re-authenticates every node.
+    pub(crate) fn set_secret(&mut self, now: Duration, secret: Option<Secret>) {
+        self.secret = secret;
+        let classify =
+            |node: &Node| (node.name.clone(), origin(self.secret.as_ref(), &node.name, node.address, &node.meta));
+        let origins: Vec<_> = self.table.iter().map(classify).collect();
+        for (name, origin) in origins {
+            let is_local = Arc::ptr_eq(&name, &self.name);
+            if matches!(origin, Origin::OtherCluster | Origin::Forged) && !is_local {
+                self.exclude(now, &name);
+            } else if let Some(node) = self.table.get_mut(&name) {
+                node.is_host = self.secret.is_some() && (is_local || origin == Origin::Host);
+            }
+        }
+    }
+
+    /// Marks a node that belongs to a different cluster as left, without broadcasting the change.
+    fn exclude(&mut self, now: Duration, name: &str) {
+        let Some(node) = self.table.get_mut(name).filter(|node| !node.is_dead_or_left()) else { return };
+        (node.state, node.since, node.suspicion, node.is_host) = (State::Left, now, None, false);
+        let name = node.name.clone();
+        self.notifications.push_back(Notification::Excluded(name));
+    }
+
+    /// Refutes a claim about the local node by broadcasting an alive message with an incarnation above `claimed`.
+    fn refute(&mut self, claimed: u32) {
+        self.incarnation = if is_later(claimed, self.incarnation) { claimed } else { self.incarnation }.wrapping_add(1);
+        self.awareness.apply(1);
+        self.stats.refutations += 1;
+        let (name, incarnation) = (self.name.clone(), self.incarnation);
+        if let Some(local) = self.table.get_mut(&name) {
+            local.incarnation = incarnation;
+        }
+        self.broadcast_self();
+    }
+
+    pub(crate) fn alive(&mut self, now: Duration, alive: &Alive<'_>) {
+        let port = if alive.port == 0 { self.advertise.port() } else { alive.port };
+        let address = SocketAddr::new(alive.address, port);
+        if alive.versions.is_some_and(|versions| !compatible(&versions)) || !is_unicast(alive.address) {
+            self.stats.refused += 1;
+            return;
+        }
+        let origin = self.origin_of(alive, address);
+        match origin {
+            Origin::Host | Origin::Listener => {}
+            Origin::Forged => return self.stats.refused += 1,
+            Origin::OtherCluster => {
+                self.stats.refused += 1;
+                let is_member = self.table.get(alive.node).is_some_and(|node| node.address == address);
+                if is_member && *alive.node != *self.name {
+                    self.exclude(now, alive.node);
+                }
+                return;
+            }
+        }
+        let is_host = origin == Origin::Host;
+        if *alive.node == *self.name {
+            return self.handle_local_alive(alive, address, is_host);
+        }
+        let reclaim = self.timing.reclaim_timeout;
+        let Some(node) = self.table.get_mut(alive.node) else { return self.add_node(now, alive, address, is_host) };
+        if node.is_host && !is_host && !node.is_dead_or_left() {
+            // An unauthenticated member cannot take the name of a live host.
+            self.stats.refused += 1;
+            return;
+        }
+        let newly_authenticated = is_host && !node.is_host;
+        let moved = node.address != address;
+        if moved && !newly_authenticated {
+            // A name can move to a new address only after its node has left or been dead for the reclaim timeout.
+            let free =
+                node.state == State::Left || node.state == State::Dead && now.saturating_sub(node.since) > reclaim;
+            if !free {
+                self.stats.conflicts += 1;
+                return;
+            }
+        }
+        if !is_later(alive.incarnation, node.incarnation) && !moved && !newly_authenticated {
+            return;
+        }
+        let (was_gone, name) = (node.is_dead_or_left(), node.name.clone());
+        node.suspicion = None;
+        node.incarnation = alive.incarnation;
+        node.address = address;
+        node.is_host = is_host;
+        node.versions = alive.versions.unwrap_or(node.versions);
+        if node.state != State::Alive {
+            (node.state, node.since) = (State::Alive, now);
+        }
+        let updated = *node.meta != *alive.meta;
+        if updated {
+            node.meta = alive.meta.into();
+        }
+        self.broadcast_alive(name.clone(), alive.encode());
+        if was_gone {
+            self.notifications.push_back(Notification::Joined(name));
+        } else if updated || moved {
+            self.notifications.push_back(Notification::Updated(name));
+        }
+    }
+
+    fn at_listener_limit(&self) -> bool {
+        let (gone, alive): (Vec<_>, Vec<_>) =
+            self.table.iter().filter(|node| !node.is_host).partition(|n| n.is_dead_or_left());
+        alive.len() >= MAX_LISTENERS || gone.len() >= MAX_DEAD_LISTENERS
+    }
+
+    fn origin_of(&self, alive: &Alive<'_>, address: SocketAddr) -> Origin {
+        if self.secret.is_none() {
+            return Origin::Listener;
+        }
+        // Skip signature verification if an authenticated host's address and metadata are unchanged.
+        let known = self.table.get(alive.node).filter(|node| node.address == address && *node.meta == *alive.meta);
+        match known {
+            Some(node) if node.is_host => Origin::Host,
+            _ => origin(self.secret.as_ref(), alive.node, address, alive.meta),
+        }
+    }
+
+    fn add_node(&mut self, now: Duration, alive: &Alive<'_>, address: SocketAddr, is_host: bool) {
+        if self.secret.is_some() && !is_host && self.at_listener_limit() || self.table.len() >= self.max_members {
+            self.stats.refused += 1;
+            return;
+        }
+        let node = Node {
+            name: alive.node.into(),
+            address,
+            meta: alive.meta.into(),
+            versions: alive.versions.unwrap_or([1, 1, 1, 0, 0, 0]),
+            incarnation: alive.incarnation,
+            state: State::Alive,
+            is_host,
+            since: now,
+            suspicion: None,
+            timer: None,
+        };
+        let name = node.name.clone();
+        self.table.insert(node, &mut *self.random);
+        self.broadcast_alive(name.clone(), alive.encode());
+        self.notifications.push_back(Notification::Joined(name));
+    }
+
+    /// Handles an alive message with the local name: an echo, a message from before a restart, or a name conflict.
+    fn handle_local_alive(&mut self, alive: &Alive<'_>, address: SocketAddr, is_host: bool) {
+        if self.leaving {
+            return;
+        }
+        if address != self.advertise {
+            self.stats.conflicts += 1;
+            if is_host || self.secret.is_none() {
+                self.notifications.push_back(Notification::NameTaken(address));
+            }
+            return;
+        }
+        let Some(local) = self.table.get(&self.name) else { return };
+        let same = *local.meta == *alive.meta && alive.versions == Some(VERSIONS);
+        if is_later(alive.incarnation, self.incarnation) || alive.incarnation == self.incarnation && !same {
+            self.refute(alive.incarnation);
+        }
+    }
+
+    pub(crate) fn suspect(&mut self, now: Duration, message: &SuspectOrDead<'_>) {
+        let size = self.size();
+        let Some(node) = self.table.get_mut(message.node) else { return };
+        if is_later(node.incarnation, message.incarnation) {
+            return;
+        }
+        let name = node.name.clone();
+        if let Some(suspicion) = &mut node.suspicion {
+            if suspicion.confirm(message.from) {
+                self.broadcast_suspect_or_dead(name.clone(), kind::SUSPECT, message);
+                self.schedule_suspicion(&name);
+            }
+            return;
+        }
+        if node.state != State::Alive {
+            return;
+        }
+        if Arc::ptr_eq(&name, &self.name) {
+            if !self.leaving {
+                self.refute(message.incarnation);
+            }
+            return;
+        }
+        let timing = &self.timing;
+        let min = min_timeout(timing.suspicion_factor, size, timing.probe_interval);
+        // As in memberlist, expect `suspicion_factor - 2` confirmations, or none if the cluster is too small.
+        let expected = timing.suspicion_factor.saturating_sub(2) as usize;
+        let expected = if size.saturating_sub(2) < expected { 0 } else { expected };
+        let max = min * timing.suspicion_max_factor;
+        node.suspicion = Some(Box::new(Suspicion::new(now, message.from, expected, min, max)));
+        (node.incarnation, node.state, node.since) = (message.incarnation, State::Suspect, now);
+        self.stats.suspicions += 1;
+        self.broadcast_suspect_or_dead(name.clone(), kind::SUSPECT, message);
+        self.schedule_suspicion(&name);
+    }
+
+    /// Ensures that a timer fires no later than the node's suspicion deadline.
+    fn schedule_suspicion(&mut self, name: &str) {
+        let Some(node) = self.table.get_mut(name) else { return };
+        let Some(deadline) = node.suspicion.as_ref().map(|suspicion| suspicion.deadline()) else { return };
+        if node.timer.is_none_or(|timer| timer > deadline) {
+            node.timer = Some(deadline);
+            let name = node.name.clone();
+            self.timers.set(deadline, Timer::Suspicion(name));
+        }
+    }
+
+    pub(super) fn suspicion_due(&mut self, now: Duration, name: &str) {
+        let local = self.name.clone();
+        let Some(node) = self.table.get_mut(name) else { return };
+        if node.timer.is_some_and(|timer| timer <= now) {
+            node.timer = None;
+        }
+        let Some(suspicion) = &node.suspicion else { return };
+        if suspicion.deadline() > now {
+            return self.schedule_suspicion(name);
+        }
+        let incarnation = node.incarnation;
+        self.dead(now, &SuspectOrDead { incarnation, node: name, from: &local });
+    }
+
+    /// Handles a dead message. These can be forged, so an authenticated host is only marked as suspect and can refute.
+    pub(crate) fn handle_dead(&mut self, now: Duration, message: &SuspectOrDead<'_>) {
+        match self.table.get(message.node).is_some_and(|node| node.is_host) {
+            true => self.suspect(now, message),
+            false => self.dead(now, message),
+        }
+    }
+
+    fn dead(&mut self, now: Duration, message: &SuspectOrDead<'_>) {
+        let Some(node) = self.table.get_mut(message.node) else { return };
+        if is_later(node.incarnation, message.incarnation) {
+            return;
+        }
+        node.suspicion = None;
+        if node.is_dead_or_left() {
+            return;
+        }
+        let name = node.name.clone();
+        if Arc::ptr_eq(&name, &self.name) && !self.leaving {
+            return self.refute(message.incarnation);
+        }
+        node.incarnation = message.incarnation;
+        node.state = if message.node == message.from { State::Left } else { State::Dead };
+        node.since = now;
+        self.broadcast_suspect_or_dead(name.clone(), kind::DEAD, message);
+        self.notifications.push_back(Notification::Gone(name));
+    }
+
+    /// Marks the local node as left, broadcasts its dead message and returns the broadcast ID.
+    pub(crate) fn leave(&mut self, now: Duration) -> u64 {
+        self.leaving = true;
+        let (name, incarnation) = (self.name.clone(), self.incarnation);
+        let message = SuspectOrDead { incarnation, node: &name, from: &name };
+        if let Some(local) = self.table.get_mut(&name) {
+            (local.state, local.since) = (State::Left, now);
+            self.notifications.push_back(Notification::Gone(name.clone()));
+        }
+        self.broadcast_suspect_or_dead(name.clone(), kind::DEAD, &message)
+    }
+
+    /// Rewinds a node's recorded incarnation so that its alive message at `incarnation` is accepted. Used after dialing
+    /// the node directly, because its own report overrides gossip that may be forged.
+    fn trust_incarnation(&mut self, name: &str, incarnation: u32) {
+        if let Some(node) = self.table.get_mut(name)
+            && (node.state != State::Alive || is_later(node.incarnation, incarnation))
+        {
+            node.incarnation = incarnation.wrapping_sub(1);
+        }
+    }
+
+    /// Returns whether the push/pull state shows that the peer at `from` belongs to a different cluster.
+    pub(crate) fn is_of_other_cluster(&self, remote: &[RemoteNode<'_>], from: IpAddr) -> bool {
+        let mut peer_nodes = remote.iter().filter(|node| node.address == from && node.state == State::Alive);
+        peer_nodes.any(|node| {
+            let address = SocketAddr::new(node.address, node.port);
+            origin(self.secret.as_ref(), node.name, address, node.meta) == Origin::OtherCluster
+        })
+    }
+
+    /// Merges a peer's node list from a push/pull. `dialed` is the peer's address if the local node opened the stream.
+    pub(crate) fn merge(&mut self, now: Duration, remote: &[RemoteNode<'_>], dialed: Option<SocketAddr>) {
+        let local = self.name.clone();
+        for node in remote {
+            let (incarnation, name) = (node.incarnation, node.name);
+            let address = SocketAddr::new(node.address, node.port);
+            if node.state != State::Alive
+                && origin(self.secret.as_ref(), name, address, node.meta) == Origin::OtherCluster
+            {
+                // Ignore dead nodes of other clusters, because a node in this cluster may have the same name.
+                continue;
+            }
+            match node.state {
+                State::Alive => {
+                    let RemoteNode { address, port, meta, versions, .. } = *node;
+                    if dialed == Some(SocketAddr::new(address, port)) {
+                        self.trust_incarnation(name, incarnation);
+                    }
+                    self.alive(now, &Alive { incarnation, node: name, address, port, meta, versions });
+                }
+                State::Left => self.handle_dead(now, &SuspectOrDead { incarnation, node: name, from: name }),
+                // The peer's view may be stale, so only suspect the node and let it refute.
+                State::Dead | State::Suspect => {
+                    self.suspect(now, &SuspectOrDead { incarnation, node: name, from: &local });
+                }
+            }
+        }
+    }
+}

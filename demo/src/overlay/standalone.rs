@@ -1,0 +1,71 @@
+//! Demonstrates point-to-point and multicast VXLAN without a shared store.
+
+use super::super::player::Player;
+use super::connectivity::Tcpdump;
+use super::fixture::Hosts;
+use lab::Error;
+
+pub(super) fn point_to_point(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
+    player.section("Point-to-point VXLAN with a static peer");
+    player.note("lone0 and lone1 each use an embedded store and share no state");
+    let create = |remote: &str, range: &str| {
+        format!(
+            "trunkline network create -d overlay --internal --subnet 192.168.88.0/24 --ip-range {range} \
+             -o remote={remote} -o vxlanid_list=88 p2p"
+        )
+    };
+    connect_hosts(
+        player,
+        hosts,
+        "p2p",
+        &[create("192.168.56.32", "192.168.88.0/25"), create("192.168.56.31", "192.168.88.128/25")],
+    )
+}
+
+pub(super) fn multicast(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
+    player.section("VXLAN with multicast discovery");
+    let create = |range: &str| {
+        format!(
+            "trunkline network create -d overlay --internal --subnet 192.168.89.0/24 --ip-range {range} \
+             -o group=239.1.1.1 -o parent=eth0 -o vxlanid_list=89 mcast"
+        )
+    };
+    connect_hosts(player, hosts, "mcast", &[create("192.168.89.0/25"), create("192.168.89.128/25")])
+}
+
+/// Creates matching networks on two standalone hosts and pings between them.
+fn connect_hosts(player: &mut Player<'_>, hosts: &Hosts, name: &str, create: &[String; 2]) -> Result<(), Error> {
+    for (host, line) in ["lone0", "lone1"].into_iter().zip(create) {
+        player.on(host).expect_id(line, "a local network is created")?;
+    }
+    player
+        .on("lone0")
+        .expect_id(&format!("trunkline run -d --net {name} --name near sleep 3600"), "the container starts")?;
+    player
+        .on("lone1")
+        .expect_id(&format!("trunkline run -d --net {name} --name far sleep 3600"), "a second container starts")?;
+    let address = player.on("lone1").run("trunkline endpoint ls --format json | jq -r '.[0].addresses[0]'")?;
+    let address = address.stdout.trim().split('/').next().unwrap_or_default().to_owned();
+    let tcpdump = Tcpdump::start(&hosts.lone1, None, "-pni eth0 'port 4789'")?;
+    player
+        .on("lone0")
+        .expect_ping(&format!("trunkline exec near ping -A -c 3 {address}"), "the remote container is reachable")?;
+    let lines = tcpdump.lines();
+    lines.iter().take(6).for_each(|line| player.observe("tcpdump", line));
+    player.expect(
+        "without a shared store, ARP requests travel through the tunnel",
+        lines.iter().any(|l| l.contains("ARP, Request")),
+    );
+    if name == "mcast" {
+        player.expect(
+            "the first ARP request is sent to the multicast group",
+            lines.iter().any(|l| l.contains("> 239.1.1.1.4789")),
+        );
+    }
+    for host in ["lone0", "lone1"] {
+        player.on(host).expect_output("trunkline rm -f $(trunkline ps -qa)", "the container is removed", &[])?;
+        player.expect_output(&format!("trunkline network rm {name}"), "the network is removed", &[])?;
+        player.expect_output("trunkline check", "no problems are found", &[])?;
+    }
+    Ok(())
+}

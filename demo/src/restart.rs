@@ -1,0 +1,37 @@
+//! Shows that traffic keeps flowing while the daemon restarts or crashes.
+
+use super::fixture::Fixture;
+use super::player::{Player, no_packet_loss, print_line};
+use lab::{Error, Ping};
+
+const PING_TIMEOUT_SECONDS: u32 = 60;
+
+pub(super) fn under_traffic(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {
+    player.section("Restart the daemon without interrupting traffic");
+    print_line("laptop$ ping -i 0.02 192.168.1.20 &");
+    let mut ping = Ping::start(&fixture.laptop, "192.168.1.20", PING_TIMEOUT_SECONDS)?;
+    let runs = ping.wait_for(5);
+    player.expect("the laptop can reach the container", runs);
+    let (before, old) = (ping.replies(), player.daemon()?.pid());
+    print_line("(stopping the daemon with SIGTERM and restarting it)");
+    player.daemon()?.restart()?;
+    ping.wait_for(5);
+    let new = player.daemon()?.pid();
+    print_line(format_args!("(daemon PID changed from {} to {})", old.unwrap_or_default(), new.unwrap_or_default()));
+    let after = ping.replies() - before;
+    let last = ping.finish();
+    last.lines().for_each(print_line);
+    player.expect("no packets are lost during the restart", old != new && after >= 5 && no_packet_loss(&last));
+    player.expect_output("trunkline ps", "the container is still running", &["web", "Up"])?;
+    player.expect_ping("trunkline exec web ping -A -c 2 192.168.1.1", "the container is still connected")?;
+    player.note("Simulate a daemon crash with kill -9");
+    let mut ping = Ping::start(&fixture.laptop, "192.168.1.20", PING_TIMEOUT_SECONDS)?;
+    ping.wait_for(5);
+    player.daemon()?.kill9()?;
+    player.daemon()?.launch()?;
+    let last = ping.finish();
+    last.lines().for_each(print_line);
+    player.expect("no packets are lost during the crash", no_packet_loss(&last));
+    player.expect_output("trunkline check", "no problems are found", &[])?;
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! Tests `host_access` with a shared store, where each host has its own host-access interface and addresses.
+
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::spec;
+use lab::until;
+use model::view::HostState;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+const SUBNETS: [&str; 2] = ["192.168.9.0/24", "fd09::/64"];
+
+fn with_access(hosts: u8) -> Cluster {
+    let cluster = Cluster::new(hosts);
+    // Hosts other than the network's creator need an address on the LAN to be allowed host access.
+    for (host, n) in cluster.hosts.iter().zip(200..).skip(1) {
+        for address in [format!("192.168.9.{n}/24"), format!("fd09::{n}/64")] {
+            host.kernel.add_host_address("eth0", address.parse().unwrap());
+        }
+    }
+    let options = [("parent", "eth0"), ("host_access", "true")];
+    let mut lan = spec("macvlan", "lan", &SUBNETS, &options);
+    lan.ipv6 = true;
+    cluster.hosts[0].engine().create_network(&lan).unwrap();
+    cluster.await_network("lan");
+    cluster
+}
+
+/// Returns the host-access addresses that `host` reports for the network `lan`.
+fn host_addresses(host: &TestHost) -> Vec<IpAddr> {
+    host.engine().network("lan").unwrap().host_addresses
+}
+
+fn has_link(host: &TestHost) -> bool {
+    host.host_links().iter().any(|name| name.starts_with("tl-"))
+}
+
+fn assert_consistent(cluster: &Cluster) {
+    until("check reports no findings", || cluster.hosts.iter().all(|h| h.findings().is_empty()));
+    cluster.assert_claims();
+}
+
+#[test]
+fn each_host_gets_distinct_addresses() {
+    let cluster = with_access(3);
+    let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
+    assert!(cluster.hosts.iter().all(|h| host_addresses(h).is_empty() && !has_link(h)));
+    // Attach concurrently. A host that loses the race for an address picks another one.
+    std::thread::scope(|scope| {
+        for host in &cluster.hosts {
+            for n in 0..4 {
+                scope.spawn(move || host.attach("lan", &format!("{}-{n}", host.name)).unwrap());
+            }
+        }
+    });
+    let all: BTreeSet<IpAddr> = cluster.hosts.iter().flat_map(host_addresses).collect();
+    assert_eq!((host_addresses(a).len(), all.len()), (2, 6));
+    assert!(cluster.hosts.iter().all(has_link));
+    assert_consistent(&cluster);
+    // The addresses survive the last detach and a restart, even during a store outage.
+    let before = host_addresses(b);
+    for n in 0..4 {
+        b.detach("lan", &format!("{}-{n}", b.name)).unwrap();
+    }
+    b.restart();
+    assert_eq!(host_addresses(b), before);
+    b.attach("lan", "d0").unwrap();
+    b.disconnect_store();
+    b.restart();
+    assert_eq!(host_addresses(b), before);
+    b.reconnect_store();
+    assert_consistent(&cluster);
+    for host in [a, b, c] {
+        for endpoint in host.local_endpoints() {
+            host.engine().disconnect("lan", &model::request::Target::Sandbox(endpoint.name)).unwrap();
+        }
+    }
+    until("all hosts observe the removal", || c.engine().endpoints().is_empty());
+    c.engine().remove_network("lan").unwrap();
+    cluster.assert_no_leaks();
+}
+
+#[test]
+fn host_removal_releases_host_access_addresses() {
+    let cluster = with_access(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    a.attach("lan", "c0").unwrap();
+    b.attach("lan", "d0").unwrap();
+    b.stop();
+    let is_alive = |h: &model::view::HostView| h.name == b.name && h.status == HostState::Alive;
+    until("b is missing", || !a.engine().hosts().iter().any(is_alive));
+    a.engine().force_remove_host(&b.name).unwrap();
+    cluster.assert_claims();
+    let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("shim/")).count();
+    assert_eq!(record_count(), 1);
+    b.start();
+    until("host b releases its endpoints", || {
+        b.local_endpoints().is_empty() && host_addresses(b).is_empty() && !has_link(b)
+    });
+    assert_consistent(&cluster);
+    b.attach("lan", "d1").unwrap();
+    assert_eq!((record_count(), host_addresses(b).len(), has_link(b)), (2, 2, true));
+    assert_consistent(&cluster);
+}
+
+#[test]
+fn lost_host_access_records_are_restored() {
+    let cluster = with_access(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    a.attach("lan", "c0").unwrap();
+    let copy = cluster.server.snapshot();
+    b.attach("lan", "d0").unwrap();
+    let before = host_addresses(b);
+    let deleted = b.kernel.counts().links_deleted;
+    let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("shim/")).count();
+    // Restore a backup that predates the host-access record of b.
+    cluster.server.restore(&copy);
+    until("the records of host b are restored", || record_count() == 2 && cluster.records().len() == 2);
+    assert_consistent(&cluster);
+    assert_eq!((host_addresses(b), b.kernel.counts().links_deleted), (before.clone(), deleted));
+    // Delete only the host-access records and leave their claims.
+    cluster.server.delete(&["shim/"]);
+    until("the host-access records are restored", || record_count() == 2);
+    until("both hosts have host-access addresses", || {
+        host_addresses(a).len() == 2 && host_addresses(b) == before && has_link(a) && has_link(b)
+    });
+    assert_consistent(&cluster);
+    assert_eq!(b.kernel.counts().links_deleted, deleted);
+}

@@ -1,0 +1,194 @@
+//! Locations of the plugin binaries and of the container runtimes' plugin directories.
+
+use super::Args;
+use super::item::{Content, Item};
+use crate::error::Error;
+use std::path::{Path, PathBuf};
+
+/// The first directory in netavark's default plugin search path (`netavark_plugin_dirs` in containers-common).
+pub(super) const NETAVARK: &str = "/usr/local/libexec/netavark";
+
+/// The remaining directories in netavark's default plugin search path.
+const NETAVARK_FALLBACKS: [&str; 3] = ["/usr/libexec/netavark", "/usr/local/lib/netavark", "/usr/lib/netavark"];
+
+/// Drop-in file that adds a plugin directory to Podman's configuration. It replaces the whole search path, so it must
+/// repeat the default directories.
+const DROP_IN: &str = "/etc/containers/containers.conf.d/50-trunkline.conf";
+
+/// Directory of packaged systemd units.
+const UNITS: &str = "/usr/lib/systemd/system";
+
+/// Directory of units that start together with the daemon. Enabling the sockets under `sockets.target` instead would
+/// start them only at boot, and Docker would lose them after a manual stop and start.
+const WANTS: &str = "/etc/systemd/system/trunkline.service.wants";
+
+/// Directory of Docker plugin spec files, which can refer to sockets that do not exist yet.
+const SPECS: &str = "/etc/docker/plugins";
+
+/// Directory that Docker searches for plugin sockets.
+const SOCKETS: &str = "/run/docker/plugins";
+
+/// Network driver names registered with Docker and netavark.
+const DRIVERS: [&str; 3] = ["trunkline-macvlan", "trunkline-ipvlan", "trunkline-overlay"];
+
+/// IPAM driver name registered with Docker.
+const IPAM: &str = "trunkline";
+
+/// Root directory of the target system (`--root`).
+#[derive(Debug)]
+pub(super) struct Root {
+    directory: PathBuf,
+}
+
+impl Root {
+    pub(super) fn new(directory: &Path) -> Result<Self, Error> {
+        match directory.is_dir() {
+            true => Ok(Self { directory: directory.into() }),
+            false => Err(Error::Value {
+                what: "--root",
+                text: directory.display().to_string(),
+                expected: "expected a directory".into(),
+            }),
+        }
+    }
+
+    /// Prefixes a path on the target system with the root directory.
+    pub(super) fn inside(&self, path: &Path) -> PathBuf {
+        self.directory.join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    /// Finds the plugin binary `name` and returns its path on the target system.
+    fn find_binary(&self, name: &'static str, args: &Args) -> Result<PathBuf, Error> {
+        let own = std::env::current_exe().ok().and_then(|program| Some(program.parent()?.to_owned()));
+        let candidates = match &args.lib {
+            Some(directory) => vec![directory.clone()],
+            // With `--root`, search the standard installation directories.
+            None if self.directory != Path::new("/") => {
+                vec!["/usr/lib/trunkline".into(), "/usr/local/lib/trunkline".into()]
+            }
+            None => own.iter().flat_map(|bin| [bin.clone(), bin.with_file_name("lib").join("trunkline")]).collect(),
+        };
+        let found = candidates.iter().map(|directory| directory.join(name)).find(|path| self.inside(path).is_file());
+        // Uninstalling must work even if the binary has already been deleted.
+        let missing = candidates.first().filter(|_| args.uninstall).map(|directory| directory.join(name));
+        found.or(missing).ok_or_else(|| {
+            let directories: Vec<_> = candidates.iter().map(|d| d.display().to_string()).collect();
+            Error::NoPlugin { name, directories: directories.join(" or ") }
+        })
+    }
+
+    pub(super) fn cni(&self, args: &Args) -> Result<Vec<Item>, Error> {
+        let target = self.find_binary("trunkline-cni", args)?;
+        let path = args.cni_bin.join("trunkline-cni");
+        Ok(vec![Item { path, content: Content::Link(target), purpose: "CNI plugin" }])
+    }
+
+    pub(super) fn podman(&self, args: &Args) -> Result<Vec<Item>, Error> {
+        let target = self.find_binary("trunkline-netavark", args)?;
+        let link = |name: &&str| Item {
+            path: args.netavark_dir.join(name),
+            content: Content::Link(target.clone()),
+            purpose: "Podman network driver",
+        };
+        let mut items: Vec<Item> = DRIVERS.iter().map(link).collect();
+        let known = |directory: &str| args.netavark_dir == Path::new(directory);
+        if !known(NETAVARK) && !NETAVARK_FALLBACKS.into_iter().any(known) {
+            items.push(Item {
+                path: DROP_IN.into(),
+                content: Content::Text(drop_in(&args.netavark_dir)),
+                purpose: "Podman plugin search path",
+            });
+        }
+        Ok(items)
+    }
+
+    /// Returns the items that register the Docker plugins.
+    ///
+    /// If the systemd units are installed, these are symlinks that enable the sockets. Otherwise they are spec files,
+    /// which make Docker wait for the daemon's sockets instead of reporting an unknown driver.
+    pub(super) fn docker(&self) -> Vec<Item> {
+        DRIVERS.iter().chain([&IPAM]).map(|name| self.docker_plugin(name)).collect()
+    }
+
+    fn docker_plugin(&self, name: &str) -> Item {
+        let unit = socket_unit(name);
+        let file = Path::new(UNITS).join(&unit);
+        match self.inside(&file).is_file() {
+            true => Item {
+                path: Path::new(WANTS).join(unit),
+                content: Content::Link(file),
+                purpose: "Docker plugin socket",
+            },
+            false => Item {
+                path: Path::new(SPECS).join(format!("{name}.spec")),
+                content: Content::Text(format!("unix://{SOCKETS}/{name}.sock\n")),
+                purpose: "Docker plugin spec",
+            },
+        }
+    }
+
+    /// Returns whether the Docker socket units are installed.
+    fn has_units(&self) -> bool {
+        self.inside(&Path::new(UNITS).join(socket_unit(IPAM))).is_file()
+    }
+
+    /// Returns whether the running systemd instance manages the Docker socket units.
+    pub(super) fn has_live_units(&self) -> bool {
+        self.directory == Path::new("/") && Path::new("/run/systemd/system").is_dir() && self.has_units()
+    }
+
+    /// Returns notes about settings that this command cannot change.
+    pub(super) fn advice(&self, args: &Args) -> Vec<String> {
+        let mut lines = Vec::new();
+        if args.docker && !self.has_units() {
+            lines.push(format!("note: without the systemd units, the daemon needs --docker-plugins {SOCKETS}"));
+        }
+        if args.podman {
+            lines.extend(self.conflicting_configs(&args.netavark_dir).iter().map(|file| {
+                let (file, directory) = (file.display(), args.netavark_dir.display());
+                format!("note: {file} sets netavark_plugin_dirs without {directory}; add the directory to that list")
+            }));
+        }
+        lines
+    }
+
+    /// Returns the Podman configuration files that set `netavark_plugin_dirs` without including `directory`.
+    fn conflicting_configs(&self, directory: &Path) -> Vec<PathBuf> {
+        let etc = Path::new("/etc/containers");
+        let own = Path::new(DROP_IN);
+        let more = std::fs::read_dir(self.inside(&etc.join("containers.conf.d"))).into_iter().flatten().flatten();
+        let more = more.map(|entry| etc.join("containers.conf.d").join(entry.file_name()));
+        let mut files: Vec<PathBuf> = std::iter::once(etc.join("containers.conf")).chain(more).collect();
+        files.sort();
+        let conflicts = |file: &PathBuf| {
+            let text = std::fs::read_to_string(self.inside(file)).unwrap_or_default();
+            let set = text.lines().any(|line| line.trim_start().starts_with("netavark_plugin_dirs"));
+            file != own && set && !text.contains(&format!("\"{}\"", directory.display()))
+        };
+        files.into_iter().filter(conflicts).collect()
+    }
+}
+
+/// Returns the names of all Docker socket units.
+pub(super) fn socket_units() -> Vec<String> {
+    DRIVERS.into_iter().chain([IPAM]).map(socket_unit).collect()
+}
+
+/// Returns the name of the systemd socket unit for a Docker plugin.
+fn socket_unit(plugin: &str) -> String {
+    match plugin.strip_prefix("trunkline-") {
+        Some(driver) => format!("trunkline-docker-{driver}.socket"),
+        None => "trunkline-docker-ipam.socket".into(),
+    }
+}
+
+fn drop_in(directory: &Path) -> String {
+    let own = directory.display().to_string();
+    let all = [own.as_str(), NETAVARK].into_iter().chain(NETAVARK_FALLBACKS);
+    let list: Vec<String> = all.map(|d| format!("\"{}\"", d.replace('\\', "\\\\").replace('"', "\\\""))).collect();
+    format!(
+        "# Written by `trunkline install --podman`; `--uninstall` removes it.\n[network]\nnetavark_plugin_dirs = \
+         [{}]\n",
+        list.join(", ")
+    )
+}

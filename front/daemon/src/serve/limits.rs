@@ -1,0 +1,104 @@
+//! Connection limits and timeouts, which prevent unprivileged users from locking root out of the API.
+
+use engine::Caller;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The connection limits and timeouts of one listener.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Maximum number of open connections. Further connections wait in the listener's backlog.
+    pub max_connections: usize,
+    /// Maximum number of connections from all non-root users together. Further connections are closed immediately.
+    pub max_unprivileged: usize,
+    /// Maximum number of connections from one non-root user. Further connections are closed immediately.
+    pub max_per_user: usize,
+    /// Timeout for receiving a request's headers, and again for its body. This also limits idle time.
+    pub request_timeout: Duration,
+    /// Maximum lifetime of a connection, or `None` for no limit.
+    pub connection_timeout: Option<Duration>,
+}
+
+impl Limits {
+    /// Limits for the API socket.
+    pub const API: Self = Self {
+        max_connections: 1024,
+        max_unprivileged: 512,
+        max_per_user: 256,
+        request_timeout: Duration::from_secs(5),
+        connection_timeout: None,
+    };
+
+    /// Limits for the Docker plugin sockets. The timeout is long because Docker reuses idle connections.
+    pub const DOCKER: Self = Self { request_timeout: Duration::from_secs(600), ..Self::API };
+
+    /// Limits for the public socket, which any local user can open.
+    pub const PUBLIC: Self = Self {
+        max_connections: 128,
+        max_unprivileged: 96,
+        max_per_user: 32,
+        connection_timeout: Some(Duration::from_secs(10)),
+        ..Self::API
+    };
+
+    /// Limits for the unauthenticated TCP metrics listener, which must not use up the daemon's file descriptors.
+    pub const METRICS: Self =
+        Self { max_connections: 64, connection_timeout: Some(Duration::from_secs(20)), ..Self::API };
+}
+
+/// The number of open connections on one listener, by user ID. Root's connections are not counted.
+#[derive(Clone, Default)]
+pub(super) struct UserConnections(Arc<Mutex<BTreeMap<u32, usize>>>);
+
+impl UserConnections {
+    /// Counts a new connection. Returns `None` if it would exceed a limit for non-root users.
+    pub(super) fn try_acquire(&self, caller: Caller, limits: &Limits) -> Option<UserPermit> {
+        if !caller.is_root() {
+            let mut counts = self.0.lock();
+            let count = counts.get(&caller.uid).copied().unwrap_or_default();
+            if count >= limits.max_per_user || counts.values().sum::<usize>() >= limits.max_unprivileged {
+                return None;
+            }
+            counts.insert(caller.uid, count + 1);
+        }
+        Some(UserPermit { users: self.clone(), uid: caller.uid })
+    }
+}
+
+/// Decrements a user's connection count when dropped.
+pub(super) struct UserPermit {
+    users: UserConnections,
+    uid: u32,
+}
+
+impl Drop for UserPermit {
+    fn drop(&mut self) {
+        let mut counts = self.users.0.lock();
+        if let Some(count @ 2..) = counts.remove(&self.uid) {
+            counts.insert(self.uid, count - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_limits_apply_to_all_users_except_root() {
+        let limits = Limits { max_unprivileged: 3, max_per_user: 2, ..Limits::API };
+        let users = UserConnections::default();
+        let acquire = |uid| users.try_acquire(Caller { uid }, &limits);
+        let mut permits = vec![acquire(1).unwrap(), acquire(1).unwrap()];
+        assert!(acquire(1).is_none());
+        permits.push(acquire(2).unwrap());
+        assert!(acquire(3).is_none());
+        permits.extend([0; 4].map(|root| acquire(root).unwrap()));
+        permits.remove(0);
+        assert!(acquire(1).is_some());
+        permits.clear();
+        assert!(users.0.lock().is_empty());
+    }
+}

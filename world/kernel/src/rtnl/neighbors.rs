@@ -1,0 +1,189 @@
+//! Builds and parses neighbor and FDB (AF_BRIDGE) messages.
+//!
+//! They are encoded by hand for speed: a large overlay needs 100,000 of these 48-byte messages.
+
+use super::kinds::address;
+use model::MacAddr;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE, NlasIterator};
+use netlink_packet_route::{
+    AddressFamily, RouteNetlinkMessage,
+    neighbour::{NeighbourAttribute, NeighbourMessage},
+};
+use std::{net::IpAddr, time::Duration};
+
+pub(crate) const RTM_NEWNEIGH: u16 = 28;
+pub(crate) const RTM_DELNEIGH: u16 = 29;
+pub(crate) const RTM_GETNEIGH: u16 = 30;
+
+// Constants from linux/neighbour.h.
+const NDA_DST: u16 = 1;
+const NDA_LLADDR: u16 = 2;
+const NDA_CACHEINFO: u16 = 3;
+const NUD_NOARP: u16 = 0x40;
+const NUD_PERMANENT: u16 = 0x80;
+const NTF_SELF: u8 = 0x02;
+const NTF_MASTER: u8 = 0x04;
+const NTF_STICKY: u8 = 0x40;
+const AF_BRIDGE: u8 = libc::AF_BRIDGE as u8;
+
+/// The time unit of `nda_cacheinfo`. USER_HZ is 100 except on Alpha and ia64 (include/asm-generic/param.h).
+const TICK: Duration = Duration::from_millis(10);
+
+/// The length of `ndmsg`.
+const HEADER_LEN: usize = 12;
+
+/// A neighbor or FDB change on the link with index `link`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Adds or replaces a permanent neighbor entry.
+    PutNeighbour { link: u32, address: IpAddr, mac: MacAddr },
+    /// Deletes the neighbor entry for an address.
+    DeleteNeighbour { link: u32, address: IpAddr },
+    /// Adds or replaces a permanent FDB entry on a VXLAN device.
+    PutFdb { link: u32, mac: MacAddr, vtep: IpAddr },
+    /// Deletes a VXLAN FDB entry if both the MAC address and the VTEP match.
+    DeleteFdb { link: u32, mac: MacAddr, vtep: IpAddr },
+    /// Pins a MAC address to a bridge port with a static, sticky FDB entry.
+    PutStation { link: u32, mac: MacAddr },
+}
+
+fn family(address: IpAddr) -> u8 {
+    match address {
+        IpAddr::V4(_) => libc::AF_INET as u8,
+        IpAddr::V6(_) => libc::AF_INET6 as u8,
+    }
+}
+
+fn header(bytes: &mut Vec<u8>, family: u8, link: u32, state: u16, flags: u8) {
+    bytes.extend([family, 0, 0, 0]);
+    bytes.extend(link.to_ne_bytes());
+    bytes.extend(state.to_ne_bytes());
+    bytes.extend([flags, 0]);
+}
+
+fn attribute(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
+    bytes.extend((4 + value.len() as u16).to_ne_bytes());
+    bytes.extend(kind.to_ne_bytes());
+    bytes.extend(value);
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+}
+
+fn ip_attribute(bytes: &mut Vec<u8>, kind: u16, address: IpAddr) {
+    match address {
+        IpAddr::V4(address) => attribute(bytes, kind, &address.octets()),
+        IpAddr::V6(address) => attribute(bytes, kind, &address.octets()),
+    }
+}
+
+/// Appends the message body for `change` to `bytes`, and returns the message type and flags.
+pub(crate) fn write(change: &Change, bytes: &mut Vec<u8>) -> (u16, u16) {
+    // NLM_F_EXCL would fail if a learned or incomplete entry exists.
+    let put = (RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE);
+    let delete = (RTM_DELNEIGH, 0);
+    match *change {
+        Change::PutNeighbour { link, address, mac } => {
+            header(bytes, family(address), link, NUD_PERMANENT, 0);
+            ip_attribute(bytes, NDA_DST, address);
+            attribute(bytes, NDA_LLADDR, &mac.0);
+            put
+        }
+        Change::DeleteNeighbour { link, address } => {
+            header(bytes, family(address), link, 0, 0);
+            ip_attribute(bytes, NDA_DST, address);
+            delete
+        }
+        Change::PutFdb { link, mac, vtep } => {
+            header(bytes, AF_BRIDGE, link, NUD_PERMANENT, NTF_SELF);
+            attribute(bytes, NDA_LLADDR, &mac.0);
+            ip_attribute(bytes, NDA_DST, vtep);
+            put
+        }
+        Change::DeleteFdb { link, mac, vtep } => {
+            header(bytes, AF_BRIDGE, link, NUD_PERMANENT, NTF_SELF);
+            attribute(bytes, NDA_LLADDR, &mac.0);
+            ip_attribute(bytes, NDA_DST, vtep);
+            delete
+        }
+        Change::PutStation { link, mac } => {
+            // NUD_PERMANENT would mark the address as local to the bridge (br_fdb.c, BR_FDB_LOCAL).
+            header(bytes, AF_BRIDGE, link, NUD_NOARP, NTF_MASTER | NTF_STICKY);
+            attribute(bytes, NDA_LLADDR, &mac.0);
+            put
+        }
+    }
+}
+
+/// The table to dump.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Table {
+    Neighbors4,
+    Neighbors6,
+    /// The forwarding database.
+    Fdb,
+}
+
+/// Builds a request to dump one link's entries. With strict checking, the kernel filters by link (neighbour.c,
+/// `neigh_valid_dump_req`; rtnetlink.c, `valid_fdb_dump_strict`).
+pub(crate) fn get_all(table: Table, link: u32) -> RouteNetlinkMessage {
+    let mut message = NeighbourMessage::default();
+    message.header.family = match table {
+        Table::Neighbors4 => AddressFamily::Inet,
+        Table::Neighbors6 => AddressFamily::Inet6,
+        Table::Fdb => AddressFamily::Bridge,
+    };
+    message.attributes = vec![NeighbourAttribute::IfIndex(link)];
+    RouteNetlinkMessage::GetNeighbour(message)
+}
+
+/// A parsed neighbor or FDB message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ObservedEntry {
+    /// The index of the entry's link.
+    pub(crate) link: u32,
+    /// Whether this is an FDB entry (AF_BRIDGE).
+    pub(crate) bridge: bool,
+    /// Whether the entry belongs to the device itself (NTF_SELF) rather than to its bridge.
+    pub(crate) own: bool,
+    pub(crate) permanent: bool,
+    /// Whether this is a static FDB entry (NUD_NOARP).
+    pub(crate) is_static: bool,
+    /// The neighbor's IP address, or an FDB entry's VTEP (NDA_DST).
+    pub(crate) address: Option<IpAddr>,
+    /// The link-layer address (NDA_LLADDR), if it is a MAC address.
+    pub(crate) mac: Option<MacAddr>,
+    /// The time since the entry was last used (NDA_CACHEINFO). For a VXLAN FDB entry, that is the last transmission or
+    /// else its creation (vxlan_core.c, `vxlan_find_mac`). Proxy replies do not count as use of a neighbor entry.
+    pub(crate) idle: Option<Duration>,
+}
+
+/// Parses the payload of a neighbor or FDB message.
+pub(crate) fn read(payload: &[u8]) -> Option<ObservedEntry> {
+    let (head, attributes) = payload.split_at_checked(HEADER_LEN)?;
+    let [family, _, _, _, i0, i1, i2, i3, s0, s1, flags, _] = *<&[u8; HEADER_LEN]>::try_from(head).ok()?;
+    let state = u16::from_ne_bytes([s0, s1]);
+    let mut observed = ObservedEntry {
+        link: u32::from_ne_bytes([i0, i1, i2, i3]),
+        bridge: family == AF_BRIDGE,
+        own: flags & NTF_SELF != 0,
+        permanent: state & NUD_PERMANENT != 0,
+        is_static: family == AF_BRIDGE && state & NUD_NOARP != 0,
+        address: None,
+        mac: None,
+        idle: None,
+    };
+    for attribute in NlasIterator::new(attributes).map_while(Result::ok) {
+        match attribute.kind() {
+            NDA_DST => observed.address = address(attribute.value()),
+            NDA_CACHEINFO => observed.idle = idle(attribute.value()),
+            NDA_LLADDR => observed.mac = attribute.value().try_into().ok().map(MacAddr),
+            _ => {}
+        }
+    }
+    Some(observed)
+}
+
+/// Reads `ndm_used`, the second field of `nda_cacheinfo`.
+fn idle(info: &[u8]) -> Option<Duration> {
+    let ticks = info.get(4..8)?.try_into().ok().map(u32::from_ne_bytes)?;
+    Some(TICK * ticks)
+}

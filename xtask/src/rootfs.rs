@@ -1,0 +1,119 @@
+//! Builds cached Debian root file systems that provide newer container runtimes without changing the host's packages.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::error::Error;
+use crate::{apt, process, progress};
+
+/// The definition of a Debian root file system.
+struct Rootfs {
+    name: &'static str,
+    suite: &'static str,
+    /// The comma-separated packages that debootstrap adds to the minimal system.
+    packages: &'static str,
+    /// The suite and names of the packages that apt installs after bootstrapping.
+    extra: (&'static str, &'static [&'static str]),
+}
+
+/// Debian stable, with a netavark that supports plugins, BusyBox for the test image, and systemd for package tests. The
+/// test network crate locates it by name.
+const STABLE: Rootfs = Rootfs {
+    name: "podman-trixie",
+    suite: "trixie",
+    packages: "podman,netavark,crun,busybox-static,systemd,nftables,iproute2,iputils-ping",
+    // debootstrap cannot configure systemd-resolved. The other packages are for the documentation tests.
+    extra: (
+        "trixie",
+        &["systemd-resolved", "docker.io", "docker-cli", "docker-compose", "etcd-server", "dnsmasq-base", "curl"],
+    ),
+};
+
+/// The file that lists a root file system's packages. A changed list triggers a rebuild.
+const LIST: &str = "packages";
+
+/// The newest Docker, and Podman 6 with netavark 2.
+const NEWEST: Rootfs = Rootfs {
+    name: "engines-sid",
+    suite: "sid",
+    packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps",
+    extra: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
+};
+
+/// Creates the Debian stable root file system unless it is cached.
+pub(crate) fn install() -> Result<(), Error> {
+    STABLE.install().map(drop)
+}
+
+/// Returns the root file system with the latest container runtimes, creating it if necessary.
+pub(crate) fn newest() -> Result<PathBuf, Error> {
+    NEWEST.install().map_err(|error| Error::Sid(Box::new(error)))
+}
+
+impl Rootfs {
+    fn install(&self) -> Result<PathBuf, Error> {
+        let cache = apt::cache()?;
+        let rootfs = cache.join(self.name);
+        let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
+        lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
+        let list = [&[self.packages], self.extra.1].concat().join(" ");
+        if fs::read_to_string(rootfs.join(LIST)).is_ok_and(|cached| cached == list) {
+            return Ok(rootfs);
+        }
+        let scratch = cache.join(format!("new-{}", self.name));
+        let _ = fs::remove_dir_all(&scratch);
+        progress::phase(&format!("Bootstrapping Debian {} (first run only)", self.suite), || self.bootstrap(&scratch))?;
+        disable_resolved(&scratch)?;
+        fs::write(scratch.join(LIST), list).map_err(Error::file("write", scratch.join(LIST)))?;
+        if rootfs.exists() {
+            fs::remove_dir_all(&rootfs).map_err(Error::file("remove", &rootfs))?;
+        }
+        fs::rename(&scratch, &rootfs).map_err(Error::file("create", &rootfs))?;
+        Ok(rootfs)
+    }
+
+    fn bootstrap(&self, scratch: &Path) -> Result<(), Error> {
+        let (mirror, _) = apt::mirrors();
+        let mut command = process::command("debootstrap");
+        command.args(["--variant=minbase", &format!("--include={}", self.packages), self.suite]);
+        run(command.arg(scratch).arg(&mirror))?;
+        let (suite, packages) = self.extra;
+        if suite != self.suite {
+            let list = scratch.join(format!("etc/apt/sources.list.d/{suite}.list"));
+            fs::write(&list, format!("deb {mirror} {suite} main\n")).map_err(Error::file("write", &list))?;
+        }
+        let apt_get = |args: &[&str]| {
+            let mut command = process::command("chroot");
+            // Accept an outdated mirror, as debootstrap does.
+            command.arg(scratch).args(["apt-get", "-q", "-o", "Acquire::Check-Valid-Until=false"]).args(args);
+            run(command.env("DEBIAN_FRONTEND", "noninteractive"))
+        };
+        apt_get(&["update"])?;
+        apt_get(&[&["install", "-y", "--no-install-recommends", "-t", suite], packages].concat())
+    }
+}
+
+/// Disables systemd-resolved and restores resolv.conf. Tests that need the service start it themselves.
+fn disable_resolved(rootfs: &Path) -> Result<(), Error> {
+    let etc = rootfs.join("etc");
+    let before = etc.join(".resolv.conf.systemd-resolved.bak");
+    if before.exists() {
+        fs::rename(&before, etc.join("resolv.conf")).map_err(Error::file("restore", before))?;
+        let unit = etc.join("systemd/system/sysinit.target.wants/systemd-resolved.service");
+        fs::remove_file(&unit).map_err(Error::file("remove", unit))?;
+    }
+    Ok(())
+}
+
+fn run(command: &mut Command) -> Result<(), Error> {
+    let output = command.stdin(Stdio::null()).output().map_err(process::start_error(command))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    // debootstrap reports errors on stdout.
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), &[output.stdout, output.stderr].concat());
+    let args: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy()).collect();
+    let command = format!("{} {}", command.get_program().to_string_lossy(), args.join(" "));
+    Err(Error::Failed { command, status: output.status })
+}
