@@ -106,7 +106,7 @@ fn run_round(plugin: &dyn Plugin, first: usize, count: usize) -> Result<Times, E
             return Ok(vec![plugin.call(verb, first, &sandbox.path())?]);
         }
         std::thread::scope(|scope| {
-            let one = |(n, sandbox): (usize, &lab::Sandbox)| {
+            let one = |(n, sandbox): (usize, &testkit::Sandbox)| {
                 let (path, start) = (sandbox.path(), &start);
                 scope.spawn(move || {
                     start.wait();

@@ -8,7 +8,6 @@ use crate::stats::Quantiles;
 use crate::table::{ms, render};
 use crate::{Error, daemon};
 use api::{Client, call};
-use lab::{DhcpServer, Host, Port, Sandbox, Switch, TestDaemon, until};
 use model::NetworkSpec;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use serde::Serialize;
@@ -16,6 +15,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
+use testkit::{DhcpServer, Host, Port, Sandbox, Switch, TestDaemon, until};
 
 const NETWORK: &str = "bench";
 

@@ -4,7 +4,7 @@ use crate::stats::Quantiles;
 use crate::table::{ms, render};
 use crate::{Error, daemon, host};
 use model::EndpointId;
-use model::names::{NameListener, NameNews, NamedEndpoint};
+use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
 use rustix::cmsg_space;
 use rustix::net::{
     AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
@@ -117,12 +117,12 @@ fn trunkline(program: &Path, directory: &Path, names: u16) -> Result<(Server, So
     let udp = UdpSocket::bind(any).map_err(bound())?;
     let at = udp.local_addr().map_err(bound())?;
     let tcp = TcpListener::bind(at).map_err(bound())?;
-    let listener = NameListener { network: None, internal: false, namespace: None, address: at };
-    send_update(&client, &NameNews::Listener(listener), &[udp.as_fd(), tcp.as_fd()])?;
+    let listener = DnsListener { network: None, internal: false, namespace: None, address: at };
+    send_update(&client, &DnsUpdate::Listener(listener), &[udp.as_fd(), tcp.as_fd()])?;
     for n in 0..names {
         let mut id = [0; 32];
         id[..2].copy_from_slice(&n.to_be_bytes());
-        let endpoint = NamedEndpoint {
+        let endpoint = DnsEndpoint {
             id: EndpointId::from_entropy(id),
             name: format!("web{n}"),
             aliases: Vec::new(),
@@ -131,15 +131,15 @@ fn trunkline(program: &Path, directory: &Path, names: u16) -> Result<(Server, So
             internal: false,
             sandbox: None,
         };
-        send_update(&client, &NameNews::Endpoint(endpoint), &[])?;
+        send_update(&client, &DnsUpdate::Endpoint(endpoint), &[])?;
     }
-    send_update(&client, &NameNews::Complete, &[])?;
+    send_update(&client, &DnsUpdate::Complete, &[])?;
     // Keep the connection open, or the DNS server would try to reconnect.
     std::mem::forget(client);
     Ok((server, at))
 }
 
-fn send_update(to: &OwnedFd, update: &NameNews, sockets: &[BorrowedFd<'_>]) -> Result<(), Error> {
+fn send_update(to: &OwnedFd, update: &DnsUpdate, sockets: &[BorrowedFd<'_>]) -> Result<(), Error> {
     let text = serde_json::to_vec(update).map_err(|error| Error::Other(error.to_string()))?;
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);

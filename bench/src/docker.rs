@@ -5,10 +5,10 @@ use crate::daemon;
 use crate::docker_api::post;
 use crate::stats::{Quantiles, ratio};
 use crate::table::{ms, render, times};
-use lab::{Dockerd, Host, TestDaemon};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use testkit::{Dockerd, Host, TestDaemon};
 
 /// The arguments of `docker`.
 #[derive(clap::Args)]

@@ -24,7 +24,7 @@ pub(crate) enum Error {
     Kernel(#[from] kernel::Error),
     /// Setting up the test network failed.
     #[error(transparent)]
-    Lab(#[from] lab::Error),
+    Lab(#[from] testkit::Error),
     /// A store operation failed.
     #[error("failed to measure durable commits in {directory}: {source}")]
     Store {

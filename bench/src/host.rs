@@ -1,13 +1,13 @@
 //! Creates the benchmark's private host namespace, parent interfaces and sandboxes.
 
 use crate::Error;
-use lab::Sandbox;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io::Write;
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::process::{Command, Stdio};
+use testkit::Sandbox;
 
 /// Moves this thread, and those that it starts, into a fresh network namespace with `lo` up.
 pub(crate) fn enter_new_namespace() -> Result<(), Error> {

@@ -3,12 +3,12 @@
 
 use crate::{Error, host::HomeNamespace};
 use ipnet::IpNet;
-use kernel::raw::{Refusal, Socket, message};
-use lab::Sandbox;
+use kernel::raw::{NetlinkError, Socket, message};
 use model::LinkName;
 use netlink_packet_route::{RouteNetlinkMessage, link::LinkFlags};
-use plan::{Link, LinkKind, LinkTag, LinkTitle, Route, SeenKind, SeenLink};
+use plan::{Link, LinkKind, LinkNameSpec, LinkTag, ObservedKind, ObservedLink, Route};
 use std::os::fd::AsFd;
+use testkit::Sandbox;
 
 /// `NLM_F_CREATE | NLM_F_EXCL` (linux/netlink.h).
 const CREATE: u16 = 0x400 | 0x200;
@@ -29,8 +29,8 @@ pub(crate) struct Attachment {
 
 impl Attachment {
     /// Copies the configuration of an observed interface onto `parent`.
-    pub(crate) fn from_observed(observed: &SeenLink, parent: &LinkName) -> Result<Self, Error> {
-        let link = copy_link(observed, LinkTitle::Numbered("eth".into()), Some(parent.clone()))?;
+    pub(crate) fn from_observed(observed: &ObservedLink, parent: &LinkName) -> Result<Self, Error> {
+        let link = copy_link(observed, LinkNameSpec::Numbered("eth".into()), Some(parent.clone()))?;
         Ok(Self { link, addresses: observed.addresses.clone(), routes: observed.routes.clone() })
     }
 
@@ -41,15 +41,15 @@ impl Attachment {
     /// Creates the interface in `sandbox`, already up, and adds its addresses and routes.
     pub(crate) fn create(&self, worker: &mut Worker, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
         let new = with_index_and_up(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
-        worker.host.ask(new, CREATE).map_err(netlink_error("create an interface"))?;
+        worker.host.request(new, CREATE).map_err(netlink_error("create an interface"))?;
         let mut inside = worker.within(sandbox)?;
         for address in &self.addresses {
             inside
-                .ask(message::new_address(INDEX, *address, false), CREATE)
+                .request(message::new_address(INDEX, *address, false), CREATE)
                 .map_err(netlink_error("add an address"))?;
         }
         for route in &self.routes {
-            inside.ask(message::new_route(INDEX, route), CREATE).map_err(netlink_error("add a route"))?;
+            inside.request(message::new_route(INDEX, route), CREATE).map_err(netlink_error("add a route"))?;
         }
         Ok(())
     }
@@ -58,7 +58,7 @@ impl Attachment {
     /// does. The sandbox must be empty so that the interface is named eth0.
     pub(crate) fn create_configured(&self, worker: &mut Worker, lower: u32, sandbox: &Sandbox) -> Result<(), Error> {
         let new = with_index(message::new_link(&self.link, "eth%d", Some(lower), Some(sandbox.as_fd())), INDEX);
-        worker.host.ask(new, CREATE).map_err(netlink_error("create an interface"))?;
+        worker.host.request(new, CREATE).map_err(netlink_error("create an interface"))?;
         let ipv6 = self.addresses.iter().any(|address| matches!(address, IpNet::V6(_)));
         let settings: &[_] = if ipv6 {
             &[("disable_ipv6", "0"), ("accept_ra", "0"), ("autoconf", "0")]
@@ -74,20 +74,22 @@ impl Attachment {
         })?;
         for address in &self.addresses {
             inside
-                .ask(message::new_address(INDEX, *address, false), CREATE)
+                .request(message::new_address(INDEX, *address, false), CREATE)
                 .map_err(netlink_error("add an address"))?;
         }
-        inside.ask(message::set_link_alias(INDEX, "baseline"), 0).map_err(netlink_error("set an interface alias"))?;
-        inside.ask(message::set_link_up(INDEX), 0).map_err(netlink_error("bring up an interface"))?;
+        inside
+            .request(message::set_link_alias(INDEX, "baseline"), 0)
+            .map_err(netlink_error("set an interface alias"))?;
+        inside.request(message::set_link_up(INDEX), 0).map_err(netlink_error("bring up an interface"))?;
         for route in &self.routes {
-            inside.ask(message::new_route(INDEX, route), CREATE).map_err(netlink_error("add a route"))?;
+            inside.request(message::new_route(INDEX, route), CREATE).map_err(netlink_error("add a route"))?;
         }
         Ok(())
     }
 
     /// Deletes the endpoint's interface from `sandbox`.
     pub(crate) fn remove(worker: &Worker, sandbox: &Sandbox) -> Result<(), Error> {
-        worker.within(sandbox)?.ask(message::delete_link(INDEX), 0).map_err(netlink_error("delete an interface"))
+        worker.within(sandbox)?.request(message::delete_link(INDEX), 0).map_err(netlink_error("delete an interface"))
     }
 }
 
@@ -124,9 +126,9 @@ pub(crate) struct Parent {
 
 impl Parent {
     /// Copies the configuration of an observed parent interface.
-    pub(crate) fn from_observed(observed: &SeenLink, lower: Option<LinkName>) -> Result<Self, Error> {
+    pub(crate) fn from_observed(observed: &ObservedLink, lower: Option<LinkName>) -> Result<Self, Error> {
         let name: LinkName = observed.info.name.parse().map_err(|e: model::Error| Error::Other(e.to_string()))?;
-        Ok(Self { link: copy_link(observed, LinkTitle::Exact(name.clone()), lower)?, name })
+        Ok(Self { link: copy_link(observed, LinkNameSpec::Exact(name.clone()), lower)?, name })
     }
 
     /// Returns the name of the underlying interface, if any.
@@ -137,12 +139,12 @@ impl Parent {
     /// Creates the interface, already up, with the given index.
     pub(crate) fn create(&self, worker: &mut Worker, lower: Option<u32>, index: u32) -> Result<(), Error> {
         let new = with_index_and_up(message::new_link(&self.link, self.name.as_str(), lower, None), index);
-        worker.host.ask(new, CREATE).map_err(netlink_error("create a parent interface"))
+        worker.host.request(new, CREATE).map_err(netlink_error("create a parent interface"))
     }
 
     /// Removes the parent that has this index.
     pub(crate) fn remove(worker: &mut Worker, index: u32) -> Result<(), Error> {
-        worker.host.ask(message::delete_link(index), 0).map_err(netlink_error("delete a parent interface"))
+        worker.host.request(message::delete_link(index), 0).map_err(netlink_error("delete a parent interface"))
     }
 }
 
@@ -150,13 +152,13 @@ fn open() -> Result<Socket, Error> {
     Socket::open().map_err(netlink_error("open an rtnetlink socket"))
 }
 
-fn copy_link(observed: &SeenLink, title: LinkTitle, lower: Option<LinkName>) -> Result<Link, Error> {
+fn copy_link(observed: &ObservedLink, title: LinkNameSpec, lower: Option<LinkName>) -> Result<Link, Error> {
     let info = &observed.info;
     let kind = match info.kind {
-        SeenKind::Macvlan(mode) => LinkKind::Macvlan(mode),
-        SeenKind::Ipvlan(mode, flag) => LinkKind::Ipvlan(mode, flag),
-        SeenKind::Vlan(tag) => LinkKind::Vlan(tag),
-        SeenKind::Dummy => LinkKind::Dummy,
+        ObservedKind::Macvlan(mode) => LinkKind::Macvlan(mode),
+        ObservedKind::Ipvlan(mode, flag) => LinkKind::Ipvlan(mode, flag),
+        ObservedKind::Vlan(tag) => LinkKind::Vlan(tag),
+        ObservedKind::Dummy => LinkKind::Dummy,
         _ => return Err(Error::Other(format!("the baseline does not support the interface type of {}", info.name))),
     };
     let mac = info.mac.filter(|_| matches!(kind, LinkKind::Macvlan(_)));
@@ -183,7 +185,7 @@ fn with_index_and_up(new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessag
     }
 }
 
-fn netlink_error(what: &'static str) -> impl FnOnce(Refusal) -> Error {
+fn netlink_error(what: &'static str) -> impl FnOnce(NetlinkError) -> Error {
     move |error| {
         let reason = std::io::Error::from_raw_os_error(error.errno);
         Error::Other(format!("baseline: failed to {what}: {reason} {}", error.extack.unwrap_or_default()))

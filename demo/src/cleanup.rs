@@ -2,7 +2,7 @@
 
 use super::fixture::{Fixture, links};
 use super::player::Player;
-use lab::Error;
+use testkit::Error;
 
 pub(super) fn remove_all(player: &mut Player<'_>, fixture: &Fixture, before: &[String]) -> Result<(), Error> {
     player.section("Clean up");

@@ -1,7 +1,7 @@
 //! The network topology of the LAN demo.
 
 use super::player::{Player, print_line};
-use lab::{Error, Host, Port, Switch, SwitchPort};
+use testkit::{Error, Host, Port, Switch, SwitchPort};
 
 const TOPOLOGY: &str = "
 Each device is a private network namespace:

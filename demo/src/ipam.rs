@@ -1,7 +1,7 @@
 //! Demonstrates the options that control dynamic address allocation.
 
 use super::player::Player;
-use lab::Error;
+use testkit::Error;
 
 /// Shows that `--ip-range` restricts allocation to part of a subnet.
 pub(super) fn ip_range(player: &mut Player<'_>) -> Result<(), Error> {

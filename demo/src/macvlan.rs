@@ -2,9 +2,9 @@
 
 use super::fixture::Fixture;
 use super::player::{Player, no_packet_loss};
-use lab::Error;
 use packet::{Frame, Payload, Transport};
 use std::net::IpAddr;
+use testkit::Error;
 
 /// Shows LAN connectivity with dynamic and static addresses.
 pub(super) fn bridge(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {

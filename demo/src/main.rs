@@ -21,11 +21,11 @@ mod trunk;
 
 use clap::Parser;
 use fixture::Fixture;
-use lab::TestDaemon;
 use player::Player;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
+use testkit::TestDaemon;
 
 #[derive(Debug, Parser)]
 #[command(name = "trunkline-demo", version, about = "Run a Trunkline demo in private network namespaces")]
@@ -65,8 +65,8 @@ fn print_error(line: &str) {
     eprintln!("trunkline-demo: {line}");
 }
 
-fn lan() -> Result<u8, lab::Error> {
-    lab::become_root_in_user_namespace()?;
+fn lan() -> Result<u8, testkit::Error> {
+    testkit::become_root_in_user_namespace()?;
     let missing = prerequisites::missing()?;
     if !missing.is_empty() {
         missing.iter().for_each(|line| print_error(line));
@@ -83,7 +83,7 @@ fn lan() -> Result<u8, lab::Error> {
     Ok(player.summary(started.elapsed()))
 }
 
-fn play(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), lab::Error> {
+fn play(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), testkit::Error> {
     let links = fixture::show(player, fixture)?;
     macvlan::bridge(player, fixture)?;
     macvlan::routed_without_nat(player, fixture)?;

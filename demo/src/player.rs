@@ -1,9 +1,9 @@
 //! Runs demo commands, prints a transcript and checks the results.
 
-use lab::{Error, Host, Output, TestDaemon};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
+use testkit::{Error, Host, Output, TestDaemon};
 
 /// The time limit for a change to reach another host on a busy machine.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,7 +1,7 @@
 //! Checks for the binaries and kernel features that the demos require.
 
-use lab::{Error, Host, Switch};
 use std::path::{Path, PathBuf};
+use testkit::{Error, Host, Switch};
 
 /// The binaries that the LAN demo requires, and their Debian packages.
 const PROGRAMS: &[(&str, &str)] =

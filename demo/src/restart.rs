@@ -2,7 +2,7 @@
 
 use super::fixture::Fixture;
 use super::player::{Player, no_packet_loss, print_line};
-use lab::{Error, Ping};
+use testkit::{Error, Ping};
 
 const PING_TIMEOUT_SECONDS: u32 = 60;
 

@@ -2,8 +2,8 @@
 
 use super::fixture::Fixture;
 use super::player::{Player, no_packet_loss};
-use lab::Error;
 use packet::{Frame, Payload, Transport};
+use testkit::Error;
 
 /// Shows a dual-stack network with four subnets that works without ARP or broadcasts.
 pub(super) fn dual_stack(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {

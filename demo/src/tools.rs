@@ -2,7 +2,7 @@
 
 use super::fixture::Fixture;
 use super::player::Player;
-use lab::Error;
+use testkit::Error;
 
 pub(super) fn run_diagnostics(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {
     player.section("Run diagnostic tools inside a network");

@@ -3,7 +3,7 @@
 use std::time::Instant;
 use std::{fs, path::Path};
 
-use lab::{DhcpServer, Error, Host, NameServer, Ping, Switch, TestDaemon};
+use testkit::{DhcpServer, DnsServer, Error, Host, Ping, Switch, TestDaemon};
 
 use crate::player::{Player, no_packet_loss, print_line};
 use crate::{prerequisites, svg};
@@ -24,7 +24,7 @@ const PING_TIMEOUT_SECONDS: u32 = 60;
 
 /// Runs the tour and returns its exit code. If it succeeds, saves the output to `svg_path`.
 pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Error>> {
-    lab::become_root_in_user_namespace()?;
+    testkit::become_root_in_user_namespace()?;
     if let Some(message) = prerequisites::programs_missing(PROGRAMS) {
         return Err(message.into());
     }
@@ -35,11 +35,11 @@ pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Err
     let laptop = Host::joined("laptop", &switch, "192.168.1.50/24")?;
     let host = Host::joined("host", &switch, "192.168.1.10/24")?;
     host.add_route("0.0.0.0/0", "192.168.1.1")?;
-    // Each lab host has a private /run.
+    // Each test host has a private /run.
     host.run("sh", ["-c", &format!("mkdir /run/www && echo '{PAGE}' > /run/www/index.html")])?;
     let _dhcp = DhcpServer::dnsmasq_with_defaults(&router, "192.168.1.100,192.168.1.199,12h")?;
     let daemon = TestDaemon::start(&host)?;
-    let _dns = NameServer::start(&daemon, &[])?;
+    let _dns = DnsServer::start(&daemon, &[])?;
 
     let mut player = Player::new(vec![daemon]);
     if let Err(error) = play(&mut player, &laptop) {

@@ -3,8 +3,8 @@
 use super::fixture::{Fixture, links};
 use super::macvlan::echo_request_from;
 use super::player::Player;
-use lab::{Capture, Error};
 use packet::Frame;
+use testkit::{Capture, Error};
 
 /// Shows that Trunkline uses an existing VLAN interface and leaves it in place.
 pub(super) fn manual_vlan(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {

@@ -24,7 +24,7 @@ use crate::state::remote::RemoteEndpoints;
 use crate::state::sync::SyncState;
 use crate::system::now;
 use crate::{Error, records};
-use kernel::{Ender, Kernel};
+use kernel::{CloseGuard, Kernel};
 use model::view::Event;
 use model::{Endpoint, Network, Timestamp};
 use serde::{Serialize, de::DeserializeOwned};
@@ -69,7 +69,7 @@ impl Engine {
         kernel: Arc<dyn Kernel>,
         local: Arc<dyn Store>,
         raw_local: Arc<dyn Store>,
-        hearing: Ender,
+        hearing: CloseGuard,
     ) -> Result<Self, Error> {
         let stores = config.store_servers.iter().map(|server| (server.ip(), "used by the shared store".to_owned()));
         let services = config.services.into_iter().chain(stores).collect();

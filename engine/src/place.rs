@@ -1,6 +1,6 @@
 //! Where endpoints' links live.
 
-use kernel::{Place, SandboxPath};
+use kernel::{Netns, SandboxPath};
 use model::Attachment;
 use std::path::Path;
 
@@ -8,9 +8,9 @@ use std::path::Path;
 pub(crate) const HOST: &str = "/proc/self/ns/net";
 
 /// Where an attachment's link lives.
-pub(crate) fn place(attachment: &Attachment) -> Place {
+pub(crate) fn place(attachment: &Attachment) -> Netns {
     if attachment.path == Path::new(HOST) {
-        return Place::Host;
+        return Netns::Host;
     }
-    Place::Sandbox(SandboxPath { path: attachment.path.clone(), id: attachment.namespace.clone() })
+    Netns::Sandbox(SandboxPath { path: attachment.path.clone(), id: attachment.namespace.clone() })
 }

@@ -34,7 +34,7 @@ impl Engine {
         let this_host = ThisHost::new(me, host, &config);
         let config = EngineConfig { shared: config.shared.map(guard::wrap), ..config };
         let guarded = guard::wrap(Arc::clone(&local));
-        let engine = Arc::new(Self::new(config, this_host, kernel, guarded, local, heard.ender())?);
+        let engine = Arc::new(Self::new(config, this_host, kernel, guarded, local, heard.close_guard())?);
         engine.look_at_own_addresses()?;
         scan::quarantine(&engine)?;
         engine.recover()?;

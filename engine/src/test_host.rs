@@ -3,8 +3,8 @@
 
 use crate::{Engine, EngineConfig, EngineEndpoint, EngineNetwork};
 use kernel::fake::FakeKernel;
-use kernel::{Kernel, Place, SandboxPath};
-use model::EngineKind::Docker;
+use kernel::{Kernel, Netns, SandboxPath};
+use model::Runtime::Docker;
 use model::request::{ConnectRequest, EndpointSpec, Target};
 use model::{Endpoint, Network, NetworkSpec};
 use std::path::Path;
@@ -49,7 +49,7 @@ impl TestHost {
     pub(crate) fn copy_of_store(&self) -> store::Redb {
         let (mut records, copy) = (Vec::new(), store::Redb::in_memory().unwrap());
         store::transfer::export(self.store.as_ref(), "", |_| false, &mut records).unwrap();
-        store::transfer::import(&copy, store::transfer::Into::Empty, records.as_slice()).unwrap();
+        store::transfer::import(&copy, store::transfer::ImportMode::Empty, records.as_slice()).unwrap();
         copy
     }
 
@@ -103,7 +103,7 @@ impl TestHost {
 
     /// The links of the host's namespace that the engine has made.
     pub(crate) fn made_links(&self) -> Vec<String> {
-        let seen = self.kernel.observe(&Place::Host, None).unwrap();
+        let seen = self.kernel.observe(&Netns::Host, None).unwrap();
         seen.into_iter().map(|link| link.info.name).filter(|name| name != "lo" && name != "eth0").collect()
     }
 

@@ -41,6 +41,6 @@ fn corpus_directories_match_target_names() {
 /// The shim has its own version list so that it can respond to VERSION without the daemon.
 #[test]
 fn cni_shim_and_daemon_support_same_versions() {
-    assert_eq!(relay::configuration::VERSIONS, cni::Version::ALL.map(cni::Version::word));
-    assert_eq!(relay::configuration::NEWEST, cni::Version::NEWEST.word());
+    assert_eq!(cni_shim::configuration::VERSIONS, cni::Version::ALL.map(cni::Version::as_str));
+    assert_eq!(cni_shim::configuration::NEWEST, cni::Version::NEWEST.as_str());
 }

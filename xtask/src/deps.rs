@@ -16,43 +16,43 @@ enum Layer {
     /// Pure logic without I/O.
     Core,
     /// Access to the kernel, the network and the stores.
-    World,
+    Platform,
     Engine,
     /// The API types and client.
     Api,
     /// The Docker and CNI protocol handlers that run inside the daemon.
     Protocol,
     /// The daemon and the other servers that the CLI starts.
-    Front,
+    Frontend,
     /// The netavark plugin, which is executed for each call.
     Plugin,
     /// The CNI shim, which forwards calls to the daemon and uses no workspace crates.
-    Relay,
+    Shim,
     /// The `trunkline` binary.
     Binary,
     /// Test networks.
-    Lab,
+    Testkit,
     /// Benchmarks, demos, fuzz targets and system tests.
     Bench,
     Xtask,
 }
 
-use Layer::{Api, Bench, Binary, Core, Engine, Front, Lab, Plugin, Protocol, Relay, World, Xtask};
+use Layer::{Api, Bench, Binary, Core, Engine, Frontend, Platform, Plugin, Protocol, Shim, Testkit, Xtask};
 
 impl Layer {
     /// Returns the layer for a directory relative to the workspace root, or `None` if it has none.
     fn of(directory: &str) -> Option<Layer> {
         Some(match directory.split_once('/').unwrap_or((directory, "")) {
             ("core", _) => Core,
-            ("world", _) => World,
+            ("platform", _) => Platform,
             ("engine", _) => Engine,
-            ("front", "api") => Api,
-            ("front", "docker" | "cni") => Protocol,
-            ("front", "netavark") => Plugin,
-            ("front", "relay") => Relay,
-            ("front", "cli") => Binary,
-            ("front", _) => Front,
-            ("lab", _) => Lab,
+            ("frontends", "api") => Api,
+            ("frontends", "docker" | "cni") => Protocol,
+            ("frontends", "netavark") => Plugin,
+            ("frontends", "cni-shim") => Shim,
+            ("frontends", "cli") => Binary,
+            ("frontends", _) => Frontend,
+            ("testkit", _) => Testkit,
             ("bench" | "demo" | "fuzz" | "system-tests", _) => Bench,
             ("xtask", _) => Xtask,
             _ => return None,
@@ -62,25 +62,25 @@ impl Layer {
     fn may_use(self, other: Layer) -> bool {
         let allowed: &[Layer] = match self {
             Core | Api => &[Core],
-            World => &[Core],
-            Engine => &[Core, World],
-            Lab => &[Core, World],
+            Platform => &[Core],
+            Engine => &[Core, Platform],
+            Testkit => &[Core, Platform],
             Protocol => &[Core, Engine],
-            Front => &[Core, World, Engine, Api, Protocol],
+            Frontend => &[Core, Platform, Engine, Api, Protocol],
             // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
-            Binary => &[Core, World, Engine, Api, Front],
-            Bench => &[Core, World, Engine, Api, Front, Plugin, Protocol, Relay, Lab],
-            Relay | Xtask => &[],
+            Binary => &[Core, Platform, Engine, Api, Frontend],
+            Bench => &[Core, Platform, Engine, Api, Frontend, Plugin, Protocol, Shim, Testkit],
+            Shim | Xtask => &[],
         };
         allowed.contains(&other)
     }
 
     /// Returns whether this layer's tests may depend on `other`. Most may also use the test networks.
     fn tests_may_use(self, other: Layer) -> bool {
-        // The relay duplicates some API constants, and its tests compare them with the originals.
-        let compares_constants = self == Relay && other == Api;
-        compares_constants || self.may_use(other) || (other == Lab && !matches!(self, Core | Xtask))
+        // The CNI shim duplicates some API constants, and its tests compare them with the originals.
+        let compares_constants = self == Shim && other == Api;
+        compares_constants || self.may_use(other) || (other == Testkit && !matches!(self, Core | Xtask))
     }
 }
 
@@ -111,17 +111,17 @@ const PLUGIN_EXTERNAL: [&str; 7] =
     ["serde", "serde_json", "thiserror", "ipnet", "signal-hook", "percent-encoding", "ureq-proto"];
 
 /// The external crates that the CNI shim may use. All support `no_std`.
-const RELAY_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
+const SHIM_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
 
 /// The test-only crates allowed outside core. Tests may also use any normal dependency of the workspace.
 const TEST_EXTERNAL: [&str; 3] = ["proptest", "pulldown-cmark", "tempfile"];
 
 /// The targets that may contain `unsafe`, for system calls or for entry points without libc or under libFuzzer.
 const UNSAFE: [(&str, &[&str]); 5] = [
-    ("world/kernel", &["lib"]),
-    ("lab", &["lib", "bin"]),
-    ("front/cli", &["lib", "bin"]),
-    ("front/relay", &["bin"]),
+    ("platform/kernel", &["lib"]),
+    ("testkit", &["lib", "bin"]),
+    ("frontends/cli", &["lib", "bin"]),
+    ("frontends/cni-shim", &["bin"]),
     ("fuzz", &["bin"]),
 ];
 
@@ -208,8 +208,8 @@ fn check_external(layer: Layer, dependency: &Dependency, ordinary: &[&str]) -> O
             "external dependencies of per-container plugins are limited to {}",
             PLUGIN_EXTERNAL.join(", ")
         )),
-        (Relay, false) if !RELAY_EXTERNAL.contains(&name) => {
-            Some(format!("external dependencies of the no_std CNI shim are limited to {}", RELAY_EXTERNAL.join(", ")))
+        (Shim, false) if !SHIM_EXTERNAL.contains(&name) => {
+            Some(format!("external dependencies of the no_std CNI shim are limited to {}", SHIM_EXTERNAL.join(", ")))
         }
         (_, true) if TEST_EXTERNAL.contains(&name) || ordinary.contains(&name) => None,
         (_, true) => Some(format!("test-only dependencies are limited to {}", TEST_EXTERNAL.join(", "))),

@@ -17,7 +17,7 @@ pub(crate) struct Program {
 }
 
 const CNI: Program =
-    Program { name: "trunkline-cni", package: "trunkline-relay", profile: "plugin", freestanding: true };
+    Program { name: "trunkline-cni", package: "trunkline-cni-shim", profile: "plugin", freestanding: true };
 
 /// The daemon with its CLI, and the plugins that container runtimes execute for every call.
 pub(crate) const PROGRAMS: [Program; 3] = [

@@ -34,7 +34,7 @@ fn clippy() -> Result<(), Error> {
     run(&["--workspace", "--all-targets", test::ENABLE_SYSTEM_TESTS])?;
     // The shipped CNI plugin compiles different code because it has no libc.
     if dist::supports_freestanding(&cargo::rustc("host")?) {
-        run(&["--package=trunkline-relay", "--no-default-features", "--profile=plugin"])?;
+        run(&["--package=trunkline-cni-shim", "--no-default-features", "--profile=plugin"])?;
     }
     Ok(())
 }

@@ -115,7 +115,7 @@ fn interleaved(contenders: &mut [Box<dyn Contender>], count: usize, pause: Durat
     for _ in 0..count {
         std::thread::sleep(pause);
         for (contender, times) in contenders.iter_mut().zip(&mut times) {
-            let sandbox = lab::Sandbox::new()?;
+            let sandbox = testkit::Sandbox::new()?;
             let path = sandbox.path();
             let started = Instant::now();
             contender.attach(&path)?;

@@ -6,7 +6,6 @@ use crate::dns::{has_answer, query};
 use crate::host::HomeNamespace;
 use crate::stats::Quantiles;
 use api::{Client, call};
-use lab::{NameServer, Sandbox};
 use model::NetworkSpec;
 use model::request::{ConnectRequest, EndpointSpec, Target};
 use model::view::EndpointView;
@@ -14,6 +13,7 @@ use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use testkit::{DnsServer, Sandbox};
 
 const NETWORK: &str = "named";
 
@@ -51,7 +51,7 @@ pub(super) fn first_answers(fixture: &Fixture<'_>, count: usize) -> Result<Quant
     let (resolver, anchor) = (Sandbox::new()?, Sandbox::new()?);
     attach(&mut remote, &resolver.path(), "client")?;
     attach(&mut local, &anchor.path(), "anchor")?;
-    let _server = NameServer::start(&fixture.remote, &["--server", "192.0.2.1"])?;
+    let _server = DnsServer::start(&fixture.remote, &["--server", "192.0.2.1"])?;
     let socket =
         HomeNamespace::current()?.within(resolver.as_fd(), || UdpSocket::bind("0.0.0.0:0").map_err(failed()))?;
     socket.connect("10.62.0.1:53").map_err(failed())?;

@@ -8,7 +8,6 @@ use crate::Error;
 use crate::docker_api::post;
 use crate::stats::Quantiles;
 use kernel::{Kernel, KernelEvent, Rtnl, SandboxPath};
-use lab::{Dockerd, EtcdOptions, EtcdServer, Site, StoreServer};
 use model::MacAddr;
 use plan::{PeerEntry, PeerKey};
 use std::collections::BTreeMap;
@@ -16,6 +15,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+use testkit::{Dockerd, EtcdOptions, EtcdServer, ServerLocation, StoreServer};
 
 const NETWORK: &str = "bench";
 
@@ -42,7 +42,7 @@ pub(super) fn version() -> Option<String> {
 }
 
 /// Starts a dockerd that uses `etcd` as its cluster store.
-fn start_dockerd<'h>(host: &'h lab::Host, address: &str, etcd: &EtcdServer<'_>) -> Result<Dockerd<'h>, Error> {
+fn start_dockerd<'h>(host: &'h testkit::Host, address: &str, etcd: &EtcdServer<'_>) -> Result<Dockerd<'h>, Error> {
     let arguments =
         [format!("--cluster-store=etcd://{}", etcd.address()), format!("--cluster-advertise={address}:2376")];
     Ok(Dockerd::start_with(host, &arguments)?)
@@ -104,7 +104,7 @@ fn mac_of(address: IpAddr) -> Option<MacAddr> {
 pub(super) fn measure(count: usize) -> Result<Measured, Error> {
     let underlay = Underlay::build()?;
     let options = EtcdOptions { arguments: vec!["--enable-v2".into()], ..EtcdOptions::default() };
-    let etcd = EtcdServer::start_with(Site::on(&underlay.store, [192, 168, 56, 5].into()), options)?;
+    let etcd = EtcdServer::start_with(ServerLocation::on(&underlay.store, [192, 168, 56, 5].into()), options)?;
     let local = start_dockerd(&underlay.local, "192.168.56.11", &etcd)?;
     let remote = start_dockerd(&underlay.remote, "192.168.56.12", &etcd)?;
     local.docker_ok(words("network create -d overlay --internal --subnet 10.62.0.0/16").chain([NETWORK]))?;

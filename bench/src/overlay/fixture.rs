@@ -3,11 +3,11 @@
 use crate::Error;
 use api::{Client, call};
 use kernel::{Events, Kernel, Rtnl, SandboxPath};
-use lab::{EtcdOptions, EtcdServer, Host, Site, StoreServer, Switch, TestDaemon};
 use model::NetworkSpec;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use model::view::EndpointView;
 use std::path::Path;
+use testkit::{EtcdOptions, EtcdServer, Host, ServerLocation, StoreServer, Switch, TestDaemon};
 
 pub(super) const NETWORK: &str = "bench";
 
@@ -42,12 +42,12 @@ pub(super) struct Fixture<'h> {
     /// The daemon on whose host propagation is observed.
     pub(super) remote: TestDaemon<'h>,
     /// An endpoint that keeps the overlay namespace alive on the remote host.
-    _anchor: lab::Sandbox,
+    _anchor: testkit::Sandbox,
 }
 
 impl<'h> Fixture<'h> {
     pub(super) fn start(underlay: &'h Underlay, program: &Path) -> Result<Self, Error> {
-        let site = Site::on(&underlay.store, [192, 168, 56, 5].into());
+        let site = ServerLocation::on(&underlay.store, [192, 168, 56, 5].into());
         let etcd = EtcdServer::start_with(site, EtcdOptions::default())?;
         let local = daemon(&underlay.local, program, &etcd)?;
         let remote = daemon(&underlay.remote, program, &etcd)?;
@@ -63,14 +63,14 @@ impl<'h> Fixture<'h> {
         while remote_client.send(&call::network(NETWORK)).is_err() {
             std::thread::yield_now();
         }
-        let anchor = lab::Sandbox::new()?;
+        let anchor = testkit::Sandbox::new()?;
         attach(&mut remote_client, &anchor.path())?;
         Ok(Self { etcd, local, remote, _anchor: anchor })
     }
 
     /// Attaches an endpoint that keeps the overlay namespace alive on the local host.
-    pub(super) fn attach_anchor(&self) -> Result<lab::Sandbox, Error> {
-        let anchor = lab::Sandbox::new()?;
+    pub(super) fn attach_anchor(&self) -> Result<testkit::Sandbox, Error> {
+        let anchor = testkit::Sandbox::new()?;
         attach(&mut client(&self.local)?, &anchor.path())?;
         Ok(anchor)
     }

@@ -3,9 +3,9 @@
 use super::fixture::{Fixture, Underlay, attach, client, daemon, detach};
 use crate::Error;
 use crate::stats::Quantiles;
-use lab::Sandbox;
 use std::path::Path;
 use std::time::Duration;
+use testkit::Sandbox;
 
 /// The number of endpoints that exist when the host joins.
 const PEERS: usize = 100;

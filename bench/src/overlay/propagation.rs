@@ -5,7 +5,6 @@ use crate::Error;
 use crate::stats::Quantiles;
 use api::Client;
 use kernel::{Events, KernelEvent};
-use lab::{Sandbox, StoreServer};
 use model::view::EndpointView;
 use plan::{PeerEntry, PeerKey};
 use std::collections::BTreeMap;
@@ -13,6 +12,7 @@ use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 use store::Txn;
+use testkit::{Sandbox, StoreServer};
 
 /// The time limit for an entry to propagate.
 const TIMEOUT: Duration = Duration::from_secs(30);

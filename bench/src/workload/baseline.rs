@@ -6,13 +6,13 @@ use crate::raw::{Attachment, Parent, Worker};
 use crate::stats::{Spread, ms};
 use crate::{Error, host, pool};
 use kernel::{Kernel, Rtnl};
-use lab::Sandbox;
 use model::LinkName;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
+use testkit::Sandbox;
 
 /// The thread counts to try for creation.
 const CREATE_THREADS: [usize; 3] = [1, 2, 16];

@@ -4,12 +4,12 @@ use super::spec::Workload;
 use crate::Error;
 use crate::raw::{Attachment, Parent};
 use api::{Client, call};
-use kernel::{Kernel, Place, Rtnl, SandboxPath};
-use lab::Sandbox;
+use kernel::{Kernel, Netns, Rtnl, SandboxPath};
 use model::LinkName;
 use model::view::{EndpointView, NetworkView};
-use plan::{SeenKind, SeenLink};
+use plan::{ObservedKind, ObservedLink};
 use std::collections::{BTreeMap, BTreeSet};
+use testkit::Sandbox;
 
 /// The kernel objects that a round created, which the baseline then reproduces.
 #[derive(Debug, Clone)]
@@ -95,11 +95,11 @@ pub(crate) fn verify_removed(
 }
 
 /// Returns the macvlan and ipvlan interfaces in a sandbox.
-fn sandbox_links(kernel: &Rtnl, sandbox: &Sandbox) -> Result<Vec<SeenLink>, Error> {
+fn sandbox_links(kernel: &Rtnl, sandbox: &Sandbox) -> Result<Vec<ObservedLink>, Error> {
     let path = sandbox.path();
-    let place = Place::Sandbox(SandboxPath { id: kernel.namespace(&path)?, path });
+    let place = Netns::Sandbox(SandboxPath { id: kernel.namespace(&path)?, path });
     let mut observed = kernel.observe(&place, None)?;
-    observed.retain(|link| matches!(link.info.kind, SeenKind::Macvlan(_) | SeenKind::Ipvlan(..)));
+    observed.retain(|link| matches!(link.info.kind, ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..)));
     for link in &mut observed {
         // Kernels before 5.18 do not mark the link-local address as kernel-generated, so filter it here.
         link.addresses.retain(|a| !matches!(a, ipnet::IpNet::V6(a) if a.addr().is_unicast_link_local()));
@@ -108,10 +108,10 @@ fn sandbox_links(kernel: &Rtnl, sandbox: &Sandbox) -> Result<Vec<SeenLink>, Erro
 }
 
 fn provisioned(kernel: &Rtnl, networks: &[NetworkView]) -> Result<Vec<Parent>, Error> {
-    let links = kernel.observe(&Place::Host, None)?;
+    let links = kernel.observe(&Netns::Host, None)?;
     let names: BTreeMap<u32, &str> = links.iter().map(|l| (l.info.index, l.info.name.as_str())).collect();
     let managed: BTreeSet<&str> = networks.iter().filter(|n| n.parent_provisioned).map(|n| n.parent.as_str()).collect();
-    let parent = |link: &SeenLink| {
+    let parent = |link: &ObservedLink| {
         let lower = link.info.lower.and_then(|index| names.get(&index)).map(|name| parse_name(name)).transpose()?;
         Parent::from_observed(link, lower)
     };

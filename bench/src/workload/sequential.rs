@@ -7,7 +7,6 @@ use crate::daemon::Daemon;
 use crate::raw::Worker;
 use crate::stats::Quantiles;
 use api::{Client, call};
-use lab::Sandbox;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use redb::{Database, TableDefinition};
 use serde::Serialize;
@@ -18,6 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use store::{Redb, Store, Txn};
 use tempfile::TempDir;
+use testkit::Sandbox;
 
 /// The number of samples per operation.
 const COUNT: usize = 100;

@@ -9,13 +9,13 @@ use crate::pool::{self, Batch};
 use crate::stats::{Quantiles, ms};
 use api::{Client, call, call::Call};
 use kernel::Rtnl;
-use lab::Sandbox;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use model::view::EndpointView;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
+use testkit::Sandbox;
 
 /// The results of one round, in milliseconds.
 #[derive(Debug, Clone, Serialize)]

@@ -20,7 +20,7 @@ const NAK_BACKOFF: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// Get an offer without leasing the address.
-    Look,
+    Discover,
     /// Obtain a lease, preferably for the given address.
     Obtain(Option<Ipv4Addr>),
     /// Extend the lease on the given address (RFC 2131 section 3.2).
@@ -28,20 +28,20 @@ pub enum Goal {
 }
 
 /// A DHCPv4 or DHCPv6 client state machine. All times are relative to the start of the exchange.
-pub trait Conversation {
+pub trait StateMachine {
     /// The result of a completed exchange.
     type Outcome;
 
     /// Advances the state machine to `now` and returns the caller's next action.
-    fn turn(&mut self, now: Duration) -> Turn<Self::Outcome>;
+    fn poll(&mut self, now: Duration) -> Action<Self::Outcome>;
 
     /// Handles a received Ethernet frame. Frames that do not belong to this exchange are ignored.
-    fn hear(&mut self, now: Duration, frame: &[u8]);
+    fn handle_frame(&mut self, now: Duration, frame: &[u8]);
 }
 
 /// The next action for the caller that drives an exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Turn<O = Outcome> {
+pub enum Action<O = Outcome> {
     /// Send this frame, then poll again.
     Send(Vec<u8>),
     /// Receive frames until this time, measured from the start of the exchange.
@@ -53,17 +53,17 @@ pub enum Turn<O = Outcome> {
 /// The result of a DHCPv4 exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// A lease was granted or, with [`Goal::Look`], offered.
+    /// A lease was granted or, with [`Goal::Discover`], offered.
     Lease(Lease),
     /// A server sent a DHCPNAK, and no server granted a lease before the timeout.
-    Refused {
+    Rejected {
         /// The server that sent the DHCPNAK.
         server: Ipv4Addr,
         /// The server's error message.
         reason: Option<String>,
     },
     /// No usable lease arrived before the timeout. Contains the reason if an offer was rejected.
-    Unanswered(Option<Unusable>),
+    TimedOut(Option<Unusable>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Exchange {
     pub fn new(client: LeaseClient, goal: Goal, xid: u32, started_at: Timestamp, timeout: Duration) -> Self {
         let phase = match goal {
             Goal::Extend(address) => Phase::Requesting(address, None),
-            Goal::Look | Goal::Obtain(_) => Phase::Discovering,
+            Goal::Discover | Goal::Obtain(_) => Phase::Discovering,
         };
         Self {
             client,
@@ -164,14 +164,14 @@ impl Exchange {
     }
 }
 
-impl Conversation for Exchange {
+impl StateMachine for Exchange {
     type Outcome = Outcome;
 
-    fn turn(&mut self, now: Duration) -> Turn {
+    fn poll(&mut self, now: Duration) -> Action {
         if !matches!(self.phase, Phase::Done(_)) && now >= self.timeout {
             self.phase = Phase::Done(match self.last_nak.take() {
-                Some((server, reason)) => Outcome::Refused { server, reason },
-                None => Outcome::Unanswered(self.unusable.take()),
+                Some((server, reason)) => Outcome::Rejected { server, reason },
+                None => Outcome::TimedOut(self.unusable.take()),
             });
         }
         if matches!(self.phase, Phase::Requesting(_, Some(_)))
@@ -183,18 +183,18 @@ impl Conversation for Exchange {
         }
         self.try_fallback(now);
         if let Phase::Done(outcome) = &self.phase {
-            return Turn::Done(outcome.clone());
+            return Action::Done(outcome.clone());
         }
         if now < self.next_send {
             let half = self.fallback_offer.as_ref().map(|_| self.timeout / 2).filter(|half| now < *half);
-            return Turn::Wait(self.next_send.min(half.unwrap_or(self.timeout)));
+            return Action::Wait(self.next_send.min(half.unwrap_or(self.timeout)));
         }
         // Add up to 255 ms of jitter because many containers may start at the same time.
         let jitter = Duration::from_millis(u64::from(self.xid % 256));
         self.next_send = now + INITIAL_RETRY_TIMEOUT * 2_u32.pow(self.attempts.min(6)) + jitter;
         (self.attempts, self.last_sent) = (self.attempts + 1, now);
         let seconds = u16::try_from(now.as_secs()).unwrap_or(u16::MAX);
-        Turn::Send(match &self.phase {
+        Action::Send(match &self.phase {
             Phase::Requesting(address, server) => request(&self.client, self.xid, seconds, *address, *server),
             Phase::Discovering | Phase::Done(_) => {
                 let preferred = if let Goal::Obtain(preferred) = self.goal { preferred } else { None };
@@ -203,7 +203,7 @@ impl Conversation for Exchange {
         })
     }
 
-    fn hear(&mut self, now: Duration, frame: &[u8]) {
+    fn handle_frame(&mut self, now: Duration, frame: &[u8]) {
         let Some(reply) = Reply::read(frame).filter(|r| r.xid == self.xid && r.mac == self.client.mac) else { return };
         if reply.kind == ReplyKind::Offer && self.within.is_some_and(|subnet| subnet.contains(&reply.address)) {
             // The subnet is still served, so the LAN was not renumbered, even if this offer is never confirmed.
@@ -213,7 +213,7 @@ impl Conversation for Exchange {
             (Phase::Discovering, ReplyKind::Offer) => {
                 let Some(offer) = self.validate(reply) else { return };
                 match self.goal {
-                    Goal::Look => self.phase = Phase::Done(Outcome::Lease(offer)),
+                    Goal::Discover => self.phase = Phase::Done(Outcome::Lease(offer)),
                     _ => self.enter_phase(Phase::Requesting(offer.address.addr(), Some(offer.server)), now),
                 }
             }

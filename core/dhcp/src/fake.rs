@@ -28,7 +28,7 @@ pub struct Server {
     /// Whether to drop requests without replying.
     pub silent: bool,
     /// The types of all received messages, in order.
-    pub heard: Vec<MessageType>,
+    pub received: Vec<MessageType>,
 }
 
 impl Server {
@@ -42,17 +42,17 @@ impl Server {
             options: vec![DhcpOption::Router(vec![address.addr()])],
             seconds: 3600,
             silent: false,
-            heard: Vec::new(),
+            received: Vec::new(),
         }
     }
 
     /// Handles a client frame and returns the reply frame, if any.
-    pub fn answer(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+    pub fn respond(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let message = Message::new(packet::udp_payload(frame, SERVER_PORT)?).ok()?;
         let options: BTreeMap<OptionCode, DhcpOption> =
             message.opts().filter_map(|option| Some((option.code(), option.into_option().ok()?))).collect();
         let Some(DhcpOption::MessageType(kind)) = options.get(&OptionCode::MessageType) else { return None };
-        self.heard.push(*kind);
+        self.received.push(*kind);
         let Some(DhcpOption::ClientIdentifier(client)) = options.get(&OptionCode::ClientIdentifier) else {
             return None;
         };

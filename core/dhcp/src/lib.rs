@@ -17,7 +17,7 @@ mod request;
 pub mod v6;
 
 pub use client::stable_mac;
-pub use exchange::{Conversation, Exchange, Goal, Outcome, Turn};
+pub use exchange::{Action, Exchange, Goal, Outcome, StateMachine};
 pub use offer::{Reply, ReplyKind, Unusable, is_host};
 pub use request::{decline, release};
 

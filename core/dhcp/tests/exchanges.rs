@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use trunkline_dhcp::fake::Server;
-use trunkline_dhcp::{Conversation, Exchange, Goal, Outcome, Reply, Turn, Unusable, decline, release};
+use trunkline_dhcp::{Action, Exchange, Goal, Outcome, Reply, StateMachine, Unusable, decline, release};
 
 const START_TIME: Timestamp = Timestamp(1_000_000);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,17 +29,17 @@ fn server(last: u8) -> Server {
 fn run(servers: &mut [Server], mut exchange: Exchange) -> (Outcome, Duration) {
     let mut now = Duration::ZERO;
     loop {
-        match exchange.turn(now) {
-            Turn::Send(frame) => {
+        match exchange.poll(now) {
+            Action::Send(frame) => {
                 now += Duration::from_millis(3);
-                let replies: Vec<_> = servers.iter_mut().filter_map(|server| server.answer(&frame)).collect();
-                replies.iter().for_each(|answer| exchange.hear(now, answer));
+                let replies: Vec<_> = servers.iter_mut().filter_map(|server| server.respond(&frame)).collect();
+                replies.iter().for_each(|answer| exchange.handle_frame(now, answer));
             }
-            Turn::Wait(until) => {
+            Action::Wait(until) => {
                 assert!(until > now, "the deadline must be in the future");
                 now = until;
             }
-            Turn::Done(outcome) => return (outcome, now),
+            Action::Done(outcome) => return (outcome, now),
         }
     }
 }
@@ -72,15 +72,18 @@ fn lease_is_obtained_renewed_and_released() {
 
     let again = leased(run(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr()))).0);
     assert_eq!(again.address, lease.address);
-    assert_eq!(servers[0].heard, [MessageType::Discover, MessageType::Request, MessageType::Request]);
-    assert_eq!(servers[0].answer(&release(&lease, 7)), None);
+    assert_eq!(servers[0].received, [MessageType::Discover, MessageType::Request, MessageType::Request]);
+    assert_eq!(servers[0].respond(&release(&lease, 7)), None);
     assert!(servers[0].leases.is_empty());
 }
 
 #[test]
 fn discovery_alone_creates_no_lease() {
     let mut servers = [server(1)];
-    assert_eq!(leased(run(&mut servers, exchange(client(1), Goal::Look)).0).address.trunc().to_string(), "10.0.0.0/24");
+    assert_eq!(
+        leased(run(&mut servers, exchange(client(1), Goal::Discover)).0).address.trunc().to_string(),
+        "10.0.0.0/24"
+    );
     assert!(servers[0].leases.is_empty());
 }
 
@@ -88,7 +91,7 @@ fn discovery_alone_creates_no_lease() {
 fn declined_address_is_not_offered_again() {
     let mut servers = [server(1)];
     let lease = leased(run(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
-    servers[0].answer(&decline(&lease, 7));
+    servers[0].respond(&decline(&lease, 7));
     let next = leased(run(&mut servers, exchange(client(1), Goal::Obtain(None))).0);
     assert_ne!(next.address, lease.address);
 }
@@ -108,7 +111,7 @@ fn renewal_prefers_ack_over_nak_from_other_server() {
     // If the issuing server is silent, the other server's NAK decides the outcome.
     servers[1].silent = true;
     let (outcome, _) = run(&mut servers, exchange(client(1), Goal::Extend(lease.address.addr())));
-    assert!(matches!(outcome, Outcome::Refused { server, .. } if server == Ipv4Addr::new(10, 0, 0, 2)), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Rejected { server, .. } if server == Ipv4Addr::new(10, 0, 0, 2)), "{outcome:?}");
 }
 
 /// The client must follow a renumbered LAN but ignore a rogue server while the original subnet is still served.
@@ -124,16 +127,16 @@ fn client_changes_subnet_only_when_old_subnet_is_not_offered() {
     assert_eq!(address(outcome), "10.8.0.5/24");
     assert!((TIMEOUT / 2..TIMEOUT).contains(&spent), "{spent:?}");
     let (outcome, _) = run(&mut [rogue()], obtain().within(old_subnet()));
-    assert!(matches!(outcome, Outcome::Unanswered(Some(Unusable::OtherSubnet { .. }))), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::TimedOut(Some(Unusable::OtherSubnet { .. }))), "{outcome:?}");
 }
 
 #[test]
 fn unconfirmed_offer_in_preferred_subnet_prevents_fallback() {
     let mut rogue = Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
     let mut exchange = exchange(client(1), Goal::Obtain(None)).preferring("10.0.0.0/24".parse().ok());
-    let Turn::Send(discover) = exchange.turn(Duration::ZERO) else { panic!("no DISCOVER was sent") };
-    exchange.hear(Duration::ZERO, &rogue.answer(&discover).unwrap());
-    exchange.hear(Duration::ZERO, &server(2).answer(&discover).unwrap());
+    let Action::Send(discover) = exchange.poll(Duration::ZERO) else { panic!("no DISCOVER was sent") };
+    exchange.handle_frame(Duration::ZERO, &rogue.respond(&discover).unwrap());
+    exchange.handle_frame(Duration::ZERO, &server(2).respond(&discover).unwrap());
     let (outcome, _) = run(&mut [rogue, server(1)], exchange);
     assert_eq!(leased(outcome).address.to_string(), "10.0.0.10/24");
 }
@@ -144,10 +147,10 @@ fn implausible_offers_are_rejected() {
     for last in [0, 10, 255] {
         let mut server = server(1);
         server.options = vec![DhcpOption::Router(vec![[10, 0, 0, last].into()])];
-        assert!(matches!(outcome(server), Outcome::Unanswered(Some(Unusable::InvalidRouter { .. }))), "{last}");
+        assert!(matches!(outcome(server), Outcome::TimedOut(Some(Unusable::InvalidRouter { .. }))), "{last}");
     }
     let huge = Server::new("10.0.0.1/1".parse().unwrap(), [[10, 0, 0, 5].into()]);
-    assert!(matches!(outcome(huge), Outcome::Unanswered(Some(Unusable::SubnetTooLarge { .. }))));
+    assert!(matches!(outcome(huge), Outcome::TimedOut(Some(Unusable::SubnetTooLarge { .. }))));
 }
 
 #[test]
@@ -158,8 +161,8 @@ fn exchange_times_out_without_offers() {
     empty.pool.clear();
     for server in [silent, empty] {
         let (outcome, after) = run(&mut [server.clone()], exchange(client(1), Goal::Obtain(None)));
-        assert_eq!((outcome, after), (Outcome::Unanswered(None), TIMEOUT));
-        assert_eq!(run(&mut [server], exchange(client(1), Goal::Look)).0, Outcome::Unanswered(None));
+        assert_eq!((outcome, after), (Outcome::TimedOut(None), TIMEOUT));
+        assert_eq!(run(&mut [server], exchange(client(1), Goal::Discover)).0, Outcome::TimedOut(None));
     }
 }
 
@@ -168,20 +171,20 @@ fn exchange_times_out_without_offers() {
 fn client_tries_another_server_when_first_stops_responding() {
     let (mut failed, mut healthy) = (server(1), server(2));
     let mut exchange = exchange(client(1), Goal::Obtain(None));
-    let Turn::Send(request) = exchange.turn(Duration::ZERO) else { panic!("no DISCOVER was sent") };
-    exchange.hear(Duration::ZERO, &failed.answer(&request).unwrap());
-    healthy.answer(&request);
+    let Action::Send(request) = exchange.poll(Duration::ZERO) else { panic!("no DISCOVER was sent") };
+    exchange.handle_frame(Duration::ZERO, &failed.respond(&request).unwrap());
+    healthy.respond(&request);
     failed.silent = true;
     let mut now = Duration::from_millis(1);
     let lease = loop {
-        match exchange.turn(now) {
-            Turn::Send(frame) => {
-                for answer in [failed.answer(&frame), healthy.answer(&frame)].into_iter().flatten() {
-                    exchange.hear(now, &answer);
+        match exchange.poll(now) {
+            Action::Send(frame) => {
+                for answer in [failed.respond(&frame), healthy.respond(&frame)].into_iter().flatten() {
+                    exchange.handle_frame(now, &answer);
                 }
             }
-            Turn::Wait(until) => now = until,
-            Turn::Done(outcome) => break leased(outcome),
+            Action::Wait(until) => now = until,
+            Action::Done(outcome) => break leased(outcome),
         }
     };
     assert_eq!(lease.server, Ipv4Addr::new(10, 0, 0, 2));
@@ -194,7 +197,7 @@ fn unusable_offers_are_rejected_with_reason() {
         change(&mut server);
         let outside = exchange(client(1), Goal::Obtain(None)).within(Some("10.0.0.0/16".parse().unwrap()));
         match run(&mut [server], outside).0 {
-            Outcome::Unanswered(Some(unusable)) => unusable.to_string(),
+            Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
             outcome => panic!("{outcome:?}"),
         }
     };
@@ -245,10 +248,10 @@ proptest! {
     fn exchange_never_panics_on_random_options(options in collection::vec(any::<u8>(), 0..600)) {
         let frame = reply_with(&options);
         let mut exchange = exchange(client(1), Goal::Obtain(None));
-        exchange.turn(Duration::ZERO);
-        exchange.hear(Duration::ZERO, &frame);
-        exchange.turn(Duration::ZERO);
-        exchange.hear(Duration::ZERO, &frame);
+        exchange.poll(Duration::ZERO);
+        exchange.handle_frame(Duration::ZERO, &frame);
+        exchange.poll(Duration::ZERO);
+        exchange.handle_frame(Duration::ZERO, &frame);
     }
 
     /// Generates options with valid codes but arbitrary lengths and contents.

@@ -10,7 +10,7 @@ use std::net::Ipv6Addr;
 use std::time::Duration;
 use trunkline_dhcp::v6::fake::Server;
 use trunkline_dhcp::v6::{Exchange, Goal, Outcome, Reply, release};
-use trunkline_dhcp::{Conversation, Turn};
+use trunkline_dhcp::{Action, StateMachine};
 
 const XID: [u8; 3] = [1, 2, 3];
 
@@ -27,15 +27,15 @@ fn exchange(goal: Goal) -> Exchange {
 /// Runs an exchange to completion in simulated time.
 fn run(server: &mut Server, goal: Goal) -> Outcome {
     let (mut exchange, mut now) = (exchange(goal), Duration::ZERO);
-    server.heard.clear();
+    server.received.clear();
     loop {
-        match exchange.turn(now) {
-            Turn::Send(frame) => server.answer(&frame).iter().for_each(|answer| exchange.hear(now, answer)),
-            Turn::Wait(until) => {
+        match exchange.poll(now) {
+            Action::Send(frame) => server.respond(&frame).iter().for_each(|answer| exchange.handle_frame(now, answer)),
+            Action::Wait(until) => {
                 assert!(until > now, "the deadline must be in the future");
                 now = until;
             }
-            Turn::Done(outcome) => return outcome,
+            Action::Done(outcome) => return outcome,
         }
     }
 }
@@ -50,12 +50,12 @@ fn lease_is_obtained_renewed_and_released() {
     let mut server = server();
     let lease = leased(run(&mut server, Goal::Obtain));
     assert_eq!((lease.address, lease.seconds, lease.renew_after), (server.pool[0], 3600, 1800));
-    assert_eq!(server.heard, [M::Solicit, M::Request]);
+    assert_eq!(server.received, [M::Solicit, M::Request]);
     assert_eq!(leased(run(&mut server, Goal::Renew(lease.clone()))), lease);
-    assert_eq!(server.heard, [M::Renew]);
+    assert_eq!(server.received, [M::Renew]);
     assert_eq!(leased(run(&mut server, Goal::Rebind(lease.clone()))), lease);
-    assert_eq!(server.heard, [M::Rebind]);
-    server.answer(&release(&lease, XID));
+    assert_eq!(server.received, [M::Rebind]);
+    server.respond(&release(&lease, XID));
     assert!(server.leases.is_empty());
 }
 
@@ -66,14 +66,14 @@ fn renewal_solicits_new_address_when_server_lost_binding() {
     server.leases.clear();
     server.pool.remove(0);
     let other = leased(run(&mut server, Goal::Renew(lease)));
-    assert_eq!((other.address, &server.heard[..]), (server.pool[0], &[M::Renew, M::Solicit, M::Request][..]));
+    assert_eq!((other.address, &server.received[..]), (server.pool[0], &[M::Renew, M::Solicit, M::Request][..]));
 }
 
 #[test]
 fn outcome_includes_server_status_when_pool_is_empty() {
     let mut server = server();
     server.pool.clear();
-    assert_eq!(run(&mut server, Goal::Obtain), Outcome::Unanswered(Some("no binding for this client".into())));
+    assert_eq!(run(&mut server, Goal::Obtain), Outcome::TimedOut(Some("no binding for this client".into())));
 }
 
 proptest! {
@@ -84,9 +84,9 @@ proptest! {
         let frame = packet::udp_multicast(MacAddr([2, 0, 0, 0, 0, 1]), source, source, [547, 546], &message);
         Reply::read(&frame);
         let mut exchange = exchange(Goal::Obtain);
-        exchange.turn(Duration::ZERO);
-        exchange.hear(Duration::ZERO, &frame);
-        let in_progress = !matches!(exchange.turn(Duration::ZERO), Turn::Done(_));
+        exchange.poll(Duration::ZERO);
+        exchange.handle_frame(Duration::ZERO, &frame);
+        let in_progress = !matches!(exchange.poll(Duration::ZERO), Action::Done(_));
         prop_assert!(in_progress);
     }
 }

@@ -24,6 +24,6 @@ mod spec;
 pub use address::Family;
 pub use defaults::{SplitPool, global_default_pools, local_default_pools, ula_pool};
 pub use error::{Error, Result};
-pub use pool::{Counts, Holder, Outsider};
-pub use space::{AddressSpace, Claim, NetworkKey, Outsiders};
+pub use pool::{Counts, ExternalDevice, Holder};
+pub use space::{AddressSpace, Claim, ExternalDevices, NetworkKey};
 pub use spec::PoolSpec;

@@ -32,7 +32,7 @@ pub enum Holder<N> {
     /// An endpoint of a network.
     Endpoint(N),
     /// A device that Trunkline does not manage, with its description.
-    Outsider(String),
+    ExternalDevice(String),
 }
 
 impl<N: fmt::Display> Holder<N> {
@@ -45,7 +45,7 @@ impl<N: fmt::Display> Holder<N> {
             Holder::Gateway(network) => Holder::Gateway(network.to_string()),
             Holder::Auxiliary { network, name } => Holder::Auxiliary { network: network.to_string(), name },
             Holder::Endpoint(network) => Holder::Endpoint(network.to_string()),
-            Holder::Outsider(who) => Holder::Outsider(who),
+            Holder::ExternalDevice(description) => Holder::ExternalDevice(description),
         }
     }
 }
@@ -63,16 +63,16 @@ impl<N: fmt::Display> fmt::Display for Holder<N> {
                 write!(f, "auxiliary address {name:?} of network {network}")
             }
             Holder::Endpoint(network) => write!(f, "endpoint of network {network}"),
-            Holder::Outsider(who) => f.write_str(who),
+            Holder::ExternalDevice(description) => f.write_str(description),
         }
     }
 }
 
 /// An unmanaged user of an address, such as the host itself, a DNS server or another device on the LAN.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outsider {
+pub struct ExternalDevice {
     /// A human-readable description of the device.
-    pub who: String,
+    pub description: String,
     /// Whether static claims are rejected too. If false, the address is excluded only from dynamic allocation.
     ///
     /// A static claim may come from the address's intended user, such as a DNS server that runs in a container.
@@ -125,7 +125,7 @@ pub(crate) struct Pool<N> {
     frees: u64,
     /// Keyed by network and subnet, because one network can have several subnets in the same pool.
     members: BTreeMap<(N, IpNet), Member>,
-    external: BTreeMap<u128, Outsider>,
+    external: BTreeMap<u128, ExternalDevice>,
 }
 
 impl<N: NetworkKey> Pool<N> {
@@ -201,7 +201,7 @@ impl<N: NetworkKey> Pool<N> {
     /// Ignores external devices and other subnets' network and broadcast addresses, which may postdate the claim.
     pub(crate) fn holder_for_replay(&self, subnet: &IpNet, address: IpAddr) -> Option<Holder<N>> {
         self.holder(address).filter(|holder| match holder {
-            Holder::Outsider(_) => false,
+            Holder::ExternalDevice(_) => false,
             Holder::NetworkAddress(of) | Holder::Broadcast(of) | Holder::SubnetRouterAnycast(of) => of == subnet,
             Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::Endpoint(_) => true,
         })
@@ -227,7 +227,9 @@ impl<N: NetworkKey> Pool<N> {
             return Some(Reservation::Strict(holder));
         }
         match self.external.get(&n) {
-            Some(device) if device.strict => Some(Reservation::Strict(Holder::Outsider(device.who.clone()))),
+            Some(device) if device.strict => {
+                Some(Reservation::Strict(Holder::ExternalDevice(device.description.clone())))
+            }
             Some(_) => Some(Reservation::StaticOnly),
             None => static_only,
         }
@@ -274,7 +276,7 @@ impl<N: NetworkKey> Pool<N> {
     }
 
     /// Replaces the set of addresses used by external devices.
-    pub(crate) fn set_outsiders(&mut self, external: BTreeMap<u128, Outsider>) {
+    pub(crate) fn set_external_devices(&mut self, external: BTreeMap<u128, ExternalDevice>) {
         let before = std::mem::replace(&mut self.external, external);
         let affected: Vec<u128> = before.keys().chain(self.external.keys()).copied().collect();
         affected.into_iter().for_each(|n| self.sync_reservation(n));
@@ -315,13 +317,13 @@ impl<N: NetworkKey> Pool<N> {
     }
 
     /// Returns whether `address` is free and within the network's dynamic range.
-    pub(crate) fn is_spare(&self, network: &N, subnet: &IpNet, address: IpAddr) -> bool {
+    pub(crate) fn is_allocatable(&self, network: &N, subnet: &IpNet, address: IpAddr) -> bool {
         let n = number(address);
         self.member(network, subnet).is_some_and(|member| member.range.contains(n)) && !self.in_use.contains_key(&n)
     }
 
     /// Marks a free address as just released, which delays its reuse.
-    pub(crate) fn rest(&mut self, address: IpAddr) {
+    pub(crate) fn mark_released(&mut self, address: IpAddr) {
         let n = number(address);
         if !self.in_use.contains_key(&n) {
             self.occupy(n, Use::Reserved);
@@ -338,7 +340,7 @@ impl<N: NetworkKey> Pool<N> {
     }
 
     /// Gives a free address the lowest allocation priority until it is next used.
-    pub(crate) fn set_aside(&mut self, address: IpAddr) {
+    pub(crate) fn deprioritize(&mut self, address: IpAddr) {
         let n = number(address);
         if !self.in_use.contains_key(&n) {
             self.occupy(n, Use::Reserved);

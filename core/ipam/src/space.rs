@@ -9,7 +9,7 @@ use ipnet::{IpNet, Ipv6Net};
 use crate::address::{number, overlap};
 use crate::defaults::{SplitPool, first_free, global_default_pools, local_default_pools, ula_pool};
 use crate::pool::Pool;
-use crate::{Counts, Error, Family, Holder, Outsider, PoolSpec, Result};
+use crate::{Counts, Error, ExternalDevice, Family, Holder, PoolSpec, Result};
 
 /// A type that identifies a network, such as an ID or a name.
 pub trait NetworkKey: Ord + Clone + fmt::Debug + fmt::Display {}
@@ -43,13 +43,13 @@ pub struct AddressSpace<N> {
     pools: BTreeMap<PoolKey, Pool<N>>,
     /// The subnets of each network, in the order given.
     networks: BTreeMap<N, NetworkEntry>,
-    external: Outsiders,
+    external: ExternalDevices,
 }
 
 type PoolKey = (u32, IpNet);
 
 /// Addresses used by external devices, keyed by address space and address. A space of `None` applies to all spaces.
-pub type Outsiders = BTreeMap<(Option<u32>, IpAddr), Outsider>;
+pub type ExternalDevices = BTreeMap<(Option<u32>, IpAddr), ExternalDevice>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct NetworkEntry {
@@ -198,7 +198,7 @@ impl<N: NetworkKey> AddressSpace<N> {
 
     /// Restores a claim that was read from the store. This is idempotent.
     ///
-    /// The release history must be restored separately with [`Self::rest`].
+    /// The release history must be restored separately with [`Self::mark_released`].
     ///
     /// # Errors
     /// Fails like [`claim_recorded`](Self::claim_recorded), unless this network has already claimed the address.
@@ -212,17 +212,17 @@ impl<N: NetworkKey> AddressSpace<N> {
     }
 
     /// Marks a free address as just released, which delays its reuse.
-    pub fn rest(&mut self, network: &N, address: IpAddr) {
+    pub fn mark_released(&mut self, network: &N, address: IpAddr) {
         let enclosing = self.subnet_of(network, address).ok();
         let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
-        pool.into_iter().for_each(|(_, pool)| pool.rest(address));
+        pool.into_iter().for_each(|(_, pool)| pool.mark_released(address));
     }
 
     /// Gives a free address the lowest allocation priority. Used for static addresses that may be requested again.
-    pub fn set_aside(&mut self, network: &N, address: IpAddr) {
+    pub fn deprioritize(&mut self, network: &N, address: IpAddr) {
         let enclosing = self.subnet_of(network, address).ok();
         let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
-        pool.into_iter().for_each(|(_, pool)| pool.set_aside(address));
+        pool.into_iter().for_each(|(_, pool)| pool.deprioritize(address));
     }
 
     /// Releases a claimed address.
@@ -257,13 +257,13 @@ impl<N: NetworkKey> AddressSpace<N> {
     }
 
     /// Replaces the set of addresses used by external devices, keeping existing claims. Returns whether it changed.
-    pub fn set_outsiders(&mut self, external: Outsiders) -> bool {
+    pub fn set_external_devices(&mut self, external: ExternalDevices) -> bool {
         if self.external == external {
             return false;
         }
         self.external = external;
         for (key, pool) in &mut self.pools {
-            pool.set_outsiders(external_in_pool(&self.external, key));
+            pool.set_external_devices(external_in_pool(&self.external, key));
         }
         true
     }
@@ -281,9 +281,9 @@ impl<N: NetworkKey> AddressSpace<N> {
     }
 
     /// Returns whether `address` is free and within the network's dynamic range.
-    pub fn is_spare(&self, network: &N, address: IpAddr) -> bool {
+    pub fn is_allocatable(&self, network: &N, address: IpAddr) -> bool {
         let Ok((plan, subnet)) = self.subnet_of(network, address) else { return false };
-        containing(&self.pools, plan, address).is_some_and(|(_, pool)| pool.is_spare(network, &subnet, address))
+        containing(&self.pools, plan, address).is_some_and(|(_, pool)| pool.is_allocatable(network, &subnet, address))
     }
 
     /// Returns the network keys in ascending order.
@@ -430,7 +430,7 @@ impl<N: NetworkKey> AddressSpace<N> {
 /// Returns the pool for a subnet, creating it if needed. Smaller pools inside the subnet are merged into a new pool.
 fn pool_for<'a, N: NetworkKey>(
     pools: &'a mut BTreeMap<PoolKey, Pool<N>>,
-    external: &Outsiders,
+    external: &ExternalDevices,
     key: PoolKey,
 ) -> &'a mut Pool<N> {
     let (plan, subnet) = key;
@@ -444,14 +444,14 @@ fn pool_for<'a, N: NetworkKey>(
         for key in smaller {
             pools.remove(&key).into_iter().for_each(|other| pool.absorb(other));
         }
-        pool.set_outsiders(external_in_pool(external, &key));
+        pool.set_external_devices(external_in_pool(external, &key));
         pools.insert(key, pool);
     }
     pools.entry(key).or_insert_with(|| Pool::new(Family::of_net(&subnet)))
 }
 
 /// Returns the externally used addresses within a pool. Entries for its address space override global entries.
-fn external_in_pool(external: &Outsiders, (plan, subnet): &PoolKey) -> BTreeMap<u128, Outsider> {
+fn external_in_pool(external: &ExternalDevices, (plan, subnet): &PoolKey) -> BTreeMap<u128, ExternalDevice> {
     let matching =
         external.iter().filter(|((of, address), _)| of.is_none_or(|of| of == *plan) && subnet.contains(address));
     matching.map(|((_, address), device)| (number(*address), device.clone())).collect()

@@ -20,7 +20,7 @@ pub struct PoolSpec {
     /// The gateway. If it is inside the subnet, its address is reserved.
     pub gateway: Option<IpAddr>,
     /// The presumed router address if no gateway was specified. It can only be claimed statically.
-    pub usual_router: Option<IpAddr>,
+    pub presumed_router: Option<IpAddr>,
     /// Addresses that the user excluded from dynamic allocation. They can still be claimed statically.
     pub excluded: BTreeSet<IpAddr>,
     /// Auxiliary addresses, keyed by name. They are never assigned to endpoints.
@@ -31,7 +31,7 @@ impl PoolSpec {
     /// Creates a configuration with no range, gateway or auxiliary addresses.
     pub fn new(subnet: IpNet) -> Self {
         let (excluded, aux) = (BTreeSet::new(), BTreeMap::new());
-        PoolSpec { plan: 0, subnet, range: None, gateway: None, usual_router: None, excluded, aux }
+        PoolSpec { plan: 0, subnet, range: None, gateway: None, presumed_router: None, excluded, aux }
     }
 
     /// Returns the range for dynamic allocation, which defaults to the whole subnet.
@@ -88,7 +88,7 @@ impl PoolSpec {
         implicit
             .into_iter()
             .chain(self.named())
-            .chain(self.usual_router)
+            .chain(self.presumed_router)
             .chain(self.excluded.iter().copied())
             .filter(|a| self.role(*a).is_some())
             .collect()
@@ -106,7 +106,7 @@ impl PoolSpec {
             return Some(Role::Gateway);
         }
         let named = self.aux.iter().find(|(_, a)| **a == address).map(|(name, _)| Role::Auxiliary(name.clone()));
-        let is_static_only = self.usual_router == Some(address) || self.excluded.contains(&address);
+        let is_static_only = self.presumed_router == Some(address) || self.excluded.contains(&address);
         named.or_else(|| is_static_only.then_some(Role::StaticOnly))
     }
 

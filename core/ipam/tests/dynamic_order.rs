@@ -50,9 +50,9 @@ fn restored_release_history_delays_reuse() {
     space.replay(&"n", ip("10.0.0.2")).unwrap();
     // The last three addresses are ignored: .2 is claimed, .7 is the broadcast address and 10.0.9.1 is out of range.
     for released in ["10.0.0.3", "10.0.0.1", "10.0.0.2", "10.0.0.7", "10.0.9.1"] {
-        space.rest(&"n", ip(released));
+        space.mark_released(&"n", ip(released));
     }
-    let spare = |n: u8| space.is_spare(&"n", ip(&format!("10.0.0.{n}")));
+    let spare = |n: u8| space.is_allocatable(&"n", ip(&format!("10.0.0.{n}")));
     assert_eq!((0..9).filter(|n| spare(*n)).collect::<Vec<_>>(), [1, 3, 4, 5, 6]);
     let order: Vec<String> = (0..5).map(|_| next4(&mut space, "n")).collect();
     assert_eq!(order, ["10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.3", "10.0.0.1"]);
@@ -61,7 +61,7 @@ fn restored_release_history_delays_reuse() {
 #[test]
 fn deprioritized_address_is_allocated_last() {
     let mut space = space(&[spec("10.0.0.0/29")]); // .1 to .6
-    space.set_aside(&"n", ip("10.0.0.1"));
+    space.deprioritize(&"n", ip("10.0.0.1"));
     for n in [5, 2] {
         let address = ip(&format!("10.0.0.{n}"));
         space.claim(&"n", address).unwrap();

@@ -5,7 +5,7 @@
 mod fixture;
 
 use fixture::*;
-use trunkline_ipam::{Error, Holder, Outsider, Outsiders, PoolSpec};
+use trunkline_ipam::{Error, ExternalDevice, ExternalDevices, Holder, PoolSpec};
 
 const SUBNET: &str = "10.0.0.0/24";
 
@@ -104,8 +104,8 @@ fn address_spaces_are_independent() {
 #[test]
 fn allocation_skips_addresses_of_external_devices() {
     let mut space = space(&[spec(SUBNET)]);
-    let who = |who: &str, strict| Outsider { who: who.into(), strict };
-    let external = || -> Outsiders {
+    let who = |who: &str, strict| ExternalDevice { description: who.into(), strict };
+    let external = || -> ExternalDevices {
         [
             ((Some(0), ip("10.0.0.1")), who("this host's own address on eth0", true)),
             ((None, ip("10.0.0.2")), who("a name server of this host", false)),
@@ -113,7 +113,7 @@ fn allocation_skips_addresses_of_external_devices() {
         ]
         .into()
     };
-    assert!(space.set_outsiders(external()) && !space.set_outsiders(external()));
+    assert!(space.set_external_devices(external()) && !space.set_external_devices(external()));
     assert_eq!(
         space.upcoming(&"n", 2).unwrap().iter().map(|c| c.address).collect::<Vec<_>>(),
         [ip("10.0.0.3"), ip("10.0.0.4")]
@@ -132,7 +132,7 @@ fn allocation_skips_addresses_of_external_devices() {
     // Exclusions apply to networks added later, and end when the external device is removed.
     space.add_pool("late", ranged("10.0.0.0/16", "10.0.0.0/29")).unwrap();
     assert_eq!(next4(&mut space, "late"), "10.0.0.5");
-    space.set_outsiders(Outsiders::new());
+    space.set_external_devices(ExternalDevices::new());
     assert_eq!(["late", "late", "late"].map(|n| next4(&mut space, n)), ["10.0.0.6", "10.0.0.7", "10.0.0.2"]);
 }
 
@@ -148,7 +148,7 @@ fn excluded_address_can_only_be_claimed_statically() {
 
 #[test]
 fn presumed_router_address_can_only_be_claimed_statically() {
-    let mut space = space(&[PoolSpec { usual_router: Some(ip("10.0.0.1")), ..spec(SUBNET) }]);
+    let mut space = space(&[PoolSpec { presumed_router: Some(ip("10.0.0.1")), ..spec(SUBNET) }]);
     assert_eq!(next4(&mut space, "n"), "10.0.0.2");
     space.claim(&"n", ip("10.0.0.1")).unwrap();
     space.release(&"n", ip("10.0.0.1")).unwrap();

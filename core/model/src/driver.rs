@@ -18,7 +18,7 @@ macro_rules! mode {
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
             /// Returns the name used on the command line and by `ip`.
-            pub fn word(self) -> &'static str {
+            pub fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }
             }
         }
@@ -44,7 +44,7 @@ macro_rules! mode {
         }
 
         impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { f.pad(self.word()) }
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { f.pad(self.as_str()) }
         }
     };
 }

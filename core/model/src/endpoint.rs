@@ -61,7 +61,7 @@ pub struct Attachment {
 
 impl Attachment {
     /// Returns an empty placeholder for an endpoint on another host, whose namespace is not known locally.
-    pub fn elsewhere() -> Self {
+    pub fn remote() -> Self {
         let namespace = NamespaceId { device: 0, inode: 0, boot: String::new() };
         Self { path: PathBuf::new(), namespace, process: None, sandbox: None }
     }
@@ -91,8 +91,8 @@ pub struct Endpoint {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
     /// Addresses on the host's egress bridge. Overlay endpoints only.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub way_out: Vec<IpNet>,
+    #[serde(rename = "way_out", default, skip_serializing_if = "Vec::is_empty")]
+    pub egress: Vec<IpNet>,
     /// Requested interface name. If `None`, the next free `ethN` is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ifname: Option<LinkName>,

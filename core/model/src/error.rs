@@ -71,7 +71,7 @@ pub enum Error {
     },
     /// A gateway is outside all subnets, and `onlink` is not set.
     #[error("no matching subnet for gateway {gateway}; hint: to use a gateway outside the subnet, add -o onlink=true")]
-    GatewayOutside {
+    GatewayNotInSubnet {
         /// The gateway.
         gateway: std::net::IpAddr,
     },

@@ -73,7 +73,7 @@ impl Lease {
     }
 
     /// Returns the expiration time, or `None` if the lease is infinite.
-    pub fn ends_at(&self) -> Option<Timestamp> {
+    pub fn expires_at(&self) -> Option<Timestamp> {
         self.after(self.seconds)
     }
 

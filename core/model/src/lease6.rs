@@ -46,12 +46,12 @@ pub struct Lease6 {
 
 impl Lease6 {
     /// Returns the expiration time.
-    pub fn ends_at(&self) -> Timestamp {
+    pub fn expires_at(&self) -> Timestamp {
         Timestamp(self.since.0.saturating_add(u64::from(self.seconds) * 1000))
     }
 
     /// Returns whether the rebind time (T2, 80% of the lifetime) has passed. See RFC 8415 section 21.4.
-    pub fn is_late(&self, now: Timestamp) -> bool {
+    pub fn should_rebind(&self, now: Timestamp) -> bool {
         now.0 >= self.since.0.saturating_add(u64::from(self.seconds) * 800)
     }
 }

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod code;
+pub mod dns;
 mod driver;
 mod endpoint;
 mod error;
@@ -18,7 +19,6 @@ mod lease6;
 mod link;
 mod mac;
 mod name;
-pub mod names;
 mod network;
 pub mod option;
 mod overlay;
@@ -50,7 +50,7 @@ pub use mac::MacAddr;
 pub use name::{Name, NameKind};
 pub use network::{Advertise, MacPolicy, Network, Settings};
 pub use overlay::{PeersMode, Resolution};
-pub use owner::{EngineKind, Owner};
+pub use owner::{Owner, Runtime};
 pub use parent::{Parent, ProvisionedKind, ProvisionedLink, VlanStep};
 pub use port::{PortProtocol, PublishedPorts};
 pub use problem::Problem;

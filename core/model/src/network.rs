@@ -100,8 +100,8 @@ pub struct Network {
     #[serde(default, rename = "inDelete")]
     pub in_delete: bool,
     /// Addresses allocated to the host-access interface. With a shared store, each host uses a separate record instead.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub shim: Vec<std::net::IpAddr>,
+    #[serde(rename = "shim", default, skip_serializing_if = "Vec::is_empty")]
+    pub host_access_addresses: Vec<std::net::IpAddr>,
     /// Features that a host must support to attach endpoints (see [`Network::SUPPORTED`]).
     ///
     /// Without this list, an older host would ignore unknown settings and attach endpoints incorrectly.
@@ -144,7 +144,7 @@ impl Network {
     }
 
     /// Returns whether addresses in `subnet` are allocated by Trunkline rather than by a DHCP server.
-    pub fn gives_out(&self, subnet: &Subnet) -> bool {
+    pub fn allocates_from(&self, subnet: &Subnet) -> bool {
         subnet.is_ipv6() || !self.settings.dhcp
     }
 

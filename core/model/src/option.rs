@@ -74,7 +74,7 @@ fn rename(options: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<
 ///
 /// # Errors
 /// Fails if an option is unknown or runtime-specific, or if its key and alias have conflicting values.
-pub fn sort(
+pub fn normalize(
     driver: DriverKind,
     given: &BTreeMap<String, String>,
 ) -> Result<(BTreeMap<&'static str, String>, Vec<String>), Error> {
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn options_of_other_drivers_are_ignored_with_warning() {
         let (accepted, warnings) =
-            sort(DriverKind::Ipvlan, &given(&[("macvlan_mode", "l3"), ("parent", "eth0.69")])).unwrap();
+            normalize(DriverKind::Ipvlan, &given(&[("macvlan_mode", "l3"), ("parent", "eth0.69")])).unwrap();
         assert_eq!(accepted.into_iter().collect::<Vec<_>>(), [("parent", "eth0.69".to_owned())]);
         assert_eq!(warnings, ["ignoring option macvlan_mode, which applies only to macvlan"]);
     }
@@ -145,19 +145,19 @@ mod tests {
     #[test]
     fn docker_bridge_options_are_ignored_with_warning() {
         let left_over = given(&[("com.docker.network.bridge.name", "mv0"), ("parent", "eth0")]);
-        let (accepted, warnings) = sort(DriverKind::Macvlan, &left_over).unwrap();
+        let (accepted, warnings) = normalize(DriverKind::Macvlan, &left_over).unwrap();
         assert_eq!((accepted.len(), warnings.len()), (1, 1));
         assert!(warnings[0].contains("com.docker.network.bridge.name"));
     }
 
     #[test]
     fn unknown_option_error_suggests_closest_key() {
-        let error = sort(DriverKind::Macvlan, &given(&[("macvlan_mod", "bridge")])).unwrap_err();
+        let error = normalize(DriverKind::Macvlan, &given(&[("macvlan_mod", "bridge")])).unwrap_err();
         assert_eq!(
             error.to_string(),
             "unknown option \"macvlan_mod\" for driver macvlan; hint: did you mean macvlan_mode?"
         );
-        let error = sort(DriverKind::Macvlan, &given(&[("zzz", "1")])).unwrap_err();
+        let error = normalize(DriverKind::Macvlan, &given(&[("zzz", "1")])).unwrap_err();
         assert_eq!(error.to_string(), "unknown option \"zzz\" for driver macvlan");
     }
 
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn key_and_alias_must_have_same_value() {
         let long = "com.docker.network.driver.mtu";
-        assert!(sort(DriverKind::Macvlan, &given(&[("mtu", "1400"), (long, "1400")])).is_ok());
-        assert!(sort(DriverKind::Macvlan, &given(&[("mtu", "1400"), (long, "1300")])).is_err());
+        assert!(normalize(DriverKind::Macvlan, &given(&[("mtu", "1400"), (long, "1400")])).is_ok());
+        assert!(normalize(DriverKind::Macvlan, &given(&[("mtu", "1400"), (long, "1300")])).is_err());
     }
 }

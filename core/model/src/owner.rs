@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-pub enum EngineKind {
+pub enum Runtime {
     /// A CNI runtime, such as containerd or CRI-O.
     Cni,
     /// Docker.
@@ -16,7 +16,7 @@ pub enum EngineKind {
     Podman,
 }
 
-impl fmt::Display for EngineKind {
+impl fmt::Display for Runtime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Cni => "cni",
@@ -32,7 +32,7 @@ impl fmt::Display for EngineKind {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Owner {
     /// Container runtime.
-    pub engine: EngineKind,
+    pub engine: Runtime,
     /// Container ID. For Docker, this is Docker's endpoint ID.
     pub container: String,
     /// Interface name requested by the runtime, if any.

@@ -1,6 +1,6 @@
 //! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
-use crate::{EndpointRoute, EngineKind, NetworkSpec, Owner, PublishedPorts};
+use crate::{EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
@@ -101,7 +101,7 @@ pub struct CheckRequest {
 #[serde(deny_unknown_fields)]
 pub struct CollectRequest {
     /// The container runtime.
-    pub engine: EngineKind,
+    pub engine: Runtime,
     /// The owners that still exist. All other endpoints of the runtime are detached.
     pub keep: Vec<Owner>,
 }

@@ -73,7 +73,7 @@ impl NetworkSpec {
     pub fn resolve(&self) -> Result<Resolved, Error> {
         let name = Name::new(NameKind::Network, &self.name)?;
         let kind = if self.driver.is_empty() { DriverKind::Macvlan } else { self.driver.parse()? };
-        let (options, mut warnings) = option::sort(kind, &self.options)?;
+        let (options, mut warnings) = option::normalize(kind, &self.options)?;
         let get = |key: &str| options.get(key).map(String::as_str);
 
         let parent = Parent::parse(get("parent"), get("vlan"), get("vlan_protocol"), get("link"))?;
@@ -98,7 +98,7 @@ impl NetworkSpec {
                 return Err(Error::NoMatchingSubnet { what: "gateway", value: gateway.to_string() });
             }
             if settings.driver.has_stored_peers() {
-                subnets.iter_mut().for_each(Subnet::take_first_gateway);
+                subnets.iter_mut().for_each(Subnet::assign_default_gateway);
             }
         } else if settings.driver.is_routed() && subnets.iter().any(|s| s.gateway.is_some()) {
             warnings.push(

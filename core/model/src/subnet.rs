@@ -78,7 +78,7 @@ impl Subnet {
     }
 
     /// Sets a missing gateway to the first unreserved host address. Skips subnets with only one or two addresses.
-    pub fn take_first_gateway(&mut self) {
+    pub fn assign_default_gateway(&mut self) {
         if self.gateway.is_none() && !self.is_tiny() {
             // The first address of an IPv6 prefix is the subnet-router anycast address (RFC 4291 section 2.6.1).
             let free = |a: &IpAddr| *a != self.prefix.addr() && !self.aux.values().any(|aux| aux == a);
@@ -89,7 +89,7 @@ impl Subnet {
     /// Returns the first host address, which is conventionally the router's.
     ///
     /// Returns `None` if the subnet has only one or two addresses.
-    pub fn usual_router(&self) -> Option<IpAddr> {
+    pub fn presumed_router(&self) -> Option<IpAddr> {
         self.prefix.hosts().take(2).find(|a| *a != self.prefix.addr() && !self.is_tiny())
     }
 
@@ -204,7 +204,7 @@ pub(crate) fn consolidate(
         let matching = free.or_else(|| found.iter().position(serves)).and_then(|i| found.get_mut(i));
         let Some(subnet) = matching else {
             return Err(match found.iter().any(|s| s.is_ipv6() == gateway.is_ipv6()) {
-                true => Error::GatewayOutside { gateway },
+                true => Error::GatewayNotInSubnet { gateway },
                 false => Error::NoMatchingSubnet { what: "gateway", value: gateway.to_string() },
             });
         };

@@ -146,8 +146,8 @@ pub struct EndpointView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
     /// Egress interface, for traffic that leaves the overlay. Overlay networks only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub way_out: Option<WayOutView>,
+    #[serde(rename = "way_out", default, skip_serializing_if = "Option::is_none")]
+    pub egress: Option<EgressView>,
     /// DHCPv4 lease. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
@@ -166,7 +166,7 @@ pub struct EndpointView {
 /// The egress interface of an overlay endpoint, attached to the host's egress bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct WayOutView {
+pub struct EgressView {
     /// Last observed interface name inside the namespace.
     pub link: Option<String>,
     /// Last observed MAC address.

@@ -16,7 +16,7 @@ impl Vni {
     pub const FIRST: Self = Self(256);
 
     /// Maps a random number to a VNI of at least [`Self::FIRST`].
-    pub fn by_chance(random: u32) -> Self {
+    pub fn from_random(random: u32) -> Self {
         Self(Self::FIRST.0 + random % (0x100_0000 - Self::FIRST.0))
     }
 

@@ -240,7 +240,7 @@ proptest! {
                 let expected = matches!(
                     error,
                     Error::NoMatchingSubnet { .. }
-                        | Error::GatewayOutside { .. }
+                        | Error::GatewayNotInSubnet { .. }
                         | Error::Repeated { .. }
                         | Error::OverlappingSubnets { .. }
                 );

@@ -1,13 +1,13 @@
 //! Computes the operations that bring a link from its observed state to its desired state.
 
 use crate::object::{LinkKind, LinkPlan, Op};
-use crate::observed::{SeenKind, SeenLink};
+use crate::observed::{ObservedKind, ObservedLink};
 use ipnet::IpNet;
 
 /// Returns the operations that make a link match `plan`, ordered so that every intermediate state is safe.
 ///
 /// Sysctls are written before a new link comes up. Later changes to them are reverted only if the plan is exclusive.
-pub fn delta(plan: &LinkPlan, observed: Option<&SeenLink>) -> Vec<Op> {
+pub fn delta(plan: &LinkPlan, observed: Option<&ObservedLink>) -> Vec<Op> {
     match observed {
         None => create(plan),
         Some(observed) if !same_kind(&plan.link.kind, &observed.info.kind) => {
@@ -25,7 +25,7 @@ const UNFINISHED: &str = "trunkline: unfinished";
 /// Returns the operations that re-create a missing sandbox interface or finish an interrupted re-creation.
 ///
 /// Preserves changes made by the container or by chained plugins, such as a new MAC address or a deleted route.
-pub fn restore(plan: &LinkPlan, observed: Option<&SeenLink>) -> Vec<Op> {
+pub fn restore(plan: &LinkPlan, observed: Option<&ObservedLink>) -> Vec<Op> {
     match observed {
         Some(link) if !is_unfinished(link) => {
             // Lower the MTU if it exceeds the overlay's, because larger packets would be dropped.
@@ -47,7 +47,7 @@ pub fn restore(plan: &LinkPlan, observed: Option<&SeenLink>) -> Vec<Op> {
 }
 
 /// Returns whether the link's setup was interrupted. Until [`Op::SetUp`], a new link is down and has no alias.
-fn is_unfinished(link: &SeenLink) -> bool {
+fn is_unfinished(link: &ObservedLink) -> bool {
     match link.info.alias.as_deref() {
         None | Some("") => !link.info.up,
         Some(alias) => alias == UNFINISHED,
@@ -81,7 +81,7 @@ fn add_addresses_and_up(plan: &LinkPlan, addresses: &[IpNet], up: bool, ops: &mu
     ops.extend(addresses.iter().filter(|a| a.addr().is_ipv6()).map(add));
 }
 
-fn update(plan: &LinkPlan, observed: &SeenLink) -> Vec<Op> {
+fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
     let mut ops = Vec::new();
     if plan.exclusive {
         let extra = |r: &&crate::Route| !plan.routes.contains(r);
@@ -114,15 +114,15 @@ fn update(plan: &LinkPlan, observed: &SeenLink) -> Vec<Op> {
 }
 
 /// Returns whether an existing link has the planned type and type-specific settings.
-fn same_kind(plan: &LinkKind, observed: &SeenKind) -> bool {
+fn same_kind(plan: &LinkKind, observed: &ObservedKind) -> bool {
     match (plan, observed) {
-        (LinkKind::Macvlan(a), SeenKind::Macvlan(b)) => a == b,
-        (LinkKind::Ipvlan(a, f), SeenKind::Ipvlan(b, g)) => a == b && f == g,
-        (LinkKind::Vlan(a), SeenKind::Vlan(b)) => a == b,
-        (LinkKind::Vxlan(a), SeenKind::Vxlan(b)) => a == b,
-        (LinkKind::Dummy, SeenKind::Dummy)
-        | (LinkKind::Bridge, SeenKind::Bridge)
-        | (LinkKind::Veth(_), SeenKind::Veth) => true,
+        (LinkKind::Macvlan(a), ObservedKind::Macvlan(b)) => a == b,
+        (LinkKind::Ipvlan(a, f), ObservedKind::Ipvlan(b, g)) => a == b && f == g,
+        (LinkKind::Vlan(a), ObservedKind::Vlan(b)) => a == b,
+        (LinkKind::Vxlan(a), ObservedKind::Vxlan(b)) => a == b,
+        (LinkKind::Dummy, ObservedKind::Dummy)
+        | (LinkKind::Bridge, ObservedKind::Bridge)
+        | (LinkKind::Veth(_), ObservedKind::Veth) => true,
         _ => false,
     }
 }

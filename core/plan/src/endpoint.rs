@@ -1,6 +1,6 @@
 //! The link plan for an endpoint's interface inside its sandbox.
 
-use crate::object::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Route, Sysctl, SysctlFamily};
+use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Route, Sysctl, SysctlFamily};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{Driver, Endpoint, EndpointRoute, Network};
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
         // `overlay::endpoint` fills in the veth peer.
         Driver::Overlay { .. } => LinkKind::Veth(None),
     };
-    let title = endpoint.ifname.clone().map_or_else(|| LinkTitle::Numbered("eth".into()), LinkTitle::Exact);
+    let title = endpoint.ifname.clone().map_or_else(|| LinkNameSpec::Numbered("eth".into()), LinkNameSpec::Exact);
     LinkPlan {
         link: Link {
             title,
@@ -55,7 +55,7 @@ pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
 pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
     let chosen = base_routes(network, endpoint);
-    add_next_hop_routes(chosen.into_iter().chain(crate::names::route(network, endpoint)).collect(), &local)
+    add_next_hop_routes(chosen.into_iter().chain(crate::dns::route(network, endpoint)).collect(), &local)
 }
 
 /// Adds an on-link route for each next hop outside the endpoint's subnets, ahead of the routes that use it.
@@ -139,14 +139,14 @@ fn overlay_routes(network: &Network, addresses: &[IpNet]) -> Vec<Route> {
 }
 
 /// Returns whether the endpoint's primary interface has a default route.
-pub fn gives_default_route(network: &Network, endpoint: &Endpoint) -> bool {
+pub fn has_default_route(network: &Network, endpoint: &Endpoint) -> bool {
     routes(network, endpoint).iter().any(|route| route.destination.prefix_len() == 0)
 }
 
 /// Returns whether the endpoint has a default or DNS route, which can conflict with other endpoints in its sandbox.
-pub fn has_ranked_routes(network: &Network, endpoint: &Endpoint) -> bool {
-    let has_default = gives_default_route(network, endpoint) || !endpoint.way_out.is_empty();
-    has_default || crate::names::route(network, endpoint).is_some()
+pub fn needs_route_priority(network: &Network, endpoint: &Endpoint) -> bool {
+    let has_default = has_default_route(network, endpoint) || !endpoint.egress.is_empty();
+    has_default || crate::dns::route(network, endpoint).is_some()
 }
 
 /// Returns the endpoint's explicit route metric, or one derived from its priority.

@@ -1,6 +1,6 @@
 //! Link plans for the host namespace: managed parent interfaces and host-access interfaces.
 
-use crate::object::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Route, Sysctl, SysctlFamily};
+use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Route, Sysctl, SysctlFamily};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, MacvlanMode, Network, NetworkId, ProvisionedKind, ProvisionedLink};
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
         ProvisionedKind::Dummy => LinkKind::Dummy,
     };
     let link = Link {
-        title: LinkTitle::Exact(record.name.clone()),
+        title: LinkNameSpec::Exact(record.name.clone()),
         kind,
         lower: record.lower().cloned(),
         mac: None,
@@ -34,19 +34,19 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
 }
 
 /// Returns the name of a network's host-access interface.
-pub fn shim_name(network: &Network) -> String {
+pub fn host_access_name(network: &Network) -> String {
     format!("tl-{}", network.id.short())
 }
 
 /// Returns the tag of a network's host-access interface.
-pub fn shim_tag(network: &NetworkId) -> LinkTag {
+pub fn host_access_tag(network: &NetworkId) -> LinkTag {
     LinkTag::of(&network.as_str()[8..])
 }
 
 /// Returns every tag that a network can use in the host namespace, for its host-access and parent interfaces.
 ///
 /// Tags are derived from the network ID, so the network's creator controls them.
-pub fn host_marks(network: &NetworkId) -> Vec<LinkTag> {
+pub fn host_tags(network: &NetworkId) -> Vec<LinkTag> {
     (8..network.as_str().len()).step_by(8).map(|start| LinkTag::of(&network.as_str()[start..])).collect()
 }
 
@@ -55,8 +55,8 @@ pub fn host_marks(network: &NetworkId) -> Vec<LinkTag> {
 /// The kernel blocks traffic between a parent and its macvlans but allows it between sibling macvlans
 /// (drivers/net/macvlan.c). With `arp_filter`, the interface answers ARP requests only from the endpoints, so it does
 /// not advertise the host's other addresses to the LAN.
-pub fn shim(network: &Network, local: &[IpAddr], endpoints: &[IpAddr]) -> Option<LinkPlan> {
-    let name: LinkName = shim_name(network).parse().ok()?;
+pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr]) -> Option<LinkPlan> {
+    let name: LinkName = host_access_name(network).parse().ok()?;
     let addresses: Vec<IpNet> = local.iter().map(|a| IpNet::from(*a)).collect();
     let source = |to: &IpAddr| local.iter().copied().find(|a| a.is_ipv6() == to.is_ipv6());
     let route = |to: &IpAddr| Route { destination: IpNet::from(*to), via: None, source: source(to), metric: None };
@@ -64,7 +64,7 @@ pub fn shim(network: &Network, local: &[IpAddr], endpoints: &[IpAddr]) -> Option
     routes.sort();
     Some(LinkPlan {
         link: Link {
-            title: LinkTitle::Exact(name),
+            title: LinkNameSpec::Exact(name),
             kind: LinkKind::Macvlan(MacvlanMode::Bridge),
             lower: network.parent.clone(),
             // Endpoints cache the MAC address. Deriving it from the IP address keeps it stable and unique on the LAN.
@@ -76,7 +76,7 @@ pub fn shim(network: &Network, local: &[IpAddr], endpoints: &[IpAddr]) -> Option
                 }
             }),
             mtu: network.settings.mtu,
-            tag: shim_tag(&network.id),
+            tag: host_access_tag(&network.id),
             alias: format!("trunkline host access to network {}", network.name),
         },
         master: None,

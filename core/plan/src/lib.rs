@@ -6,11 +6,11 @@
 #![forbid(unsafe_code)]
 
 mod delta;
+pub mod dns;
 pub mod egress;
 mod endpoint;
 mod error;
 mod host;
-pub mod names;
 mod object;
 mod observed;
 pub mod overlay;
@@ -22,13 +22,13 @@ mod show;
 mod test_link;
 
 pub use delta::{delta, restore};
-pub use endpoint::{endpoint, gives_default_route, has_ranked_routes, routes};
+pub use endpoint::{endpoint, has_default_route, needs_route_priority, routes};
 pub use error::Error;
-pub use host::{host_marks, provisioned, shim, shim_name, shim_tag};
+pub use host::{host_access_link, host_access_name, host_access_tag, host_tags, provisioned};
 pub use object::{
-    Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Neighbour, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
+    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };
-pub use observed::{Advertised, Hardware, LinkInfo, SeenKind, SeenLink, SeenPort, is_link_local};
+pub use observed::{Advertised, Hardware, LinkInfo, ObservedKind, ObservedLink, ObservedPort, is_link_local};
 pub use peer::{PeerEntry, PeerKey, PeerOp, peer_delta};
 pub use peer_table::{Peer, PeerTable};
 pub use readdress::readdress;

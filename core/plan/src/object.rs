@@ -26,7 +26,7 @@ impl LinkTag {
 /// The name or name pattern for a new link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum LinkTitle {
+pub enum LinkNameSpec {
     /// An exact name.
     Exact(LinkName),
     /// A prefix to which the kernel appends the lowest free number, as in `eth%d`.
@@ -64,12 +64,12 @@ pub struct VethPeer {
     /// The peer's namespace, or `None` for the host namespace.
     pub place: Option<(PathBuf, NamespaceId)>,
     /// The peer's name.
-    pub title: LinkTitle,
+    pub title: LinkNameSpec,
     /// The tag that identifies the peer.
     pub tag: LinkTag,
 }
 
-impl LinkTitle {
+impl LinkNameSpec {
     /// Returns the exact name, or `None` for a pattern.
     pub fn exact(&self) -> Option<&LinkName> {
         match self {
@@ -101,7 +101,7 @@ pub enum LinkKind {
 
 impl LinkKind {
     /// Returns the `IFLA_INFO_KIND` string.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             Self::Macvlan(_) => "macvlan",
             Self::Ipvlan(..) => "ipvlan",
@@ -118,7 +118,7 @@ impl LinkKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// The name or name pattern.
-    pub title: LinkTitle,
+    pub title: LinkNameSpec,
     /// The link type.
     pub kind: LinkKind,
     /// The lower link's name, always in the host's namespace.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The type of an observed link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SeenKind {
+pub enum ObservedKind {
     /// A physical NIC, which has no `IFLA_INFO_KIND`.
     Physical,
     /// The loopback link.
@@ -39,7 +39,7 @@ pub struct LinkInfo {
     /// The interface name.
     pub name: String,
     /// The link type.
-    pub kind: SeenKind,
+    pub kind: ObservedKind,
     /// The index of the lower link or veth peer (`IFLA_LINK`).
     pub lower: Option<u32>,
     /// Whether `lower` refers to another namespace (`IFLA_LINK_NETNSID` is present).
@@ -62,10 +62,10 @@ pub struct LinkInfo {
 
 impl LinkInfo {
     /// Returns whether the link is a physical NIC, VLAN, bond or team.
-    pub fn is_card(&self) -> bool {
+    pub fn is_nic(&self) -> bool {
         match &self.kind {
-            SeenKind::Other(kind) => kind == "bond" || kind == "team",
-            kind => matches!(kind, SeenKind::Physical | SeenKind::Vlan(_)),
+            ObservedKind::Other(kind) => kind == "bond" || kind == "team",
+            kind => matches!(kind, ObservedKind::Physical | ObservedKind::Vlan(_)),
         }
     }
 
@@ -77,7 +77,7 @@ impl LinkInfo {
 
 /// The observed state of a link, including its addresses and routes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenLink {
+pub struct ObservedLink {
     /// The link.
     pub info: LinkInfo,
     /// The name of the bridge, bond or team that the link belongs to.
@@ -85,7 +85,7 @@ pub struct SeenLink {
     pub master: Option<String>,
     /// The bridge port settings, if the link is attached to a bridge.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub port: Option<SeenPort>,
+    pub port: Option<ObservedPort>,
     /// Permanent neighbor entries, if the link is a bridge.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub neighbours: Vec<Neighbour>,
@@ -112,7 +112,7 @@ pub struct Advertised {
 
 /// The observed settings of a bridge port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenPort {
+pub struct ObservedPort {
     /// Whether the port is isolated (`IFLA_BRPORT_ISOLATED`).
     pub isolated: bool,
     /// Whether MAC learning is enabled (`IFLA_BRPORT_LEARNING`).
@@ -125,7 +125,7 @@ pub struct SeenPort {
     pub stations: Vec<MacAddr>,
 }
 
-impl SeenPort {
+impl ObservedPort {
     /// Returns whether the port matches `plan`.
     pub fn is(&self, plan: &Port) -> bool {
         let single = plan.station.is_some();

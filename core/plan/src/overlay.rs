@@ -8,7 +8,7 @@
 
 use crate::endpoint::{default_route, ipv6_sysctls, metric};
 use crate::object::{
-    Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Neighbour, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
+    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };
 use ipnet::{IpNet, Ipv6Net};
 use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution};
@@ -26,7 +26,7 @@ pub fn namespace_name(network: &Network) -> &str {
 }
 
 /// The path and identity of an overlay's network namespace.
-pub type Seat = (PathBuf, NamespaceId);
+pub type NetnsRef = (PathBuf, NamespaceId);
 
 fn name(text: &str) -> Option<LinkName> {
     text.parse().ok()
@@ -62,7 +62,7 @@ pub fn segment(
     let gateways = gateways.filter_map(|s| IpNet::new(s.gateway?, s.prefix.prefix_len()).ok());
     let link = |title: &str, kind, tag| {
         Some(Link {
-            title: LinkTitle::Exact(name(title)?),
+            title: LinkNameSpec::Exact(name(title)?),
             kind,
             lower: None,
             mac: None,
@@ -131,11 +131,11 @@ fn bridge_sysctls(network: &Network) -> Vec<Sysctl> {
 }
 
 /// Plans the container end of an endpoint's veth pair. The peer is created in the overlay's namespace.
-pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&Seat>, mtu: u32) -> LinkPlan {
+pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&NetnsRef>, mtu: u32) -> LinkPlan {
     let mut plan = crate::endpoint(network, endpoint);
     plan.link.kind = LinkKind::Veth(netns.map(|netns| VethPeer {
         place: Some(netns.clone()),
-        title: LinkTitle::Numbered("veth".into()),
+        title: LinkNameSpec::Numbered("veth".into()),
         tag: plan.link.tag,
     }));
     plan.link.mtu = Some(mtu);
@@ -166,7 +166,7 @@ pub fn neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
 fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
     LinkPlan {
         link: Link {
-            title: LinkTitle::Numbered("veth".into()),
+            title: LinkNameSpec::Numbered("veth".into()),
             kind: LinkKind::Veth(None),
             lower: None,
             mac: None,
@@ -198,7 +198,7 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
     let addresses: Vec<IpNet> = prefixes.iter().filter_map(gateway_address).collect();
     Some(LinkPlan {
         link: Link {
-            title: LinkTitle::Exact(name(GATEWAY_BRIDGE)?),
+            title: LinkNameSpec::Exact(name(GATEWAY_BRIDGE)?),
             kind: LinkKind::Bridge,
             lower: None,
             // Endpoints cache this MAC address, so it must not change when the bridge is re-created.
@@ -248,14 +248,14 @@ pub fn gateway_ipv6(prefix: &Ipv6Net, ipv4: Ipv4Addr) -> Ipv6Addr {
 
 /// Returns the egress bridge's neighbor entries for an endpoint.
 pub fn gateway_neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
-    let mac = derived_mac(&endpoint.way_out);
-    endpoint.way_out.iter().filter_map(move |address| Some(Neighbour { address: address.addr(), mac: mac? }))
+    let mac = derived_mac(&endpoint.egress);
+    endpoint.egress.iter().filter_map(move |address| Some(Neighbour { address: address.addr(), mac: mac? }))
 }
 
 /// Returns host routes to an endpoint's overlay addresses through its egress interface.
 pub fn gateway_routes(endpoint: &Endpoint) -> impl Iterator<Item = Route> {
     endpoint.ep_iface.addresses().filter_map(|address| {
-        let via = endpoint.way_out.iter().find(|assigned| assigned.addr().is_ipv6() == address.addr().is_ipv6())?;
+        let via = endpoint.egress.iter().find(|assigned| assigned.addr().is_ipv6() == address.addr().is_ipv6())?;
         Some(Route { destination: IpNet::from(address.addr()), via: Some(via.addr()), source: None, metric: None })
     })
 }
@@ -267,20 +267,20 @@ pub fn gateway_address(prefix: &IpNet) -> Option<IpNet> {
 }
 
 /// Returns whether endpoints of `network` get an egress interface.
-pub fn has_way_out(network: &Network) -> bool {
+pub fn has_egress(network: &Network) -> bool {
     let own_gateway = || network.subnets.iter().any(|s| s.gateway.is_some());
     let overlay = network.settings.driver.is_overlay();
     overlay && !network.settings.internal && (network.settings.driver.has_stored_peers() || !own_gateway())
 }
 
 /// Returns the tag of an endpoint's egress interface.
-pub fn way_out_tag(endpoint: &Endpoint) -> LinkTag {
+pub fn egress_tag(endpoint: &Endpoint) -> LinkTag {
     LinkTag::of(&endpoint.id.as_str()[8..])
 }
 
 /// Plans an endpoint's egress interface, with default routes through the egress bridge.
-pub fn way_out(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> LinkPlan {
-    let tag = way_out_tag(endpoint);
+pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> LinkPlan {
+    let tag = egress_tag(endpoint);
     let route = |assigned: &IpNet| {
         let route = Route {
             destination: default_route(assigned.addr().is_ipv6()),
@@ -294,8 +294,8 @@ pub fn way_out(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> L
     let name = if endpoint.ifname.is_some() { "gw" } else { "eth" };
     LinkPlan {
         link: Link {
-            title: LinkTitle::Numbered(name.into()),
-            kind: LinkKind::Veth(Some(VethPeer { place: None, title: LinkTitle::Numbered("tl-gw".into()), tag })),
+            title: LinkNameSpec::Numbered(name.into()),
+            kind: LinkKind::Veth(Some(VethPeer { place: None, title: LinkNameSpec::Numbered("tl-gw".into()), tag })),
             lower: None,
             mac: derived_mac(addresses),
             mtu: None,
@@ -313,11 +313,11 @@ pub fn way_out(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> L
 }
 
 /// Plans the bridge end of an endpoint's egress veth pair.
-pub fn way_out_port(endpoint: &Endpoint) -> Option<LinkPlan> {
+pub fn egress_port(endpoint: &Endpoint) -> Option<LinkPlan> {
     let alias = format!("trunkline way out of endpoint {}", endpoint.id.short());
-    let (station, addresses) = (derived_mac(&endpoint.way_out), endpoint.way_out.iter().map(IpNet::addr).collect());
+    let (station, addresses) = (derived_mac(&endpoint.egress), endpoint.egress.iter().map(IpNet::addr).collect());
     let port = Port { isolated: true, station, addresses, ..Port::open(name(GATEWAY_BRIDGE)?) };
-    let mut plan = port_plan(way_out_tag(endpoint), port, None, alias);
+    let mut plan = port_plan(egress_tag(endpoint), port, None, alias);
     // Disable IPv6 explicitly because the host namespace may enable it by default.
     plan.sysctls = ipv6_sysctls(false, false);
     Some(plan)

@@ -1,7 +1,7 @@
 //! Resolves parent interfaces, plans missing ones and rejects incompatible configurations.
 
 use crate::error::Error;
-use crate::observed::{Hardware, LinkInfo, SeenKind};
+use crate::observed::{Hardware, LinkInfo, ObservedKind};
 use model::{
     Driver, DriverKind, LinkName, MacvlanMode, Network, NetworkId, Parent, ProvisionedKind, ProvisionedLink, VlanStep,
 };
@@ -19,7 +19,7 @@ pub struct ParentChoice {
     /// The interface name, or `None` for an overlay without a parent.
     pub name: Option<LinkName>,
     /// The interfaces to create, in dependency order. Empty if the parent already exists.
-    pub make: Vec<ProvisionedLink>,
+    pub to_create: Vec<ProvisionedLink>,
 }
 
 /// Resolves the parent for network `id`, verifying an existing interface or planning a new one.
@@ -36,11 +36,11 @@ pub fn choose(
     match requested {
         Parent::None => {
             let Some(name) = Network::dummy_name(driver, id) else {
-                return Ok(ParentChoice { name: None, make: Vec::new() });
+                return Ok(ParentChoice { name: None, to_create: Vec::new() });
             };
             let name: LinkName = name.parse().map_err(Error::Model)?;
-            let make = vec![record(name.clone(), ProvisionedKind::Dummy, id, 0)];
-            Ok(ParentChoice { name: Some(name), make })
+            let to_create = vec![record(name.clone(), ProvisionedKind::Dummy, id, 0)];
+            Ok(ParentChoice { name: Some(name), to_create })
         }
         Parent::Named { name, steps } => choose_by_name(name, &with_primary_names(steps, host), id, host, provisioned),
         Parent::Vlan(step) => steps(&with_primary_names(std::slice::from_ref(step), host), true, id, host, provisioned),
@@ -72,11 +72,11 @@ fn choose_by_name(
         if let Some(step) = expected.last() {
             verify_record(step, record)?;
         }
-        return Ok(ParentChoice { name: Some(name.clone()), make: Vec::new() });
+        return Ok(ParentChoice { name: Some(name.clone()), to_create: Vec::new() });
     }
     if expected.is_empty() {
         return match host.link(name) {
-            Some(link) => Ok(ParentChoice { name: Some(primary_name(&link, name)), make: Vec::new() }),
+            Some(link) => Ok(ParentChoice { name: Some(primary_name(&link, name)), to_create: Vec::new() }),
             None => Err(Error::ParentMissing { name: name.clone() }),
         };
     }
@@ -94,7 +94,7 @@ fn steps(
     provisioned: &BTreeMap<LinkName, ProvisionedLink>,
 ) -> Result<ParentChoice, Error> {
     let Some(top) = expected.last() else { return Err(Error::NoParent) };
-    let (mut name, mut make) = (top.name.clone(), Vec::new());
+    let (mut name, mut to_create) = (top.name.clone(), Vec::new());
     for (depth, step) in expected.iter().enumerate().rev() {
         let known = provisioned.get(&step.name);
         if let Some(record) = known {
@@ -103,19 +103,19 @@ fn steps(
         }
         if let Some(link) = host.link(&step.name) {
             verify(step, &link, strict, host)?;
-            if make.is_empty() {
+            if to_create.is_empty() {
                 name = primary_name(&link, &step.name);
             }
             break;
         }
         let kind = ProvisionedKind::Vlan { lower: step.lower.clone(), tag: step.tag };
-        make.push(record(step.name.clone(), kind, id, depth));
+        to_create.push(record(step.name.clone(), kind, id, depth));
         if depth == 0 && host.link(&step.lower).is_none() && !provisioned.contains_key(&step.lower) {
             return Err(Error::ParentMissing { name: step.lower.clone() });
         }
     }
-    make.reverse();
-    Ok(ParentChoice { name: Some(name), make })
+    to_create.reverse();
+    Ok(ParentChoice { name: Some(name), to_create })
 }
 
 fn verify(step: &VlanStep, link: &LinkInfo, strict: bool, host: &dyn HostLinks) -> Result<(), Error> {
@@ -128,7 +128,7 @@ fn verify(step: &VlanStep, link: &LinkInfo, strict: bool, host: &dyn HostLinks) 
         expected: format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower),
         found,
     };
-    let SeenKind::Vlan(tag) = &link.kind else { return Err(mismatch("not a VLAN subinterface".into())) };
+    let ObservedKind::Vlan(tag) = &link.kind else { return Err(mismatch("not a VLAN subinterface".into())) };
     if *tag != step.tag {
         return Err(mismatch(format!("VLAN {} ({})", tag.id, tag.protocol)));
     }
@@ -172,7 +172,7 @@ pub struct Tenant {
 ///
 /// # Errors
 /// Returns [`Error::ParentTaken`] if the drivers or modes are incompatible.
-pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<(), Error> {
+pub fn check_sharing(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<(), Error> {
     for tenant in tenants {
         let reason = match (driver, tenant.driver) {
             (Driver::Macvlan { mode: MacvlanMode::Passthru }, _) => {
@@ -207,9 +207,14 @@ pub fn share(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<()
 ///
 /// # Errors
 /// Returns [`Error::ParentUnfit`] if the interface has the wrong type or a conflicting use.
-pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Option<&LinkInfo>) -> Result<(), Error> {
+pub fn check_link(
+    parent: &LinkInfo,
+    driver: Driver,
+    uppers: &[LinkInfo],
+    master: Option<&LinkInfo>,
+) -> Result<(), Error> {
     let reject = |reason, hint| Err(unfit(&parent.name, driver, reason, hint));
-    if parent.kind == SeenKind::Loopback {
+    if parent.kind == ObservedKind::Loopback {
         return reject("it is the loopback interface".into(), "use an Ethernet interface, such as eth0");
     }
     if driver.is_overlay() {
@@ -223,7 +228,7 @@ pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Opt
         );
     }
     match (driver, &parent.kind) {
-        (Driver::Macvlan { .. }, SeenKind::Macvlan(_)) | (Driver::Ipvlan { .. }, SeenKind::Ipvlan(..)) => {
+        (Driver::Macvlan { .. }, ObservedKind::Macvlan(_)) | (Driver::Ipvlan { .. }, ObservedKind::Ipvlan(..)) => {
             return reject(
                 format!("it is itself an interface of type {}", driver.kind()),
                 "use its underlying interface as the parent",
@@ -234,10 +239,12 @@ pub fn carry(parent: &LinkInfo, driver: Driver, uppers: &[LinkInfo], master: Opt
     let on_parent = |upper: &&LinkInfo| upper.lower == Some(parent.index) && !upper.lower_elsewhere;
     for upper in uppers.iter().filter(on_parent) {
         let conflicts = match (driver, &upper.kind) {
-            (Driver::Macvlan { mode: MacvlanMode::Passthru }, SeenKind::Macvlan(_)) => true,
-            (Driver::Macvlan { .. }, SeenKind::Macvlan(mode)) => *mode == MacvlanMode::Passthru,
-            (Driver::Macvlan { .. }, SeenKind::Ipvlan(..)) | (Driver::Ipvlan { .. }, SeenKind::Macvlan(_)) => true,
-            (Driver::Ipvlan { mode, flag }, SeenKind::Ipvlan(m, f)) => mode != *m || flag != *f,
+            (Driver::Macvlan { mode: MacvlanMode::Passthru }, ObservedKind::Macvlan(_)) => true,
+            (Driver::Macvlan { .. }, ObservedKind::Macvlan(mode)) => *mode == MacvlanMode::Passthru,
+            (Driver::Macvlan { .. }, ObservedKind::Ipvlan(..)) | (Driver::Ipvlan { .. }, ObservedKind::Macvlan(_)) => {
+                true
+            }
+            (Driver::Ipvlan { mode, flag }, ObservedKind::Ipvlan(m, f)) => mode != *m || flag != *f,
             _ => false,
         };
         if conflicts {
@@ -255,32 +262,32 @@ fn unfit(parent: &str, driver: Driver, reason: String, hint: &'static str) -> Er
 }
 
 /// Returns the interface at the bottom of a VLAN stack, or `parent` itself if it is not a VLAN.
-pub fn card<'a>(parent: &'a LinkInfo, links: &'a [LinkInfo]) -> &'a LinkInfo {
-    let mut card = parent;
+pub fn underlying_nic<'a>(parent: &'a LinkInfo, links: &'a [LinkInfo]) -> &'a LinkInfo {
+    let mut nic = parent;
     // Bound the loop in case the kernel reports a cycle.
     for _ in links {
-        let lower = card.lower.filter(|_| matches!(card.kind, SeenKind::Vlan(_)) && !card.lower_elsewhere);
+        let lower = nic.lower.filter(|_| matches!(nic.kind, ObservedKind::Vlan(_)) && !nic.lower_elsewhere);
         match links.iter().find(|link| Some(link.index) == lower) {
-            Some(link) => card = link,
+            Some(link) => nic = link,
             None => break,
         }
     }
-    card
+    nic
 }
 
 /// Returns whether a link type may have hardware restrictions. This includes unknown types such as `virt_wifi`.
-pub fn may_be_a_card(kind: &SeenKind) -> bool {
-    matches!(kind, SeenKind::Physical | SeenKind::Other(_))
+pub fn may_be_nic(kind: &ObservedKind) -> bool {
+    matches!(kind, ObservedKind::Physical | ObservedKind::Other(_))
 }
 
 /// Checks that the NIC underlying a parent interface supports `driver`.
 ///
 /// # Errors
 /// Returns [`Error::ParentUnfit`] for macvlan on Wi-Fi.
-pub fn carry_on_card(card: &str, driver: Driver, hardware: &Hardware) -> Result<(), Error> {
+pub fn check_nic(nic: &str, driver: Driver, hardware: &Hardware) -> Result<(), Error> {
     if hardware.wireless && driver.kind() == DriverKind::Macvlan {
         let reason = "Wi-Fi access points drop frames from additional MAC addresses";
-        return Err(unfit(card, driver, reason.into(), "use -d ipvlan, which shares the parent's MAC address"));
+        return Err(unfit(nic, driver, reason.into(), "use -d ipvlan, which shares the parent's MAC address"));
     }
     Ok(())
 }
@@ -321,13 +328,13 @@ pub fn caveats(link: &LinkInfo, tenants: &[Tenant], uppers: &[LinkInfo], hardwar
         found.push(format!("network {network} ({driver}) {message}"));
     }
     let on_parent = |u: &&LinkInfo| u.lower == Some(link.index) && !u.lower_elsewhere;
-    if let Some(upper) = uppers.iter().filter(on_parent).find(|u| matches!(u.kind, SeenKind::Ipvlan(..))) {
+    if let Some(upper) = uppers.iter().filter(on_parent).find(|u| matches!(u.kind, ObservedKind::Ipvlan(..))) {
         found.push(format!(
             "ipvlan interface {} uses this parent, so macvlan is unavailable; hint: use ipvlan in the same mode",
             upper.name
         ));
     }
-    if let Some(upper) = uppers.iter().filter(on_parent).find(|u| matches!(u.kind, SeenKind::Macvlan(_))) {
+    if let Some(upper) = uppers.iter().filter(on_parent).find(|u| matches!(u.kind, ObservedKind::Macvlan(_))) {
         found.push(format!(
             "macvlan interface {} uses this parent, so ipvlan is unavailable; hint: use macvlan",
             upper.name

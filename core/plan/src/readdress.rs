@@ -1,14 +1,14 @@
 //! Changes the IP addresses of an interface while its container is running.
 
 use crate::object::{LinkPlan, Op, Route, Sysctl, SysctlFamily};
-use crate::observed::SeenLink;
+use crate::observed::ObservedLink;
 use ipnet::IpNet;
 
 /// Returns the operations that replace the addresses and routes of `from` with those of `to`.
 ///
 /// Changes made inside the container are preserved, so a deleted address or route gets no replacement. Set `is_retry`
 /// after an interrupted attempt, which may itself have deleted routes.
-pub fn readdress(from: &LinkPlan, to: &LinkPlan, observed: &SeenLink, is_retry: bool) -> Vec<Op> {
+pub fn readdress(from: &LinkPlan, to: &LinkPlan, observed: &ObservedLink, is_retry: bool) -> Vec<Op> {
     let mut ops = Vec::new();
     let removed = |a: &&IpNet| !to.addresses.contains(a) && observed.addresses.contains(a);
     let removed: Vec<IpNet> = from.addresses.iter().filter(removed).copied().collect();
@@ -41,14 +41,14 @@ pub fn readdress(from: &LinkPlan, to: &LinkPlan, observed: &SeenLink, is_retry: 
 #[cfg(test)]
 mod tests {
     use super::readdress;
-    use crate::object::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Op, Route};
-    use crate::observed::{Advertised, LinkInfo, SeenKind, SeenLink};
+    use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Op, Route};
+    use crate::observed::{Advertised, LinkInfo, ObservedKind, ObservedLink};
     use model::MacvlanMode;
 
     fn plan(address: &str, gateway: &str) -> LinkPlan {
         LinkPlan {
             link: Link {
-                title: LinkTitle::Numbered("eth".into()),
+                title: LinkNameSpec::Numbered("eth".into()),
                 kind: LinkKind::Macvlan(MacvlanMode::Bridge),
                 lower: None,
                 mac: None,
@@ -70,11 +70,11 @@ mod tests {
         Route { destination: to.parse().unwrap(), via: Some(via.parse().unwrap()), source: None, metric: None }
     }
 
-    fn observed(addresses: &[&str], routes: Vec<Route>) -> SeenLink {
+    fn observed(addresses: &[&str], routes: Vec<Route>) -> ObservedLink {
         let info = LinkInfo {
             index: 2,
             name: "eth0".into(),
-            kind: SeenKind::Macvlan(MacvlanMode::Bridge),
+            kind: ObservedKind::Macvlan(MacvlanMode::Bridge),
             lower: None,
             lower_elsewhere: true,
             master: None,
@@ -86,7 +86,7 @@ mod tests {
             alias: None,
         };
         let addresses = addresses.iter().map(|a| a.parse().unwrap()).collect();
-        SeenLink {
+        ObservedLink {
             info,
             master: None,
             port: None,
@@ -99,7 +99,7 @@ mod tests {
     }
 
     /// Returns the readdressing operations, omitting the sysctl write.
-    fn ops(to: &LinkPlan, observed: &SeenLink, is_retry: bool) -> Vec<Op> {
+    fn ops(to: &LinkPlan, observed: &ObservedLink, is_retry: bool) -> Vec<Op> {
         let ops = readdress(&plan("10.0.0.9/24", "10.0.0.1"), to, observed, is_retry);
         ops.into_iter().filter(|op| !matches!(op, Op::SetSysctl(_))).collect()
     }

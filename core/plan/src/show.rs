@@ -1,13 +1,13 @@
 //! Formats link operations as iproute2 and sysctl commands for `--dry-run`.
 
-use crate::object::{Link, LinkKind, LinkTitle, Op, Port, Route, VethPeer, Vxlan};
+use crate::object::{Link, LinkKind, LinkNameSpec, Op, Port, Route, VethPeer, Vxlan};
 use model::LinkName;
 
 /// Returns shell commands equivalent to `ops`. `sandbox` is the namespace name, or `None` for the host namespace.
 pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
     let name = match &link.title {
-        LinkTitle::Exact(name) => name.to_string(),
-        LinkTitle::Numbered(prefix) => format!("{prefix}0"),
+        LinkNameSpec::Exact(name) => name.to_string(),
+        LinkNameSpec::Numbered(prefix) => format!("{prefix}0"),
     };
     let ip = sandbox.map_or_else(|| "ip".to_owned(), |s| format!("ip -n {s}"));
     let line = |op: &Op| match op {
@@ -39,11 +39,11 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
 ///
 /// Sandboxes use a `%d` pattern because kernels before about 6.15 reject `eth0` if the host also has one
 /// (`__rtnl_newlink` in rtnetlink.c).
-fn new_name(title: &LinkTitle, sandbox: Option<&str>) -> String {
+fn new_name(title: &LinkNameSpec, sandbox: Option<&str>) -> String {
     match (title, sandbox) {
-        (LinkTitle::Exact(name), _) => name.to_string(),
-        (LinkTitle::Numbered(prefix), Some(_)) => format!("{prefix}%d"),
-        (LinkTitle::Numbered(prefix), None) => format!("{prefix}0"),
+        (LinkNameSpec::Exact(name), _) => name.to_string(),
+        (LinkNameSpec::Numbered(prefix), Some(_)) => format!("{prefix}%d"),
+        (LinkNameSpec::Numbered(prefix), None) => format!("{prefix}0"),
     }
 }
 
@@ -68,7 +68,7 @@ fn add_link(link: &Link, name: &str, sandbox: Option<&str>) -> String {
     if let Some(sandbox) = sandbox {
         append(&format!("netns {sandbox}"));
     }
-    append(&format!("type {}", link.kind.word()));
+    append(&format!("type {}", link.kind.as_str()));
     match &link.kind {
         LinkKind::Macvlan(mode) => append(&format!("mode {mode}")),
         LinkKind::Ipvlan(mode, flag) => append(&format!("mode {mode} {flag}")),
@@ -107,8 +107,8 @@ fn vxlan_args(vxlan: &Vxlan, lower: Option<&LinkName>) -> String {
 
 fn peer_args(peer: &VethPeer) -> String {
     let name = match &peer.title {
-        LinkTitle::Exact(name) => name.to_string(),
-        LinkTitle::Numbered(prefix) => format!("{prefix}0"),
+        LinkNameSpec::Exact(name) => name.to_string(),
+        LinkNameSpec::Numbered(prefix) => format!("{prefix}0"),
     };
     let place = peer.place.as_ref().map(|(path, _)| format!(" netns {}", path.display())).unwrap_or_default();
     format!("peer name {name} group {}{place}", peer.tag.0)

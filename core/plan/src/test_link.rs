@@ -1,7 +1,7 @@
 //! A temporary VXLAN tunnel for testing connectivity between two hosts.
 
 use crate::overlay::overhead;
-use crate::{Link, LinkKind, LinkPlan, LinkTag, LinkTitle, Vxlan};
+use crate::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Vxlan};
 use ipnet::IpNet;
 use model::{LinkName, Vni};
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ pub fn test_link(end: &TestEnd) -> Option<LinkPlan> {
     };
     Some(LinkPlan {
         link: Link {
-            title: LinkTitle::Exact("test0".parse::<LinkName>().ok()?),
+            title: LinkNameSpec::Exact("test0".parse::<LinkName>().ok()?),
             kind: LinkKind::Vxlan(vxlan),
             lower: None,
             mac: None,

@@ -8,8 +8,8 @@ use model::{
 };
 use std::collections::BTreeMap;
 use trunkline_plan as plan;
-use trunkline_plan::parent::{HostLinks, Tenant, carry, carry_on_card, choose, may_be_a_card, share};
-use trunkline_plan::{Hardware, LinkInfo, Op, SeenKind, SeenLink};
+use trunkline_plan::parent::{HostLinks, Tenant, check_link, check_nic, check_sharing, choose, may_be_nic};
+use trunkline_plan::{Hardware, LinkInfo, ObservedKind, ObservedLink, Op};
 
 fn network(
     driver: &str,
@@ -37,7 +37,7 @@ fn network(
         subnets: resolved.subnets,
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
-        shim: vec!["192.168.1.250".parse().unwrap()],
+        host_access_addresses: vec!["192.168.1.250".parse().unwrap()],
         requires: Vec::new(),
         vni: resolved.vni,
         in_delete: false,
@@ -59,7 +59,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         },
         host: model::HostId::from_entropy([1; 32]),
         locator: None,
-        way_out: Vec::new(),
+        egress: Vec::new(),
         attachment: Attachment { path: "/proc/1/ns/net".into(), namespace, process: None, sandbox: None },
         owner: None,
         ifname: None,
@@ -138,7 +138,7 @@ fn ipv6_addresses_are_added_after_link_is_up() {
     let network = network("ipvlan", "eth0", &subnets, &[("ipvlan_mode", "l3")], false);
     let desired = plan::endpoint(&network, &endpoint(&network, Some("10.1.0.5/24"), Some("fd01::5/64")));
     let at = |ops: &[Op], what: &dyn Fn(&Op) -> bool| ops.iter().position(what).unwrap();
-    let down = SeenLink { addresses: Vec::new(), routes: Vec::new(), ..observed_with(&desired, down(&desired)) };
+    let down = ObservedLink { addresses: Vec::new(), routes: Vec::new(), ..observed_with(&desired, down(&desired)) };
     for observed in [None, Some(&down)] {
         let ops = plan::delta(&desired, observed);
         let up = at(&ops, &|op| matches!(op, Op::SetUp { .. }));
@@ -150,7 +150,7 @@ fn ipv6_addresses_are_added_after_link_is_up() {
 
 /// Returns an ipvlan L3 link with the plan's tag and no alias, so that it still needs `Op::SetUp`.
 fn down(desired: &plan::LinkPlan) -> LinkInfo {
-    let kind = SeenKind::Ipvlan(model::IpvlanMode::L3, model::IpvlanFlag::Bridge);
+    let kind = ObservedKind::Ipvlan(model::IpvlanMode::L3, model::IpvlanFlag::Bridge);
     LinkInfo { group: desired.link.tag.0, ..link(2, "eth0", kind, Some(9)) }
 }
 
@@ -215,7 +215,7 @@ fn custom_routes_replace_network_routes() {
         desired.route_priority = priority;
         let planned = plan::endpoint(&network, &desired).routes;
         let describe = |r: &plan::Route| format!("{} {:?} {:?}", r.destination, r.via, r.metric);
-        (planned.iter().map(describe).collect::<Vec<_>>(), plan::gives_default_route(&network, &desired))
+        (planned.iter().map(describe).collect::<Vec<_>>(), plan::has_default_route(&network, &desired))
     };
     let (actual, default) = routes("macvlan", &[], 0, &requested);
     assert_eq!(
@@ -238,7 +238,7 @@ fn internal_networks_and_dummies_have_no_default_route() {
     assert_eq!(plan::endpoint(&own_dummy, &endpoint(&own_dummy, Some("192.168.1.5/24"), None)).routes, []);
 }
 
-fn observed(desired: &plan::LinkPlan, kind: SeenKind) -> SeenLink {
+fn observed(desired: &plan::LinkPlan, kind: ObservedKind) -> ObservedLink {
     let info = LinkInfo {
         index: 2,
         name: "eth0".into(),
@@ -256,8 +256,8 @@ fn observed(desired: &plan::LinkPlan, kind: SeenKind) -> SeenLink {
     observed_with(desired, info)
 }
 
-fn observed_with(desired: &plan::LinkPlan, info: LinkInfo) -> SeenLink {
-    SeenLink {
+fn observed_with(desired: &plan::LinkPlan, info: LinkInfo) -> ObservedLink {
+    ObservedLink {
         info,
         master: None,
         port: None,
@@ -273,7 +273,7 @@ fn observed_with(desired: &plan::LinkPlan, info: LinkInfo) -> SeenLink {
 fn delta_contains_only_necessary_changes() {
     let network = network("macvlan", "eth0", &[("192.168.1.0/24", Some("192.168.1.1"))], &[], false);
     let desired = plan::endpoint(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
-    let mut current = observed(&desired, SeenKind::Macvlan(model::MacvlanMode::Bridge));
+    let mut current = observed(&desired, ObservedKind::Macvlan(model::MacvlanMode::Bridge));
     assert_eq!(plan::delta(&desired, Some(&current)), []);
     // Extra addresses and a rename inside the sandbox are left unchanged.
     current.addresses.push("10.9.9.9/32".parse().unwrap());
@@ -283,7 +283,7 @@ fn delta_contains_only_necessary_changes() {
     current.routes.clear();
     assert_eq!(plan::delta(&desired, Some(&current)), [Op::AddRoute(desired.routes[0].clone())]);
     // A mode change requires re-creating the link.
-    current.info.kind = SeenKind::Macvlan(model::MacvlanMode::Private);
+    current.info.kind = ObservedKind::Macvlan(model::MacvlanMode::Private);
     let ops = plan::delta(&desired, Some(&current));
     assert!(matches!(ops[..2], [Op::DelLink, Op::AddLink(_)]), "{ops:?}");
 }
@@ -292,7 +292,7 @@ fn delta_contains_only_necessary_changes() {
 fn restore_preserves_changes_made_in_sandbox() {
     let network = network("macvlan", "eth0", &[("192.168.1.0/24", Some("192.168.1.1"))], &[("mtu", "1500")], false);
     let desired = plan::endpoint(&network, &endpoint(&network, Some("192.168.1.20/24"), None));
-    let mut current = observed(&desired, SeenKind::Macvlan(model::MacvlanMode::Private));
+    let mut current = observed(&desired, ObservedKind::Macvlan(model::MacvlanMode::Private));
     current.routes.clear();
     current.addresses.clear();
     (current.info.mtu, current.info.up, current.info.mac) = (1400, false, None);
@@ -303,7 +303,7 @@ fn restore_preserves_changes_made_in_sandbox() {
         ops.iter().filter_map(|op| if let Op::SetUp { alias } = op { Some(&**alias) } else { None }).collect();
     assert_eq!(aliases, ["trunkline: unfinished", &desired.link.alias]);
     assert!(matches!(ops.last(), Some(Op::SetUp { .. })), "{ops:?}");
-    current.info.kind = SeenKind::Macvlan(model::MacvlanMode::Bridge);
+    current.info.kind = ObservedKind::Macvlan(model::MacvlanMode::Bridge);
     for (alias, up) in [(None, false), (Some("trunkline: unfinished".to_owned()), true)] {
         (current.info.alias, current.info.up) = (alias, up);
         let ops = plan::restore(&desired, Some(&current));
@@ -317,12 +317,16 @@ fn stale_host_access_routes_are_deleted() {
     let network =
         network("macvlan", "eth0", &[("192.168.1.0/24", None)], &[("host_access", "true"), ("parent", "eth0")], false);
     let e = endpoint(&network, Some("192.168.1.20/24"), None);
-    let desired =
-        plan::shim(&network, &network.shim, &e.ep_iface.addresses().map(|a| a.addr()).collect::<Vec<_>>()).unwrap();
+    let desired = plan::host_access_link(
+        &network,
+        &network.host_access_addresses,
+        &e.ep_iface.addresses().map(|a| a.addr()).collect::<Vec<_>>(),
+    )
+    .unwrap();
     assert_eq!(desired.routes[0].destination.to_string(), "192.168.1.20/32");
     assert_eq!(desired.routes[0].source, Some("192.168.1.250".parse().unwrap()));
-    let current = observed(&desired, SeenKind::Macvlan(model::MacvlanMode::Bridge));
-    let without = plan::shim(&network, &network.shim, &[]).unwrap();
+    let current = observed(&desired, ObservedKind::Macvlan(model::MacvlanMode::Bridge));
+    let without = plan::host_access_link(&network, &network.host_access_addresses, &[]).unwrap();
     assert_eq!(plan::delta(&without, Some(&current)), [Op::DelRoute(desired.routes[0].clone())]);
 }
 
@@ -334,7 +338,7 @@ impl HostLinks for Links {
     }
 }
 
-fn link(index: u32, name: &str, kind: SeenKind, lower: Option<u32>) -> LinkInfo {
+fn link(index: u32, name: &str, kind: ObservedKind, lower: Option<u32>) -> LinkInfo {
     LinkInfo {
         index,
         name: name.into(),
@@ -351,8 +355,8 @@ fn link(index: u32, name: &str, kind: SeenKind, lower: Option<u32>) -> LinkInfo 
     }
 }
 
-fn vlan(id: u16) -> SeenKind {
-    SeenKind::Vlan(model::VlanTag { id: id.try_into().unwrap(), protocol: model::VlanProtocol::Dot1Q })
+fn vlan(id: u16) -> ObservedKind {
+    ObservedKind::Vlan(model::VlanTag { id: id.try_into().unwrap(), protocol: model::VlanProtocol::Dot1Q })
 }
 
 fn links_to_create(
@@ -364,18 +368,18 @@ fn links_to_create(
     let requested = Parent::parse(Some(parent), vlan, None, lower).unwrap();
     let choice =
         choose(&requested, model::DriverKind::Macvlan, &NetworkId::from_entropy([3; 32]), host, &BTreeMap::new())?;
-    Ok(choice.make.iter().map(|l| l.name.to_string()).collect())
+    Ok(choice.to_create.iter().map(|l| l.name.to_string()).collect())
 }
 
 #[test]
 fn choose_verifies_existing_parents_and_plans_missing_vlans() {
     let host = Links(vec![
-        link(2, "eth0", SeenKind::Physical, None),
+        link(2, "eth0", ObservedKind::Physical, None),
         link(3, "eth0.50", vlan(50), Some(2)),
         link(4, "eth0.60", vlan(61), Some(2)),
-        link(5, "eth0.70", SeenKind::Dummy, None),
+        link(5, "eth0.70", ObservedKind::Dummy, None),
         link(6, "foo.19", vlan(19), Some(2)),
-        link(7, "eth1", SeenKind::Physical, None),
+        link(7, "eth1", ObservedKind::Physical, None),
         link(8, "eth1.80", vlan(80), Some(2)),
     ]);
     assert_eq!(links_to_create("eth0", None, None, &host).unwrap(), [""; 0]);
@@ -407,7 +411,7 @@ fn altname_resolves_to_primary_name() {
     struct Udev;
     impl HostLinks for Udev {
         fn link(&self, name: &LinkName) -> Option<LinkInfo> {
-            matches!(name.as_str(), "ens18" | "enp0s18").then(|| link(2, "ens18", SeenKind::Physical, None))
+            matches!(name.as_str(), "ens18" | "enp0s18").then(|| link(2, "ens18", ObservedKind::Physical, None))
         }
     }
     let id = NetworkId::from_entropy([3; 32]);
@@ -417,12 +421,12 @@ fn altname_resolves_to_primary_name() {
     };
     let none = BTreeMap::new();
     assert_eq!(choose("enp0s18", None, None, &none).name.unwrap().as_str(), "ens18");
-    let created = choose("enp0s18.50", None, None, &none).make;
+    let created = choose("enp0s18.50", None, None, &none).to_create;
     assert_eq!((created[0].name.as_str(), created[0].lower().unwrap().as_str()), ("enp0s18.50", "ens18"));
-    assert_eq!(choose("v7", Some("7"), Some("enp0s18"), &none).make[0].lower().unwrap().as_str(), "ens18");
+    assert_eq!(choose("v7", Some("7"), Some("enp0s18"), &none).to_create[0].lower().unwrap().as_str(), "ens18");
     // A repeated request reuses the existing VLAN interface.
     let known = created.into_iter().map(|link| (link.name.clone(), link)).collect();
-    assert!(choose("enp0s18.50", None, None, &known).make.is_empty());
+    assert!(choose("enp0s18.50", None, None, &known).to_create.is_empty());
 }
 
 #[test]
@@ -440,7 +444,7 @@ fn provisioned_parent_is_reused_when_interface_is_missing() {
     let id = NetworkId::from_entropy([3; 32]);
     let requested = Parent::parse(Some("eth0.215"), None, None, None).unwrap();
     let choice = choose(&requested, model::DriverKind::Macvlan, &id, &Links(vec![]), &known).unwrap();
-    assert_eq!((choice.name.as_ref().unwrap().as_str(), choice.make.len()), ("eth0.215", 0));
+    assert_eq!((choice.name.as_ref().unwrap().as_str(), choice.to_create.len()), ("eth0.215", 0));
     let requested = Parent::parse(Some("eth0.215"), Some("7"), None, Some("eth0")).unwrap();
     assert!(choose(&requested, model::DriverKind::Macvlan, &id, &Links(vec![]), &known).is_err());
 }
@@ -455,7 +459,7 @@ fn only_compatible_drivers_can_share_parent() {
     let l3 = driver("ipvlan", &[("ipvlan_mode", "l3")]);
     let l2_vepa = driver("ipvlan", &[("ipvlan_flag", "vepa")]);
     let eth0 = "eth0".parse().unwrap();
-    let may = |new, old| share(&eth0, new, &[Tenant { network: "old".into(), driver: old }]).is_ok();
+    let may = |new, old| check_sharing(&eth0, new, &[Tenant { network: "old".into(), driver: old }]).is_ok();
     for (new, old, allowed) in [
         (macvlan, macvlan, true),
         (macvlan, private, true),
@@ -476,18 +480,18 @@ fn only_compatible_drivers_can_share_parent() {
 fn unsuitable_parent_interfaces_are_rejected() {
     let macvlan = network("macvlan", "eth0", &[], &[], false).settings.driver;
     let ipvlan = network("ipvlan", "eth0", &[], &[], false).settings.driver;
-    let eth0 = link(2, "eth0", SeenKind::Physical, None);
-    let bridge = link(9, "br0", SeenKind::Other("bridge".into()), None);
+    let eth0 = link(2, "eth0", ObservedKind::Physical, None);
+    let bridge = link(9, "br0", ObservedKind::Other("bridge".into()), None);
     let wifi = Hardware { wireless: true, ..Hardware::default() };
     let none = Hardware::default();
-    assert!(carry(&eth0, macvlan, &[], None).is_ok());
-    assert!(carry(&eth0, macvlan, &[], Some(&bridge)).is_err());
-    assert!(carry_on_card("wlan0", macvlan, &wifi).is_err());
-    assert!(carry_on_card("wlan0", ipvlan, &wifi).is_ok() && carry_on_card("eth0", macvlan, &none).is_ok());
-    assert!(may_be_a_card(&SeenKind::Physical) && may_be_a_card(&SeenKind::Other("virt_wifi".into())));
-    assert!(!may_be_a_card(&SeenKind::Veth) && !may_be_a_card(&SeenKind::Dummy));
-    assert!(carry(&link(1, "lo", SeenKind::Loopback, None), macvlan, &[], None).is_err());
-    let unmanaged = link(10, "ipvl0", SeenKind::Ipvlan(model::IpvlanMode::L2, model::IpvlanFlag::Bridge), Some(2));
-    assert!(carry(&eth0, macvlan, std::slice::from_ref(&unmanaged), None).is_err());
-    assert!(carry(&eth0, ipvlan, std::slice::from_ref(&unmanaged), None).is_ok());
+    assert!(check_link(&eth0, macvlan, &[], None).is_ok());
+    assert!(check_link(&eth0, macvlan, &[], Some(&bridge)).is_err());
+    assert!(check_nic("wlan0", macvlan, &wifi).is_err());
+    assert!(check_nic("wlan0", ipvlan, &wifi).is_ok() && check_nic("eth0", macvlan, &none).is_ok());
+    assert!(may_be_nic(&ObservedKind::Physical) && may_be_nic(&ObservedKind::Other("virt_wifi".into())));
+    assert!(!may_be_nic(&ObservedKind::Veth) && !may_be_nic(&ObservedKind::Dummy));
+    assert!(check_link(&link(1, "lo", ObservedKind::Loopback, None), macvlan, &[], None).is_err());
+    let unmanaged = link(10, "ipvl0", ObservedKind::Ipvlan(model::IpvlanMode::L2, model::IpvlanFlag::Bridge), Some(2));
+    assert!(check_link(&eth0, macvlan, std::slice::from_ref(&unmanaged), None).is_err());
+    assert!(check_link(&eth0, ipvlan, std::slice::from_ref(&unmanaged), None).is_ok());
 }

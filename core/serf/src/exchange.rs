@@ -162,7 +162,7 @@ impl Serf {
             Ok(None) => {}
             Ok(Some(())) => self.end_stream(now, id, Ok(())),
             Err(error) => {
-                self.swim.stats.refused += 1;
+                self.swim.stats.rejected += 1;
                 if self.streams.get(&id).is_some_and(|stream| stream.purpose == Purpose::Incoming) {
                     self.send_stream(id, encode_error(&error.to_string()));
                 }

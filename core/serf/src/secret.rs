@@ -21,9 +21,9 @@ pub enum Purpose {
     /// The payload of a user event; the context is its name.
     Event,
     /// The payload of a query; the context is its name.
-    Question,
+    Query,
     /// The payload of a query response; the context is the query's payload.
-    Answer,
+    Response,
 }
 
 /// A 32-byte HMAC key shared by all hosts in a cluster.
@@ -123,7 +123,7 @@ mod tests {
         assert!(sealed.starts_with(b"join 10.0.0.1 ") && sealed.len() == 14 + SIGNATURE_DIGITS);
         assert_eq!(secret.open(Purpose::Event, b"jl a", &sealed), Some(&b"join 10.0.0.1"[..]));
         assert_eq!(secret.open(Purpose::Event, b"jl b", &sealed), None);
-        assert_eq!(secret.open(Purpose::Question, b"jl a", &sealed), None);
+        assert_eq!(secret.open(Purpose::Query, b"jl a", &sealed), None);
         assert_eq!(other.open(Purpose::Event, b"jl a", &sealed), None);
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();
@@ -139,7 +139,7 @@ mod tests {
     proptest! {
         #[test]
         fn open_rejects_arbitrary_input(context: Vec<u8>, sealed: Vec<u8>) {
-            prop_assert_eq!(Secret::new([1; 32]).open(Purpose::Answer, &context, &sealed), None);
+            prop_assert_eq!(Secret::new([1; 32]).open(Purpose::Response, &context, &sealed), None);
         }
     }
 }

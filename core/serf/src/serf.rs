@@ -116,7 +116,7 @@ impl Serf {
         Ok(serf)
     }
 
-    /// Processes a received datagram. Invalid messages are dropped and counted in [`Stats::refused`].
+    /// Processes a received datagram. Invalid messages are dropped and counted in [`Stats::rejected`].
     pub fn handle_datagram(&mut self, now: Duration, from: SocketAddr, datagram: &[u8]) {
         self.swim.stats.datagrams_in += 1;
         self.swim.stats.bytes_in += datagram.len() as u64;
@@ -124,7 +124,7 @@ impl Serf {
             return;
         }
         if self.try_datagram(now, from, datagram).is_err() {
-            self.swim.stats.refused += 1;
+            self.swim.stats.rejected += 1;
         }
         self.process_pending(now);
     }
@@ -141,7 +141,7 @@ impl Serf {
             // Apply membership changes after each message to preserve their order relative to Serf messages.
             self.process_notifications(now);
         });
-        self.swim.stats.refused += refused;
+        self.swim.stats.rejected += refused;
         result
     }
 

@@ -20,7 +20,7 @@ pub struct Stats {
     /// TCP streams that ended with an error.
     pub stream_failures: u64,
     /// Datagrams and messages rejected as malformed, undecryptable, unauthenticated or over a limit.
-    pub refused: u64,
+    pub rejected: u64,
     /// Number of times a member was marked as suspect.
     pub suspicions: u64,
     /// Number of times the local member refuted a message about itself.

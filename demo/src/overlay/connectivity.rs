@@ -2,9 +2,9 @@
 
 use super::super::player::{Player, print_line};
 use super::fixture::Hosts;
-use lab::{Error, Host};
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStderr, Stdio};
+use testkit::{Error, Host};
 
 /// A background `tcpdump` process.
 pub(super) struct Tcpdump {

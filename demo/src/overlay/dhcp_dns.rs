@@ -2,7 +2,7 @@
 
 use super::super::player::Player;
 use super::fixture::Hosts;
-use lab::{DhcpServer, Error, NameServer, until};
+use testkit::{DhcpServer, DnsServer, Error, until};
 
 pub(super) fn across_hosts(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
     player.section("DHCP addresses and DNS across hosts");
@@ -10,7 +10,7 @@ pub(super) fn across_hosts(player: &mut Player<'_>, hosts: &Hosts) -> Result<(),
     let server = DhcpServer::dnsmasq(&hosts.demo, "192.168.56.100,192.168.56.110,2m", &[])?;
     let mut dns_servers = Vec::new();
     for host in ["docker0", "docker1"] {
-        dns_servers.push(NameServer::start(player.on(host).daemon()?, &[])?);
+        dns_servers.push(DnsServer::start(player.on(host).daemon()?, &[])?);
     }
     player.on("docker0").expect_id(
         "trunkline network create -o parent=eth0 -o dhcp=true -o dns=true lan",
@@ -29,7 +29,7 @@ pub(super) fn across_hosts(player: &mut Player<'_>, hosts: &Hosts) -> Result<(),
     for host in ["docker0", "docker1"] {
         player.on(host).daemon()?.restart()?;
     }
-    dns_servers.iter_mut().try_for_each(NameServer::restart)?;
+    dns_servers.iter_mut().try_for_each(DnsServer::restart)?;
     player.on("docker0").expect_output("trunkline rm -f web", "the container is removed", &["web"])?;
     player.expect_id(run, "the container is recreated")?;
     let again = player.run(list)?.stdout;

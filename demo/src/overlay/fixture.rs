@@ -1,7 +1,7 @@
 //! The hosts, daemons and etcd server of the overlay demo.
 
 use super::super::player::{Player, print_line};
-use lab::{Error, EtcdOptions, EtcdServer, Host, Site, StoreServer, Switch, TestDaemon};
+use testkit::{Error, EtcdOptions, EtcdServer, Host, ServerLocation, StoreServer, Switch, TestDaemon};
 
 const TOPOLOGY: &str = "
 Each host is a private network namespace. All hosts are connected to one switch:
@@ -46,7 +46,7 @@ pub(super) struct Fixture<'h> {
 
 impl<'h> Fixture<'h> {
     pub(super) fn start(hosts: &'h Hosts) -> Result<Self, Error> {
-        let site = Site::on(&hosts.store, [192, 168, 56, 5].into());
+        let site = ServerLocation::on(&hosts.store, [192, 168, 56, 5].into());
         let etcd = EtcdServer::start_with(site, EtcdOptions::default())?;
         let store = etcd.url();
         let daemon = |host: &'h Host| {

@@ -2,7 +2,6 @@
 
 use super::super::player::{Player, print_line};
 use super::fixture::Hosts;
-use lab::{Error, Host};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
@@ -10,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
+use testkit::{Error, Host};
 
 /// A Serf event handler that prints each event and its payload.
 const HANDLER: &str = "#!/bin/sh

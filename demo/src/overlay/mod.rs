@@ -10,8 +10,8 @@ mod tables;
 
 use super::player::Player;
 use fixture::Fixture;
-use lab::Error;
 use std::time::Instant;
+use testkit::Error;
 
 /// The binaries that the overlay demo requires, and their Debian packages.
 const PROGRAMS: &[(&str, &str)] = &[
@@ -29,7 +29,7 @@ const PROGRAMS: &[(&str, &str)] = &[
 ];
 
 pub(super) fn overlay() -> Result<u8, Error> {
-    lab::become_root_in_user_namespace()?;
+    testkit::become_root_in_user_namespace()?;
     if let Some(line) = super::prerequisites::programs_missing(PROGRAMS) {
         crate::print_error(&line);
         return Ok(1);

@@ -3,7 +3,7 @@
 use super::super::player::Player;
 use super::connectivity::Tcpdump;
 use super::fixture::Hosts;
-use lab::Error;
+use testkit::Error;
 
 pub(super) fn point_to_point(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
     player.section("Point-to-point VXLAN with a static peer");

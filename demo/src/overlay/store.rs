@@ -2,7 +2,7 @@
 
 use super::super::player::{Player, print_line};
 use super::fixture::{Fixture, Hosts};
-use lab::{Error, StoreServer};
+use testkit::{Error, StoreServer};
 
 /// A jq command that prints the name, IP address, MAC address and host address of each endpoint.
 const ENDPOINTS: &str = concat!(

@@ -3,7 +3,7 @@
 use super::super::player::Player;
 use super::connectivity::Tcpdump;
 use super::fixture::Hosts;
-use lab::Error;
+use testkit::Error;
 
 /// Returns the path of the overlay namespace on the selected host.
 fn namespace(player: &mut Player<'_>) -> Result<String, Error> {

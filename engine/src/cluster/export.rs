@@ -73,7 +73,7 @@ fn share(entries: &mut Vec<Entry>, me: &HostId) {
         // An invalid record is exported unchanged, so that the operator can repair it.
         let Ok(mut network) = records::read::<Network>(&entry.key, &entry.value) else { continue };
         network.subnets.iter_mut().for_each(|subnet| subnet.plan.host = Some(me.clone()));
-        let own = std::mem::take(&mut network.shim);
+        let own = std::mem::take(&mut network.host_access_addresses);
         let below = format!("{}{}/", records::ENDPOINTS, network.id);
         let is_used = entries.iter().any(|entry| entry.key.starts_with(&below));
         for address in &own {

@@ -3,7 +3,7 @@
 
 use crate::state::engine_networks::Binding;
 use crate::{Engine, Error, records};
-use model::{EngineKind, HostId, Network, NetworkId};
+use model::{HostId, Network, NetworkId, Runtime};
 use std::collections::BTreeMap;
 use store::{Entry, Txn};
 
@@ -35,8 +35,8 @@ impl Engine {
             let noted = state.engines.networks.iter().map(|((engine, id), network)| (*engine, id, network));
             let noted = noted.filter(|(_, _, network)| state.networks.contains_key(network));
             let defined =
-                podmans.iter().filter_map(|(ours, id)| Some((EngineKind::Podman, id, &state.networks.named(ours)?.id)));
-            let binding = |(engine, id, network): (EngineKind, &String, &NetworkId)| {
+                podmans.iter().filter_map(|(ours, id)| Some((Runtime::Podman, id, &state.networks.named(ours)?.id)));
+            let binding = |(engine, id, network): (Runtime, &String, &NetworkId)| {
                 let binding = Binding { engine, id: id.clone(), network: network.clone() };
                 (key(network, &self.this_host.id), binding)
             };

@@ -102,7 +102,7 @@ impl Engine {
                 state.addresses.occupy(&entry.network, &entry.departed);
             }
             if let Some(successor) = &entry.successor {
-                successor.way_out.iter().for_each(|a| crate::state::egress::replay(&mut state.addresses.egress, *a));
+                successor.egress.iter().for_each(|a| crate::state::egress::replay(&mut state.addresses.egress, *a));
                 state.add_endpoint(successor, Phase::Ready);
             }
             state.outbox.put(entry);
@@ -177,7 +177,7 @@ impl Engine {
             }
             Err(error) => {
                 self.store_failed(&error);
-                if !error.unsettled() {
+                if !error.may_have_applied() {
                     self.update(&before)?;
                 }
                 return Err(failed()(error));

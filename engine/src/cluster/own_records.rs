@@ -8,7 +8,7 @@ use crate::place::place;
 use crate::records::host_addresses;
 use crate::system::now;
 use crate::{Engine, Error, records};
-use kernel::Place;
+use kernel::Netns;
 use model::{Attachment, Endpoint, EndpointId, ErrorCode, HostId, Network, NetworkId, Timestamp};
 use plan::LinkTag;
 use std::borrow::Cow;
@@ -47,7 +47,7 @@ impl Engine {
         if !self.is_shared() {
             return Cow::Borrowed(endpoint);
         }
-        Cow::Owned(Endpoint { attachment: Attachment::elsewhere(), ..endpoint.clone() })
+        Cow::Owned(Endpoint { attachment: Attachment::remote(), ..endpoint.clone() })
     }
 
     /// Writes one of this host's endpoints: it must be right at once, for the next start.
@@ -114,7 +114,9 @@ impl Engine {
         }
         // On a store of its own its addresses stand in the networks' records.
         for entry in self.local.list(records::NETWORKS).map_err(Error::store("list", records::NETWORKS))?.0 {
-            let Ok(Network { id, shim, .. }) = records::read(&entry.key, &entry.value) else { continue };
+            let Ok(Network { id, host_access_addresses: shim, .. }) = records::read(&entry.key, &entry.value) else {
+                continue;
+            };
             if !shim.is_empty() && !own.shims.contains_key(&id) {
                 self.keep_own_shim(&id, Some(&shim))?;
                 own.shims.insert(id, shim);
@@ -187,7 +189,7 @@ impl Engine {
             let key = records::endpoint_key(endpoint);
             let Some(carried) = self.local.get(&key).map_err(Error::store("read", &key))? else { continue };
             let carried = records::read::<Endpoint>(&key, &carried.value).ok();
-            if carried.is_none_or(|carried| carried.attachment == Attachment::elsewhere()) {
+            if carried.is_none_or(|carried| carried.attachment == Attachment::remote()) {
                 let txn = Txn::new().put(key.clone(), self.own_record(&key, endpoint));
                 self.commit_local("save endpoint", &endpoint.name, txn)?;
             }
@@ -202,9 +204,9 @@ impl Engine {
             return true;
         }
         match place(&endpoint.attachment) {
-            Place::Sandbox(sandbox) if sandbox.id != self.this_host.namespace => {
+            Netns::Sandbox(sandbox) if sandbox.id != self.this_host.namespace => {
                 let tag = LinkTag::of(endpoint.id.as_str());
-                match self.kernel.observe(&Place::Sandbox(sandbox), Some(&[tag])) {
+                match self.kernel.observe(&Netns::Sandbox(sandbox), Some(&[tag])) {
                     Ok(seen) => !seen.is_empty(),
                     Err(error) => error.is_namespace_gone(),
                 }
@@ -214,7 +216,7 @@ impl Engine {
     }
 
     fn has_shim(&self, network: &NetworkId, addresses: &[IpAddr]) -> Result<bool, Error> {
-        let seen = self.kernel.observe(&Place::Host, Some(&[plan::shim_tag(network)]));
+        let seen = self.kernel.observe(&Netns::Host, Some(&[plan::host_access_tag(network)]));
         let seen = seen.map_err(Error::kernel("inspect", "host interfaces"))?;
         let has = |address: &IpAddr| seen.iter().flat_map(|link| &link.addresses).any(|a| a.addr() == *address);
         Ok(addresses.iter().all(has))
@@ -223,8 +225,9 @@ impl Engine {
     /// With a store of its own again the host writes no view. What is in there will be old: the next shared store would
     /// be measured by it, count as an older copy, and get networks back that were removed meanwhile.
     pub(crate) fn forget_view(&self) -> Result<(), Error> {
-        let is_there = |key: &str| self.local.get(key).map(|found| found.is_some()).map_err(Error::store("read", key));
-        if !is_there(COMPLETE)? && !is_there(VIEW_REVISION)? {
+        let sandbox_exists =
+            |key: &str| self.local.get(key).map(|found| found.is_some()).map_err(Error::store("read", key));
+        if !sandbox_exists(COMPLETE)? && !sandbox_exists(VIEW_REVISION)? {
             return Ok(());
         }
         let (view, _) = self.local.list(VIEW).map_err(Error::store("list", VIEW))?;

@@ -105,7 +105,7 @@ impl Engine {
         let revision = match committed.inspect_err(|error| self.store_failed(error)) {
             Ok(commit) => commit.revision,
             // The answer was lost: reading tells.
-            Err(error) if error.unsettled() => {
+            Err(error) if error.may_have_applied() => {
                 let found = self.store.get(&records::endpoint_key(endpoint)).map_err(failed())?;
                 found.ok_or_else(|| failed()(error))?.revision
             }
@@ -208,7 +208,7 @@ impl Engine {
             Some(Err(error)) => {
                 self.store_failed(&error);
                 // What may be released already may be another's by now.
-                Ok(Released::NotYet { by_another: error.unsettled() })
+                Ok(Released::NotYet { by_another: error.may_have_applied() })
             }
             None => Ok(Released::NotYet { by_another: false }),
         }

@@ -9,7 +9,7 @@ use crate::system::now;
 use crate::{Engine, Error, records};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::Finding;
-use model::{EngineKind, ErrorCode, FindingCode, Network, NetworkId, Timestamp};
+use model::{ErrorCode, FindingCode, Network, NetworkId, Runtime, Timestamp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const LAST_PROBE: Duration = Duration::from_millis(2);
 
 impl Engine {
     /// Claims an address of a network for an endpoint to come; with its subnet's prefix length.
-    pub(crate) fn claim_alone(&self, engine: EngineKind, network: &NetworkId, wanted: Wanted) -> Result<IpNet, Error> {
+    pub(crate) fn claim_alone(&self, engine: Runtime, network: &NetworkId, wanted: Wanted) -> Result<IpNet, Error> {
         let known = self.state().network(network.as_str())?.clone();
         if known.settings.dhcp {
             return Err(not_by_plan(&known.name));
@@ -84,7 +84,7 @@ impl Engine {
     }
 
     /// None: another host, or a machine on the LAN, was quicker.
-    fn try_claim(&self, engine: EngineKind, network: &NetworkId, wanted: Wanted) -> Result<Option<IpNet>, Error> {
+    fn try_claim(&self, engine: Runtime, network: &NetworkId, wanted: Wanted) -> Result<Option<IpNet>, Error> {
         if let Wanted::Address(address) = wanted
             && let Some(again) = self.asked_again(network, address)
         {

@@ -19,8 +19,8 @@ use crate::system::{entropy, now};
 use crate::{Engine, Error, ObjectKind, records};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
-    Attachment, Endpoint, EndpointId, EndpointInterface, EngineKind, ErrorCode, Handoff, LinkName, MacAddr, MacPolicy,
-    Name, NameKind, Network, NetworkId, Owner, Stage,
+    Attachment, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, LinkName, MacAddr, MacPolicy, Name,
+    NameKind, Network, NetworkId, Owner, Runtime, Stage,
 };
 use plan::Route;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ fn key(endpoint: &EndpointId) -> String {
     format!("{PREFIX}{endpoint}/")
 }
 
-fn owner(engine: EngineKind, endpoint: &str) -> Owner {
+fn owner(engine: Runtime, endpoint: &str) -> Owner {
     Owner { engine, container: endpoint.into(), ifname: String::new() }
 }
 
@@ -90,7 +90,7 @@ impl Engine {
     /// none.
     pub fn create_endpoint(
         &self,
-        engine: EngineKind,
+        engine: Runtime,
         network: &str,
         endpoint: &str,
         wish: &EngineEndpoint,
@@ -147,7 +147,7 @@ impl Engine {
     ///
     /// # Errors
     /// There is no such endpoint, or the kernel refuses its link: then it is as it was.
-    pub fn join_endpoint(&self, engine: EngineKind, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
+    pub fn join_endpoint(&self, engine: Runtime, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
         let owner = owner(engine, endpoint);
         let _turn = self.locks.take([Lock::Owner(owner.clone())]);
         let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
@@ -185,7 +185,7 @@ impl Engine {
         let mut network = network;
         network.settings.internal |= network.has_own_dummy();
         let mut routes = plan::endpoint(&network, &endpoint).routes;
-        if let Some(server) = plan::names::on_lan(&network).filter(|server| self.has_way_to(*server, &id, sandbox)) {
+        if let Some(server) = plan::dns::on_lan(&network).filter(|server| self.has_way_to(*server, &id, sandbox)) {
             // An engine's routes have no metric, and a second one to the same place would keep the container from
             // starting.
             routes.retain(|route| route.destination.addr() != server);
@@ -199,7 +199,7 @@ impl Engine {
     ///
     /// # Errors
     /// This host's own store cannot be written.
-    pub fn leave_endpoint(&self, engine: EngineKind, endpoint: &str) -> Result<(), Error> {
+    pub fn leave_endpoint(&self, engine: Runtime, endpoint: &str) -> Result<(), Error> {
         let owner = owner(engine, endpoint);
         let _turn = self.locks.take([Lock::Owner(owner.clone())]);
         let Some(id) = self.handoff_to(&owner).map(|e| e.id) else { return Ok(()) };
@@ -216,7 +216,7 @@ impl Engine {
     ///
     /// # Errors
     /// The link cannot be removed, or the record of it: the endpoint is still there.
-    pub fn delete_endpoint(&self, engine: EngineKind, endpoint: &str) -> Result<(), Error> {
+    pub fn delete_endpoint(&self, engine: Runtime, endpoint: &str) -> Result<(), Error> {
         let owner = owner(engine, endpoint);
         let _turn = self.locks.take([Lock::Owner(owner.clone())]);
         let Some(id) = self.handoff_to(&owner).map(|e| e.id) else { return Ok(()) };
@@ -344,7 +344,7 @@ impl Engine {
             ep_iface,
             host: self.this_host.id.clone(),
             locator: self.vtep(),
-            way_out: Vec::new(),
+            egress: Vec::new(),
             attachment: at,
             owner: Some(owner),
             ifname: wish.ifname.clone(),
@@ -491,7 +491,7 @@ mod tests {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
-        let (id, owner) = (EndpointId::from_entropy([7; 32]), owner(EngineKind::Docker, "0123456789abcdef"));
+        let (id, owner) = (EndpointId::from_entropy([7; 32]), owner(Runtime::Docker, "0123456789abcdef"));
         let asked = EndpointRequest { owner: Some(owner), ..EndpointRequest::default() };
         let taken = host.engine.take_handoff(id, &network.id, asked, &EngineEndpoint::default()).unwrap();
         host.detach(&endpoint);

@@ -5,10 +5,10 @@
 use crate::place::place;
 use crate::repair::reconcile::repair_failed;
 use crate::{Engine, Error};
-use kernel::{Made, Place, SandboxPath};
+use kernel::{LinkRef, Netns, SandboxPath};
 use model::view::Finding;
 use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage};
-use plan::{LinkInfo, LinkPlan, LinkTag, LinkTitle, Op};
+use plan::{LinkInfo, LinkNameSpec, LinkPlan, LinkTag, Op};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -23,17 +23,17 @@ impl Engine {
         let failed = || Error::kernel("attach to network", &network.name);
         let tag = LinkTag::of(endpoint.id.as_str());
         let segment = self.ensure_segment(network)?;
-        let there = self.kernel.observe(&Place::Host, Some(&[tag])).map_err(failed())?;
+        let there = self.kernel.observe(&Netns::Host, Some(&[tag])).map_err(failed())?;
         let name = match there.into_iter().next() {
             Some(link) => link.info.name,
             None => {
                 let mut plan = self.endpoint_plan(network, endpoint, segment.as_ref());
-                plan.link.title = LinkTitle::Exact(waiting_name(&endpoint.id).parse()?);
+                plan.link.title = LinkNameSpec::Exact(waiting_name(&endpoint.id).parse()?);
                 // Nothing but the link, down: in the host's namespace it must not speak, and all else is the engine's.
                 // By the alias it is known even if the records of it are lost.
                 let ops = [Op::SetAlias(plan.link.alias.clone())];
                 let ops = [Op::AddLink(plan.link)].into_iter().chain(ops).collect::<Vec<_>>();
-                let made = self.kernel.apply(&Place::Host, tag, &ops).map_err(failed())?;
+                let made = self.kernel.apply(&Netns::Host, tag, &ops).map_err(failed())?;
                 made.map_or_else(|| waiting_name(&endpoint.id), |link| link.name)
             }
         };
@@ -45,7 +45,7 @@ impl Engine {
         Ok(name)
     }
 
-    fn repair_port_of(&self, at: &Place, port: &LinkPlan) -> Result<(), kernel::Error> {
+    fn repair_port_of(&self, at: &Netns, port: &LinkPlan) -> Result<(), kernel::Error> {
         let seen = self.kernel.observe(at, Some(&[port.link.tag]))?;
         let ops = plan::delta(port, seen.first());
         if ops.is_empty() { Ok(()) } else { self.kernel.apply(at, port.link.tag, &ops).map(drop) }
@@ -58,7 +58,7 @@ impl Engine {
         let mut inside = beside.filter(|other| other.sandbox.as_deref() == Some(sandbox));
         inside.any(|other| {
             let network = state.endpoints.get(&other.endpoint).and_then(|e| state.networks.get(&e.network));
-            network.and_then(plan::names::on_lan) == Some(server)
+            network.and_then(plan::dns::on_lan) == Some(server)
         })
     }
 
@@ -84,9 +84,9 @@ impl Engine {
         let tag = LinkTag::of(endpoint.id.as_str());
         self.remove_port(network, endpoint)?;
         for sandbox in self.whereabouts(handoff) {
-            self.kernel.apply(&Place::Sandbox(sandbox), tag, &[Op::DelLink])?;
+            self.kernel.apply(&Netns::Sandbox(sandbox), tag, &[Op::DelLink])?;
         }
-        self.kernel.apply(&Place::Host, tag, &[Op::DelLink]).map(drop)
+        self.kernel.apply(&Netns::Host, tag, &[Op::DelLink]).map(drop)
     }
 
     /// A link is gone from the host's namespace: an engine may have taken it.
@@ -116,7 +116,7 @@ impl Engine {
     fn settle_staged(&self, network: &Network, endpoint: &Endpoint, handoff: &Handoff) -> Result<(), Error> {
         let tag = LinkTag::of(endpoint.id.as_str());
         for sandbox in self.whereabouts(handoff) {
-            let at = Place::Sandbox(sandbox.clone());
+            let at = Netns::Sandbox(sandbox.clone());
             let Some(link) = self.kernel.observe(&at, Some(&[tag])).ok().and_then(|seen| seen.into_iter().next())
             else {
                 continue;
@@ -124,7 +124,7 @@ impl Engine {
             let attachment = Attachment { path: sandbox.path, namespace: sandbox.id, process: None, sandbox: None };
             self.set_handoff(Handoff { stage: Stage::Live, attachment: Some(attachment.clone()), ..handoff.clone() })?;
             self.state().endpoints.move_to(&endpoint.id, attachment.clone());
-            self.state().endpoints.set_link(&endpoint.id, Made::from(&link.info));
+            self.state().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
             self.greet(network, &Endpoint { attachment, ..endpoint.clone() }, &link.info);
         }
         self.repair_port(network, endpoint)
@@ -132,7 +132,7 @@ impl Engine {
 
     /// The engine sets the link up in a moment.
     fn greet(&self, network: &Network, endpoint: &Endpoint, link: &LinkInfo) {
-        let link = Made { mac: endpoint.ep_iface.mac.or(link.mac), ..Made::from(link) };
+        let link = LinkRef { mac: endpoint.ep_iface.mac.or(link.mac), ..LinkRef::from(link) };
         self.watch_and_announce(network, endpoint, &link);
     }
 
@@ -146,7 +146,7 @@ impl Engine {
         };
         match seen.into_iter().next() {
             Some(link) => {
-                self.state().endpoints.set_link(&endpoint.id, Made::from(&link.info));
+                self.state().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
                 self.repair_port(network, endpoint).map_err(repair_failed)
             }
             None => Err(interface_missing(network)),
@@ -166,7 +166,7 @@ impl Engine {
             let tag = LinkTag::of(endpoint.id.as_str());
             // What can't be looked at now keeps its name till the next audit.
             for link in self.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).unwrap_or_default() {
-                self.state().endpoints.set_link(&endpoint.id, Made::from(&link.info));
+                self.state().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
             }
         }
     }
@@ -227,7 +227,7 @@ impl Engine {
         if !dry_run {
             // The container of one that is not known may run all the same: this host may be on another store for a
             // while.
-            let ended = |at: &SandboxPath| matches!(self.kernel.is_there(at), Ok(false));
+            let ended = |at: &SandboxPath| matches!(self.kernel.sandbox_exists(at), Ok(false));
             let over = notes.iter().filter(|note| self.whereabouts(note).iter().all(ended));
             over.map(|note| &note.endpoint).try_for_each(|id| self.forget_handoff(id))?;
         }

@@ -2,11 +2,11 @@
 //! name. It can be asked for that only after the container's start, because it holds a lock while it calls the plugin.
 
 use crate::{Engine, Error};
-use model::{Endpoint, EngineKind, Name, NameKind};
+use model::{Endpoint, Name, NameKind, Runtime};
 
 impl Engine {
     /// The endpoints that an engine has here, by the engine's own identifiers.
-    pub fn endpoints_of(&self, engine: EngineKind) -> Vec<String> {
+    pub fn endpoints_of(&self, engine: Runtime) -> Vec<String> {
         let state = self.state();
         let all = state.engines.handoff.keys().filter_map(|id| state.endpoints.get(id));
         let owners = all.filter_map(|endpoint| endpoint.owner.as_ref()).filter(|owner| owner.engine == engine);
@@ -18,7 +18,7 @@ impl Engine {
     ///
     /// # Errors
     /// The store is away, or does not know the endpoint yet: to be tried again.
-    pub fn name_endpoint(&self, engine: EngineKind, endpoint: &str, names: &[String]) -> Result<(), Error> {
+    pub fn name_endpoint(&self, engine: Runtime, endpoint: &str, names: &[String]) -> Result<(), Error> {
         let mut aliases: Vec<Name> = names.iter().filter_map(|name| Name::new(NameKind::Endpoint, name).ok()).collect();
         aliases.sort();
         aliases.dedup();
@@ -38,7 +38,7 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use crate::test_host::TestHost;
-    use model::EngineKind::Docker;
+    use model::Runtime::Docker;
 
     #[test]
     fn a_container_is_named_after_its_start() {

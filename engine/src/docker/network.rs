@@ -10,7 +10,7 @@ use crate::state::needed::is_dockers;
 use crate::{Engine, Error, ObjectKind, records};
 use ipnet::IpNet;
 use model::view::{Finding, NetworkCreated};
-use model::{EndpointId, EngineKind, ErrorCode, FindingCode, Network, NetworkSpec};
+use model::{EndpointId, ErrorCode, FindingCode, Network, NetworkSpec, Runtime};
 use store::Txn;
 
 pub(crate) const PREFIX: &str = "engine-network/";
@@ -26,7 +26,7 @@ pub struct EngineNetwork {
     pub spec: NetworkSpec,
 }
 
-fn key(engine: EngineKind, id: &str) -> String {
+fn key(engine: Runtime, id: &str) -> String {
     format!("{PREFIX}{engine}/{id}/")
 }
 
@@ -36,7 +36,7 @@ impl Engine {
     /// # Errors
     /// The network that is to exist does not, or is another one than is asked for; else those of
     /// [`Engine::create_network`].
-    pub fn bind_network(&self, engine: EngineKind, asked: &EngineNetwork) -> Result<NetworkCreated, Error> {
+    pub fn bind_network(&self, engine: Runtime, asked: &EngineNetwork) -> Result<NetworkCreated, Error> {
         let _turn = self.locks.take([Lock::EngineNetwork(engine, asked.id.clone())]);
         if let Ok(network) = self.bound_network(engine, &asked.id) {
             // A first try may have made the network and no more.
@@ -49,7 +49,7 @@ impl Engine {
         }
     }
 
-    fn bind_existing(&self, engine: EngineKind, asked: &EngineNetwork, name: &str) -> Result<NetworkCreated, Error> {
+    fn bind_existing(&self, engine: Runtime, asked: &EngineNetwork, name: &str) -> Result<NetworkCreated, Error> {
         let network = self.state().network(name)?.clone();
         let (kind, wanted) = (network.settings.driver.kind(), &asked.spec.driver);
         if kind.to_string() != *wanted {
@@ -82,7 +82,7 @@ impl Engine {
         Ok(NetworkCreated { id: network.id, warnings: Vec::new() })
     }
 
-    fn note_binding(&self, engine: EngineKind, id: &str, network: &Network) -> Result<(), Error> {
+    fn note_binding(&self, engine: Runtime, id: &str, network: &Network) -> Result<(), Error> {
         let binding = Binding { engine, id: id.to_owned(), network: network.id.clone() };
         let txn = Txn::new().put(key(engine, id), records::json(&binding));
         self.commit_local("save the Docker mapping of network", &network.name, txn)?;
@@ -101,7 +101,7 @@ impl Engine {
         let state = self.state();
         let made_here = |network: &Network| match self.is_shared() {
             true => is_dockers(network, &self.this_host.id),
-            false => network.labels.contains_key(&label(EngineKind::Docker)),
+            false => network.labels.contains_key(&label(Runtime::Docker)),
         };
         let is_bound = |network: &Network| state.engines.networks.values().any(|id| *id == network.id);
         let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
@@ -119,7 +119,7 @@ impl Engine {
         }
     }
 
-    fn make_bound(&self, engine: EngineKind, asked: &EngineNetwork) -> Result<NetworkCreated, Error> {
+    fn make_bound(&self, engine: Runtime, asked: &EngineNetwork) -> Result<NetworkCreated, Error> {
         let mut spec = asked.spec.clone();
         spec.labels.insert(label(engine), asked.id.clone());
         if spec.name.is_empty() {
@@ -147,7 +147,7 @@ impl Engine {
     }
 
     /// The network that stands for one of an engine's.
-    pub(crate) fn bound_network(&self, engine: EngineKind, id: &str) -> Result<Network, Error> {
+    pub(crate) fn bound_network(&self, engine: Runtime, id: &str) -> Result<Network, Error> {
         let (state, label) = (self.state(), label(engine));
         let made = |n: &&Network| n.labels.get(&label).is_some_and(|l| l == id);
         let found = match state.engines.networks.get(&(engine, id.to_owned())) {
@@ -164,7 +164,7 @@ impl Engine {
     ///
     /// # Errors
     /// It has endpoints, or a store cannot be written.
-    pub fn unbind_network(&self, engine: EngineKind, id: &str) -> Result<(), Error> {
+    pub fn unbind_network(&self, engine: Runtime, id: &str) -> Result<(), Error> {
         let _turn = self.locks.take([Lock::EngineNetwork(engine, id.to_owned())]);
         // The engine has no endpoints on it any more, whatever we remember.
         let left: Vec<EndpointId> = {
@@ -192,7 +192,7 @@ impl Engine {
     pub(crate) fn load_bindings(&self) -> Result<(), Error> {
         let mut all: Vec<Binding> = records::list(self.local.as_ref(), PREFIX)?;
         // An earlier version noted Podman's, too, and heard of no end of theirs.
-        all.retain(|binding| binding.engine == EngineKind::Docker);
+        all.retain(|binding| binding.engine == Runtime::Docker);
         self.state().engines.networks = all.into_iter().map(|b| ((b.engine, b.id), b.network)).collect();
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::{Engine, Error, records};
 use ipam::{Holder, PoolSpec};
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{EngineKind, ErrorCode, FindingCode, Name, NameKind, Network, NetworkSpec};
+use model::{ErrorCode, FindingCode, Name, NameKind, Network, NetworkSpec, Runtime};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use store::Txn;
@@ -123,7 +123,7 @@ impl Engine {
     /// There is no such pool, the address is taken, or none is free.
     pub fn request_address(
         &self,
-        engine: EngineKind,
+        engine: Runtime,
         id: &PoolId,
         address: Option<IpAddr>,
         gateway: bool,
@@ -327,9 +327,10 @@ impl Engine {
 /// machine's on the LAN, so that it may have been heard there, and other networks of the LAN may know it, too.
 fn claim_named(state: &mut State, holder: &Name, id: &PoolId, address: IpAddr) -> ipam::Result<ipam::Claim> {
     match state.addresses.plan.claim(holder, address) {
-        Err(ipam::Error::InUse { by: Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::Outsider(_), .. }) => {
-            Ok(ipam::Claim { address, subnet: id.subnet })
-        }
+        Err(ipam::Error::InUse {
+            by: Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::ExternalDevice(_),
+            ..
+        }) => Ok(ipam::Claim { address, subnet: id.subnet }),
         claimed => claimed,
     }
 }

@@ -12,9 +12,9 @@ use crate::system::now;
 use crate::{Engine, Error, records};
 use dhcp::v6;
 use ipnet::{IpNet, Ipv6Net};
-use kernel::Place;
+use kernel::Netns;
 use model::{Endpoint, EndpointId, Lease6, LeaseClient, Network, NetworkId};
-use plan::{LinkTag, Op, SeenLink};
+use plan::{LinkTag, ObservedLink, Op};
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -48,11 +48,11 @@ impl Engine {
         let on =
             |n: &Network| state.endpoints.on(&n.id).into_iter().cloned().map(|e| (n.clone(), e)).collect::<Vec<_>>();
         let all = state.ready_networks().filter(listens).flat_map(on);
-        all.filter(|(_, e)| !state.endpoints.is_changing(&e.id) && place(&e.attachment) != Place::Host).collect()
+        all.filter(|(_, e)| !state.endpoints.is_changing(&e.id) && place(&e.attachment) != Netns::Host).collect()
     }
 
     /// An endpoint's link, if it is there.
-    fn advertised_link(&self, endpoint: &Endpoint) -> Option<SeenLink> {
+    fn advertised_link(&self, endpoint: &Endpoint) -> Option<ObservedLink> {
         let tag = LinkTag::of(endpoint.id.as_str());
         // A sandbox that has ended is seen by others.
         let seen = self.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).ok()?.pop()?;
@@ -96,7 +96,7 @@ impl Engine {
         &self,
         network: &Network,
         endpoint: &Endpoint,
-        link: &SeenLink,
+        link: &ObservedLink,
         held: Option<HeldLease6>,
     ) -> Result<bool, Error> {
         let goal = match &held {
@@ -107,7 +107,7 @@ impl Engine {
                 }
                 return Ok(true);
             }
-            Some(held) if held.lease.is_late(now()) => v6::Goal::Rebind(held.lease.clone()),
+            Some(held) if held.lease.should_rebind(now()) => v6::Goal::Rebind(held.lease.clone()),
             Some(held) => v6::Goal::Renew(held.lease.clone()),
             None => v6::Goal::Obtain,
         };
@@ -122,7 +122,7 @@ impl Engine {
                 self.put_address6(endpoint, link, before, &lease)?;
                 Ok(true)
             }
-            v6::Outcome::Unanswered(reason) => {
+            v6::Outcome::TimedOut(reason) => {
                 let words = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
                 tracing::info!(endpoint = %endpoint.name, reason = words, "failed to obtain a DHCPv6 lease");
                 if let Some(held) = held {
@@ -134,7 +134,7 @@ impl Engine {
     }
 
     /// As whom an endpoint asks: as with IPv4, if it has such a lease.
-    fn client6(&self, endpoint: &Endpoint, link: &SeenLink) -> Option<LeaseClient> {
+    fn client6(&self, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
         let known = self.state().endpoints.lease(&endpoint.id).map(|held| held.lease.client.clone());
         let mac = link.info.mac?;
         Some(known.map_or(LeaseClient { mac, id: mac, hostname: None }, |client| LeaseClient { mac, ..client }))
@@ -145,7 +145,7 @@ impl Engine {
     fn put_address6(
         &self,
         endpoint: &Endpoint,
-        link: &SeenLink,
+        link: &ObservedLink,
         before: Option<Ipv6Addr>,
         lease: &Lease6,
     ) -> Result<(), Error> {
@@ -210,10 +210,10 @@ mod tests {
     use crate::test_host::TestHost;
     use dhcp::v6::fake::MessageType;
     use dhcp::{fake, v6};
-    use lab::until;
     use model::{Endpoint, Timestamp};
     use plan::Advertised;
     use std::sync::{Arc, Mutex};
+    use testkit::until;
 
     /// The endpoint's addresses besides those of the plan, once a DHCPv6 server has given it one.
     fn advertised(host: &TestHost, endpoint: &Endpoint) -> Vec<String> {
@@ -230,31 +230,31 @@ mod tests {
         let mut ipv4 = fake::Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()]);
         let server = Arc::new(Mutex::new(v6::fake::Server::new(["fd00:1::9".parse().unwrap()])));
         let (behind, eth0) = (Arc::clone(&server), "eth0".parse().unwrap());
-        host.kernel.add_machine(&eth0, move |frame| ipv4.answer(frame));
-        host.kernel.add_machine(&eth0, move |frame| behind.lock().unwrap().answer(frame));
+        host.kernel.add_machine(&eth0, move |frame| ipv4.respond(frame));
+        host.kernel.add_machine(&eth0, move |frame| behind.lock().unwrap().respond(frame));
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dhcp", "true"), ("accept_ra", "true")]);
         let endpoint = host.attach(&network, "web");
         let own = vec!["fd00:1::5/64".parse().unwrap()];
         host.kernel.advertise(&Advertised { addresses: own.clone(), managed: false });
         host.engine.follow_advertisements();
-        assert!(server.lock().unwrap().heard.is_empty());
+        assert!(server.lock().unwrap().received.is_empty());
         host.kernel.advertise(&Advertised { addresses: own, managed: true });
         assert_eq!(advertised(&host, &endpoint), ["fd00:1::5/64", "fd00:1::9/128"]);
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24", "fd00:1::9/128"]);
         assert!(host.engine.check().unwrap().is_empty());
 
         // The next process knows it, and asks for more time when half of that is over.
-        server.lock().unwrap().heard.clear();
+        server.lock().unwrap().received.clear();
         host.restart();
         // Its own threads may hold the endpoint for a moment, and such a one is passed over.
         until("the router's address is known, too", || advertised(&host, &endpoint).len() == 2);
-        assert!(server.lock().unwrap().heard.is_empty());
+        assert!(server.lock().unwrap().received.is_empty());
         let mut lease = host.engine.state().endpoints.lease6(&endpoint.id).unwrap().lease.clone();
         lease.since = Timestamp(lease.since.0 - 1_801_000);
         host.engine.state().endpoints.set_lease6(&endpoint.id, HeldLease6::new(lease, None));
         until("it is renewed", || {
             host.engine.follow_advertisements();
-            server.lock().unwrap().heard == [MessageType::Renew]
+            server.lock().unwrap().received == [MessageType::Renew]
         });
         host.detach(&endpoint);
         assert!(server.lock().unwrap().leases.is_empty());

@@ -8,9 +8,9 @@ use crate::state::leases::{HeldLease, LeaseRecord};
 use crate::state::request::{EndpointRequest, check_request, endpoint_name};
 use crate::system::{entropy, now};
 use crate::{Engine, Error, records};
-use dhcp::{Conversation, Exchange, Goal, Outcome, Turn};
+use dhcp::{Action, Exchange, Goal, Outcome, StateMachine};
 use ipnet::{IpNet, Ipv4Net};
-use kernel::LanPlace;
+use kernel::LanInterface;
 use model::{
     Attachment, Driver, EndpointId, EndpointRoute, ErrorCode, Lease, LeaseClient, LinkName, Network, NetworkId, Parent,
     Resolved,
@@ -74,7 +74,7 @@ impl Engine {
         let place = self.place_on(parent.clone(), driver);
         let own = place.mac;
         let client = LeaseClient { mac: mac_on_lan(name, driver, own, &link)?, id: own, hostname: None };
-        match self.talk(&place, self.exchange(client, Goal::Look, PATIENCE)?)? {
+        match self.talk(&place, self.exchange(client, Goal::Discover, PATIENCE)?)? {
             Outcome::Lease(offer) => Ok(Some(offer)),
             failed => Err(no_lease(name, in_words(&failed, parent))),
         }
@@ -136,7 +136,7 @@ impl Engine {
     fn obtain_free(
         &self,
         network: &Network,
-        place: &LanPlace,
+        place: &LanInterface,
         client: &LeaseClient,
         wish: &EndpointRequest,
     ) -> Result<Lease, Error> {
@@ -175,7 +175,7 @@ impl Engine {
     pub(crate) fn decline_taken(
         &self,
         network: &Network,
-        place: &LanPlace,
+        place: &LanInterface,
         lease: &Lease,
     ) -> Result<Option<String>, Error> {
         let address = IpAddr::from(lease.address.addr());
@@ -255,34 +255,35 @@ impl Engine {
     }
 
     /// Carries an exchange out. It ends at once when the engine stops.
-    pub(crate) fn talk<C: Conversation>(&self, place: &LanPlace, mut exchange: C) -> Result<C::Outcome, Error> {
-        let lan = self.kernel.join_lan(place).map_err(Error::kernel("send a DHCP request on", &place.parent))?;
+    pub(crate) fn talk<C: StateMachine>(&self, place: &LanInterface, mut exchange: C) -> Result<C::Outcome, Error> {
+        let lan =
+            self.kernel.open_dhcp_socket(place).map_err(Error::kernel("send a DHCP request on", &place.parent))?;
         let (began, mut now) = (Instant::now(), Duration::ZERO);
         loop {
-            match exchange.turn(now) {
-                Turn::Send(frame) => lan.send(&frame),
+            match exchange.poll(now) {
+                Action::Send(frame) => lan.send(&frame),
                 // It has no time left.
-                Turn::Wait(_) if self.is_stopping() => now = Duration::MAX,
-                Turn::Wait(until) => {
+                Action::Wait(_) if self.is_stopping() => now = Duration::MAX,
+                Action::Wait(until) => {
                     let until = until.min(now + SLICE);
                     let heard = lan.receive(until.saturating_sub(now));
                     match heard.map_err(Error::kernel("receive DHCP replies on", &place.parent))? {
                         Some(frame) => {
                             now = now.max(began.elapsed());
-                            exchange.hear(now, &frame);
+                            exchange.handle_frame(now, &frame);
                         }
                         // So much time has passed, whatever the clock says.
                         None => now = until.max(began.elapsed()),
                     }
                 }
-                Turn::Done(outcome) => return Ok(outcome),
+                Action::Done(outcome) => return Ok(outcome),
             }
         }
     }
 
     /// Says what nobody answers.
-    pub(crate) fn say(&self, place: &LanPlace, frame: Vec<u8>) {
-        match self.kernel.join_lan(place) {
+    pub(crate) fn say(&self, place: &LanInterface, frame: Vec<u8>) {
+        match self.kernel.open_dhcp_socket(place) {
             Ok(lan) => lan.send(&frame),
             Err(error) => tracing::warn!(
                 parent = %place.parent, %error,
@@ -356,11 +357,11 @@ pub(crate) fn no_lease(network: impl ToString, reason: String) -> Error {
 /// Why an exchange brought no address.
 pub(crate) fn in_words(outcome: &Outcome, parent: &LinkName) -> String {
     match outcome {
-        Outcome::Refused { server, reason } => {
+        Outcome::Rejected { server, reason } => {
             let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
             format!("DHCP server {server} rejected the request{reason}")
         }
-        Outcome::Unanswered(Some(unusable)) => unusable.to_string(),
+        Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
         _ => format!(
             "no DHCP offer received on {parent}; hint: check that the DHCP server is running and has free leases, and \
              that the switch allows multiple MAC addresses; to debug, run `tcpdump -ni {parent} port 67`"

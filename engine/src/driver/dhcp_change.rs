@@ -10,7 +10,7 @@ use crate::parts::events::Notice;
 use crate::place::place;
 use crate::state::leases::HeldLease;
 use crate::{Engine, Error, Kind, records};
-use kernel::LanPlace;
+use kernel::LanInterface;
 use model::{Endpoint, EndpointId, Lease, Network, Stage};
 use std::net::{IpAddr, Ipv4Addr};
 use store::Txn;
@@ -22,7 +22,7 @@ impl Engine {
         &self,
         network: &Network,
         endpoint: &Endpoint,
-        lan: &LanPlace,
+        lan: &LanInterface,
         before: &Lease,
         lease: Lease,
     ) -> Result<Lease, Error> {
@@ -191,10 +191,10 @@ mod tests {
     use crate::driver::dhcp_renewal::tests::{after, leased};
     use crate::test_host::TestHost;
     use dhcp::fake::Server;
-    use lab::until;
     use model::Endpoint;
     use std::sync::{Arc, Mutex};
     use store::fake::FaultyStore;
+    use testkit::until;
 
     /// Somebody else has the endpoint's address by now.
     fn give_away(server: &Arc<Mutex<Server>>) {
@@ -235,7 +235,7 @@ mod tests {
         let (host, endpoint, server) = leased();
         give_away(&server);
         let taken = [10, 9, 0, 101].into();
-        host.kernel.add_neighbour(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
+        host.kernel.add_neighbor(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
         let trouble = after(&host, &endpoint, 1801).1.unwrap();
         assert_eq!(trouble.code, model::FindingCode::DhcpRenewalFailed);
         assert!(trouble.reason.contains("10.9.0.101"), "{trouble:?}");
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_change_that_was_cut_short_is_finished() {
         let faults: [fn(&FaultyStore, usize); 3] =
-            [FaultyStore::fail_at, FaultyStore::kill_at, FaultyStore::lose_answer_at];
+            [FaultyStore::fail_at, FaultyStore::kill_at, FaultyStore::lose_response_at];
         for fault in faults {
             for step in 1.. {
                 let (mut host, endpoint, server) = leased();

@@ -124,7 +124,7 @@ impl Engine {
             }
             None => {
                 let outcome = self.ask_for_more(&network, &held);
-                let answered = !matches!(outcome, Ok(Outcome::Unanswered(None)) | Err(_));
+                let answered = !matches!(outcome, Ok(Outcome::TimedOut(None)) | Err(_));
                 (answered, outcome.and_then(|outcome| self.judge(&network, &endpoint, &held, outcome)))
             }
         };
@@ -141,7 +141,7 @@ impl Engine {
                 let now = now();
                 // A change of the address may have been begun.
                 let mut next = self.state().endpoints.lease(id).cloned().unwrap_or_else(|| held.clone());
-                let over = held.lease.ends_at().filter(|end| *end <= now);
+                let over = held.lease.expires_at().filter(|end| *end <= now);
                 tracing::info!(endpoint = %endpoint.name, %error, "failed to renew the DHCP lease");
                 next.trouble = match (answered, over) {
                     (true, _) => Some(Problem::new(FindingCode::DhcpRenewalFailed, error)),
@@ -167,7 +167,7 @@ impl Engine {
     }
 
     fn ask_for_more(&self, network: &Network, held: &HeldLease) -> Result<Outcome, Error> {
-        let Some(place) = self.lan_place(network) else { return Ok(Outcome::Unanswered(None)) };
+        let Some(place) = self.lan_place(network) else { return Ok(Outcome::TimedOut(None)) };
         let address = held.lease.address.addr();
         let ask = |goal| {
             let patience = if matches!(goal, Goal::Extend(_)) { PATIENCE } else { LONGER };
@@ -180,7 +180,7 @@ impl Engine {
         }
         match ask(Goal::Extend(address))? {
             // A server that has lost its records may well give the address again.
-            Outcome::Refused { .. } => ask(obtain),
+            Outcome::Rejected { .. } => ask(obtain),
             outcome => Ok(outcome),
         }
     }
@@ -228,10 +228,10 @@ pub(crate) mod tests {
     use crate::system::now;
     use crate::test_host::TestHost;
     use dhcp::fake::{MessageType, Server};
-    use lab::until;
     use model::view::Health;
     use model::{Endpoint, FindingCode, Lease, Problem, Timestamp};
     use std::sync::{Arc, Mutex};
+    use testkit::until;
 
     /// A host with an endpoint whose address is leased, and the server.
     pub(crate) fn leased() -> (TestHost, Endpoint, Arc<Mutex<Server>>) {
@@ -239,7 +239,7 @@ pub(crate) mod tests {
         let pool = (100..103).map(|last| [10, 9, 0, last].into());
         let server = Arc::new(Mutex::new(Server::new("10.9.0.1/24".parse().unwrap(), pool)));
         let behind = Arc::clone(&server);
-        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| behind.lock().unwrap().answer(frame));
+        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| behind.lock().unwrap().respond(frame));
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dhcp", "true")]);
         let endpoint = host.attach(&network, "web");
         (host, endpoint, server)
@@ -314,14 +314,14 @@ pub(crate) mod tests {
         let mut lease = host.engine.state().endpoints.lease(&endpoint.id).unwrap().lease.clone();
         lease.since = Timestamp(now().0 - seconds * 1000);
         host.engine.keep_lease(&network, &endpoint.id, &lease, None).unwrap();
-        server.lock().unwrap().heard.clear();
+        server.lock().unwrap().received.clear();
         host.restart();
         until("the lease is resumed", || {
             let state = host.engine.state();
             let held = state.endpoints.lease(&endpoint.id).unwrap();
             held.before.is_none() && now().0 - held.lease.since.0 < u64::from(lease.renew_after) * 1000
         });
-        server.lock().unwrap().heard.clone()
+        server.lock().unwrap().received.clone()
     }
 
     /// RFC 2131 section 3.2: the client's address is asked for again (INIT-REBOOT), without a search for servers.

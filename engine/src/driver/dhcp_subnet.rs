@@ -135,7 +135,7 @@ mod tests {
         let host = TestHost::new();
         let server = Arc::new(Mutex::new(served("10.9.0.1/24", [10, 9, 0])));
         let behind = Arc::clone(&server);
-        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| behind.lock().unwrap().answer(frame));
+        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| behind.lock().unwrap().respond(frame));
         let options = [("parent".into(), "eth0".into()), ("dhcp".into(), "true".into())].into();
         let spec = NetworkSpec { name: "n".into(), driver: "macvlan".into(), options, ..NetworkSpec::default() };
         host.engine.create_network(&spec).unwrap();

@@ -1,6 +1,6 @@
 //! What differs between planned links and those that were seen.
 
-use plan::{LinkPlan, SeenLink};
+use plan::{LinkPlan, ObservedLink};
 
 /// A link of a plan that is not as planned.
 pub(crate) struct Drift {
@@ -9,7 +9,7 @@ pub(crate) struct Drift {
 }
 
 /// The plans that differ from what was seen, each with the way back.
-pub(crate) fn drifts(plans: Vec<LinkPlan>, seen: &[SeenLink]) -> Vec<Drift> {
+pub(crate) fn drifts(plans: Vec<LinkPlan>, seen: &[ObservedLink]) -> Vec<Drift> {
     let drift = |plan: LinkPlan| {
         let ops = plan::delta(&plan, seen.iter().find(|s| s.info.has_tag(plan.link.tag)));
         (!ops.is_empty()).then_some(Drift { plan, ops })

@@ -9,12 +9,12 @@ use crate::system::entropy;
 use crate::{Engine, Error, records};
 use ipam::{PoolSpec, SplitPool};
 use ipnet::IpNet;
-use kernel::{Place, WayOut};
+use kernel::{EgressStatus, Netns};
 use model::view::Finding;
 use model::{Driver, Endpoint, ErrorCode, FindingCode, LinkName, Network};
 
 use plan::egress::EgressRules;
-use plan::{Route, SeenLink};
+use plan::{ObservedLink, Route};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::{MutexGuard, PoisonError};
@@ -79,7 +79,7 @@ fn pools(chosen: Option<IpNet>) -> Result<Vec<SplitPool>, Error> {
 
 /// Whether an endpoint of this host leaves by the bridge.
 fn is_needed(state: &State) -> bool {
-    state.endpoints.values().any(|endpoint| !endpoint.way_out.is_empty())
+    state.endpoints.values().any(|endpoint| !endpoint.egress.is_empty())
 }
 
 /// Whether anybody does, also one that no record knows.
@@ -105,8 +105,8 @@ impl Engine {
         self.adopt_egress_prefixes(&prefixes)
     }
 
-    fn seen_bridge(&self) -> Result<Option<SeenLink>, Error> {
-        let seen = self.kernel.observe(&Place::Host, Some(&[plan::overlay::GATEWAY_TAG]));
+    fn seen_bridge(&self) -> Result<Option<ObservedLink>, Error> {
+        let seen = self.kernel.observe(&Netns::Host, Some(&[plan::overlay::GATEWAY_TAG]));
         Ok(seen.map_err(Error::kernel("inspect", "the egress bridge"))?.pop())
     }
 
@@ -270,7 +270,7 @@ impl Engine {
     /// Makes the bridge, without its rules, what it must be. The caller holds the lock.
     fn repair_bridge(&self) -> Result<(), Error> {
         let Some((plan, ops)) = self.gateway_delta()? else { return Ok(()) };
-        let mended = self.kernel.apply(&Place::Host, plan.link.tag, &ops);
+        let mended = self.kernel.apply(&Netns::Host, plan.link.tag, &ops);
         mended.map(drop).map_err(Error::kernel("create", "the egress bridge"))
     }
 
@@ -281,7 +281,7 @@ impl Engine {
         }
         *self.way_out() = EgressLook::default();
         let failed = || Error::kernel("remove", "the egress bridge");
-        let gone = self.kernel.apply(&Place::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
+        let gone = self.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
         gone.map_err(failed())?;
         let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
         self.kernel.unmasquerade(&bridge).map_err(failed())
@@ -311,7 +311,7 @@ impl Engine {
             return Ok(None);
         };
         let leaving: Vec<Endpoint> =
-            self.state().endpoints.values().filter(|e| !e.way_out.is_empty()).cloned().collect();
+            self.state().endpoints.values().filter(|e| !e.egress.is_empty()).cloned().collect();
         plan.routes = leaving.iter().flat_map(|endpoint| self.routes_inward(endpoint)).collect();
         plan.routes.extend(self.state().unknown_links.routes_inward());
         let ops = plan::delta(&plan, seen.as_ref());
@@ -371,20 +371,20 @@ impl Engine {
     }
 
     /// What the way out lacks, and whose rules are in its way; none: nobody needs it.
-    fn look_at_way_out(&self) -> Result<Option<WayOut>, Error> {
+    fn look_at_way_out(&self) -> Result<Option<EgressStatus>, Error> {
         if !self.is_egress_needed() {
             return Ok(None);
         }
         let rules = self.way_out().rules.clone();
         let Some(rules) = rules else { return Ok(None) };
         let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-        let seen = self.kernel.examine_way_out(&bridge, &rules);
+        let seen = self.kernel.inspect_egress(&bridge, &rules);
         let seen = seen.map_err(Error::kernel("read the egress rules for", &bridge))?;
         let mut look = self.way_out();
-        for reason in seen.refused.iter().filter(|reason| !look.refused.contains(reason)) {
+        for reason in seen.blocked.iter().filter(|reason| !look.refused.contains(reason)) {
             tracing::warn!(reason, "host firewall may be blocking overlay egress");
         }
-        look.refused.clone_from(&seen.refused);
+        look.refused.clone_from(&seen.blocked);
         Ok(Some(seen))
     }
 
@@ -419,7 +419,7 @@ impl Engine {
         let seen = self.look_at_way_out()?.unwrap_or_default();
         let missing = seen.missing.iter().map(|rule| format!("missing {rule}; hint: {AUTO_REPAIR_HINT}"));
         let mut findings: Vec<_> = missing.map(egress_finding(FindingCode::EgressRuleMissing)).collect();
-        findings.extend(seen.refused.into_iter().map(egress_finding(FindingCode::EgressBlocked)));
+        findings.extend(seen.blocked.into_iter().map(egress_finding(FindingCode::EgressBlocked)));
         findings.extend(self.hidden_by_gateway().into_iter().map(egress_finding(FindingCode::EgressSubnetConflict)));
         Ok(findings)
     }

@@ -11,7 +11,7 @@ use crate::records::host_addresses::{addresses, delete, key, owner, parse_key, r
 use crate::state::State;
 use crate::{Engine, Error, records};
 use ipam::Family;
-use kernel::Place;
+use kernel::Netns;
 use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 use std::net::IpAddr;
@@ -71,7 +71,7 @@ impl State {
     pub(crate) fn shim_of(&self, network: &Network) -> Vec<IpAddr> {
         match self.sync.shared {
             true => self.addresses.shims.get(&network.id).cloned().unwrap_or_default(),
-            false => network.shim.clone(),
+            false => network.host_access_addresses.clone(),
         }
     }
 
@@ -85,7 +85,7 @@ impl State {
         // Containers whose records were lost go on, too.
         let unknown = self.unknown_links.links.iter().filter(|link| link.network() == Some(network.name.as_str()));
         let reached = here.chain(unknown.flat_map(|link| link.addresses.iter().copied())).map(|a| a.addr());
-        plan::shim(network, &addresses, &reached.collect::<Vec<_>>())
+        plan::host_access_link(network, &addresses, &reached.collect::<Vec<_>>())
     }
 }
 
@@ -101,7 +101,7 @@ impl Engine {
         let (records, _) = self.store.list(records::SHIMS).map_err(Error::store("list", records::SHIMS))?;
         let lacking: Vec<Network> = {
             let state = self.state();
-            let lacks = |n: &&Network| n.settings.host_access && n.shim.is_empty();
+            let lacks = |n: &&Network| n.settings.host_access && n.host_access_addresses.is_empty();
             state.ready_networks().filter(lacks).cloned().collect()
         };
         for mut network in lacking {
@@ -117,15 +117,19 @@ impl Engine {
                 let mut state = self.state();
                 // The link may still have them: to the plan they are this host's own.
                 let kept = had.into_iter().filter(|had| state.addresses.plan.replay(&name, *had).is_ok());
-                network.shim = kept.collect();
-                if network.shim.is_empty() {
+                network.host_access_addresses = kept.collect();
+                if network.host_access_addresses.is_empty() {
                     state.claim_shim(&mut network)?;
                 }
-                state.networks.get_mut(&network.id).into_iter().for_each(|known| known.shim.clone_from(&network.shim));
+                state
+                    .networks
+                    .get_mut(&network.id)
+                    .into_iter()
+                    .for_each(|known| known.host_access_addresses.clone_from(&network.host_access_addresses));
             }
             let txn = Txn::new().put(network_key, records::rewritten(&stored.value, &network));
             let owner = format!("host {}", network.id);
-            let claims = network.shim.iter().map(|address| records::claim_key(&network, *address));
+            let claims = network.host_access_addresses.iter().map(|address| records::claim_key(&network, *address));
             let txn = claims.fold(txn, |txn, claim| txn.put(claim, owner.as_str()));
             self.store.commit(txn).map_err(failed())?;
         }
@@ -140,11 +144,12 @@ impl Engine {
     pub(crate) fn remove_lost_shims(&self, plan: &LinkPlan) -> Result<(), Error> {
         let failed = || Error::kernel("replace", &plan.link.alias);
         let links = self.kernel.host_links().map_err(failed())?;
-        let known: Vec<u32> = self.state().networks.values().map(|network| plan::shim_tag(&network.id).0).collect();
+        let known: Vec<u32> =
+            self.state().networks.values().map(|network| plan::host_access_tag(&network.id).0).collect();
         let is_lost =
             |link: &&LinkInfo| link.alias.as_deref() == Some(plan.link.alias.as_str()) && !known.contains(&link.group);
         for link in links.iter().filter(is_lost) {
-            self.kernel.apply(&Place::Host, LinkTag(link.group), &[Op::DelLink]).map_err(failed())?;
+            self.kernel.apply(&Netns::Host, LinkTag(link.group), &[Op::DelLink]).map_err(failed())?;
         }
         Ok(())
     }
@@ -161,7 +166,7 @@ impl Engine {
         let failed = || Error::kernel("set up host access to network", &network.name);
         if !self.state().networks.contains_key(&network.id) {
             // An unfinished operation is undone whose network has gone since: so must the shim.
-            let gone = self.kernel.apply(&Place::Host, plan::shim_tag(&network.id), &[Op::DelLink]);
+            let gone = self.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]);
             return gone.map(drop).map_err(failed());
         }
         if self.state().is_being_removed(&network.id) {
@@ -172,7 +177,7 @@ impl Engine {
         let Some(plan) = self.shim_plan(network) else {
             // Whether it has addresses by right, only the store can tell.
             if self.is_shared() && !self.state().sync.first_pending && self.away().is_none() {
-                self.kernel.apply(&Place::Host, plan::shim_tag(&network.id), &[Op::DelLink]).map_err(failed())?;
+                self.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]).map_err(failed())?;
             }
             return Ok(());
         };
@@ -182,9 +187,9 @@ impl Engine {
             // It went with its parent, and is made when that is back.
             return Ok(());
         }
-        let seen = self.kernel.observe(&Place::Host, Some(&[plan.link.tag])).map_err(failed())?;
+        let seen = self.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(failed())?;
         for drift in drifts(vec![plan], &seen) {
-            self.apply_beside(&Place::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
+            self.apply_beside(&Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
         }
         Ok(())
     }
@@ -365,10 +370,10 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use crate::test_host::TestHost;
-    use kernel::{Kernel, Place};
+    use kernel::{Kernel, Netns};
 
     fn routes(host: &TestHost, network: &model::Network) -> Vec<String> {
-        let links = host.kernel.observe(&Place::Host, Some(&[plan::shim_tag(&network.id)])).unwrap();
+        let links = host.kernel.observe(&Netns::Host, Some(&[plan::host_access_tag(&network.id)])).unwrap();
         links.iter().flat_map(|link| &link.routes).map(|route| route.destination.addr().to_string()).collect()
     }
 

@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::parts::events::Notice;
 use crate::parts::lan::{Answers, Lan, MOMENT, Review};
-use kernel::LanPlace;
+use kernel::LanInterface;
 use model::view::Finding;
 use model::{Driver, Endpoint, FindingCode, MacAddr, MacvlanMode, Network, Problem};
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl Engine {
         // In the other modes a switch may send the questions back.
         let bridge = network.settings.driver == Driver::Macvlan { mode: MacvlanMode::Bridge };
         let Some(place) = self.lan_place(network).filter(|_| bridge) else { return Answers::new() };
-        let wire = self.listen_at(LanPlace { beside: false, ..place });
+        let wire = self.listen_at(LanInterface { use_macvlan: false, ..place });
         wire.map(|wire| Arc::new(wire).probe(addresses).answers(MOMENT)).unwrap_or_default()
     }
 

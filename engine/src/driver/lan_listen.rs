@@ -4,21 +4,21 @@
 use crate::parts::lan::Lan;
 use crate::state::outsiders::{lan, probed_lan};
 use crate::{Engine, Error};
-use kernel::LanPlace;
+use kernel::LanInterface;
 use model::{Driver, HostId, LinkName, MacAddr, MacvlanMode, Network};
 use std::sync::Arc;
 
 impl Engine {
     /// Where this host talks on a network's LAN, if it is on one.
-    pub(crate) fn lan_place(&self, network: &Network) -> Option<LanPlace> {
+    pub(crate) fn lan_place(&self, network: &Network) -> Option<LanInterface> {
         let parent = lan(network)?.clone();
         Some(self.place_on(parent, network.settings.driver))
     }
 
     /// The same on a parent that a network with this driver is to have.
-    pub(crate) fn place_on(&self, parent: LinkName, driver: Driver) -> LanPlace {
+    pub(crate) fn place_on(&self, parent: LinkName, driver: Driver) -> LanInterface {
         let beside = matches!(driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);
-        LanPlace { mac: own_mac(&self.this_host.id, &parent), parent, beside }
+        LanInterface { mac: own_mac(&self.this_host.id, &parent), parent, use_macvlan: beside }
     }
 
     /// A network's LAN, if the network probes and the LAN is open. This does not call the kernel.
@@ -42,7 +42,7 @@ impl Engine {
     }
 
     /// Listens to a LAN for as long as the caller keeps the value.
-    pub(crate) fn listen_at(&self, place: LanPlace) -> Option<Lan> {
+    pub(crate) fn listen_at(&self, place: LanInterface) -> Option<Lan> {
         let parent = self.kernel.host_link(&place.parent).ok()?.filter(|parent| parent.up)?;
         let prober = self.kernel.probe_lan(&place).map_err(Error::kernel("probe the LAN on", &place.parent));
         let prober = prober.inspect_err(|error| tracing::info!(%error, "skipping address conflict detection")).ok()?;

@@ -305,7 +305,7 @@ impl Engine {
 
 /// Whether an address is the network's own to give.
 fn is_given_out(network: &Network, address: IpAddr) -> bool {
-    network.subnet_of(address).is_some_and(|subnet| network.gives_out(subnet))
+    network.subnet_of(address).is_some_and(|subnet| network.allocates_from(subnet))
 }
 
 fn in_use(network: &Network, lan: &Lan, address: IpAddr, mac: MacAddr) -> Error {
@@ -331,7 +331,7 @@ mod tests {
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         host.engine.probe_next(&network);
         let (second, mac) = (host.engine.upcoming(&network, 2)[1], "02:00:00:00:00:03".parse().unwrap());
-        host.kernel.add_slow_neighbour(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
+        host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
         // What is heard of an address counts also when its silence has expired.
         host.engine.lan_if_open(&network).unwrap().expire(|_| true);
         assert!(host.engine.probe_last(&network, &[second]).is_err());
@@ -349,6 +349,6 @@ mod tests {
         assert!(is_open_after(3600));
         host.detach(&endpoint);
         assert!(is_open_after(0));
-        lab::until!(!is_open_after(3600));
+        testkit::until!(!is_open_after(3600));
     }
 }

@@ -4,7 +4,7 @@
 use crate::place::place;
 use crate::state::overlay_namespaces::OverlayNamespace;
 use crate::{Engine, Error};
-use kernel::{Made, Place};
+use kernel::{LinkRef, Netns};
 use model::{Endpoint, ErrorCode, MacAddr, Network};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 use std::time::Duration;
@@ -32,10 +32,10 @@ impl Engine {
     /// Carries operations on a link out, but for routes to where another link leads already: that one leads on.
     pub(crate) fn apply_beside(
         &self,
-        at: &Place,
+        at: &Netns,
         tag: LinkTag,
         mut ops: Vec<Op>,
-    ) -> Result<Option<Made>, kernel::Error> {
+    ) -> Result<Option<LinkRef>, kernel::Error> {
         loop {
             match self.kernel.apply(at, tag, &ops) {
                 Err(error) if error.errno() == Some(EXISTS) => match error.step() {
@@ -98,7 +98,7 @@ impl Engine {
         endpoint: &Endpoint,
         patience: u32,
         claimed: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<Option<Made>, Error> {
+    ) -> Result<Option<LinkRef>, Error> {
         if network.settings.driver.is_overlay() {
             return self.make_overlay_links(network, endpoint, claimed);
         }
@@ -106,7 +106,7 @@ impl Engine {
         self.make_link(network, endpoint, patience)
     }
 
-    fn make_link(&self, network: &Network, endpoint: &Endpoint, patience: u32) -> Result<Option<Made>, Error> {
+    fn make_link(&self, network: &Network, endpoint: &Endpoint, patience: u32) -> Result<Option<LinkRef>, Error> {
         let plan = plan::endpoint(network, endpoint);
         let (place, tag) = (place(&endpoint.attachment), plan.link.tag);
         let ops = plan::delta(&plan, None);
@@ -164,6 +164,6 @@ impl Engine {
         let Some(overlay_ns) = self.segment_of(network) else { return Ok(()) };
         // The port takes the other end along.
         let tag = LinkTag::of(endpoint.id.as_str());
-        self.kernel.apply(&Place::Overlay(overlay_ns.namespace), tag, &[Op::DelLink]).map(drop)
+        self.kernel.apply(&Netns::Overlay(overlay_ns.namespace), tag, &[Op::DelLink]).map(drop)
     }
 }

@@ -51,7 +51,7 @@ impl Engine {
     /// Whether the containers here may know more neighbours than the kernel keeps for all of them together: then
     /// packets are lost here and there, and only the kernel's log says why.
     pub(crate) fn neighbour_findings(&self) -> Vec<Finding> {
-        let Some(limit) = self.kernel.settings().ok().and_then(|settings| settings.neighbours) else {
+        let Some(limit) = self.kernel.settings().ok().and_then(|settings| settings.neighbor_limit) else {
             return Vec::new();
         };
         let needed: usize = {

@@ -3,7 +3,7 @@
 
 use crate::parts::locks::Lock;
 use crate::{Engine, Error};
-use kernel::{Place, SandboxPath};
+use kernel::{Netns, SandboxPath};
 use model::Network;
 
 impl Engine {
@@ -19,7 +19,7 @@ impl Engine {
     }
 
     fn make_name_link(&self, network: &Network) -> Result<(), Error> {
-        if plan::names::on_lan(network).is_none() {
+        if plan::dns::on_lan(network).is_none() {
             return Ok(());
         }
         let _mine = self.locks.take([Lock::overlay_namespace(network)]);
@@ -31,7 +31,7 @@ impl Engine {
             let state = self.state();
             let endpoints = state.endpoints.on(&network.id);
             let mac = parent.as_ref().and_then(|parent| parent.mac);
-            plan::names::link(network, &self.this_host.id, &endpoints, mac).filter(|_| !endpoints.is_empty())
+            plan::dns::link(network, &self.this_host.id, &endpoints, mac).filter(|_| !endpoints.is_empty())
         };
         let Some(plan) = plan else { return self.kernel.remove_namespace(&path).map_err(failed()) };
         if parent.is_none() {
@@ -40,7 +40,7 @@ impl Engine {
         }
         let id = self.kernel.create_namespace(&path, false).map_err(failed())?;
         // To the kernel's side it is a namespace like any other: it has no bridge whose ports are to be kept honest.
-        let at = Place::Sandbox(SandboxPath { path, id });
+        let at = Netns::Sandbox(SandboxPath { path, id });
         let seen = self.kernel.observe(&at, Some(&[plan.link.tag])).map_err(failed())?;
         let ops = plan::delta(&plan, seen.first());
         if ops.is_empty() { Ok(()) } else { self.kernel.apply(&at, plan.link.tag, &ops).map(drop).map_err(failed()) }
@@ -50,15 +50,15 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use crate::test_host::TestHost;
-    use kernel::{Kernel, Place, SandboxPath};
+    use kernel::{Kernel, Netns, SandboxPath};
     use model::Network;
-    use plan::SeenLink;
+    use plan::ObservedLink;
 
     /// The name server's link, if its namespace stands.
-    fn link(host: &TestHost, network: &Network) -> Option<SeenLink> {
+    fn link(host: &TestHost, network: &Network) -> Option<ObservedLink> {
         let path = host.engine.namespace_path(network);
         let id = host.kernel.namespace(&path).ok()?;
-        host.kernel.observe(&Place::Sandbox(SandboxPath { path, id }), None).unwrap().pop()
+        host.kernel.observe(&Netns::Sandbox(SandboxPath { path, id }), None).unwrap().pop()
     }
 
     #[test]
@@ -68,7 +68,7 @@ mod tests {
         assert_eq!(link(&host, &network), None);
         let endpoints = ["a", "b"].map(|name| host.attach(&network, name));
         let seen = link(&host, &network).unwrap();
-        assert_eq!((seen.info.name.as_str(), seen.routes.len(), seen.neighbours.len()), (plan::names::LINK, 2, 2));
+        assert_eq!((seen.info.name.as_str(), seen.routes.len(), seen.neighbours.len()), (plan::dns::LINK, 2, 2));
         host.detach(&endpoints[0]);
         let seen = link(&host, &network).unwrap();
         assert_eq!((seen.routes.len(), seen.neighbours.len()), (1, 1));

@@ -4,9 +4,9 @@ use crate::parts::locks::Lock;
 use crate::place::place;
 use crate::state::overlay_namespaces::OverlayNamespace;
 use crate::{Engine, Error};
-use kernel::{Made, Place, SandboxPath};
+use kernel::{LinkRef, Netns, SandboxPath};
 use model::{Driver, Endpoint, ErrorCode, Network, NetworkId, PeersMode, Resolution};
-use plan::{LinkInfo, LinkKind, LinkPlan, Op, SeenKind, SeenLink};
+use plan::{LinkInfo, LinkKind, LinkPlan, ObservedKind, ObservedLink, Op};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -150,8 +150,8 @@ impl Engine {
             return None;
         }
         let has = |link: &&LinkInfo| match &link.kind {
-            SeenKind::Vxlan(other) => other.port == vxlan.port,
-            SeenKind::Other(kind) => kind == "vxlan" || kind == "geneve",
+            ObservedKind::Vxlan(other) => other.port == vxlan.port,
+            ObservedKind::Other(kind) => kind == "vxlan" || kind == "geneve",
             _ => false,
         };
         let links = self.kernel.host_links().unwrap_or_default();
@@ -199,7 +199,7 @@ impl Engine {
         network: &Network,
         endpoint: &Endpoint,
         claimed: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<Option<Made>, Error> {
+    ) -> Result<Option<LinkRef>, Error> {
         let failed = || Error::kernel("attach to network", &network.name);
         let overlay_ns = self.ensure_overlay_namespace(network)?;
         let at = (overlay_ns.namespace.path.clone(), overlay_ns.namespace.id.clone());
@@ -232,19 +232,19 @@ impl Engine {
 
     /// Makes an endpoint's second link what it must be, with its port on the gateway bridge.
     pub(crate) fn repair_egress_link(&self, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if endpoint.way_out.is_empty() {
+        if endpoint.egress.is_empty() {
             return Ok(());
         }
         self.ensure_egress_bridge(false)?;
         let here = place(&endpoint.attachment);
-        let mut plan = plan::overlay::way_out(network, endpoint, &endpoint.way_out);
-        let Some(port) = plan::overlay::way_out_port(endpoint) else { return Ok(()) };
+        let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
+        let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
         let failed = || Error::kernel("set up egress for endpoint", &endpoint.name);
-        let look = |place: &Place, plan: &LinkPlan| {
+        let look = |place: &Netns, plan: &LinkPlan| {
             self.kernel.observe(place, Some(&[plan.link.tag])).map(|mut seen| seen.pop()).map_err(failed())
         };
-        let repair = |place: &Place, plan: &LinkPlan, seen: Option<&SeenLink>, ops: &[Op]| match ops {
-            [] => Ok(seen.map(|link| Made::from(&link.info))),
+        let repair = |place: &Netns, plan: &LinkPlan, seen: Option<&ObservedLink>, ops: &[Op]| match ops {
+            [] => Ok(seen.map(|link| LinkRef::from(&link.info))),
             ops => self.kernel.apply(place, plan.link.tag, ops).map_err(failed()),
         };
         let seen = look(&here, &plan)?;
@@ -254,13 +254,13 @@ impl Engine {
         let link = repair(&here, &plan, seen.as_ref(), &plan::restore(&plan, seen.as_ref()))?;
         link.into_iter().for_each(|link| self.state().endpoints.set_egress_link(&endpoint.id, link));
         // A port is as new as its link.
-        let there = if seen.is_some() { look(&Place::Host, &port)? } else { None };
-        repair(&Place::Host, &port, there.as_ref(), &plan::delta(&port, there.as_ref()))?;
+        let there = if seen.is_some() { look(&Netns::Host, &port)? } else { None };
+        repair(&Netns::Host, &port, there.as_ref(), &plan::delta(&port, there.as_ref()))?;
         if seen.is_some() {
             return Ok(());
         }
         let inward: Vec<Op> = self.routes_inward(endpoint).into_iter().map(Op::AddRoute).collect();
-        self.kernel.apply(&Place::Host, plan::overlay::GATEWAY_TAG, &inward).map(drop).map_err(failed())
+        self.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &inward).map(drop).map_err(failed())
     }
 
     /// The largest packet that goes by the host's default route, in bytes.
@@ -273,8 +273,8 @@ impl Engine {
     /// Takes an endpoint's links away.
     pub(crate) fn remove_overlay_links(&self, endpoint: &Endpoint) -> Result<(), kernel::Error> {
         let here = place(&endpoint.attachment);
-        if !endpoint.way_out.is_empty() {
-            self.kernel.apply(&here, plan::overlay::way_out_tag(endpoint), &[Op::DelLink])?;
+        if !endpoint.egress.is_empty() {
+            self.kernel.apply(&here, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
         }
         self.kernel.apply(&here, plan::LinkTag::of(endpoint.id.as_str()), &[Op::DelLink]).map(drop)
     }

@@ -20,7 +20,7 @@ pub(crate) fn publications(state: &State) -> Vec<Publication> {
     let mut publishing: Vec<&Endpoint> = state.endpoints.values().filter(|e| !e.published.is_empty()).collect();
     publishing.sort_by_key(|endpoint| (endpoint.created, &endpoint.id));
     let of = |endpoint: &Endpoint| {
-        let to: Vec<IpAddr> = endpoint.way_out.iter().map(IpNet::addr).collect();
+        let to: Vec<IpAddr> = endpoint.egress.iter().map(IpNet::addr).collect();
         endpoint.published.iter().map(|ports| Publication { ports: *ports, to: to.clone() }).collect::<Vec<_>>()
     };
     state.unknown_links.published().cloned().chain(publishing.into_iter().flat_map(of)).collect()
@@ -54,7 +54,7 @@ impl Engine {
         let any = if ipv6 { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { Ipv4Addr::UNSPECIFIED.into() };
         let hold = |ports: &PublishedPorts, port: u16| {
             let at = SocketAddr::new(ports.address.unwrap_or(any), port);
-            self.kernel.hold_port(at, ports.protocol).map_err(|error| {
+            self.kernel.reserve_port(at, ports.protocol).map_err(|error| {
                 Error::Conflict(
                     ErrorCode::PortInUse,
                     format!("failed to publish host port {port}: {error}; hint: choose another port"),

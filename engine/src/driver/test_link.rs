@@ -1,7 +1,7 @@
 //! Namespaces for tests of the network between hosts, which are gone with the test.
 
 use crate::{Engine, Error};
-use kernel::{Kernel, Place, SandboxPath};
+use kernel::{Kernel, Netns, SandboxPath};
 use plan::TestEnd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Engine {
             self.kernel.create_namespace(&path, true).map_err(Error::kernel("create a test tunnel to", end.remote))?;
         let link = TestLink { kernel: Arc::clone(&self.kernel), path: path.clone() };
         if let Some(plan) = plan::test_link(end) {
-            let place = Place::Overlay(SandboxPath { path, id });
+            let place = Netns::Overlay(SandboxPath { path, id });
             self.kernel.apply(&place, plan.link.tag, &plan::delta(&plan, None)).map_err(failed)?;
         }
         Ok(link)

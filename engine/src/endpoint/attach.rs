@@ -12,10 +12,10 @@ use crate::state::request::{EndpointRequest, check_request, claim, endpoint_name
 use crate::state::reuse::reuse_addresses;
 use crate::system::{entropy, now};
 use crate::{Caller, Engine, Error, records};
-use kernel::{Announcement, Made, Place};
+use kernel::{Announcement, LinkRef, Netns};
 use model::request::{ConnectRequest, EndpointSpec};
 use model::view::EndpointView;
-use model::{Attachment, Endpoint, EndpointId, EndpointRoute, EngineKind, ErrorCode, Network, NetworkId};
+use model::{Attachment, Endpoint, EndpointId, EndpointRoute, ErrorCode, Network, NetworkId, Runtime};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -93,10 +93,8 @@ impl Engine {
         self.check_named(caller, &attachment)?;
         if let Some(definition) = &request.define {
             let mut definition = definition.clone();
-            if request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == EngineKind::Cni) {
-                definition
-                    .labels
-                    .insert(crate::state::engine_networks::label(EngineKind::Cni), definition.name.clone());
+            if request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni) {
+                definition.labels.insert(crate::state::engine_networks::label(Runtime::Cni), definition.name.clone());
             }
             self.ensure_network(network, &definition)?;
         }
@@ -241,9 +239,9 @@ impl Engine {
     pub(crate) fn detach_ended(&self, endpoints: Vec<Endpoint>) -> Result<(), Error> {
         self.refresh_unknown_links();
         for endpoint in endpoints {
-            let Place::Sandbox(at) = place(&endpoint.attachment) else { continue };
+            let Netns::Sandbox(at) = place(&endpoint.attachment) else { continue };
             // What can't be told is no end.
-            if matches!(self.kernel.is_there(&at), Ok(false)) {
+            if matches!(self.kernel.sandbox_exists(&at), Ok(false)) {
                 let _lock = self.locks.endpoint(&endpoint.id);
                 self.detach(&endpoint.id)?;
             }
@@ -260,7 +258,7 @@ impl Engine {
             let beside = self.state().beside(&network);
             beside.iter().try_for_each(|network| self.follow_network(network))?;
         }
-        if plan::overlay::has_way_out(&network) {
+        if plan::overlay::has_egress(&network) {
             self.choose_egress_prefixes()?;
         }
         self.begin_use(&network)?;
@@ -348,7 +346,7 @@ impl Engine {
         };
         // One who asks for a default route by the network itself wants no other.
         let default = |routes: &Vec<EndpointRoute>| routes.iter().any(|r| r.destination.prefix_len() == 0);
-        let leaves = plan::overlay::has_way_out(&network) && !wish.routes.as_ref().is_some_and(default);
+        let leaves = plan::overlay::has_egress(&network) && !wish.routes.as_ref().is_some_and(default);
         let way_out = match leaves {
             true => crate::state::egress::claim(&mut state.addresses.egress, &network),
             false => Ok(Vec::new()),
@@ -361,7 +359,7 @@ impl Engine {
             ep_iface,
             host: self.this_host.id.clone(),
             locator: self.vtep(),
-            way_out: Vec::new(),
+            egress: Vec::new(),
             attachment: at,
             owner: wish.owner,
             ifname: wish.ifname,
@@ -376,7 +374,7 @@ impl Engine {
             created: now(),
         };
         match way_out {
-            Ok(addresses) => endpoint.way_out = addresses,
+            Ok(addresses) => endpoint.egress = addresses,
             Err(error) => {
                 if reused.is_none() {
                     state.release_addresses(&network, &endpoint);
@@ -384,7 +382,7 @@ impl Engine {
                 return Err(error);
             }
         }
-        if plan::has_ranked_routes(&network, &endpoint) {
+        if plan::needs_route_priority(&network, &endpoint) {
             endpoint.route_priority = free_route_priority(&state, &endpoint, rank);
         }
         if let Some(entry) = &reused {
@@ -398,7 +396,7 @@ impl Engine {
     }
 
     /// The order of an attach. After an error the caller undoes what the intent names.
-    fn carry_out(&self, reserved: &Reserved<'_>) -> Result<Option<Made>, Error> {
+    fn carry_out(&self, reserved: &Reserved<'_>) -> Result<Option<LinkRef>, Error> {
         let Reserved { network, endpoint, chosen, seen, reused, patience, .. } = reserved;
         self.hold_ports(endpoint)?;
         // Before the first change: after a crash it tells what is to be undone.
@@ -432,7 +430,7 @@ impl Engine {
         Ok(link)
     }
 
-    fn attached(&self, network: &Network, endpoint: &Endpoint, link: Option<&Made>) {
+    fn attached(&self, network: &Network, endpoint: &Endpoint, link: Option<&LinkRef>) {
         {
             let mut state = self.state();
             let stored = state.endpoints.written(&endpoint.id).is_some() || state.outbox.is_queued(&endpoint.id);
@@ -448,13 +446,13 @@ impl Engine {
     }
 
     /// After a link was made: hears of its namespace's end, and lets neighbours forget an older MAC.
-    pub(crate) fn watch_and_announce(&self, network: &Network, endpoint: &Endpoint, link: &Made) {
+    pub(crate) fn watch_and_announce(&self, network: &Network, endpoint: &Endpoint, link: &LinkRef) {
         self.watch_sandbox_of(endpoint);
         self.announce(network, endpoint, link);
     }
 
     fn watch_sandbox_of(&self, endpoint: &Endpoint) {
-        let Place::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
+        let Netns::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
         if let Err(error) = self.kernel.watch_sandbox(&sandbox) {
             tracing::warn!(
                 endpoint = %endpoint.name, %error,
@@ -463,8 +461,8 @@ impl Engine {
         }
     }
 
-    fn announce(&self, network: &Network, endpoint: &Endpoint, link: &Made) {
-        let Place::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
+    fn announce(&self, network: &Network, endpoint: &Endpoint, link: &LinkRef) {
+        let Netns::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
         let advertise = network.settings.advertise;
         // Routed links answer no ARP: nobody remembers a MAC for them.
         let silent = network.settings.driver.is_routed();
@@ -490,7 +488,7 @@ fn rank_is_taken(network: &Network, endpoint: &Endpoint, error: &Error) -> bool 
     // A gateway outside the subnet has a route of its own, with the default route's metric.
     let ranked = |to: &ipnet::IpNet| to.prefix_len() == 0 || to.prefix_len() == to.max_prefix_len();
     let first = plan::delta(&plan::endpoint(network, endpoint), None);
-    let second = plan::restore(&plan::overlay::way_out(network, endpoint, &endpoint.way_out), None);
+    let second = plan::restore(&plan::overlay::egress(network, endpoint, &endpoint.egress), None);
     let refused = [first.get(step), second.get(step)];
     refused.iter().flatten().any(|op| matches!(op, plan::Op::AddRoute(route) if ranked(&route.destination)))
 }

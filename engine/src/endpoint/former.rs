@@ -26,7 +26,7 @@ impl Engine {
             let Some(had) = state.former_of(network, &name, wish) else { return Ok(()) };
             // What is asked for by name was looked at already.
             let wanted = |a: &&IpAddr| if a.is_ipv4() { wish.ip.is_none() } else { wish.ip6.is_none() };
-            let free = |a: &&IpAddr| state.addresses.plan.is_spare(&network.name, **a);
+            let free = |a: &&IpAddr| state.addresses.plan.is_allocatable(&network.name, **a);
             let free = had.addresses.iter().filter(wanted).filter(free);
             (network.clone(), free.copied().collect::<Vec<_>>())
         };

@@ -6,7 +6,7 @@ use crate::parts::intent::{Intent, Subject};
 use crate::state::reserved_addresses;
 use crate::system::now;
 use crate::{Engine, Error, records};
-use kernel::Place;
+use kernel::Netns;
 use model::{Endpoint, Network, ProvisionedLink, Sandbox};
 use plan::{LinkTag, Op};
 
@@ -97,7 +97,7 @@ impl Engine {
         if let Some(parent) = crate::state::outsiders::lan(network)
             && self.close_unused_lan(parent)
         {
-            self.kernel.await_own_links(parent);
+            self.kernel.await_temp_links(parent);
         }
     }
 
@@ -116,7 +116,7 @@ impl Engine {
     }
 
     fn remove_links(&self, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error> {
-        if network.settings.driver.is_overlay() || plan::names::on_lan(network).is_some() {
+        if network.settings.driver.is_overlay() || plan::dns::on_lan(network).is_some() {
             self.drop_idle_namespace(network)?;
         }
         if network.settings.host_access {
@@ -124,7 +124,7 @@ impl Engine {
             let _mine = self.lock_shim(&network.id);
             // Only a link that this host has made: whoever made the network chose the mark by which it is found.
             if !self.state().shim_of(network).is_empty() {
-                self.remove_host_link(plan::shim_tag(&network.id), &plan::shim_name(network))?;
+                self.remove_host_link(plan::host_access_tag(&network.id), &plan::host_access_name(network))?;
                 self.forget_shim(network)?;
             }
         }
@@ -133,7 +133,7 @@ impl Engine {
     }
 
     fn remove_host_link(&self, tag: LinkTag, name: &str) -> Result<(), Error> {
-        self.kernel.apply(&Place::Host, tag, &[Op::DelLink]).map(drop).map_err(Error::kernel("remove interface", name))
+        self.kernel.apply(&Netns::Host, tag, &[Op::DelLink]).map(drop).map_err(Error::kernel("remove interface", name))
     }
 
     /// Forgets a sandbox, with whatever endpoints it has.

@@ -68,7 +68,9 @@ fn model_error_code(error: &model::Error) -> ErrorCode {
             ErrorCode::InvalidArgument
         }
         VlanId { .. } | Vni { .. } | OptionValue { .. } | Options(_) => ErrorCode::InvalidOption,
-        HostBits { .. } | GatewayOutside { .. } | NoMatchingSubnet { .. } | Repeated { .. } => ErrorCode::InvalidSubnet,
+        HostBits { .. } | GatewayNotInSubnet { .. } | NoMatchingSubnet { .. } | Repeated { .. } => {
+            ErrorCode::InvalidSubnet
+        }
         OverlappingSubnets { .. } => ErrorCode::SubnetOverlap,
         UnknownOption { .. } => ErrorCode::UnknownOption,
         LoopbackParent { .. } => ErrorCode::InvalidParent,
@@ -119,7 +121,7 @@ fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
         NoLink { .. } => ErrorCode::InterfaceNotFound,
         Foreign { .. } => ErrorCode::InterfaceConflict,
         Program { .. } => ErrorCode::CommandFailed,
-        Refused { .. } | Injected { .. } | Killed => ErrorCode::KernelError,
+        Rejected { .. } | Injected { .. } | Killed => ErrorCode::KernelError,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::integrity::validate::{kind, subject};
 use crate::records::{believed, host_addresses};
 use crate::state::apply::network_id;
 use crate::{Engine, Error, records};
-use kernel::Place;
+use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, EndpointId, Network};
 use plan::{LinkTag, Op};
@@ -161,7 +161,7 @@ fn remove_dependents(engine: &Engine, key: &str, entries: &[Entry]) -> Result<()
     }
     // A key in a shared store is untrusted, and must not select a host interface for deletion.
     if let Some(network) = network_id(key).filter(|_| !engine.is_shared()) {
-        let removed = engine.kernel.apply(&Place::Host, plan::shim_tag(&network), &[Op::DelLink]);
+        let removed = engine.kernel.apply(&Netns::Host, plan::host_access_tag(&network), &[Op::DelLink]);
         removed.map_err(Error::kernel("remove the host interface of network", network.short()))?;
     }
     Ok(())

@@ -78,7 +78,7 @@ pub(crate) fn restore_host_id(local: &dyn Store) -> Result<(), Error> {
         .iter()
         .filter(|entry| entry.key.trim_start_matches(VIEW).starts_with(records::ENDPOINTS))
         .filter_map(|entry| records::read::<Endpoint>(&entry.key, &entry.value).ok())
-        .find(|endpoint| endpoint.attachment != Attachment::elsewhere())
+        .find(|endpoint| endpoint.attachment != Attachment::remote())
         .map(|endpoint| endpoint.host);
     tracing::error!(restored = host.is_some(), "replacing invalid host ID");
     let txn = host.map_or_else(|| Txn::new().delete(ID), |host| Txn::new().put(ID, host.as_str()));

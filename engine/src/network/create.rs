@@ -11,7 +11,7 @@ use crate::state::phase::Phase;
 use crate::state::request::{EndpointRequest, claim};
 use crate::system::entropy;
 use crate::{Engine, Error, records};
-use kernel::Place;
+use kernel::Netns;
 use model::view::{DryRun, NetworkCreated};
 use model::{Endpoint, ErrorCode, Lease, Network, NetworkId, NetworkSpec, Resolved};
 use plan::LinkPlan;
@@ -186,7 +186,7 @@ impl Engine {
     fn make_shim(&self, draft: &Draft) -> Result<(), Error> {
         if let Some(plan) = self.shim_plan(&draft.network) {
             self.remove_lost_shims(&plan)?;
-            let made = self.apply_beside(&Place::Host, plan.link.tag, plan::delta(&plan, None));
+            let made = self.apply_beside(&Netns::Host, plan.link.tag, plan::delta(&plan, None));
             made.map_err(Error::kernel("create the host interfaces for network", &draft.network.name))?;
         }
         Ok(())
@@ -210,7 +210,7 @@ impl Engine {
             ep_iface,
             host: self.this_host.id.clone(),
             locator: self.vtep(),
-            way_out: Vec::new(),
+            egress: Vec::new(),
             attachment: model::Attachment { path: SANDBOX.into(), namespace, process: None, sandbox: None },
             owner: None,
             ifname: None,
@@ -230,7 +230,7 @@ impl Engine {
             let plan = plan::endpoint(network, &endpoint);
             commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(SANDBOX)));
         }
-        if let Some(plan) = plan::names::link(network, &self.this_host.id, &[&endpoint], None) {
+        if let Some(plan) = plan::dns::link(network, &self.this_host.id, &[&endpoint], None) {
             let place = plan::overlay::namespace_name(network);
             commands.extend(["# for the DNS server:".to_owned(), format!("ip netns add {place}")]);
             commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(place)));

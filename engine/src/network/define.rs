@@ -5,7 +5,7 @@
 use crate::parts::locks::Lock;
 use crate::state::State;
 use crate::{Engine, Error};
-use model::{EngineKind, ErrorCode, LinkName, Network, NetworkId, NetworkSpec, Parent, Resolved, Subnet};
+use model::{ErrorCode, LinkName, Network, NetworkId, NetworkSpec, Parent, Resolved, Runtime, Subnet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -125,7 +125,7 @@ impl Engine {
 
 /// Whether a network is a CNI configuration's, and nothing is attached to it on any host.
 fn gives_way(state: &State, network: &Network) -> bool {
-    let made = network.labels.contains_key(&crate::state::engine_networks::label(EngineKind::Cni));
+    let made = network.labels.contains_key(&crate::state::engine_networks::label(Runtime::Cni));
     made && state.endpoints.on(&network.id).is_empty() && state.remote.on(&network.id).is_empty()
 }
 
@@ -228,7 +228,7 @@ mod tests {
             labels: spec.labels.clone(),
             options: spec.options.clone(),
             in_delete: false,
-            shim: Vec::new(),
+            host_access_addresses: Vec::new(),
             requires: Vec::new(),
             created: now(),
         }

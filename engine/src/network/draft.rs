@@ -72,7 +72,7 @@ pub(crate) fn settle_on(
             ));
         }
         let tenant = |n: &Network| Tenant { network: n.name.to_string(), driver: n.settings.driver };
-        parent::share(parent, settings.driver, &on_parent.into_iter().map(tenant).collect::<Vec<_>>())?;
+        parent::check_sharing(parent, settings.driver, &on_parent.into_iter().map(tenant).collect::<Vec<_>>())?;
     }
     let vni = choose_vni(state, &settings, resolved.vni, &looked.id)?;
     if default_ipv4 {
@@ -91,7 +91,7 @@ pub(crate) fn settle_on(
         warnings.extend(subnets.iter().filter_map(|subnet| hides(&subnet.prefix, &looked.avoid)));
     }
     if settings.driver.has_stored_peers() {
-        subnets.iter_mut().for_each(Subnet::take_first_gateway);
+        subnets.iter_mut().for_each(Subnet::assign_default_gateway);
     }
     let takes_gateway = !settings.driver.is_routed() && !settings.driver.is_overlay() && !settings.internal;
     if let Some(link) = &looked.facts.down {
@@ -113,7 +113,7 @@ pub(crate) fn settle_on(
         name: name.as_str(),
         settings: &settings,
         parent: looked.choice.name.as_ref(),
-        isolated: looked.choice.make.first().is_some_and(|first| first.lower().is_none()),
+        isolated: looked.choice.to_create.first().is_some_and(|first| first.lower().is_none()),
     };
     crate::state::address_plan::choose(state, &newcomer, &mut subnets)?;
     let requires = settings.dhcp.then(|| Network::DHCP.to_owned()).into_iter().collect();
@@ -128,12 +128,12 @@ pub(crate) fn settle_on(
         labels: spec.labels.clone(),
         options: model::option::to_stored(&spec.options),
         in_delete: false,
-        shim: Vec::new(),
+        host_access_addresses: Vec::new(),
         requires,
         created: now(),
     };
     state.add_network(&network, Phase::Creating)?;
-    Ok(Draft { network, make: looked.choice.make, warnings, space })
+    Ok(Draft { network, make: looked.choice.to_create, warnings, space })
 }
 
 /// What to know of an overlay's subnet that this host has a route to already: the host reaches each endpoint by a route
@@ -259,7 +259,7 @@ fn choose_vni(
             ),
         ));
     }
-    let first = if state.sync.shared { Vni::FIRST } else { Vni::by_chance(plan::LinkTag::of(id.as_str()).0) };
+    let first = if state.sync.shared { Vni::FIRST } else { Vni::from_random(plan::LinkTag::of(id.as_str()).0) };
     let free = || state.free_vni(first).or_else(|| state.free_vni(Vni::FIRST));
     match asked.or_else(free) {
         Some(vni) => Ok(Some(vni)),

@@ -5,7 +5,7 @@
 
 use crate::{Engine, Error};
 use ipnet::IpNet;
-use kernel::Place;
+use kernel::Netns;
 use model::{ErrorCode, LinkName, Network, NetworkId, Resolved};
 use plan::LinkInfo;
 use std::collections::BTreeSet;
@@ -83,12 +83,12 @@ impl Engine {
     /// No link of the host but the network's own may have one of its marks. Links are found by them, changed and
     /// removed.
     fn check_marks(&self, network: &Network) -> Result<(), Error> {
-        let seen = self.kernel.observe(&Place::Host, Some(&plan::host_marks(&network.id)));
+        let seen = self.kernel.observe(&Netns::Host, Some(&plan::host_tags(&network.id)));
         let seen = seen.map_err(Error::kernel("list the interfaces of network", &network.name))?;
         let state = self.state();
         let is_own = |link: &&LinkInfo| {
-            if link.has_tag(plan::shim_tag(&network.id)) {
-                return link.name == plan::shim_name(network) && state.addresses.shims.contains_key(&network.id);
+            if link.has_tag(plan::host_access_tag(&network.id)) {
+                return link.name == plan::host_access_name(network) && state.addresses.shims.contains_key(&network.id);
             }
             // A parent that is provisioned here already keeps its mark.
             let mut chain = network.parent.as_ref().and_then(|parent| state.parents.get(parent));

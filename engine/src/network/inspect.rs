@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use kernel::{HostAddress, Kernel};
 use model::{ErrorCode, LinkName, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet};
 use plan::parent::{self, HostLinks};
-use plan::{LinkInfo, SeenKind};
+use plan::{LinkInfo, ObservedKind};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ impl Engine {
         let driver = resolved.settings.driver;
         let choice = parent::choose(&resolved.parent, driver.kind(), &id, &host, &provisioned);
         // The parent, or what is there of it: the link below those to be made.
-        let lowest = choice.as_ref().ok().and_then(|choice| match choice.make.first() {
+        let lowest = choice.as_ref().ok().and_then(|choice| match choice.to_create.first() {
             Some(first) => host.link(first.lower()?),
             None => host.link(choice.name.as_ref()?),
         });
@@ -51,7 +51,7 @@ impl Engine {
             return Err(Error::kernel("look up the parent interface of network", &spec.name)(error));
         }
         let choice = choice?;
-        let own_dummy = choice.make.first().is_some_and(|first| first.lower().is_none());
+        let own_dummy = choice.to_create.first().is_some_and(|first| first.lower().is_none());
         // A parent of ours that is away is not looked at.
         if lowest.is_some() || own_dummy {
             self.look_below(lowest.as_ref(), resolved)?;
@@ -60,7 +60,7 @@ impl Engine {
             self.refuse_bridged(&resolved.subnets, lowest.as_ref())?;
         }
         let down = lowest.as_ref().filter(|link| !link.up).map(|link| link.name.clone());
-        let mut facts = match (&choice.name, lowest.filter(|_| choice.make.is_empty())) {
+        let mut facts = match (&choice.name, lowest.filter(|_| choice.to_create.is_empty())) {
             (Some(name), Some(link)) => self.look_at_parent(name, &link, resolved, &provisioned)?,
             _ => ParentFacts::default(),
         };
@@ -81,9 +81,9 @@ impl Engine {
         let addresses = self.kernel.host_addresses(None).map_err(failed())?;
         // One with a network card in it is on a LAN, which may be the parent's.
         let is_inner = |link: &&LinkInfo| {
-            link.kind == SeenKind::Bridge
+            link.kind == ObservedKind::Bridge
                 && parent.is_none_or(|parent| parent.index != link.index)
-                && !links.iter().any(|port| port.master == Some(link.index) && port.is_card())
+                && !links.iter().any(|port| port.master == Some(link.index) && port.is_nic())
         };
         for HostAddress { link: index, address, .. } in addresses {
             let bridge = links.iter().filter(is_inner).find(|link| link.index == index);
@@ -122,11 +122,11 @@ impl Engine {
         }
         let Some(link) = lowest.filter(|_| !resolved.settings.driver.is_overlay()) else { return Ok(()) };
         let card = self.card_below(link)?;
-        if !parent::may_be_a_card(&card.kind) {
+        if !parent::may_be_nic(&card.kind) {
             return Ok(());
         }
         let hardware = card.name.parse().map(|name| self.kernel.hardware(&name)).unwrap_or_default();
-        Ok(parent::carry_on_card(&card.name, resolved.settings.driver, &hardware)?)
+        Ok(parent::check_nic(&card.name, resolved.settings.driver, &hardware)?)
     }
 
     /// What a parent can carry. A VLAN that was made here has the MTU that its lower link had then, and gets a larger
@@ -138,11 +138,11 @@ impl Engine {
 
     /// What VLANs lie on in the end.
     fn card_below(&self, link: &LinkInfo) -> Result<LinkInfo, Error> {
-        if !matches!(link.kind, SeenKind::Vlan(_)) {
+        if !matches!(link.kind, ObservedKind::Vlan(_)) {
             return Ok(link.clone());
         }
         let links = self.kernel.host_links().map_err(Error::kernel("inspect the lower interfaces of", &link.name))?;
-        Ok(parent::card(link, &links).clone())
+        Ok(parent::underlying_nic(link, &links).clone())
     }
 
     fn look_at_parent(
@@ -161,10 +161,11 @@ impl Engine {
             let mut uppers = self.kernel.host_uppers(link.index).map_err(failed())?;
             // The shims of networks on it are those networks' affair.
             let state = self.state();
-            let is_shim = |upper: &LinkInfo| state.ready_networks().any(|n| plan::shim_tag(&n.id).0 == upper.group);
+            let is_shim =
+                |upper: &LinkInfo| state.ready_networks().any(|n| plan::host_access_tag(&n.id).0 == upper.group);
             uppers.retain(|upper| !is_shim(upper));
             drop(state);
-            parent::carry(link, driver, &uppers, master)?;
+            parent::check_link(link, driver, &uppers, master)?;
         }
         // An overlay's endpoints are not on its parent's LAN.
         if driver.is_overlay() { Ok(ParentFacts::default()) } else { self.parent_facts(link) }
@@ -184,10 +185,10 @@ impl Engine {
         let default = |r: &kernel::HostRoute| r.route.destination.prefix_len() == 0;
         let leads_out = || -> Result<bool, Error> {
             let links = self.kernel.host_links().map_err(failed())?;
-            Ok(links.iter().any(|port| port.master == Some(link.index) && port.is_card()))
+            Ok(links.iter().any(|port| port.master == Some(link.index) && port.is_nic()))
         };
         Ok(ParentFacts {
-            is_inner: link.kind == SeenKind::Bridge && !leads_out()?,
+            is_inner: link.kind == ObservedKind::Bridge && !leads_out()?,
             addresses,
             leased,
             gateways: routes.iter().filter(|r| default(r)).filter_map(|r| r.route.via).collect(),
@@ -216,7 +217,7 @@ impl Engine {
 
 /// A VRF is a master too, but a routing table, not a switch: its ports can be parents.
 fn is_vrf(link: &LinkInfo) -> bool {
-    matches!(&link.kind, SeenKind::Other(kind) if kind == "vrf")
+    matches!(&link.kind, ObservedKind::Other(kind) if kind == "vrf")
 }
 
 /// The host's links, each looked at once.

@@ -3,7 +3,7 @@
 use crate::network::inspect::HostNow;
 use crate::parts::locks::Lock;
 use crate::{Engine, Error, records};
-use kernel::Place;
+use kernel::Netns;
 use model::{LinkName, Network, NetworkSpec, Parent, ProvisionedLink};
 use plan::parent;
 
@@ -35,7 +35,7 @@ impl Engine {
         if let Some(error) = host.error.into_inner() {
             return Err(failed()(error));
         }
-        let make = choice?.make;
+        let make = choice?.to_create;
         let txn = records::put_parents(store::Txn::new(), &make);
         self.local.commit(txn).map_err(Error::store("record the parent interfaces of network", &network.name))?;
         self.state().parents.extend(make.iter().map(|l| (l.name.clone(), l.clone())));
@@ -52,7 +52,7 @@ impl Engine {
 
     pub(crate) fn make_parents(&self, network: &Network, make: &[ProvisionedLink]) -> Result<(), Error> {
         for plan in make.iter().map(plan::provisioned) {
-            match self.kernel.apply(&Place::Host, plan.link.tag, &plan::delta(&plan, None)) {
+            match self.kernel.apply(&Netns::Host, plan.link.tag, &plan::delta(&plan, None)) {
                 // The link below is down. The kernel sets its VLANs up with it (net/8021q/vlan.c, NETDEV_UP).
                 Err(error) if error.errno() == Some(NETWORK_DOWN) => {
                     tracing::warn!(
@@ -87,7 +87,7 @@ impl Engine {
             let failed = || Error::kernel("raise the MTU of", &record.name);
             if self.kernel.host_link(&record.name).map_err(failed())?.is_some_and(|link| link.mtu < mtu) {
                 let raise = [plan::Op::SetMtu(mtu)];
-                self.kernel.apply(&Place::Host, plan::LinkTag(record.group), &raise).map_err(failed())?;
+                self.kernel.apply(&Netns::Host, plan::LinkTag(record.group), &raise).map_err(failed())?;
             }
         }
         Ok(())

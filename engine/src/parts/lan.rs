@@ -1,7 +1,7 @@
 //! One LAN that this host listens to: the probes that are under way, and what is known of free addresses there.
 
 use ipnet::IpNet;
-use kernel::{AddressOwner, LanPlace, LanProber};
+use kernel::{AddressOwner, LanInterface, LanProber};
 use model::{MacAddr, Network};
 use plan::LinkInfo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ enum Status {
 
 /// The LAN of one parent.
 pub(crate) struct Lan {
-    pub(crate) place: LanPlace,
+    pub(crate) place: LanInterface,
     /// The parent when the LAN was opened.
     parent: LinkInfo,
     prober: Box<dyn LanProber>,
@@ -96,7 +96,7 @@ pub(crate) struct Probe {
 }
 
 impl Lan {
-    pub(crate) fn new(place: LanPlace, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
+    pub(crate) fn new(place: LanInterface, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
         let (addresses, probes, proxies, senders, suspects, told) = Default::default();
         let now = Instant::now();
         let known =
@@ -111,7 +111,7 @@ impl Lan {
     /// What is known, with all that has arrived by now.
     fn read(&self) -> MutexGuard<'_, Known> {
         let mut known = self.known();
-        self.prober.heard().into_iter().for_each(|owner| known.hear(owner));
+        self.prober.take_claims().into_iter().for_each(|owner| known.hear(owner));
         known
     }
 

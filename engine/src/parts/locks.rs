@@ -5,7 +5,7 @@
 //! once. Debug builds check the ranks. Of one rank a thread may wait for a second lock only in one case: for the entry
 //! of the departed endpoint whose addresses its own endpoint has, which nobody waits for the other way round.
 
-use model::{EndpointId, EngineKind, LinkName, Network, NetworkId, Owner, SandboxId};
+use model::{EndpointId, LinkName, Network, NetworkId, Owner, Runtime, SandboxId};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +15,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lock {
     /// The network that stands for this one of an engine.
-    EngineNetwork(EngineKind, String),
+    EngineNetwork(Runtime, String),
     /// What an engine asks for one of its endpoints: its questions come in order.
     Owner(Owner),
     /// The making of a network that comes with requests, by its name.

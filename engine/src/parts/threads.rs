@@ -1,7 +1,7 @@
 //! The engine's threads, and their end.
 
 use crate::Error;
-use kernel::Ender;
+use kernel::CloseGuard;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -67,12 +67,12 @@ impl Signal {
 #[derive(Debug)]
 struct Running {
     /// Ends the kernel's events, which one of them waits for.
-    hearing: Option<Ender>,
+    hearing: Option<CloseGuard>,
     handles: Vec<JoinHandle<()>>,
 }
 
 impl Threads {
-    pub(crate) fn new(hearing: Ender) -> Self {
+    pub(crate) fn new(hearing: CloseGuard) -> Self {
         let running = Running { hearing: Some(hearing), handles: Vec::new() };
         Self { signal: Arc::default(), running: Mutex::new(running) }
     }

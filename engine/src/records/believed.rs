@@ -33,7 +33,7 @@ pub(crate) fn network(key: &str, value: &[u8]) -> Result<Network, Error> {
     let network: Network = read(key, value)?;
     // Hosts that share a store have a record each for their own addresses. One that was moved there from a host's own
     // store has them still: they stay claimed, and each host gets others.
-    let network = Network { shim: Vec::new(), ..network };
+    let network = Network { host_access_addresses: Vec::new(), ..network };
     check(key, key == network_key(&network.id), "the network ID does not match the key")?;
     check(key, network.settings.advertise.count <= MOST_ANNOUNCEMENTS, "the announcement count exceeds the limit")?;
     check(key, network.settings.mtu.is_none_or(|mtu| MTU.contains(&mtu)), "the MTU is out of range")?;
@@ -42,7 +42,7 @@ pub(crate) fn network(key: &str, value: &[u8]) -> Result<Network, Error> {
 
 /// An endpoint of any host. Where its link lives is no other host's affair, and this host knows that of its own.
 pub(crate) fn endpoint(key: &str, value: &[u8]) -> Result<Endpoint, Error> {
-    let endpoint = Endpoint { attachment: Attachment::elsewhere(), ..read(key, value)? };
+    let endpoint = Endpoint { attachment: Attachment::remote(), ..read(key, value)? };
     check(key, key == endpoint_key(&endpoint), "the endpoint does not match the key")?;
     let owner = endpoint.owner.as_ref();
     let plain = owner.is_none_or(|owner| is_plain(&owner.container) && is_plain(&owner.ifname));
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_networks_record_gives_hosts_no_addresses() {
         let net = tests::network(1, "n", "192.168.0.0/24");
-        let moved = Network { shim: vec![[8, 8, 8, 8].into()], ..net.clone() };
+        let moved = Network { host_access_addresses: vec![[8, 8, 8, 8].into()], ..net.clone() };
         assert_eq!(network(&network_key(&net.id), &json(&moved)).unwrap(), net);
     }
 

@@ -4,7 +4,7 @@
 
 use crate::Error;
 use crate::records;
-use model::{Endpoint, EngineKind, MacAddr, Name, NameKind, Network, NetworkId, Owner, Timestamp};
+use model::{Endpoint, MacAddr, Name, NameKind, Network, NetworkId, Owner, Runtime, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use store::Txn;
@@ -55,7 +55,7 @@ pub(crate) fn read(key: &str, value: &[u8]) -> Result<Former, Error> {
 pub(crate) fn lasting_name<'a>(name: Option<&'a Name>, owner: Option<&Owner>, aliases: &'a [Name]) -> Option<&'a Name> {
     let own = name.filter(|name| !is_made_up(name.as_str()));
     match owner.map(|owner| owner.engine) {
-        Some(EngineKind::Docker) => None,
+        Some(Runtime::Docker) => None,
         Some(_) => aliases.first().or(own),
         None => own,
     }
@@ -75,7 +75,7 @@ fn is_made_up(name: &str) -> bool {
 /// What is to be remembered of an endpoint that leaves now, if anything. Leased addresses their server remembers.
 pub(crate) fn of(network: &Network, endpoint: &Endpoint, now: Timestamp) -> Option<(Name, Former)> {
     let addresses: Vec<IpAddr> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-    let is_dockers = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == EngineKind::Docker);
+    let is_dockers = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
     let by_address = || Name::new(NameKind::Endpoint, &addresses.first()?.to_string().replace(':', "-")).ok();
     let name = name_of(endpoint).cloned().or_else(|| by_address().filter(|_| is_dockers))?;
     let had = Former { schema: 1, addresses, mac: endpoint.ep_iface.mac, fixed: endpoint.fixed, left: now };
@@ -98,7 +98,7 @@ mod tests {
     fn names_that_last() {
         let name = |text: &str| Name::new(NameKind::Endpoint, text).unwrap();
         let owner = |engine| Some(Owner { engine, container: "0123".into(), ifname: "eth0".into() });
-        let (podman, docker, cni) = (owner(EngineKind::Podman), owner(EngineKind::Docker), owner(EngineKind::Cni));
+        let (podman, docker, cni) = (owner(Runtime::Podman), owner(Runtime::Docker), owner(Runtime::Cni));
         let (made_up, aliases) = (name("ep-0123456789ab"), [name("web"), name("www")]);
         for (own, owner, aliases, lasting) in [
             (name("web"), &None, &[][..], Some("web")),

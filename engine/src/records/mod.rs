@@ -178,7 +178,7 @@ pub(crate) fn put_network_record(network: &Network, record: Vec<u8>, space: Opti
     if let Some(vni) = network.vni {
         txn = txn.absent(vni_key(vni)).put(vni_key(vni), network.id.as_str());
     }
-    for address in &network.shim {
+    for address in &network.host_access_addresses {
         let key = claim_key(network, *address);
         txn = txn.absent(key.clone()).put(key, format!("host {}", network.id));
     }
@@ -205,7 +205,7 @@ pub(crate) fn delete_network(network: &Network) -> Txn {
     if let Some(vni) = network.vni {
         txn = txn.delete(vni_key(vni));
     }
-    for address in &network.shim {
+    for address in &network.host_access_addresses {
         txn = txn.delete(claim_key(network, *address));
     }
     txn

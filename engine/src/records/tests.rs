@@ -25,7 +25,7 @@ pub(crate) fn network(id: u8, name: &str, subnet: &str) -> Network {
         labels: spec.labels.clone(),
         options: spec.options.clone(),
         in_delete: false,
-        shim: Vec::new(),
+        host_access_addresses: Vec::new(),
         requires: Vec::new(),
         created: model::Timestamp(1_492_965_182_442),
     }

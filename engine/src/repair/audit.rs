@@ -5,7 +5,7 @@ use crate::parts::intent::Intent;
 use crate::parts::locks::Lock;
 use crate::place::place;
 use crate::{Engine, Error};
-use kernel::Place;
+use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, LinkName, Problem, ProvisionedLink};
 use std::collections::BTreeSet;
@@ -100,9 +100,9 @@ impl Engine {
         let links = self.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
         let state = self.state();
         let mut tags: BTreeSet<u32> = state.parents.values().map(|p| p.group).collect();
-        tags.extend(state.networks.values().map(|n| plan::shim_tag(&n.id).0));
+        tags.extend(state.networks.values().map(|n| plan::host_access_tag(&n.id).0));
         tags.insert(plan::overlay::GATEWAY_TAG.0);
-        tags.extend(state.endpoints.values().map(|e| plan::overlay::way_out_tag(e).0));
+        tags.extend(state.endpoints.values().map(|e| plan::overlay::egress_tag(e).0));
         // Those that wait for their engine.
         tags.extend(state.engines.handoff.keys().map(|id| plan::LinkTag::of(id.as_str()).0));
         tags.extend(state.unknown_links.links.iter().map(|link| link.tag.0));
@@ -170,8 +170,8 @@ impl Engine {
         }
         let endpoints: Vec<Endpoint> = self.state().endpoints.values().cloned().collect();
         for endpoint in endpoints {
-            let Place::Sandbox(at) = place(&endpoint.attachment) else { continue };
-            match self.kernel.is_there(&at) {
+            let Netns::Sandbox(at) = place(&endpoint.attachment) else { continue };
+            match self.kernel.sandbox_exists(&at) {
                 Ok(true) => continue,
                 Ok(false) => {}
                 // What can't be told, for want of descriptors perhaps, is no end, and keeps none of the others.

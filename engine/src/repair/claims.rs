@@ -7,7 +7,7 @@ use crate::records::host_addresses;
 use crate::repair::audit::{AUTO_REPAIR_HINT, changes, changes_here, with_gc_hint};
 use crate::state::reserved_addresses;
 use crate::{Engine, Error, records};
-use kernel::Place;
+use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Stage};
 use plan::{LinkPlan, PeerEntry, PeerOp};
@@ -202,9 +202,9 @@ impl Engine {
             );
             let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
                 .map(|plan| ("overlay bridge port", overlay_ns.place(), plan));
-            let way_out = (!endpoint.way_out.is_empty()).then(|| {
-                let link = plan::overlay::way_out(network, endpoint, &endpoint.way_out);
-                let port = plan::overlay::way_out_port(endpoint).map(|port| ("egress bridge port", Place::Host, port));
+            let way_out = (!endpoint.egress.is_empty()).then(|| {
+                let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
+                let port = plan::overlay::egress_port(endpoint).map(|port| ("egress bridge port", Netns::Host, port));
                 [Some(("egress interface", place(&endpoint.attachment), link)), port]
             });
             for (title, at, plan) in port.into_iter().chain(way_out.into_iter().flatten().flatten()) {
@@ -240,7 +240,7 @@ impl Engine {
         ))
     }
 
-    fn plan_drift(&self, at: &Place, plan: LinkPlan) -> Result<Option<String>, Error> {
+    fn plan_drift(&self, at: &Netns, plan: LinkPlan) -> Result<Option<String>, Error> {
         let failed = Error::kernel("inspect", &plan.link.alias);
         let seen = self.kernel.observe(at, Some(&[plan.link.tag])).map_err(failed)?;
         let ops = plan::delta(&plan, seen.first());

@@ -6,9 +6,9 @@ use crate::parts::locks::Lock;
 use crate::place::place;
 use crate::state::request::unsupported;
 use crate::{Engine, Error};
-use kernel::Place;
+use kernel::Netns;
 use model::{Endpoint, FindingCode, LinkName, Network, Problem, ProvisionedLink};
-use plan::{LinkPlan, LinkTag, SeenLink};
+use plan::{LinkPlan, LinkTag, ObservedLink};
 use std::collections::BTreeMap;
 
 /// What tells of an object's health.
@@ -57,7 +57,7 @@ impl Engine {
         }
         let tags: Vec<LinkTag> = plans.iter().map(|(_, p)| p.link.tag).collect();
         let seen =
-            self.kernel.observe(&Place::Host, Some(&tags)).map_err(Error::kernel("inspect", "host interfaces"))?;
+            self.kernel.observe(&Netns::Host, Some(&tags)).map_err(Error::kernel("inspect", "host interfaces"))?;
         let keyed = |(key, plan)| drifts(vec![plan], &seen).pop().map(|drift| (key, drift));
         Ok(plans.into_iter().filter_map(keyed).collect())
     }
@@ -74,7 +74,7 @@ impl Engine {
             if !self.host_plans().iter().any(|(_, p)| p.link.tag == tag) {
                 continue;
             }
-            let shimmed = self.ready_networks().into_iter().find(|n| plan::shim_tag(&n.id) == tag);
+            let shimmed = self.ready_networks().into_iter().find(|n| plan::host_access_tag(&n.id) == tag);
             match shimmed {
                 // Endpoints come and go: what was seen may be out of date, and what is planned.
                 Some(network) => repaired(&drift, self.refresh_shim(&network)),
@@ -84,7 +84,7 @@ impl Engine {
     }
 
     fn repair(&self, drift: &Drift) {
-        repaired(drift, self.kernel.apply(&Place::Host, drift.plan.link.tag, &drift.ops));
+        repaired(drift, self.kernel.apply(&Netns::Host, drift.plan.link.tag, &drift.ops));
     }
 
     /// One network: its parents and shim, its health, its endpoints.
@@ -164,7 +164,7 @@ impl Engine {
         &self,
         network: &Network,
         endpoint: &Endpoint,
-        way_back: impl FnOnce(&LinkPlan, Option<&SeenLink>) -> Vec<plan::Op>,
+        way_back: impl FnOnce(&LinkPlan, Option<&ObservedLink>) -> Vec<plan::Op>,
     ) -> Result<Option<Drift>, kernel::Error> {
         let plan = self.endpoint_plan(network, endpoint, self.segment_of(network).as_ref());
         let seen = self.kernel.observe(&place(&endpoint.attachment), Some(&[plan.link.tag]))?;
@@ -184,7 +184,7 @@ impl Engine {
         if self.stage(&endpoint.id).is_some() {
             return self.note_fault(endpoint, self.reconcile_handoff(&endpoint.id));
         }
-        if place(&endpoint.attachment) == Place::Host {
+        if place(&endpoint.attachment) == Netns::Host {
             // A container engine's, and the note of where it has the link is gone. Made anew, the link would give this
             // host the container's address and routes.
             tracing::warn!(endpoint = %endpoint.name, "releasing endpoint that belongs to no container");

@@ -110,7 +110,8 @@ impl Engine {
     fn release_strays(&self) -> Result<(), Error> {
         let known: std::collections::BTreeSet<String> = {
             let state = self.state();
-            let of_network = |n: &Network| n.shim.iter().map(|a| records::claim_key(n, *a)).collect::<Vec<_>>();
+            let of_network =
+                |n: &Network| n.host_access_addresses.iter().map(|a| records::claim_key(n, *a)).collect::<Vec<_>>();
             let of_endpoint = |e: &Endpoint| -> Vec<String> {
                 let Some(network) = state.networks.get(&e.network) else { return Vec::new() };
                 e.ep_iface.addresses().map(|a| records::claim_key(network, a.addr())).collect()
@@ -146,7 +147,7 @@ impl Engine {
         let places: std::collections::BTreeSet<_> =
             self.state().endpoints.values().map(|e| crate::place::place(&e.attachment)).collect();
         for place in places {
-            let kernel::Place::Sandbox(sandbox) = place else { continue };
+            let kernel::Netns::Sandbox(sandbox) = place else { continue };
             if let Err(error) = self.kernel.watch_sandbox(&sandbox) {
                 tracing::warn!(
                     path = %sandbox.path.display(), %error,
@@ -158,10 +159,11 @@ impl Engine {
 }
 
 fn load_network(state: &mut State, entry: &Entry) -> Result<(), Error> {
-    let Network { shim, .. } = records::read(&entry.key, &entry.value)?;
-    let network = Network { shim, ..network_record::load(&entry.key, &entry.value)? };
+    let Network { host_access_addresses: shim, .. } = records::read(&entry.key, &entry.value)?;
+    let network = Network { host_access_addresses: shim, ..network_record::load(&entry.key, &entry.value)? };
     state.add_network(&network, Phase::Ready)?;
-    let claimed = network.shim.iter().try_for_each(|a| state.addresses.plan.replay(&network.name, *a).map(drop));
+    let claimed =
+        network.host_access_addresses.iter().try_for_each(|a| state.addresses.plan.replay(&network.name, *a).map(drop));
     claimed.map_err(Error::ipam(&network.name)).inspect_err(|_| state.forget_network(&network))
 }
 
@@ -175,7 +177,7 @@ fn load_endpoint(state: &mut State, entry: &Entry) -> Result<(), Error> {
     for address in endpoint.ep_iface.addresses() {
         state.addresses.plan.replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
     }
-    endpoint.way_out.iter().for_each(|a| crate::state::egress::replay(&mut state.addresses.egress, *a));
+    endpoint.egress.iter().for_each(|a| crate::state::egress::replay(&mut state.addresses.egress, *a));
     state.add_endpoint(&endpoint, Phase::Ready);
     state.endpoints.set_written(&endpoint.id, 0);
     Ok(())

@@ -5,11 +5,11 @@ use crate::repair::audit::with_gc_hint;
 use crate::state::egress;
 use crate::state::unknown_links::{UnknownLink, UnknownLinks};
 use crate::{Engine, Error};
-use kernel::{Place, SandboxPath};
-use model::names::NameListener;
+use kernel::{Netns, SandboxPath};
+use model::dns::DnsListener;
 use model::view::Finding;
 use model::{FindingCode, Vni};
-use plan::{LinkInfo, LinkTag, Neighbour, Op, SeenKind, SeenLink};
+use plan::{LinkInfo, LinkTag, Neighbour, ObservedKind, ObservedLink, Op};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -48,7 +48,7 @@ impl Engine {
     }
 
     fn known_tags(&self) -> BTreeSet<u32> {
-        let tags = |e: &model::Endpoint| [LinkTag::of(e.id.as_str()).0, plan::overlay::way_out_tag(e).0];
+        let tags = |e: &model::Endpoint| [LinkTag::of(e.id.as_str()).0, plan::overlay::egress_tag(e).0];
         self.state().endpoints.values().flat_map(tags).collect()
     }
 
@@ -57,7 +57,7 @@ impl Engine {
         let mut found = Vec::new();
         for sandbox in self.kernel.sandboxes().map_err(Error::kernel("list", "orphaned interfaces"))? {
             // One that has ended meanwhile has no links.
-            let seen = self.kernel.observe(&Place::Sandbox(sandbox.clone()), None).unwrap_or_default();
+            let seen = self.kernel.observe(&Netns::Sandbox(sandbox.clone()), None).unwrap_or_default();
             let unknown = seen.into_iter().filter(|link| !known.contains(&link.info.group));
             found.extend(unknown.filter_map(|link| unknown_link(&sandbox, link)));
         }
@@ -66,20 +66,21 @@ impl Engine {
 
     /// Whether endpoints are in an overlay's namespace: with a port's other end, the port goes, too.
     pub(crate) fn has_ports(&self, path: &Path) -> bool {
-        let is_port = |link: &SeenLink| link.info.alias.as_deref().is_some_and(|a| a.starts_with("trunkline port "));
+        let is_port =
+            |link: &ObservedLink| link.info.alias.as_deref().is_some_and(|a| a.starts_with("trunkline port "));
         self.links_of_overlay(path).iter().any(is_port)
     }
 
     fn vnis_in(&self, path: &Path) -> Vec<Vni> {
-        let vni = |link: &SeenLink| match &link.info.kind {
-            SeenKind::Vxlan(vxlan) => Some(vxlan.vni),
+        let vni = |link: &ObservedLink| match &link.info.kind {
+            ObservedKind::Vxlan(vxlan) => Some(vxlan.vni),
             _ => None,
         };
         self.links_of_overlay(path).iter().filter_map(vni).collect()
     }
 
     /// Where links without records ask for names: the link that says so on a LAN, an overlay's bridge.
-    fn name_servers_in(&self, path: &Path) -> Vec<(NameListener, SandboxPath)> {
+    fn name_servers_in(&self, path: &Path) -> Vec<(DnsListener, SandboxPath)> {
         let Ok(id) = self.kernel.namespace(path) else { return Vec::new() };
         let links = self.links_of_overlay(path);
         let state = self.state();
@@ -99,17 +100,17 @@ impl Engine {
             };
             found.extend(link.addresses.iter().map(|address| {
                 let (network, namespace) = (Some(network.to_owned()), Some(id.clone()));
-                let address = (address.addr(), plan::names::PORT).into();
+                let address = (address.addr(), plan::dns::PORT).into();
                 let at = SandboxPath { path: path.to_owned(), id: id.clone() };
-                (NameListener { network, internal, namespace, address }, at)
+                (DnsListener { network, internal, namespace, address }, at)
             }));
         }
         found
     }
 
-    fn links_of_overlay(&self, path: &Path) -> Vec<SeenLink> {
+    fn links_of_overlay(&self, path: &Path) -> Vec<ObservedLink> {
         let Ok(id) = self.kernel.namespace(path) else { return Vec::new() };
-        self.kernel.observe(&Place::Overlay(SandboxPath { path: path.into(), id }), None).unwrap_or_default()
+        self.kernel.observe(&Netns::Overlay(SandboxPath { path: path.into(), id }), None).unwrap_or_default()
     }
 
     /// Forgets those that are gone by now.
@@ -121,7 +122,7 @@ impl Engine {
         let known = self.known_tags();
         let is_gone = |link: &UnknownLink| {
             known.contains(&link.tag.0)
-                || match self.kernel.observe(&Place::Sandbox(link.sandbox.clone()), Some(&[link.tag])) {
+                || match self.kernel.observe(&Netns::Sandbox(link.sandbox.clone()), Some(&[link.tag])) {
                     Ok(seen) => seen.is_empty(),
                     Err(error) => error.is_namespace_gone(),
                 }
@@ -160,7 +161,7 @@ impl Engine {
         let mut done = Vec::new();
         for link in self.left_links()? {
             if !dry_run {
-                let removed = self.kernel.apply(&Place::Host, LinkTag(link.group), &[Op::DelLink]);
+                let removed = self.kernel.apply(&Netns::Host, LinkTag(link.group), &[Op::DelLink]);
                 removed.map_err(Error::kernel("remove interface", &link.name))?;
             }
             done.push(orphaned_interface(&link));
@@ -199,7 +200,7 @@ pub(crate) fn is_left(link: &LinkInfo) -> bool {
 }
 
 /// A link that says it is an endpoint's; none: it is another.
-fn unknown_link(sandbox: &SandboxPath, link: SeenLink) -> Option<UnknownLink> {
+fn unknown_link(sandbox: &SandboxPath, link: ObservedLink) -> Option<UnknownLink> {
     let alias = link.info.alias.as_deref()?;
     let (title, endpoint) = TITLES.iter().enumerate().find_map(|(n, title)| Some((n, alias.strip_prefix(title)?)))?;
     let neighbour = |address: &ipnet::IpNet| Some(Neighbour { address: address.addr(), mac: link.info.mac? });
@@ -219,8 +220,8 @@ mod tests {
     use crate::test_host::TestHost;
     use kernel::Kernel;
     use model::EndpointId;
-    use model::EngineKind::Docker;
     use model::FindingCode;
+    use model::Runtime::Docker;
     use model::request::{ConnectRequest, EndpointSpec, Target};
     use std::path::Path;
 
@@ -243,7 +244,7 @@ mod tests {
         let id = publish(&host, "n", "a").unwrap();
         let endpoint = host.engine.state().endpoints.get(&id).unwrap().clone();
         let (links, bridge, ports) = (host.made_links(), host.engine.egress_prefixes(), published(&host));
-        let way_out = || host.kernel.observe(&kernel::Place::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
+        let way_out = || host.kernel.observe(&kernel::Netns::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
         let leads = way_out();
         host.lose_store();
         host.engine.reconcile_all();
@@ -256,16 +257,16 @@ mod tests {
         assert_ne!(next.vni, network.vni);
         assert_eq!(publish(&host, "n", "x").unwrap_err().code(), model::ErrorCode::PortInUse);
         let second = host.attach(&next, "b");
-        assert_ne!(second.way_out, endpoint.way_out);
+        assert_ne!(second.egress, endpoint.egress);
         assert_ne!(second.ep_iface.addr, endpoint.ep_iface.addr);
         assert_eq!(published(&host), ports);
         host.detach(&second);
         assert_eq!((host.namespaces(), host.made_links().len()), (1, 2));
-        let now = host.kernel.observe(&kernel::Place::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
+        let now = host.kernel.observe(&kernel::Netns::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
         assert_eq!(now, leads);
 
         let place = crate::place::place(&endpoint.attachment);
-        host.kernel.end_namespace(&place.namespace().unwrap().id);
+        host.kernel.destroy_namespace(&place.namespace().unwrap().id);
         host.engine.reconcile_all();
         assert_eq!((host.namespaces(), host.made_links().len()), (0, 0));
         assert!(host.engine.check_host().unwrap().is_empty());
@@ -296,7 +297,7 @@ mod tests {
         host.lose_store();
         host.engine.reconcile_all();
         assert_eq!(host.engine.name_listeners(), before);
-        host.kernel.end_namespace(&endpoint.attachment.namespace);
+        host.kernel.destroy_namespace(&endpoint.attachment.namespace);
         host.engine.reconcile_all();
         assert_eq!((host.engine.name_listeners().len(), host.namespaces()), (0, 0));
     }

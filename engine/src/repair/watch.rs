@@ -132,8 +132,8 @@ impl Engine {
         }
         let (shim, port) = {
             let state = self.state();
-            let shim = !link.up && state.ready_networks().any(|n| link.has_tag(plan::shim_tag(&n.id)));
-            let leaves = |e: &&model::Endpoint| !e.way_out.is_empty() && link.has_tag(plan::overlay::way_out_tag(e));
+            let shim = !link.up && state.ready_networks().any(|n| link.has_tag(plan::host_access_tag(&n.id)));
+            let leaves = |e: &&model::Endpoint| !e.egress.is_empty() && link.has_tag(plan::overlay::egress_tag(e));
             let settled = |e: &&model::Endpoint| !state.endpoints.is_changing(&e.id);
             let port = state.endpoints.values().filter(settled).find(leaves).cloned();
             (shim, port.and_then(|e| Some((state.networks.get(&e.network)?.clone(), e))))
@@ -154,7 +154,7 @@ impl Engine {
         }
         let concerned: Vec<Network> = {
             let state = self.state();
-            let shim = |n: &Network| n.settings.host_access && plan::shim_name(n) == name;
+            let shim = |n: &Network| n.settings.host_access && plan::host_access_name(n) == name;
             state.ready_networks().filter(|n| shim(n) || rests_on(&state, n, name)).cloned().collect()
         };
         self.repair_networks(&concerned);
@@ -166,7 +166,7 @@ impl Engine {
         let leaving: Vec<Network> = {
             let state = self.state();
             let ids: std::collections::BTreeSet<_> =
-                state.endpoints.values().filter(|e| !e.way_out.is_empty()).map(|e| e.network.clone()).collect();
+                state.endpoints.values().filter(|e| !e.egress.is_empty()).map(|e| e.network.clone()).collect();
             ids.iter().filter_map(|id| state.networks.get(id)).cloned().collect()
         };
         leaving.iter().for_each(|network| self.reconcile_network(network));

@@ -43,7 +43,7 @@ impl Addresses {
 
     /// Whether an address of a network is an endpoint's, or kept for somebody who is in the plan.
     pub(crate) fn has_claim(&self, network: &Network, address: IpAddr) -> bool {
-        self.plan.holder_for(&network.name, address).is_some_and(|by| !matches!(by, ipam::Holder::Outsider(_)))
+        self.plan.holder_for(&network.name, address).is_some_and(|by| !matches!(by, ipam::Holder::ExternalDevice(_)))
     }
 
     /// Claims an address that was asked for by name.

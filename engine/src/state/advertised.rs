@@ -23,7 +23,7 @@ impl HeldLease6 {
 
     /// There is no more time for now: the next question comes after half of what is left.
     pub(crate) fn postponed(self, now: Timestamp) -> Self {
-        let left = self.lease.ends_at().0.saturating_sub(now.0);
+        let left = self.lease.expires_at().0.saturating_sub(now.0);
         Self { next: Timestamp(now.0.saturating_add((left / 2).clamp(LEAST, 6 * LEAST))), ..self }
     }
 }

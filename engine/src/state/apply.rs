@@ -335,7 +335,7 @@ fn own_put(state: &mut State, id: &EndpointId, revision: u64) {
             tracing::error!(endpoint = %endpoint.name, %error, "failed to restore IP allocation");
         }
     }
-    for address in &endpoint.way_out {
+    for address in &endpoint.egress {
         crate::state::egress::replay(&mut state.addresses.egress, *address);
     }
     state.add_endpoint(&endpoint, Phase::Ready);

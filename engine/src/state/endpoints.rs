@@ -8,7 +8,7 @@ use crate::state::changes::Changes;
 use crate::state::leases::HeldLease;
 use crate::state::phase::Phase;
 use ipnet::IpNet;
-use kernel::Made;
+use kernel::LinkRef;
 use model::{Attachment, Endpoint, EndpointId, NamespaceId, NetworkId, Problem, SandboxId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,9 +29,9 @@ struct LocalEndpoint {
     phase: Phase,
     stored: Stored,
     /// Its link, as it was seen last.
-    link: Option<Made>,
+    link: Option<LinkRef>,
     /// An overlay's endpoint: the link by which it leaves the host, likewise.
-    egress_link: Option<Made>,
+    egress_link: Option<LinkRef>,
     /// Where its address is from a DHCP server.
     lease: Option<HeldLease>,
     /// What it has from its LAN's router, when it was last looked at, and from a DHCPv6 server.
@@ -201,21 +201,21 @@ impl LocalEndpoints {
         lost.map(|(id, _)| id.clone()).collect()
     }
 
-    pub(crate) fn link(&self, id: &EndpointId) -> Option<&Made> {
+    pub(crate) fn link(&self, id: &EndpointId) -> Option<&LinkRef> {
         self.all.get(id)?.link.as_ref()
     }
 
-    pub(crate) fn set_link(&mut self, id: &EndpointId, link: Made) {
+    pub(crate) fn set_link(&mut self, id: &EndpointId, link: LinkRef) {
         if let Some(local) = self.all.get_mut(id) {
             local.link = Some(link);
         }
     }
 
-    pub(crate) fn egress_link(&self, id: &EndpointId) -> Option<&Made> {
+    pub(crate) fn egress_link(&self, id: &EndpointId) -> Option<&LinkRef> {
         self.all.get(id)?.egress_link.as_ref()
     }
 
-    pub(crate) fn set_egress_link(&mut self, id: &EndpointId, link: Made) {
+    pub(crate) fn set_egress_link(&mut self, id: &EndpointId, link: LinkRef) {
         if let Some(local) = self.all.get_mut(id) {
             local.egress_link = Some(link);
         }

@@ -1,7 +1,7 @@
 //! Engines' networks that stand on ours.
 
 use crate::state::State;
-use model::{EngineKind, Network, NetworkId};
+use model::{Network, NetworkId, Runtime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,28 +9,28 @@ use std::net::IpAddr;
 /// A note that an engine's network stands for one of ours.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Binding {
-    pub(crate) engine: EngineKind,
+    pub(crate) engine: Runtime,
     pub(crate) id: String,
     pub(crate) network: NetworkId,
 }
 
 /// The label that names the engine's network.
-pub(crate) fn label(engine: EngineKind) -> String {
+pub(crate) fn label(engine: Runtime) -> String {
     format!("{engine}.network")
 }
 
 /// Which engine's network stands on one of ours, if any does, and what to do about it. `podmans`: Podman's networks, by
 /// the names of ours.
 pub(crate) fn stands_under(state: &State, network: &Network, podmans: &BTreeMap<String, String>) -> Option<String> {
-    let here = |(engine, id): (EngineKind, &String)| (engine, id.clone(), String::new());
+    let here = |(engine, id): (Runtime, &String)| (engine, id.clone(), String::new());
     let bound = state.engines.networks.iter().find(|(_, id)| **id == network.id).map(|((engine, id), _)| (*engine, id));
     let made = || {
-        let id = network.labels.get(&label(EngineKind::Docker))?;
-        Some((EngineKind::Docker, id.clone(), maker(state, network)))
+        let id = network.labels.get(&label(Runtime::Docker))?;
+        Some((Runtime::Docker, id.clone(), maker(state, network)))
     };
-    let defined = || podmans.get(network.name.as_str()).map(|name| here((EngineKind::Podman, name)));
+    let defined = || podmans.get(network.name.as_str()).map(|name| here((Runtime::Podman, name)));
     let (engine, id, at) = bound.map(here).or_else(made).or_else(defined)?;
-    let name = if engine == EngineKind::Podman { &id } else { id.get(..12).unwrap_or(&id) };
+    let name = if engine == Runtime::Podman { &id } else { id.get(..12).unwrap_or(&id) };
     Some(format!(
         "is in use by {engine} network {name}{at}; hint: remove it with `{engine} network rm {name}`, or run \
          `trunkline network rm --force {}` if it no longer exists in {engine}",
@@ -49,5 +49,5 @@ fn maker(state: &State, network: &Network) -> String {
 /// Whether an address is kept from endpoints by its network itself.
 pub(crate) fn is_reserved(network: &Network, address: IpAddr) -> bool {
     let reserves = |s: &model::Subnet| s.gateway == Some(address) || s.aux.values().any(|a| *a == address);
-    network.subnets.iter().any(reserves) || network.shim.contains(&address)
+    network.subnets.iter().any(reserves) || network.host_access_addresses.contains(&address)
 }

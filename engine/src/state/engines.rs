@@ -1,7 +1,7 @@
 //! What container engines have here: networks that stand for theirs, pools, and links that they take over.
 
 use crate::state::pools::PendingPools;
-use model::{EndpointId, EngineKind, Handoff, NetworkId};
+use model::{EndpointId, Handoff, NetworkId, Runtime};
 use std::collections::BTreeMap;
 
 /// What Docker, Podman and runtimes of CNI have here.
@@ -12,5 +12,5 @@ pub(crate) struct EngineObjects {
     /// Pools that they asked for and that no network has.
     pub(crate) pools: PendingPools,
     /// The networks that stand for some of theirs, and were not made for them.
-    pub(crate) networks: BTreeMap<(EngineKind, String), NetworkId>,
+    pub(crate) networks: BTreeMap<(Runtime, String), NetworkId>,
 }

@@ -2,18 +2,18 @@
 
 use crate::state::State;
 use crate::state::outsiders::probed_lan;
-use ipam::Outsider;
+use ipam::ExternalDevice;
 use model::Network;
 use std::net::IpAddr;
 
 impl State {
     /// Has the address plan follow what is known of outsiders, networks and hosts.
     pub(crate) fn refresh_outsiders(&mut self) {
-        let mut all = ipam::Outsiders::new();
+        let mut all = ipam::ExternalDevices::new();
         let known = &self.addresses.outsiders;
         // A name server, or a store, may run in a container of ours: who asks for its address gets it.
         let mut keep = |address: IpAddr, who: &str| {
-            all.insert((None, address), Outsider { who: who.to_owned(), strict: false });
+            all.insert((None, address), ExternalDevice { description: who.to_owned(), strict: false });
         };
         known.services.iter().for_each(|(address, who)| keep(*address, who));
         self.hosts.values().for_each(|host| keep(host.host.vtep, "assigned to another host in the cluster"));
@@ -23,7 +23,7 @@ impl State {
             for (link, address) in self.own_addresses_on(network) {
                 if let Some(subnet) = network.subnet_of(*address).filter(|_| !network.settings.driver.is_overlay()) {
                     let who = format!("assigned to this host on {link}");
-                    all.insert((Some(subnet.plan.number), *address), Outsider { who, strict: true });
+                    all.insert((Some(subnet.plan.number), *address), ExternalDevice { description: who, strict: true });
                 }
             }
         }
@@ -31,14 +31,14 @@ impl State {
             for address in link.addresses.iter().map(ipnet::IpNet::addr) {
                 for subnet in self.networks.values().filter_map(|network| network.subnet_of(address)) {
                     let who = format!("assigned to {}, which is missing from the store", link.description);
-                    all.insert((Some(subnet.plan.number), address), Outsider { who, strict: true });
+                    all.insert((Some(subnet.plan.number), address), ExternalDevice { description: who, strict: true });
                 }
             }
         }
         for ((plan, address), who) in &known.heard {
-            all.insert((Some(*plan), *address), Outsider { who: who.clone(), strict: true });
+            all.insert((Some(*plan), *address), ExternalDevice { description: who.clone(), strict: true });
         }
-        self.addresses.plan.set_outsiders(all);
+        self.addresses.plan.set_external_devices(all);
     }
 
     /// This host's addresses that count on a network's LAN, with their links. Linux answers ARP on each link for the
@@ -47,7 +47,7 @@ impl State {
     pub(crate) fn own_addresses_on(&self, network: &Network) -> impl Iterator<Item = &(String, IpAddr)> {
         let is_parent = |of: &Network, link: &str| of.parent.as_ref().is_some_and(|parent| parent.as_str() == link);
         let is_anothers =
-            move |link: &str| self.networks.values().any(|n| is_parent(n, link) || plan::shim_name(n) == link);
+            move |link: &str| self.networks.values().any(|n| is_parent(n, link) || plan::host_access_name(n) == link);
         let inside = self.addresses.outsiders.own.iter().filter(|(_, address)| network.subnet_of(*address).is_some());
         inside.filter(move |(link, _)| is_parent(network, link) || probed_lan(network).is_some() && !is_anothers(link))
     }

@@ -47,13 +47,13 @@ impl HeldLease {
     /// Whether seven eighths of its time are over: any server counts from then on (RFC 2131 section 4.4.5, T2).
     pub(crate) fn is_late(&self, now: Timestamp) -> bool {
         let late = self.lease.since.0.saturating_add(u64::from(self.lease.seconds) * 875);
-        self.lease.ends_at().is_some() && now.0 >= late
+        self.lease.expires_at().is_some() && now.0 >= late
     }
 
     /// Notes that there is no more time for now: the next question comes after half of what is left, as RFC 2131
     /// section 4.4.5 has it, and soon if the address may be another's.
     pub(crate) fn postpone(&mut self, now: Timestamp) {
-        let left = self.lease.ends_at().map_or(0, |end| end.0.saturating_sub(now.0));
+        let left = self.lease.expires_at().map_or(0, |end| end.0.saturating_sub(now.0));
         let pause = if left == 0 || self.trouble.is_some() { MOST } else { (left / 2).max(LEAST) };
         self.next = Some(Timestamp(now.0.saturating_add(pause)));
     }

@@ -103,8 +103,11 @@ impl State {
         for (family, wanted) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
             if wanted {
                 let claimed = self.addresses.plan.claim_dynamic(&network.name, family);
-                network.shim.push(claimed.map_err(Error::ipam(&network.name))?.address);
-                self.networks.get_mut(&network.id).into_iter().for_each(|known| known.shim.clone_from(&network.shim));
+                network.host_access_addresses.push(claimed.map_err(Error::ipam(&network.name))?.address);
+                self.networks
+                    .get_mut(&network.id)
+                    .into_iter()
+                    .for_each(|known| known.host_access_addresses.clone_from(&network.host_access_addresses));
             }
         }
         Ok(())
@@ -112,7 +115,7 @@ impl State {
 
     /// Forgets a network that has no endpoints.
     pub(crate) fn forget_network(&mut self, network: &Network) {
-        for address in &network.shim {
+        for address in &network.host_access_addresses {
             if let Err(error) = self.addresses.plan.release(&network.name, *address) {
                 tracing::error!(network = %network.name, %error, "failed to release the host access address");
             }
@@ -181,7 +184,7 @@ impl State {
         if let Some(network) = networks.get(network) {
             addresses.release(network, address);
             if fixed {
-                addresses.plan.set_aside(&network.name, address);
+                addresses.plan.deprioritize(&network.name, address);
             }
         }
     }
@@ -236,7 +239,7 @@ impl State {
         // As it is known: where its link is may have changed.
         let Some(endpoint) = self.endpoints.remove(&endpoint.id) else { return false };
         let endpoint = &endpoint;
-        for address in &endpoint.way_out {
+        for address in &endpoint.egress {
             crate::state::egress::release(&mut self.addresses.egress, *address);
         }
         self.outbox.forget_successor(&endpoint.id);

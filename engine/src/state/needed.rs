@@ -2,13 +2,13 @@
 
 use crate::state::State;
 use crate::state::engine_networks::label;
-use model::{EngineKind, HostId, Network, NetworkId};
+use model::{HostId, Network, NetworkId, Runtime};
 use std::collections::BTreeSet;
 
 /// Whether a network was made on this host for one of Docker's, which claims addresses before it has an endpoint.
 pub(crate) fn is_dockers(network: &Network, me: &HostId) -> bool {
     let made_here = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(me));
-    made_here && network.labels.contains_key(&label(EngineKind::Docker))
+    made_here && network.labels.contains_key(&label(Runtime::Docker))
 }
 
 impl State {

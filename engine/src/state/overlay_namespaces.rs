@@ -1,6 +1,6 @@
 //! Overlays' namespaces on this host.
 
-use kernel::{Place, SandboxPath};
+use kernel::{Netns, SandboxPath};
 use model::NetworkId;
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ pub(crate) struct OverlayNamespace {
 }
 
 impl OverlayNamespace {
-    pub(crate) fn place(&self) -> Place {
-        Place::Overlay(self.namespace.clone())
+    pub(crate) fn place(&self) -> Netns {
+        Netns::Overlay(self.namespace.clone())
     }
 }
 

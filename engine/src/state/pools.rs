@@ -78,7 +78,7 @@ pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
         subnet: s.prefix,
         range: s.range,
         gateway: s.gateway,
-        usual_router: s.usual_router().filter(|_| has_router && s.gateway.is_none()),
+        presumed_router: s.presumed_router().filter(|_| has_router && s.gateway.is_none()),
         excluded: s.aux.iter().filter(|(name, _)| is_excluded(name)).map(|(_, address)| *address).collect(),
         aux: s.aux.iter().filter(|(name, _)| !is_excluded(name)).map(|(name, a)| (name.clone(), *a)).collect(),
     };

@@ -165,7 +165,7 @@ pub(crate) fn check_request(
 /// the same ports by each: the first counts.
 fn check_published(state: &State, network: &Network, wish: &EndpointRequest, at: &Attachment) -> Result<(), Error> {
     let Some(first) = wish.publish.first() else { return Ok(()) };
-    if !plan::overlay::has_way_out(network) {
+    if !plan::overlay::has_egress(network) {
         let name = &network.name;
         return Err(Error::Invalid(
             ErrorCode::Unsupported,
@@ -236,7 +236,7 @@ pub(crate) fn unsupported(network: &Network) -> Option<String> {
 
 /// The lowest rank from `least` on that no endpoint with such routes has in the endpoint's namespace.
 pub(crate) fn free_route_priority(state: &State, endpoint: &Endpoint, least: u32) -> u32 {
-    let ranked = |e: &&&Endpoint| state.networks.get(&e.network).is_some_and(|n| plan::has_ranked_routes(n, e));
+    let ranked = |e: &&&Endpoint| state.networks.get(&e.network).is_some_and(|n| plan::needs_route_priority(n, e));
     let others = state.endpoints.inside(&endpoint.attachment.namespace);
     let taken: Vec<u32> = others.iter().filter(ranked).map(|e| e.route_priority).collect();
     (least..).find(|rank| !taken.contains(rank)).unwrap_or(u32::MAX)

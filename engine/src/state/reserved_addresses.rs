@@ -1,7 +1,7 @@
 //! Addresses that stand alone: an engine has asked for them, and no endpoint has them yet, or any more.
 
 use ipnet::IpNet;
-use model::{EngineKind, HostId, Name, NetworkId, Timestamp};
+use model::{HostId, Name, NetworkId, Runtime, Timestamp};
 use std::net::IpAddr;
 
 /// A claim of this host's without an endpoint.
@@ -20,7 +20,7 @@ pub(crate) struct ReservedAddress {
 }
 
 /// The value of a claim without an endpoint.
-pub(crate) fn owner(engine: EngineKind, host: &HostId, since: Timestamp) -> String {
+pub(crate) fn owner(engine: Runtime, host: &HostId, since: Timestamp) -> String {
     format!("{engine} {host} {}", since.0)
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn owner(engine: EngineKind, host: &HostId, since: Timestamp) -> Stri
 pub(crate) fn read_owner(value: &[u8]) -> Option<(HostId, Timestamp)> {
     let text = std::str::from_utf8(value).ok()?;
     let mut words = text.split(' ');
-    let engines = [EngineKind::Cni, EngineKind::Docker, EngineKind::Podman].map(|e| e.to_string());
+    let engines = [Runtime::Cni, Runtime::Docker, Runtime::Podman].map(|e| e.to_string());
     let engine = words.next()?;
     let (host, since) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     (words.next().is_none() && engines.iter().any(|e| e == engine)).then_some((host, Timestamp(since)))
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn owners_of_claims() {
         let (host, since) = (HostId::from_entropy([3; 32]), Timestamp(17));
-        let text = owner(EngineKind::Docker, &host, since);
+        let text = owner(Runtime::Docker, &host, since);
         assert_eq!(read_owner(text.as_bytes()), Some((host.clone(), since)));
         for other in [format!("endpoint {host}"), format!("host {host}"), format!("docker {host}"), "docker".into()] {
             assert_eq!(read_owner(other.as_bytes()), None, "{other}");

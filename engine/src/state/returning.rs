@@ -41,8 +41,8 @@ impl State {
             }
             for address in addresses {
                 match fixed {
-                    true => self.addresses.plan.set_aside(&network.name, address),
-                    false => self.addresses.plan.rest(&network.name, address),
+                    true => self.addresses.plan.deprioritize(&network.name, address),
+                    false => self.addresses.plan.mark_released(&network.name, address),
                 }
             }
         }
@@ -67,7 +67,7 @@ impl State {
             let asked = if address.is_ipv4() { wish.ip.map(IpAddr::V4) } else { wish.ip6.map(IpAddr::V6) };
             match (asked, address) {
                 (Some(asked), _) => all &= asked == address,
-                (None, _) if !self.addresses.plan.is_spare(&network.name, address) => all = false,
+                (None, _) if !self.addresses.plan.is_allocatable(&network.name, address) => all = false,
                 (None, IpAddr::V4(address)) => wish.ip = Some(address),
                 (None, IpAddr::V6(address)) => wish.ip6 = Some(address),
             }

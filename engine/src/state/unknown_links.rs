@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use kernel::SandboxPath;
 use model::Vni;
-use model::names::NameListener;
+use model::dns::DnsListener;
 use plan::egress::Publication;
 use plan::{LinkTag, Neighbour, Route};
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ pub(crate) struct UnknownLinks {
     /// Of their overlays. The kernel has no two VXLAN devices of one VNI and port.
     pub(crate) vnis: BTreeSet<Vni>,
     /// Where they ask for names.
-    pub(crate) name_servers: Vec<(NameListener, SandboxPath)>,
+    pub(crate) name_servers: Vec<(DnsListener, SandboxPath)>,
     /// What was published when that was last written down, also to endpoints that are known, or gone.
     pub(crate) noted: Vec<Publication>,
 }

@@ -3,8 +3,8 @@
 use crate::Engine;
 use crate::state::State;
 use crate::view::objects::host_name;
-use kernel::{Place, SandboxPath};
-use model::names::{NameListener, NameNews, NamedEndpoint};
+use kernel::{Netns, SandboxPath};
+use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
 use model::view::NameView;
 use model::{Endpoint, EndpointId, Network};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ impl Engine {
         let name = |endpoint: &Endpoint| {
             let named = named(&state, endpoint)?;
             let host = host_name(&state, &endpoint.host);
-            let NamedEndpoint { name, aliases, network, addresses, .. } = named;
+            let DnsEndpoint { name, aliases, network, addresses, .. } = named;
             Some(NameView { name, aliases, network, host, addresses })
         };
         let mut all: Vec<&Endpoint> = settled(&state).collect();
@@ -46,7 +46,7 @@ impl Engine {
     }
 
     /// Where the endpoints of this host's networks ask for names, each with the namespace that it is in.
-    pub fn name_listeners(&self) -> Vec<(NameListener, Place)> {
+    pub fn name_listeners(&self) -> Vec<(DnsListener, Netns)> {
         let networks: Vec<_> = {
             let state = self.state();
             let here = |n: &&Network| n.settings.names && !state.endpoints.on(&n.id).is_empty();
@@ -57,18 +57,18 @@ impl Engine {
             let path = self.namespace_path(&network);
             // It is being made, or removed.
             let Ok(id) = self.kernel.namespace(&path) else { continue };
-            for address in plan::names::servers(&network) {
-                let listener = NameListener {
+            for address in plan::dns::servers(&network) {
+                let listener = DnsListener {
                     network: Some(network.name.to_string()),
                     internal: is_internal(&network),
                     namespace: Some(id.clone()),
-                    address: SocketAddr::new(address, plan::names::PORT),
+                    address: SocketAddr::new(address, plan::dns::PORT),
                 };
-                found.push((listener, Place::Sandbox(SandboxPath { path: path.clone(), id: id.clone() })));
+                found.push((listener, Netns::Sandbox(SandboxPath { path: path.clone(), id: id.clone() })));
             }
         }
         let unknown = self.state().unknown_links.name_servers.clone();
-        found.extend(unknown.into_iter().map(|(listener, at)| (listener, Place::Sandbox(at))));
+        found.extend(unknown.into_iter().map(|(listener, at)| (listener, Netns::Sandbox(at))));
         found
     }
 }
@@ -76,13 +76,13 @@ impl Engine {
 impl NameFollower {
     /// What is new, which is waited for so long: at first everything. None: the engine stops, or so much has happened
     /// since the last call that this follower has to begin anew.
-    pub fn next(&mut self, patience: Duration) -> Option<Vec<NameNews>> {
+    pub fn next(&mut self, patience: Duration) -> Option<Vec<DnsUpdate>> {
         let mut state = self.engine.state();
         let now = |state: &State| (state.endpoints.changes().count(), state.remote.changes().count());
         let Some(heard) = self.heard else {
             self.heard = Some(now(&state));
-            let all = settled(&state).filter_map(|endpoint| named(&state, endpoint)).map(NameNews::Endpoint);
-            return Some(all.chain([NameNews::Complete]).collect());
+            let all = settled(&state).filter_map(|endpoint| named(&state, endpoint)).map(DnsUpdate::Endpoint);
+            return Some(all.chain([DnsUpdate::Complete]).collect());
         };
         if now(&state) == heard && !self.engine.is_stopping() {
             let waited = self.engine.name_followers.changed.wait_timeout(state, patience);
@@ -94,8 +94,8 @@ impl NameFollower {
         let own = state.endpoints.changes().since(heard.0)?;
         let changed: BTreeSet<&EndpointId> = own.chain(state.remote.changes().since(heard.1)?).collect();
         let news = |id: &EndpointId| match found(&state, id).and_then(|endpoint| named(&state, endpoint)) {
-            Some(endpoint) => NameNews::Endpoint(endpoint),
-            None => NameNews::EndpointGone(id.clone()),
+            Some(endpoint) => DnsUpdate::Endpoint(endpoint),
+            None => DnsUpdate::EndpointGone(id.clone()),
         };
         self.heard = Some(now(&state));
         Some(changed.into_iter().map(news).collect())
@@ -125,10 +125,10 @@ fn is_internal(network: &Network) -> bool {
 }
 
 /// An endpoint as the name service has it; none if it has no address or its network is not known.
-fn named(state: &State, endpoint: &Endpoint) -> Option<NamedEndpoint> {
+fn named(state: &State, endpoint: &Endpoint) -> Option<DnsEndpoint> {
     let network = state.networks.get(&endpoint.network)?;
-    let here = state.endpoints.contains_key(&endpoint.id) && crate::place::place(&endpoint.attachment) != Place::Host;
-    Some(NamedEndpoint {
+    let here = state.endpoints.contains_key(&endpoint.id) && crate::place::place(&endpoint.attachment) != Netns::Host;
+    Some(DnsEndpoint {
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
         aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
@@ -147,9 +147,9 @@ mod tests {
     /// What came, by name, and how many went.
     fn heard(follower: &mut NameFollower) -> (Vec<String>, usize) {
         let news = follower.next(Duration::ZERO).unwrap();
-        let gone = news.iter().filter(|news| matches!(news, NameNews::EndpointGone(_))).count();
+        let gone = news.iter().filter(|news| matches!(news, DnsUpdate::EndpointGone(_))).count();
         let came = news.into_iter().filter_map(|news| match news {
-            NameNews::Endpoint(endpoint) => Some(endpoint.name),
+            DnsUpdate::Endpoint(endpoint) => Some(endpoint.name),
             _ => None,
         });
         (came.collect(), gone)

@@ -4,7 +4,7 @@ use crate::driver::mtu::mtu_warnings;
 use crate::state::State;
 use crate::{Engine, Error, ObjectKind};
 use ipnet::IpNet;
-use model::view::{EndpointView, Health, NetworkView, SandboxView, SubnetUse, WayOutView};
+use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, SubnetUse};
 use model::{Endpoint, EndpointId, EndpointRoute, HostId, Network, Problem, Sandbox};
 use std::net::IpAddr;
 
@@ -139,7 +139,7 @@ fn network(state: &State, network: &Network) -> NetworkView {
         labels: network.labels.clone(),
         options: model::option::from_stored(&network.options),
         host_addresses: state.shim_of(network),
-        name_servers: plan::names::servers(network),
+        name_servers: plan::dns::servers(network),
         endpoints: settled.filter_map(|e| endpoint(state, e)).collect(),
         health: health(state.networks.fault(&network.id)),
         created: network.created,
@@ -191,12 +191,12 @@ fn endpoint(state: &State, endpoint: &Endpoint) -> Option<EndpointView> {
         owner: endpoint.owner.clone(),
         gateways: endpoint.ep_iface.addresses().filter_map(|a| network.subnet_of(a.addr())?.gateway).collect(),
         routes: routes(network, endpoint),
-        name_servers: plan::names::servers(network),
+        name_servers: plan::dns::servers(network),
         link: link.map(|l| l.name.clone()),
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),
         published: endpoint.published.clone(),
-        way_out: way_out(state, network, endpoint),
+        egress: way_out(state, network, endpoint),
         lease: lease.map(|held| held.lease.clone()),
         advertised: advertised.chain(lease6.iter().map(|lease| IpNet::from(IpAddr::V6(lease.address)))).collect(),
         lease6,
@@ -214,13 +214,13 @@ fn route(planned: plan::Route) -> EndpointRoute {
     EndpointRoute { destination: planned.destination, gateway: planned.via, metric: planned.metric }
 }
 
-fn way_out(state: &State, network: &Network, endpoint: &Endpoint) -> Option<WayOutView> {
-    if endpoint.way_out.is_empty() {
+fn way_out(state: &State, network: &Network, endpoint: &Endpoint) -> Option<EgressView> {
+    if endpoint.egress.is_empty() {
         return None;
     }
     let link = state.endpoints.egress_link(&endpoint.id);
-    let plan = plan::overlay::way_out(network, endpoint, &endpoint.way_out);
-    Some(WayOutView {
+    let plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
+    Some(EgressView {
         link: link.map(|l| l.name.clone()),
         mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),

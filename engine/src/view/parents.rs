@@ -4,7 +4,7 @@ use crate::{Engine, Error};
 use model::LinkName;
 use model::view::ParentView;
 use plan::parent::{self, Tenant};
-use plan::{LinkInfo, SeenKind};
+use plan::{LinkInfo, ObservedKind};
 
 impl Engine {
     /// The host's links that could be parents, by name.
@@ -34,7 +34,7 @@ impl Engine {
 
     fn parent_view(&self, link: &LinkInfo, links: &[LinkInfo]) -> ParentView {
         let name = link.name.parse::<LinkName>().ok();
-        let card = parent::card(link, links).name.parse();
+        let card = parent::underlying_nic(link, links).name.parse();
         let hardware = card.map(|card| self.kernel.hardware(&card)).unwrap_or_default();
         let state = self.state();
         let mut tenants: Vec<Tenant> = state
@@ -66,20 +66,20 @@ impl Engine {
 }
 
 fn is_candidate(link: &LinkInfo) -> bool {
-    !matches!(link.kind, SeenKind::Loopback | SeenKind::Macvlan(_) | SeenKind::Ipvlan(..))
+    !matches!(link.kind, ObservedKind::Loopback | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))
 }
 
-fn kind_word(kind: &SeenKind) -> String {
+fn kind_word(kind: &ObservedKind) -> String {
     match kind {
-        SeenKind::Physical => "physical".into(),
-        SeenKind::Loopback => "loopback".into(),
-        SeenKind::Macvlan(_) => "macvlan".into(),
-        SeenKind::Ipvlan(..) => "ipvlan".into(),
-        SeenKind::Vlan(tag) => format!("vlan {}", tag.id),
-        SeenKind::Dummy => "dummy".into(),
-        SeenKind::Bridge => "bridge".into(),
-        SeenKind::Vxlan(_) => "vxlan".into(),
-        SeenKind::Veth => "veth".into(),
-        SeenKind::Other(kind) => kind.clone(),
+        ObservedKind::Physical => "physical".into(),
+        ObservedKind::Loopback => "loopback".into(),
+        ObservedKind::Macvlan(_) => "macvlan".into(),
+        ObservedKind::Ipvlan(..) => "ipvlan".into(),
+        ObservedKind::Vlan(tag) => format!("vlan {}", tag.id),
+        ObservedKind::Dummy => "dummy".into(),
+        ObservedKind::Bridge => "bridge".into(),
+        ObservedKind::Vxlan(_) => "vxlan".into(),
+        ObservedKind::Veth => "veth".into(),
+        ObservedKind::Other(kind) => kind.clone(),
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::{TestEngine, spec};
-use lab::until;
 use model::request::EndpointSpec;
 use model::view::EndpointView;
+use testkit::until;
 use trunkline_engine::{Error, Kind};
 
 const NET: &str = "192.0.2.0/24";

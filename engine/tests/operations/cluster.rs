@@ -3,17 +3,17 @@
 use crate::assert_error;
 use crate::fixture::cluster::Cluster;
 use crate::fixture::spec;
-use kernel::{Kernel, Place};
-use lab::until;
+use kernel::{Kernel, Netns};
 use model::request::EndpointSpec;
-use model::{EngineKind, ErrorCode, FindingCode, VlanProtocol, VlanTag};
-use plan::SeenKind;
+use model::{ErrorCode, FindingCode, Runtime, VlanProtocol, VlanTag};
+use plan::ObservedKind;
+use testkit::until;
 use trunkline_engine::{EngineEndpoint, EngineNetwork};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
-fn overlay_links(host: &crate::fixture::cluster::TestHost, network: &str) -> Vec<plan::SeenLink> {
-    host.kernel.observe(&Place::Overlay(host.overlay_netns(network).unwrap()), None).unwrap()
+fn overlay_links(host: &crate::fixture::cluster::TestHost, network: &str) -> Vec<plan::ObservedLink> {
+    host.kernel.observe(&Netns::Overlay(host.overlay_netns(network).unwrap()), None).unwrap()
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn overlay_peers_are_programmed_before_any_traffic() {
         let links = overlay_links(host, "demonet");
         let names: Vec<_> = links.iter().map(|l| l.info.name.as_str()).collect();
         assert_eq!(names, ["lo", "br0", "vxlan0", "veth0"], "{}", host.name);
-        let SeenKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
+        let ObservedKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!((vxlan.vni.to_string().as_str(), vxlan.port, vxlan.local), ("256", 4789, Some(host.vtep)));
         assert!(vxlan.proxy && !vxlan.learning && !vxlan.misses);
         assert!(links[2..].iter().all(|l| l.master.as_deref() == Some("br0")));
@@ -73,7 +73,7 @@ fn overlay_subnets_and_options_apply_on_every_host() {
     cluster.converge("six");
     for host in [a, b] {
         let links = overlay_links(host, "six");
-        let SeenKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
+        let ObservedKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!((vxlan.vni.to_string().as_str(), vxlan.port), ("4242", 8472));
         assert!(links[1..].iter().all(|l| l.info.mtu == 1400));
         assert_eq!(links[1].addresses.len(), 3, "the bridge should have one gateway per subnet");
@@ -143,15 +143,15 @@ fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
     }
     let degraded = || a.engine().status().degraded.iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
-    a.kernel.refuse_forwarding(&["dropped by a foreign chain"]);
+    a.kernel.block_forwarding(&["dropped by a foreign chain"]);
     until("status reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);
     assert_eq!(a.findings(), ["egress trunkline-gw: dropped by a foreign chain [egress_blocked]"]);
-    a.kernel.refuse_forwarding(&[]);
+    a.kernel.block_forwarding(&[]);
     until("status is no longer degraded", || degraded().is_empty());
     a.detach("open", "c0").unwrap();
-    a.kernel.refuse_forwarding(&["dropped by a foreign chain"]);
+    a.kernel.block_forwarding(&["dropped by a foreign chain"]);
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
-    a.kernel.refuse_forwarding(&[]);
+    a.kernel.block_forwarding(&[]);
     a.engine().remove_network("open").unwrap();
     cluster.assert_no_leaks();
 }
@@ -168,7 +168,7 @@ fn point_to_point_and_multicast_overlays_need_no_peers() {
     for (name, sandbox, remote) in [("p2p", "c0", "192.168.56.99"), ("mc", "c1", "239.1.1.1")] {
         a.attach(name, sandbox).unwrap();
         let links = overlay_links(a, name);
-        let SeenKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
+        let ObservedKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!(vxlan.remote, Some(remote.parse().unwrap()));
         assert!(vxlan.learning && !vxlan.proxy && links[1].addresses.is_empty());
     }
@@ -206,7 +206,7 @@ fn overlay_is_repaired_after_manual_changes() {
         cluster.converge("n");
     }
     // Deleting the entire overlay namespace also triggers a repair.
-    a.kernel.end_namespace(&overlay_netns.id);
+    a.kernel.destroy_namespace(&overlay_netns.id);
     until("the namespace is re-created", || a.namespaces() == 1 && a.findings().is_empty());
     cluster.converge("n");
     assert_eq!(a.links_in("c0").len(), 2);
@@ -244,11 +244,11 @@ fn prune_keeps_network_bound_by_remote_runtime() {
     let id = "d".repeat(64);
     let network = spec("overlay", "", &["10.9.0.0/24"], &[]);
     let binding = EngineNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
-    b.bind_network(EngineKind::Docker, &binding).unwrap();
+    b.bind_network(Runtime::Docker, &binding).unwrap();
     let pruned = a.prune_networks().unwrap();
     assert!(pruned.removed.is_empty() && pruned.kept[0].contains("docker network on host host"), "{pruned:?}");
     assert_error(&a.remove_network("n").unwrap_err(), ErrorCode::NetworkInUse, &["--force"]);
-    b.unbind_network(EngineKind::Docker, &id).unwrap();
+    b.unbind_network(Runtime::Docker, &id).unwrap();
     assert_eq!(a.prune_networks().unwrap().removed, ["n"]);
 }
 
@@ -261,13 +261,13 @@ fn join_recreates_deleted_parent() {
     cluster.await_network("n");
     // On host b, the VLAN interface was created manually.
     let tag = VlanTag { id: 20.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
-    b.kernel.add_host_link("eth0.20", SeenKind::Vlan(tag));
+    b.kernel.add_host_link("eth0.20", ObservedKind::Vlan(tag));
     let binding = EngineNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
     let engine = b.engine();
-    engine.bind_network(EngineKind::Docker, &binding).unwrap();
+    engine.bind_network(Runtime::Docker, &binding).unwrap();
     let endpoint = "e".repeat(64);
-    engine.create_endpoint(EngineKind::Docker, &binding.id, &endpoint, &EngineEndpoint::default()).unwrap();
+    engine.create_endpoint(Runtime::Docker, &binding.id, &endpoint, &EngineEndpoint::default()).unwrap();
     b.kernel.remove_host_link("eth0.20");
-    engine.join_endpoint(EngineKind::Docker, &endpoint, "/run/netns/absent".as_ref()).unwrap();
+    engine.join_endpoint(Runtime::Docker, &endpoint, "/run/netns/absent".as_ref()).unwrap();
     assert!(b.host_links().iter().any(|link| link == "eth0.20"));
 }

@@ -1,8 +1,8 @@
 //! Tests that running containers stay connected when the shared store loses records.
 
 use crate::fixture::cluster::{Cluster, TestHost};
-use lab::until;
 use model::request::EndpointSpec;
+use testkit::until;
 
 const NET: &[&str] = &["10.9.0.0/24"];
 

@@ -2,10 +2,10 @@
 
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
-use lab::until;
 use model::view::HostState;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use testkit::until;
 
 const SUBNETS: [&str; 2] = ["192.168.9.0/24", "fd09::/64"];
 

@@ -2,13 +2,13 @@
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition, TTL, TestHost};
-use lab::until;
 use model::request::EndpointSpec;
 use model::view::HostState;
 use model::{ErrorCode, FindingCode};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use testkit::until;
 use trunkline_engine::{Gossip, Kind};
 
 const NET: &[&str] = &["10.9.0.0/24"];

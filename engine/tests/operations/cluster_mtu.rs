@@ -2,8 +2,8 @@
 
 use crate::fixture::cluster::Cluster;
 use crate::fixture::spec;
-use lab::until;
 use model::FindingCode;
+use testkit::until;
 
 #[test]
 fn mtu_mismatch_is_reported_until_fixed() {

@@ -3,13 +3,13 @@
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition};
 use crate::fixture::spec;
-use lab::until;
 use model::ErrorCode;
 use model::request::EndpointSpec;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use testkit::until;
 use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, Kind, PoolId};
 
 const NET: &[&str] = &["10.9.0.0/24"];
@@ -51,7 +51,7 @@ fn attach_waits_for_store_after_boot() {
     cluster.overlay("n", NET, &[]);
     let binding =
         EngineNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
-    a.engine().bind_network(model::EngineKind::Docker, &binding).unwrap();
+    a.engine().bind_network(model::Runtime::Docker, &binding).unwrap();
     a.stop();
     a.connection.set(Condition::Disconnected);
     *a.late_store.lock().unwrap() = Duration::from_secs(60);
@@ -59,7 +59,7 @@ fn attach_waits_for_store_after_boot() {
     let (engine, pool) = (a.engine(), "10.9.0.0/24".parse().unwrap());
     std::thread::scope(|scope| {
         let attached = scope.spawn(|| a.attach("n", "c0"));
-        let claimed = scope.spawn(|| engine.request_address(model::EngineKind::Docker, &pool, None, false));
+        let claimed = scope.spawn(|| engine.request_address(model::Runtime::Docker, &pool, None, false));
         std::thread::sleep(Duration::from_millis(100));
         assert!(!attached.is_finished() && !claimed.is_finished());
         a.connection.set(Condition::Healthy);
@@ -208,7 +208,7 @@ fn endpoints_recreated_offline_survive_reconnect() {
 /// requests each address before identifying the endpoint, and does not retry.
 #[test]
 fn docker_starts_containers_during_outage() {
-    use model::EngineKind::Docker;
+    use model::Runtime::Docker;
     const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
     let pool: PoolId = "10.9.0.0/24".parse().unwrap();
     let sandbox = Path::new("/run/netns/absent");
@@ -280,26 +280,26 @@ fn offline_reuse_skips_address_taken_by_external_device() {
     a.disconnect_store();
     a.detach("n", "c0").unwrap();
     a.detach("n", "c1").unwrap();
-    a.kernel.add_neighbour(&"eth0".parse().unwrap(), c0, "02:00:00:00:00:05".parse().unwrap());
+    a.kernel.add_neighbor(&"eth0".parse().unwrap(), c0, "02:00:00:00:00:05".parse().unwrap());
     let requested = EndpointSpec { ip: Some(c0.to_string()), ..EndpointSpec::default() };
     let error = a.attach_as("n", "c2", requested.clone()).unwrap_err();
     assert_error(&error, ErrorCode::AddressInUse, &["02:00:00:00:00:05"]);
     assert_eq!(a.attach("n", "c3").unwrap().addresses[0].addr(), c1);
     assert_eq!(a.attach("n", "c4").unwrap_err().kind(), Kind::Unavailable);
-    a.kernel.remove_neighbour(&"eth0".parse().unwrap(), c0);
+    a.kernel.remove_neighbor(&"eth0".parse().unwrap(), c0);
     assert_eq!(a.attach_as("n", "c2", requested).unwrap().addresses[0].addr(), c0);
 }
 
 /// The DHCP server offers a restarted Docker container its previous address, which must not count as a conflict.
 #[test]
 fn dhcp_address_is_reused_during_outage() {
-    use model::EngineKind::Docker;
+    use model::Runtime::Docker;
     let cluster = Cluster::new(1);
     let (a, network) = (&cluster.hosts[0], "d0c0".repeat(16));
     let pool = (100..104).map(|last| [192, 0, 2, last].into());
     let server = Arc::new(Mutex::new(dhcp::fake::Server::new("192.0.2.1/24".parse().unwrap(), pool)));
     let responder = Arc::clone(&server);
-    a.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().answer(frame));
+    a.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
     let lan = spec("macvlan", "n", &[], &[("parent", "eth0"), ("dhcp", "true")]);
     a.engine().bind_network(Docker, &EngineNetwork { id: network.clone(), existing: None, spec: lan }).unwrap();
     let requested = EngineEndpoint { mac: "02:00:00:00:00:07".parse().ok(), ..EngineEndpoint::default() };
@@ -321,14 +321,14 @@ fn dhcp_address_is_reused_during_outage() {
     // Docker uses a new endpoint ID on every start and specifies no MAC address by default.
     a.engine().delete_endpoint(Docker, "d").unwrap();
     assert_eq!(a.engine().create_endpoint(Docker, &network, "e", &any).unwrap(), other);
-    assert!(!format!("{:?}", server.lock().unwrap().heard).contains("Decline"));
+    assert!(!format!("{:?}", server.lock().unwrap().received).contains("Decline"));
 }
 
 /// A `docker run --ip` address stays reserved after a power loss regardless of container start order, both during the
 /// store outage and immediately after it.
 #[test]
 fn static_address_stays_reserved_during_outage() {
-    use model::EngineKind::Docker;
+    use model::Runtime::Docker;
     let network = "d0c0".repeat(16);
     let pool: PoolId = "10.9.0.0/24".parse().unwrap();
     for reconnect in [false, true] {

@@ -3,11 +3,11 @@
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
-use lab::until;
 use model::ErrorCode;
 use model::request::EndpointSpec;
 use std::collections::BTreeSet;
 use std::thread;
+use testkit::until;
 use trunkline_engine::Kind;
 
 /// Calls `run` on all hosts concurrently and returns the results in host order.

@@ -2,11 +2,11 @@
 //! match the store, and no address may have two owners.
 
 use crate::fixture::cluster::{Cluster, Condition, TestHost};
-use lab::until;
 use model::EndpointId;
 use model::request::EndpointSpec;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use testkit::until;
 
 /// A seeded SplitMix64 pseudorandom number generator.
 struct Random(u64);
@@ -49,7 +49,7 @@ fn step(host: &TestHost, random: &mut Random, running: &mut Running) {
         18 => host.connection.set(Condition::Healthy),
         _ => {
             let id = host.kernel_namespace(&sandbox);
-            id.iter().for_each(|id| host.kernel.end_namespace(id));
+            id.iter().for_each(|id| host.kernel.destroy_namespace(id));
             running.retain(|(_, name), _| *name != sandbox);
         }
     }

@@ -1,7 +1,7 @@
 //! Tests that a host watches endpoints only on networks where it has local endpoints, and reads the rest on demand.
 
 use crate::fixture::cluster::Cluster;
-use lab::until;
+use testkit::until;
 
 #[test]
 fn host_watches_only_networks_with_local_endpoints() {

@@ -17,7 +17,7 @@ pub(crate) fn with_dhcp_server() -> (TestEngine, Arc<Mutex<Server>>) {
     let pool = (100..104).map(|last| [192, 0, 2, last].into());
     let server = Arc::new(Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool)));
     let responder = Arc::clone(&server);
-    fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().answer(frame));
+    fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
     (fixture, server)
 }
 
@@ -44,9 +44,9 @@ fn lease_survives_restart_and_is_released_on_detach() {
     fixture.reopen();
     assert_eq!(fixture.engine.endpoints()[0].lease, web.lease);
     assert!(fixture.findings().is_empty(), "{:?}", fixture.findings());
-    let received = server.lock().unwrap().heard.len();
+    let received = server.lock().unwrap().received.len();
     assert_eq!(join(&fixture, "db").unwrap().addresses[0].to_string(), "192.0.2.101/24");
-    assert_eq!(server.lock().unwrap().heard.len(), received + 2);
+    assert_eq!(server.lock().unwrap().received.len(), received + 2);
     fixture.disconnect("n", "web").unwrap();
     fixture.disconnect("n", "db").unwrap();
     assert_eq!(leases(&server), 0);
@@ -82,7 +82,7 @@ fn addresses_in_use_are_declined() {
     let (fixture, server) = with_dhcp_server();
     let taken = |last: u8, mac: &str| {
         let address = [192, 0, 2, last].into();
-        fixture.kernel().add_neighbour(&"eth0".parse().unwrap(), address, mac.parse().unwrap());
+        fixture.kernel().add_neighbor(&"eth0".parse().unwrap(), address, mac.parse().unwrap());
     };
     // An external device uses the first pool address, and an endpoint of another network uses the second.
     taken(100, "02:00:00:00:00:02");
@@ -113,11 +113,11 @@ fn static_address_must_match_server_offer() {
     assert_error(&error, ErrorCode::DhcpNoLease, &["server 192.0.2.1 ", "192.0.2.100", "192.0.2.7"]);
     assert_eq!(leases(&server), 1);
     // A duplicate name is rejected before any DHCP traffic, because the server would treat both as one client.
-    let received = server.lock().unwrap().heard.len();
+    let received = server.lock().unwrap().received.len();
     fixture.sandbox("other");
     let again = EndpointSpec { name: "a".into(), ..EndpointSpec::default() };
     assert_eq!(fixture.connect("n", "other", again).unwrap_err().kind(), Kind::Conflict);
-    assert_eq!((leases(&server), server.lock().unwrap().heard.len()), (1, received));
+    assert_eq!((leases(&server), server.lock().unwrap().received.len()), (1, received));
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use crate::assert_error;
 use crate::fixture::{TestEngine, path, spec};
-use kernel::{Kernel as _, Place};
-use lab::until;
+use kernel::{Kernel as _, Netns};
 use model::request::{ConnectRequest, EndpointSpec, ExitReport, SandboxRequest, Target};
 use model::view::Health;
-use model::{EngineKind, ErrorCode, MacAddr, Owner, SandboxStatus};
-use plan::{LinkTag, SeenKind};
+use model::{ErrorCode, MacAddr, Owner, Runtime, SandboxStatus};
+use plan::{LinkTag, ObservedKind};
 use std::path::Path;
+use testkit::until;
 use trunkline_engine::{Caller, Kind};
 
 fn with_network(options: &[(&str, &str)]) -> TestEngine {
@@ -169,7 +169,7 @@ fn changes_inside_sandbox_are_reported_but_not_reverted() {
     let mut fixture = with_network(&[("mtu", "1500")]);
     let sandbox = fixture.sandbox("c1");
     let endpoint = fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
-    let (at, tag) = (Place::Sandbox(sandbox), LinkTag::of(endpoint.id.as_str()));
+    let (at, tag) = (Netns::Sandbox(sandbox), LinkTag::of(endpoint.id.as_str()));
     let address = plan::Op::DelAddress(endpoint.addresses[0]);
     fixture.kernel().apply(&at, tag, &[plan::Op::SetMtu(1400), address]).unwrap();
     let steps = fixture.kernel().counts().ops;
@@ -187,7 +187,7 @@ fn endpoint_is_released_when_namespace_is_destroyed() {
     let fixture = with_network(&[]);
     let sandbox = fixture.sandbox("c1");
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
-    fixture.kernel().end_namespace(&sandbox.id);
+    fixture.kernel().destroy_namespace(&sandbox.id);
     until("the endpoint is released", || fixture.engine.endpoints().is_empty());
     fixture.engine.remove_network("n").unwrap();
     // The record is deleted first, then the link, then the intent, so cleanup may still be in progress.
@@ -204,7 +204,7 @@ fn address_of_destroyed_namespace_is_immediately_reusable() {
         let sandbox = fixture.sandbox("c1");
         let requested = EndpointSpec { ip: Some("192.168.1.50".into()), ..EndpointSpec::default() };
         fixture.connect(network, "c1", requested).unwrap();
-        fixture.kernel().end_namespace(&sandbox.id);
+        fixture.kernel().destroy_namespace(&sandbox.id);
     }
 }
 
@@ -216,7 +216,7 @@ fn stale_namespace_event_is_ignored_after_inode_reuse() {
     fixture.connect("n", "c2", EndpointSpec::default()).unwrap();
     // Emit a stale event for an earlier namespace whose inode c1 has reused.
     fixture.kernel().emit(&kernel::KernelEvent::NamespaceGone(sandbox.id.clone()));
-    fixture.kernel().end_namespace(&other.id);
+    fixture.kernel().destroy_namespace(&other.id);
     until("the endpoint of c2 is released", || fixture.engine.endpoints().len() == 1);
     assert_eq!(fixture.engine.endpoints(), [kept]);
     assert_eq!((fixture.links_in(&sandbox), fixture.findings()), (vec!["eth0".to_owned()], vec![]));
@@ -228,12 +228,12 @@ fn namespace_with_reused_path_and_inode_inherits_no_endpoints() {
     let sandbox = fixture.sandbox("c1");
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
     let released = || fixture.engine.endpoints().is_empty() && fixture.intents() == 0;
-    fixture.kernel().renew_namespace(&sandbox);
+    fixture.kernel().recreate_namespace(&sandbox);
     until("the endpoint is released", released);
     assert_eq!(fixture.links_in(&sandbox), [""; 0]);
     // An endpoint in the new namespace is also released when that namespace is destroyed.
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
-    fixture.kernel().renew_namespace(&sandbox);
+    fixture.kernel().recreate_namespace(&sandbox);
     until("the endpoint is released", released);
     assert_eq!(fixture.links_in(&sandbox), [""; 0]);
 }
@@ -244,7 +244,7 @@ fn namespace_with_reused_inode_can_attach_immediately() {
     let sandbox = fixture.sandbox("c1");
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
     for _ in 0..50 {
-        fixture.kernel().renew_namespace(&sandbox);
+        fixture.kernel().recreate_namespace(&sandbox);
         fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
         fixture.connect("n", "c1", EndpointSpec::default()).unwrap_err();
     }
@@ -258,7 +258,7 @@ fn startup_releases_endpoint_of_destroyed_namespace() {
     let sandbox = fixture.sandbox("c1");
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
     fixture.engine.stop();
-    fixture.kernel().end_namespace(&sandbox.id);
+    fixture.kernel().destroy_namespace(&sandbox.id);
     // A new namespace at the same path must not be mistaken for the old one.
     let other = fixture.sandbox("c1");
     fixture.reopen();
@@ -277,7 +277,7 @@ fn host_access_routes_track_endpoints() {
     let routes = || {
         let tag = LinkTag::of(&view.id.as_str()[8..]);
         let observed = fixture.process.kernel.inner();
-        let observed = kernel::Kernel::observe(observed, &Place::Host, Some(&[tag])).unwrap();
+        let observed = kernel::Kernel::observe(observed, &Netns::Host, Some(&[tag])).unwrap();
         observed[0].routes.iter().map(|r| r.destination.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(routes(), ["192.168.1.3/32"]);
@@ -294,14 +294,14 @@ fn host_access_routes_track_endpoints() {
 #[test]
 fn host_access_rejects_subnet_of_local_bridge() {
     let fixture = TestEngine::new();
-    fixture.kernel().add_host_link("docker0", SeenKind::Bridge);
+    fixture.kernel().add_host_link("docker0", ObservedKind::Bridge);
     fixture.kernel().add_host_address("docker0", "172.17.0.1/16".parse().unwrap());
     let options = [("parent", "eth0"), ("host_access", "true")];
     let definition = |subnet| spec("macvlan", "n", &[subnet], &options);
     let error = fixture.create(&definition("172.17.0.0/24")).unwrap_err();
     assert_error(&error, ErrorCode::SubnetOverlap, &["172.17.0.0/16", "docker0"]);
     // A bridge with a physical port is part of the LAN, so its subnet is allowed.
-    let bridge = fixture.kernel().add_host_link("br0", SeenKind::Bridge);
+    let bridge = fixture.kernel().add_host_link("br0", ObservedKind::Bridge);
     fixture.kernel().change_host_link("eth1", |port| port.master = Some(bridge));
     fixture.kernel().add_host_address("br0", "192.168.1.5/24".parse().unwrap());
     fixture.create(&definition("192.168.1.0/24")).unwrap();
@@ -395,8 +395,7 @@ fn check_and_gc_detect_namespace_replaced_without_event() {
 fn runtime_endpoints_are_identified_by_owner() {
     let fixture = with_network(&[]);
     fixture.sandbox("c1");
-    let owner =
-        |ifname: &str| Owner { engine: EngineKind::Cni, container: "3f9a02c1".into(), ifname: ifname.to_owned() };
+    let owner = |ifname: &str| Owner { engine: Runtime::Cni, container: "3f9a02c1".into(), ifname: ifname.to_owned() };
     let of = |ifname: &str, name: &str| EndpointSpec {
         name: name.into(),
         owner: Some(owner(ifname)),
@@ -419,7 +418,7 @@ fn runtime_endpoints_are_identified_by_owner() {
 #[test]
 fn recreated_container_reattaches_without_detach() {
     let fixture = with_network(&[]);
-    let owner = Owner { engine: EngineKind::Cni, container: "alloc".into(), ifname: "eth0".into() };
+    let owner = Owner { engine: Runtime::Cni, container: "alloc".into(), ifname: "eth0".into() };
     let requested = || EndpointSpec {
         name: "alloc".into(),
         owner: Some(owner.clone()),
@@ -434,7 +433,7 @@ fn recreated_container_reattaches_without_detach() {
             fixture.connect("n", &name, requested()).unwrap_err();
             assert_eq!(fixture.links_in(&last).len(), 1, "the running container should keep its link");
         }
-        fixture.kernel().end_namespace(&last.id);
+        fixture.kernel().destroy_namespace(&last.id);
         fixture.connect("n", &name, requested()).unwrap_or_else(|error| panic!("{n}: {error}"));
         last = next;
     }

@@ -7,11 +7,11 @@
 use crate::fixture::faults::{Component, Fault, arm, count, disarm};
 use crate::fixture::{TestEngine, spec};
 use kernel::Kernel;
-use lab::until;
-use model::EngineKind::Docker;
+use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use plan::Route;
 use std::path::Path;
+use testkit::until;
 use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, PoolId, PoolRequest};
 
 const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
@@ -186,7 +186,7 @@ fn pool_reserves_gateway_and_auxiliary_addresses_in_use_on_lan() {
     fixture.kernel().add_host_route("eth0", via("0.0.0.0/0", "192.168.1.254"));
     fixture.reopen();
     let (eth0, mac) = ("eth0".parse().unwrap(), "02:00:00:00:00:20".parse().unwrap());
-    fixture.kernel().add_neighbour(&eth0, "192.168.1.20".parse().unwrap(), mac);
+    fixture.kernel().add_neighbor(&eth0, "192.168.1.20".parse().unwrap(), mac);
     fixture.create(&spec("macvlan", "lan", &["192.168.1.0/24"], &[("parent", "eth0")])).unwrap();
     fixture.sandbox("c");
     let taken = EndpointSpec { ip: Some("192.168.1.20".into()), ..EndpointSpec::default() };

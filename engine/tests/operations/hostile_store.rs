@@ -4,15 +4,15 @@
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::{path, spec};
-use kernel::{Kernel, Place};
-use lab::until;
+use kernel::{Kernel, Netns};
 use model::ErrorCode;
 use serde_json::{Value, json};
 use store::Txn;
+use testkit::until;
 
 /// Describes every link in the host namespace, including its addresses and routes.
 fn host_snapshot(host: &TestHost) -> Vec<String> {
-    let observed = host.kernel.observe(&Place::Host, None).unwrap();
+    let observed = host.kernel.observe(&Netns::Host, None).unwrap();
     let mut links: Vec<String> =
         observed.iter().map(|l| format!("{:?} {:?} {:?}", l.info, l.addresses, l.routes)).collect();
     links.sort();
@@ -221,7 +221,7 @@ fn forged_network_cannot_redirect_host_traffic() {
     // On its own LAN, the host still avoids addresses in use, even though the forged record disables probing.
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
     let neighbor: std::net::IpAddr = "192.168.56.4".parse().unwrap();
-    a.kernel.add_neighbour(&"eth0".parse().unwrap(), neighbor, "02:00:00:00:00:04".parse().unwrap());
+    a.kernel.add_neighbor(&"eth0".parse().unwrap(), neighbor, "02:00:00:00:00:04".parse().unwrap());
     replace(&cluster, "lan", |lan| {
         lan["settings"]["host_access"] = json!(true);
         lan["subnets"] = json!([{"prefix": "192.168.56.0/28", "aux": {"a": "192.168.56.2", "b": "192.168.56.3"}}]);

@@ -2,15 +2,15 @@
 
 use crate::fixture::{TestEngine, spec};
 use dhcp::fake::Server;
-use kernel::{Kernel, Place, SandboxPath};
-use lab::until;
-use model::EngineKind::Docker;
+use kernel::{Kernel, Netns, SandboxPath};
+use model::Runtime::Docker;
 use model::request::{EndpointSpec, ExitReport, SandboxRequest};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use store::{Store, Txn};
+use testkit::until;
 use trunkline_engine::{Caller, EngineEndpoint, EngineNetwork, PoolRequest, validate_write};
 
 /// Parseable but invalid values: part of a key, a JSON pointer, and the new string.
@@ -39,7 +39,7 @@ impl Host {
         let pool = (100..104).map(|last| [192, 0, 2, last].into());
         let dhcp = Arc::new(Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool)));
         let server = Arc::clone(&dhcp);
-        fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().answer(frame));
+        fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().respond(frame));
         let vlan = [("parent", "eth1.5.6"), ("host_access", "true"), ("probe", "false")];
         fixture.create(&spec("macvlan", "vlan", &["10.1.0.0/24"], &vlan)).unwrap();
         fixture
@@ -105,7 +105,7 @@ impl Host {
 
     /// Describes what the running containers have: interfaces, IP addresses, claims and leases.
     fn resources(&self) -> String {
-        let observe = |at: &SandboxPath| self.fixture.kernel().observe(&Place::Sandbox(at.clone()), None).unwrap();
+        let observe = |at: &SandboxPath| self.fixture.kernel().observe(&Netns::Sandbox(at.clone()), None).unwrap();
         let links: Vec<_> = self.containers.iter().flat_map(observe).map(|l| (l.info.index, l.addresses)).collect();
         let mut claims = self.fixture.process.claims();
         claims.retain(|key| links.iter().flat_map(|l| &l.1).any(|a| key.ends_with(&format!("/{}/", a.addr()))));
@@ -138,7 +138,7 @@ fn assert_survives(mut host: Host, label: &str, value: String) {
     if !label.contains("sandbox/") {
         host.fixture.engine.sandbox_exited(Caller::ROOT, "c", &ExitReport { code: 0 }).unwrap();
     }
-    host.containers.iter().for_each(|container| host.fixture.kernel().end_namespace(&container.id));
+    host.containers.iter().for_each(|container| host.fixture.kernel().destroy_namespace(&container.id));
     host.fixture.engine.delete_endpoint(Docker, &"e".repeat(64)).unwrap();
     until(&format!("gc cleans up {case}"), || {
         host.fixture.engine.gc(false).unwrap();

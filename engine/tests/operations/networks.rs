@@ -4,12 +4,12 @@
 use crate::assert_error;
 use crate::fixture::{TestEngine, spec};
 use ipnet::IpNet;
-use kernel::{Kernel, Place};
-use lab::until;
+use kernel::{Kernel, Netns};
 use model::request::EndpointSpec;
 use model::view::Health;
 use model::{ErrorCode, FindingCode, VlanProtocol, VlanTag};
-use plan::{Hardware, SeenKind};
+use plan::{Hardware, ObservedKind};
+use testkit::until;
 use trunkline_engine::Kind;
 
 const NET: &[&str] = &["192.168.1.0/24"];
@@ -21,7 +21,7 @@ fn parent(name: &str) -> Vec<(&str, &str)> {
 #[test]
 fn unmanaged_parent_survives_network_removal() {
     let fixture = TestEngine::new();
-    fixture.kernel().add_host_link("foo", SeenKind::Dummy);
+    fixture.kernel().add_host_link("foo", ObservedKind::Dummy);
     fixture.create(&spec("macvlan", "n", NET, &parent("foo"))).unwrap();
     assert!(!fixture.engine.network("n").unwrap().parent_provisioned);
     fixture.engine.remove_network("n").unwrap();
@@ -99,11 +99,11 @@ fn network_without_parent_is_internal_and_uses_dummy() {
 #[test]
 fn invalid_parent_is_rejected_without_side_effects() {
     let fixture = TestEngine::new();
-    let bridge = fixture.kernel().add_host_link("br0", SeenKind::Other("bridge".into()));
+    let bridge = fixture.kernel().add_host_link("br0", ObservedKind::Other("bridge".into()));
     fixture.kernel().change_host_link("eth1", |l| l.master = Some(bridge));
     let tag = VlanTag { id: 20.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
     let wlan0 = fixture.kernel().add_wireless("wlan0");
-    fixture.kernel().add_host_link("byhand", SeenKind::Vlan(tag));
+    fixture.kernel().add_host_link("byhand", ObservedKind::Vlan(tag));
     fixture.kernel().change_host_link("byhand", |l| l.lower = Some(wlan0));
     let before = fixture.process.kernel.steps();
     for (driver, name, code, detail) in [
@@ -301,7 +301,7 @@ fn managed_vlan_mtu_is_raised_up_to_nic_mtu() {
     let vlan = fixture.kernel().host_link(&"eth0.40".parse().unwrap()).unwrap().unwrap();
     assert_eq!(vlan.mtu, 9000);
     // The MTU of an unmanaged parent is not changed. The error suggests the command instead.
-    fixture.kernel().add_host_link("foo", SeenKind::Dummy);
+    fixture.kernel().add_host_link("foo", ObservedKind::Dummy);
     let error = fixture.create(&spec("macvlan", "m", NET, &[("parent", "foo"), ("mtu", "9000")])).unwrap_err();
     assert_error(&error, ErrorCode::InvalidOption, &["ip link set foo mtu 9000"]);
 }
@@ -320,7 +320,7 @@ fn create_warns_when_parent_is_down() {
 #[test]
 fn create_warns_when_overlay_overlaps_bridge_subnet() {
     let fixture = TestEngine::new();
-    fixture.kernel().add_host_link("docker0", SeenKind::Other("bridge".into()));
+    fixture.kernel().add_host_link("docker0", ObservedKind::Other("bridge".into()));
     fixture.kernel().add_host_address("docker0", "172.17.0.1/16".parse().unwrap());
     let warnings = fixture.create(&spec("overlay", "over", &["172.17.3.0/24"], &[])).unwrap();
     assert!(matches!(&*warnings, [one] if one.contains("172.17.3.0/24 overlaps 172.17.0.0/16")), "{warnings:?}");
@@ -361,7 +361,7 @@ fn check_reports_unreachable_gateway() {
 #[test]
 fn missing_kernel_module_is_reported_without_leaks() {
     let fixture = TestEngine::new();
-    fixture.kernel().lacks("vlan");
+    fixture.kernel().set_unsupported("vlan");
     let error = fixture.create(&spec("macvlan", "n", NET, &parent("eth0.7"))).unwrap_err();
     assert_error(&error, ErrorCode::KernelModuleMissing, &["modprobe 8021q"]);
     assert_eq!((fixture.keys(), fixture.intents(), fixture.host_links().len()), (vec![], 0, 3));
@@ -455,7 +455,7 @@ fn addresses_in_use_are_not_reallocated_after_store_loss() {
     let a = fixture.sandbox("a");
     fixture.connect("lan", "a", EndpointSpec::default()).unwrap();
     fixture.lose_store();
-    let previous = fixture.kernel().observe(&Place::Sandbox(a.clone()), None).unwrap();
+    let previous = fixture.kernel().observe(&Netns::Sandbox(a.clone()), None).unwrap();
     fixture.create(&lan()).unwrap();
     for restart in [false, true] {
         if restart {
@@ -479,12 +479,12 @@ fn addresses_in_use_are_not_reallocated_after_store_loss() {
         fixture.disconnect("lan", "b").unwrap();
     }
     assert_eq!(
-        fixture.kernel().observe(&Place::Sandbox(a.clone()), None).unwrap(),
+        fixture.kernel().observe(&Netns::Sandbox(a.clone()), None).unwrap(),
         previous,
         "the container must be unchanged"
     );
     // Once the orphaned container exits, its address can be assigned again.
-    fixture.kernel().end_namespace(&a.id);
+    fixture.kernel().destroy_namespace(&a.id);
     fixture.sandbox("again");
     let again = EndpointSpec { ip: Some("192.168.7.2".into()), ..EndpointSpec::default() };
     fixture.connect("lan", "again", again).unwrap();

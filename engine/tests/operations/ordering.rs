@@ -3,10 +3,10 @@
 
 use crate::fixture::cluster::{Cluster, Condition, TestHost};
 use crate::fixture::{TestEngine, path, spec};
-use kernel::{Kernel, Place, SandboxPath};
-use lab::until;
+use kernel::{Kernel, Netns, SandboxPath};
 use model::request::EndpointSpec;
 use std::time::Duration;
+use testkit::until;
 
 /// Pins the kernel and store calls of a macvlan attach, because extra calls add up over hundreds of containers. Run
 /// `cargo xtask bench attach` before changing the list.
@@ -58,9 +58,9 @@ fn link_stays_down_until_claim_commits() {
 }
 
 /// Returns the links in a sandbox, excluding loopback.
-fn links(host: &TestHost, sandbox: &str) -> Vec<plan::SeenLink> {
+fn links(host: &TestHost, sandbox: &str) -> Vec<plan::ObservedLink> {
     let id = host.kernel_namespace(sandbox).unwrap();
-    let observed = host.kernel.observe(&Place::Sandbox(SandboxPath { path: path(sandbox), id }), None).unwrap();
+    let observed = host.kernel.observe(&Netns::Sandbox(SandboxPath { path: path(sandbox), id }), None).unwrap();
     observed.into_iter().filter(|link| link.info.name != "lo").collect()
 }
 

@@ -2,11 +2,11 @@
 
 use crate::assert_error;
 use crate::fixture::{TestEngine, spec};
-use lab::until;
-use model::EngineKind::Docker;
 use model::ErrorCode;
+use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use std::time::Duration;
+use testkit::until;
 use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, Kind};
 
 const NET: &[&str] = &["192.0.2.0/24"];
@@ -25,7 +25,7 @@ fn bind_docker(fixture: &TestEngine, subnets: &[&str]) -> String {
 }
 
 fn add_device(fixture: &TestEngine, address: &str, mac: &str) {
-    fixture.kernel().add_neighbour(&eth0(), address.parse().unwrap(), mac.parse().unwrap());
+    fixture.kernel().add_neighbor(&eth0(), address.parse().unwrap(), mac.parse().unwrap());
 }
 
 fn join(fixture: &TestEngine, network: &str, ip: Option<&str>) -> Result<String, Error> {
@@ -99,7 +99,7 @@ fn slow_device_is_remembered_once_detected() {
     fixture.create(&spec("macvlan", "n", NET, LAN)).unwrap();
     assert_eq!(join(&fixture, "n", None).unwrap(), "192.0.2.2");
     let (address, mac) = ("192.0.2.3".parse().unwrap(), "02:00:00:00:00:03".parse().unwrap());
-    fixture.kernel().add_slow_neighbour(&eth0(), address, mac, Duration::from_millis(300));
+    fixture.kernel().add_slow_neighbor(&eth0(), address, mac, Duration::from_millis(300));
     assert_eq!(join(&fixture, "n", Some("192.0.2.3")).unwrap_err().kind(), Kind::Conflict);
     assert_eq!(join(&fixture, "n", None).unwrap(), "192.0.2.4");
     assert_eq!(join(&fixture, "n", Some("192.0.2.3")).unwrap_err().kind(), Kind::Conflict);
@@ -155,9 +155,9 @@ fn exhausted_pool_recovers_when_device_leaves() {
     bind_docker(&fixture, small);
     let request_address = || fixture.engine.request_address(Docker, &small[0].parse().unwrap(), None, false);
     assert_eq!(request_address().unwrap_err().code(), ErrorCode::PoolExhausted);
-    fixture.kernel().remove_neighbour(&eth0(), "192.0.2.4".parse().unwrap());
+    fixture.kernel().remove_neighbor(&eth0(), "192.0.2.4".parse().unwrap());
     assert_eq!(request_address().unwrap().to_string(), "192.0.2.4/29");
-    fixture.kernel().remove_neighbour(&eth0(), "192.0.2.6".parse().unwrap());
+    fixture.kernel().remove_neighbor(&eth0(), "192.0.2.6".parse().unwrap());
     assert_eq!(join(&fixture, "n", None).unwrap(), "192.0.2.6");
 }
 
@@ -192,7 +192,7 @@ fn static_address_is_available_after_device_leaves() {
     let request_address =
         || fixture.engine.request_address(Docker, &NET[0].parse().unwrap(), "192.0.2.2".parse().ok(), false);
     assert_eq!(request_address().unwrap_err().kind(), Kind::Conflict);
-    fixture.kernel().remove_neighbour(&eth0(), "192.0.2.2".parse().unwrap());
+    fixture.kernel().remove_neighbor(&eth0(), "192.0.2.2".parse().unwrap());
     assert_eq!(request_address().unwrap().to_string(), "192.0.2.2/24");
 }
 

@@ -5,7 +5,7 @@ use crate::fixture::{TestEngine, path, spec};
 use kernel::Kernel;
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, EndpointSpec, Target};
 use model::view::{EndpointView, NetworkCheck};
-use model::{EndpointRoute, EngineKind, ErrorCode, NetworkSpec, Owner};
+use model::{EndpointRoute, ErrorCode, NetworkSpec, Owner, Runtime};
 use trunkline_engine::{Engine, Error, Kind};
 
 fn definition() -> NetworkSpec {
@@ -16,7 +16,7 @@ fn definition() -> NetworkSpec {
 }
 
 fn owner(container: &str) -> Owner {
-    Owner { engine: EngineKind::Cni, container: container.into(), ifname: "eth0".into() }
+    Owner { engine: Runtime::Cni, container: container.into(), ifname: "eth0".into() }
 }
 
 /// Attaches `container` with an inline network definition, as a runtime plugin does.
@@ -145,7 +145,7 @@ fn per_endpoint_routes_are_installed() {
     };
     let routes = vec![route("10.99.0.0/16", None), route("10.98.0.0/16", Some("192.168.1.2"))];
     let view = fixture.connect("n", "c1", EndpointSpec { routes: Some(routes), ..EndpointSpec::default() }).unwrap();
-    let observed = fixture.kernel().observe(&kernel::Place::Sandbox(at), None).unwrap();
+    let observed = fixture.kernel().observe(&kernel::Netns::Sandbox(at), None).unwrap();
     let observed = observed.iter().find(|s| s.info.name == "eth0").unwrap();
     let observed: Vec<String> = observed.routes.iter().map(|r| format!("{} {:?}", r.destination, r.via)).collect();
     assert_eq!(observed, ["10.99.0.0/16 Some(192.168.1.1)", "10.98.0.0/16 Some(192.168.1.2)"]);
@@ -222,10 +222,10 @@ fn collect_removes_endpoints_unknown_to_runtime() {
         gone
     };
     // Collecting for Docker must not remove CNI endpoints.
-    assert!(collect(EngineKind::Docker, &[]).is_empty());
-    assert_eq!(collect(EngineKind::Cni, &["c2", "gone"]), ["c1", "c3"]);
-    assert!(collect(EngineKind::Cni, &["c2"]).is_empty());
-    assert_eq!(collect(EngineKind::Cni, &[]), ["c2"]);
+    assert!(collect(Runtime::Docker, &[]).is_empty());
+    assert_eq!(collect(Runtime::Cni, &["c2", "gone"]), ["c1", "c3"]);
+    assert!(collect(Runtime::Cni, &["c2"]).is_empty());
+    assert_eq!(collect(Runtime::Cni, &[]), ["c2"]);
     assert_eq!(fixture.engine.endpoints().len(), 1);
     assert!(fixture.findings().is_empty(), "{:?}", fixture.findings());
 }
@@ -238,7 +238,7 @@ fn collect_continues_after_failure() {
         attach(&fixture.engine, container, definition()).unwrap();
     }
     fixture.process.kernel.fail_at(fixture.process.kernel.steps() + 1);
-    let request = CollectRequest { engine: EngineKind::Cni, keep: Vec::new() };
+    let request = CollectRequest { engine: Runtime::Cni, keep: Vec::new() };
     let done = fixture.engine.collect_endpoints("n", &request).unwrap();
     assert_eq!((done.gone.len(), done.failed.len()), (2, 1), "{done:?}");
     fixture.engine.gc(false).unwrap();

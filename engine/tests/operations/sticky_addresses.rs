@@ -3,14 +3,14 @@
 
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::{TestEngine, spec};
-use kernel::{Kernel as _, Place};
-use lab::until;
+use kernel::{Kernel as _, Netns};
 use model::request::EndpointSpec;
 use model::view::EndpointView;
-use model::{EngineKind, MacvlanMode, NetworkSpec, Owner};
-use plan::{Link, LinkKind, LinkTag, LinkTitle, Op};
+use model::{MacvlanMode, NetworkSpec, Owner, Runtime};
+use plan::{Link, LinkKind, LinkNameSpec, LinkTag, Op};
 use serde_json::json;
 use store::{MAX_OPERATIONS, Store as _, Txn};
+use testkit::until;
 
 const NET: &[&str] = &["192.0.2.0/24"];
 
@@ -22,7 +22,7 @@ fn named(name: &str) -> EndpointSpec {
 }
 
 /// Builds the endpoint spec for a runtime's container with the ID `container` and the stable name `name`.
-fn runtime_endpoint(engine: EngineKind, container: &str, name: &str) -> EndpointSpec {
+fn runtime_endpoint(engine: Runtime, container: &str, name: &str) -> EndpointSpec {
     let owner = Owner { engine, container: container.into(), ifname: "eth0".into() };
     EndpointSpec { owner: Some(owner), aliases: vec![name.into(), "www".into()], ..EndpointSpec::default() }
 }
@@ -47,7 +47,7 @@ fn same_name_gets_previous_address_and_mac() {
     let mut fixture = TestEngine::new();
     fixture.create(&spec("macvlan", "n", &["192.0.2.0/24", "fd00:2::/64"], LAN)).unwrap();
     let before =
-        [start(&fixture, "a", named("web")), start(&fixture, "b", runtime_endpoint(EngineKind::Podman, "1", "db"))];
+        [start(&fixture, "a", named("web")), start(&fixture, "b", runtime_endpoint(Runtime::Podman, "1", "db"))];
     for restart in [false, true] {
         fixture.disconnect("n", "a").unwrap();
         fixture.disconnect("n", "b").unwrap();
@@ -59,7 +59,7 @@ fn same_name_gets_previous_address_and_mac() {
             let unrelated = start(&fixture, sandbox, endpoint);
             assert!(before.iter().all(|previous| previous.addresses != unrelated.addresses), "{restart} {unrelated:?}");
         }
-        let db = start(&fixture, "b", runtime_endpoint(EngineKind::Podman, "2", "db"));
+        let db = start(&fixture, "b", runtime_endpoint(Runtime::Podman, "2", "db"));
         let web = start(&fixture, "a", named("web"));
         for (previous, current) in before.iter().zip([web, db]) {
             assert_eq!(
@@ -83,7 +83,7 @@ fn same_name_gets_previous_address_and_mac() {
 /// After boot, Docker starts containers in any order. Containers without `--ip` must not take a static address.
 #[test]
 fn docker_static_addresses_are_reused_last_after_restart() {
-    use model::EngineKind::Docker;
+    use model::Runtime::Docker;
     let mut fixture = TestEngine::new();
     fixture.create(&spec("macvlan", "n", &["192.0.2.0/29"], LAN)).unwrap();
     let pool: trunkline_engine::PoolId = "192.0.2.0/29".parse().unwrap();
@@ -160,7 +160,7 @@ fn previous_address_is_skipped_when_external_device_uses_it() {
     // Restart so that the engine has no cached knowledge of the LAN.
     fixture.reopen();
     let mac = "02:00:00:00:00:77".parse().unwrap();
-    fixture.kernel().add_neighbour(&"eth0".parse().unwrap(), "192.0.2.77".parse().unwrap(), mac);
+    fixture.kernel().add_neighbor(&"eth0".parse().unwrap(), "192.0.2.77".parse().unwrap(), mac);
     assert_eq!(last_octet(&start(&fixture, "a", named("web"))), "2");
     assert_eq!(last_octet(&start(&fixture, "b", named("db"))), "78");
 }
@@ -202,10 +202,10 @@ fn immediately_recreated_container_keeps_address_and_mac() {
     let fixture = TestEngine::new();
     fixture.create(&spec("macvlan", "n", NET, LAN)).unwrap();
     let sandbox = fixture.sandbox("a");
-    let ended = fixture.connect("n", "a", runtime_endpoint(EngineKind::Podman, "1", "db")).unwrap();
+    let ended = fixture.connect("n", "a", runtime_endpoint(Runtime::Podman, "1", "db")).unwrap();
     // Simulate a killed runtime: the namespace disappears without a detach.
-    fixture.kernel().end_namespace(&sandbox.id);
-    let db = start(&fixture, "b", runtime_endpoint(EngineKind::Podman, "2", "db"));
+    fixture.kernel().destroy_namespace(&sandbox.id);
+    let db = start(&fixture, "b", runtime_endpoint(Runtime::Podman, "2", "db"));
     assert_eq!((&db.addresses, db.mac), (&ended.addresses, ended.mac));
 }
 
@@ -217,7 +217,7 @@ fn previous_mac_is_skipped_when_another_link_uses_it() {
     fixture.disconnect("n", "a").unwrap();
     let tag = LinkTag(7);
     let link = Link {
-        title: LinkTitle::Numbered("eth".into()),
+        title: LinkNameSpec::Numbered("eth".into()),
         kind: LinkKind::Macvlan(MacvlanMode::Bridge),
         lower: Some("eth0".parse().unwrap()),
         mac: web.mac,
@@ -226,7 +226,7 @@ fn previous_mac_is_skipped_when_another_link_uses_it() {
         alias: "unmanaged".into(),
     };
     let ops = [Op::AddLink(link), Op::SetUp { alias: "unmanaged".into() }];
-    fixture.kernel().apply(&Place::Sandbox(fixture.sandbox("foreign")), tag, &ops).unwrap();
+    fixture.kernel().apply(&Netns::Sandbox(fixture.sandbox("foreign")), tag, &ops).unwrap();
     let again = start(&fixture, "a", named("web"));
     assert!(again.mac != web.mac, "{again:?}");
 }

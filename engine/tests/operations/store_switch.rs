@@ -4,23 +4,23 @@
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
-use kernel::{Kernel, Place};
-use lab::until;
-use model::EngineKind::Docker;
+use kernel::{Kernel, Netns};
 use model::ErrorCode;
+use model::Runtime::Docker;
 use store::Store;
-use store::transfer::{self, Into};
+use store::transfer::{self, ImportMode};
+use testkit::until;
 use trunkline_engine::{EngineEndpoint, EngineNetwork, is_shared_record};
 
 /// Returns the link names in container `c`, on the host, and in the namespace of overlay `n`.
 fn links(host: &TestHost) -> [Vec<String>; 3] {
-    let inside = host.overlay_netns("n").map(|at| host.kernel.observe(&Place::Overlay(at), None).unwrap());
+    let inside = host.overlay_netns("n").map(|at| host.kernel.observe(&Netns::Overlay(at), None).unwrap());
     let names = inside.into_iter().flatten().map(|link| link.info.name).collect();
     [host.links_in("c"), host.host_links(), names]
 }
 
 /// Copies records between stores, like `trunkline store export` followed by `trunkline store import`.
-fn copy_records(from: &dyn Store, to: &dyn Store, into: Into) {
+fn copy_records(from: &dyn Store, to: &dyn Store, into: ImportMode) {
     let mut file = Vec::new();
     transfer::export(from, "", |key| !is_shared_record(key), &mut file).unwrap();
     transfer::import(to, into, &*file).unwrap();
@@ -57,7 +57,7 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
 
     // The switch succeeds once the local records are imported.
     cluster.server.restore(&[]);
-    copy_records(host.local.as_ref(), cluster.server.store().as_ref(), Into::Empty);
+    copy_records(host.local.as_ref(), cluster.server.store().as_ref(), ImportMode::Empty);
     host.restart();
     until("the store is reachable", || host.store_reachable());
     assert_eq!((links(host), host.local_endpoints().len()), (before, local.len()));
@@ -81,14 +81,22 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     engine.create_endpoint(Docker, &id, &"f".repeat(64), &EngineEndpoint::default()).unwrap();
     engine.join_endpoint(Docker, &"f".repeat(64), &sandbox.path).unwrap();
     engine.create_network(&spec("overlay", "gone", &["10.7.0.0/24"], &[])).unwrap();
-    copy_records(cluster.server.store().as_ref(), host.local.as_ref(), Into::Replace { replaced: is_shared_record });
+    copy_records(
+        cluster.server.store().as_ref(),
+        host.local.as_ref(),
+        ImportMode::Replace { replaced: is_shared_record },
+    );
     engine.remove_network("gone").unwrap();
     engine.create_network(&spec("overlay", "z", &["10.6.0.0/24"], &[])).unwrap();
     drop(engine);
     host.attach("z", "zc").unwrap();
     let (before, local) = ([links(host), [host.links_in("d"), vec![], vec![]]], host.local_endpoints());
     host.stop();
-    copy_records(cluster.server.store().as_ref(), host.local.as_ref(), Into::Replace { replaced: is_shared_record });
+    copy_records(
+        cluster.server.store().as_ref(),
+        host.local.as_ref(),
+        ImportMode::Replace { replaced: is_shared_record },
+    );
     host.try_start_standalone().unwrap();
     assert_eq!(([links(host), [host.links_in("d"), vec![], vec![]]], host.local_endpoints()), (before, local.clone()));
     assert_eq!((host.findings(), host.engine().networks().len()), (vec![], 2));
@@ -101,7 +109,11 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     host.engine().remove_network("z").unwrap();
     let local = host.local_endpoints().len();
     host.stop();
-    copy_records(host.local.as_ref(), cluster.server.store().as_ref(), Into::Replace { replaced: is_shared_record });
+    copy_records(
+        host.local.as_ref(),
+        cluster.server.store().as_ref(),
+        ImportMode::Replace { replaced: is_shared_record },
+    );
     let removal = format!(r#"{{"nonce": "1", "by": "other", "at": {}}}"#, next.created.0);
     let key = format!("removed-host/{}/", next.host);
     cluster.server.store().commit(store::Txn::new().put(key.clone(), removal)).unwrap();
@@ -124,12 +136,16 @@ fn host_access_survives_switch_to_local_store() {
     let local = host.engine().network("lan").unwrap().host_addresses;
     assert_eq!(local.len(), 1);
     host.stop();
-    copy_records(cluster.server.store().as_ref(), host.local.as_ref(), Into::Replace { replaced: is_shared_record });
+    copy_records(
+        cluster.server.store().as_ref(),
+        host.local.as_ref(),
+        ImportMode::Replace { replaced: is_shared_record },
+    );
     host.try_start_standalone().unwrap();
     assert_eq!(host.engine().network("lan").unwrap().host_addresses, local);
     for (network, sandbox) in [("lan", "b"), ("idle", "c")] {
         let endpoint = host.attach(network, sandbox).unwrap();
-        let links = host.kernel.observe(&Place::Host, None).unwrap();
+        let links = host.kernel.observe(&Netns::Host, None).unwrap();
         let has_route = |to| links.iter().flat_map(|link| &link.routes).any(|route| route.destination.addr() == to);
         assert!(has_route(endpoint.addresses[0].addr()), "{network}");
     }
@@ -161,12 +177,12 @@ fn host_access_survives_switch_to_shared_store() {
     host.engine().export(&mut file).unwrap();
     host.stop();
     cluster.server.restore(&[]);
-    transfer::import(cluster.server.store().as_ref(), Into::Empty, &*file).unwrap();
+    transfer::import(cluster.server.store().as_ref(), ImportMode::Empty, &*file).unwrap();
     host.start();
     until("the store is reachable", || host.store_reachable());
     until("check reports no findings", || host.findings().is_empty());
     assert_eq!(host.engine().network("lan").unwrap().host_addresses, local);
-    let links = || host.kernel.observe(&Place::Host, None).unwrap();
+    let links = || host.kernel.observe(&Netns::Host, None).unwrap();
     let has = |address| links().iter().flat_map(|link| &link.addresses).any(|assigned| assigned.addr() == address);
     assert!(has(local[0]));
     host.detach("lan", "a").unwrap();

@@ -2,10 +2,10 @@
 
 use crate::assert_error;
 use crate::fixture::cluster::Cluster;
-use lab::until;
 use model::ErrorCode;
 use serde_json::{Value, json};
 use store::Txn;
+use testkit::until;
 
 /// Returns the store key and record of the cluster's only network.
 fn record(cluster: &Cluster) -> (String, Value) {

@@ -1,7 +1,7 @@
 //! Checks that API requests from non-root users cannot read root-only data or affect root's processes.
 
 use super::temp_dir;
-use ::daemon::fuzzing::Others;
+use ::daemon::fuzzing::UnprivilegedClient;
 use ::engine::{Caller, Engine, EngineConfig};
 use ::kernel::fake::FakeKernel;
 use model::SandboxStatus;
@@ -20,7 +20,7 @@ const MEMBER: u32 = 12345;
 
 struct Fixture {
     engine: Arc<Engine>,
-    unprivileged: Others,
+    unprivileged: UnprivilegedClient,
     _directory: TempDir,
 }
 
@@ -53,7 +53,7 @@ fn fixture() -> Option<Fixture> {
         ..SandboxRequest::default()
     };
     engine.create_sandbox(Caller::ROOT, &request).ok()?;
-    Some(Fixture { unprivileged: Others::new(Arc::clone(&engine)).ok()?, engine, _directory: directory })
+    Some(Fixture { unprivileged: UnprivilegedClient::new(Arc::clone(&engine)).ok()?, engine, _directory: directory })
 }
 
 /// Fuzzes API authorization. The input is `METHOD PATH`, a newline and the request body.
@@ -68,11 +68,11 @@ pub(super) fn request(input: &[u8]) {
     FIXTURE.with(|fixture| {
         assert!(fixture.is_some(), "failed to start the test engine");
         let Some(fixture) = fixture else { return };
-        if let Some((status, response)) = fixture.unprivileged.ask(None, method, path, body.as_bytes()) {
+        if let Some((status, response)) = fixture.unprivileged.request(None, method, path, body.as_bytes()) {
             assert!(!String::from_utf8_lossy(&response).contains(SECRET), "{head} leaked root-only data");
             assert!(status != 200 || method == "GET" || method == "HEAD", "{head} succeeded without authorization");
         }
-        fixture.unprivileged.ask(Some(MEMBER), method, path, body.as_bytes());
+        fixture.unprivileged.request(Some(MEMBER), method, path, body.as_bytes());
         let job = fixture.engine.sandbox("job");
         let intact = job.is_ok_and(|job| job.status == SandboxStatus::Running && job.endpoints.len() == 1);
         assert!(intact, "{head} affected a process owned by root");

@@ -4,11 +4,11 @@ use crate::message::assert_one_line;
 use ::cni::config::Config;
 use ::cni::environment::Arguments;
 use ::cni::result::{Output, output};
-use ::cni::{Call, Environment, Error, Verb, Version, address, comparison, definition, resolv, wish};
+use ::cni::{Call, Environment, Error, Verb, Version, address, comparison, definition, request, resolv};
+use cni_shim::configuration::Configuration;
 use ipnet::IpNet;
 use model::view::{EndpointView, Health};
 use model::{EndpointId, HostId, NamespaceId, NetworkId, Timestamp};
-use relay::configuration::Configuration;
 
 fn check_message(error: &Error) {
     let json: serde_json::Value = serde_json::from_str(&error.json("1.1.0")).unwrap_or_default();
@@ -31,7 +31,8 @@ pub(super) fn config(input: &[u8]) {
         ifname: "eth0".into(),
         arguments: config.args.as_ref().map(|_| "IP=10.0.0.9;MAC=02:00:00:00:00:09".into()).unwrap_or_default(),
     };
-    let (Some(name), Some(asked)) = (checked(config.network_name()), checked(address::asked(&request, &config))) else {
+    let (Some(name), Some(asked)) = (checked(config.network_name()), checked(address::requested(&request, &config)))
+    else {
         return;
     };
     let Some(defined) = checked(definition::definition(&config, &asked)) else { return };
@@ -44,9 +45,9 @@ pub(super) fn config(input: &[u8]) {
             assert_eq!(resolved.subnets.len(), definition.subnets.len());
         }
     }
-    let _ = checked(wish::wish(&request, &config, &asked, defined.is_some()));
+    let _ = checked(request::endpoint_spec(&request, &config, &asked, defined.is_some()));
     let _ = checked(config.attached());
-    if let (Some(version), Some(earlier)) = (version, checked(config.earlier())) {
+    if let (Some(version), Some(earlier)) = (version, checked(config.parse_prev_result())) {
         check_chained_result(&config, version, earlier);
     }
 }
@@ -85,7 +86,7 @@ fn endpoint() -> EndpointView {
         link_mac: None,
         mtu: Some(1500),
         published: Vec::new(),
-        way_out: None,
+        egress: None,
         lease: None,
         advertised: Vec::new(),
         lease6: None,
@@ -103,7 +104,7 @@ pub(super) fn environment(input: &[u8]) {
     let _ = checked(Arguments::read(&request.arguments));
     if matches!(request.verb, Verb::Add | Verb::Check | Verb::Del) {
         let config = Config { name: Some("n".into()), network: Some("n".into()), ..Config::default() };
-        if let Some(spec) = checked(wish::wish(&request, &config, &[], false)) {
+        if let Some(spec) = checked(request::endpoint_spec(&request, &config, &[], false)) {
             assert!(model::Name::new(model::NameKind::Endpoint, &spec.name).is_ok(), "{}", spec.name);
         }
     }
@@ -126,16 +127,16 @@ pub(super) fn shim_config(input: &[u8]) {
 
 /// Fuzzes the shim's parser with complete and truncated HTTP responses.
 pub(super) fn response(input: &[u8]) {
-    match relay::answer::Answer::read(input) {
+    match cni_shim::response::Response::read(input) {
         Ok(None) => {}
         Ok(Some(answer)) => {
             assert!(answer.body.end <= input.len() && answer.body.start <= answer.body.end, "{answer:?}");
-            let truncated = relay::answer::Answer::read(&input[..answer.body.end - 1]);
+            let truncated = cni_shim::response::Response::read(&input[..answer.body.end - 1]);
             assert!(
                 matches!(truncated, Ok(None)),
                 "truncated response parsed as {truncated:?}; full response: {answer:?}"
             );
-            assert_eq!(relay::answer::Answer::read(&input[..answer.body.end]).ok().flatten(), Some(answer));
+            assert_eq!(cni_shim::response::Response::read(&input[..answer.body.end]).ok().flatten(), Some(answer));
         }
         Err(error) => {
             let text = error.json(b"ADD", "1.1.0");

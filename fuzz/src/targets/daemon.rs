@@ -2,7 +2,7 @@
 
 use super::temp_dir;
 use crate::message::{assert_one_line, check_message};
-use ::daemon::config::{Bind, names_a_host, read_advertise, read_bind, read_listener};
+use ::daemon::config::{Bind, is_valid_host, parse_advertise, parse_bind, parse_listener};
 use ::daemon::{Config, Error, Flags, StoreFlags, fuzzing};
 use model::NetworkSpec;
 use model::request::{ConnectRequest, SandboxRequest};
@@ -53,14 +53,14 @@ fn check_config(result: Result<Config, Error>) {
 /// Fuzzes the address parsers of `--advertise`, `--bind`, `--metrics` and `--join`.
 pub(super) fn address(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    let bind = read_bind(&text);
-    let errors = [read_advertise(&text).err(), read_listener(&text).err(), bind.as_ref().err().cloned()];
+    let bind = parse_bind(&text);
+    let errors = [parse_advertise(&text).err(), parse_listener(&text).err(), bind.as_ref().err().cloned()];
     errors.iter().flatten().for_each(|reason| assert_one_line(reason));
     if let Ok(Bind { address, port: Some(port) }) = bind {
         // A bind address with a port must also be a valid listen address.
-        assert_eq!(read_listener(&text), Ok((address, port).into()), "{text:?}");
+        assert_eq!(parse_listener(&text), Ok((address, port).into()), "{text:?}");
     }
-    if names_a_host(&text) {
+    if is_valid_host(&text) {
         assert!(!text.contains(char::is_whitespace) && !text.contains('/'), "{text:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Fuzzes the DHCP clients with server replies.
 
 use crate::message::check_message;
-use ::dhcp::{Conversation, Exchange, Goal, Reply, Turn, v6};
+use ::dhcp::{Action, Exchange, Goal, Reply, StateMachine, v6};
 use model::{LeaseClient, MacAddr, Timestamp};
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ pub(super) fn reply(input: &[u8]) {
         Exchange::new(client.clone(), Goal::Obtain(None), TRANSACTION_ID, Timestamp(0), Duration::from_secs(9));
     // No reply may make the client busy-wait or run past its deadline.
     for _ in 0..2 {
-        assert!(!matches!(exchange.turn(Duration::ZERO), Turn::Wait(until) if until.is_zero()));
-        exchange.hear(Duration::ZERO, &frame);
+        assert!(!matches!(exchange.poll(Duration::ZERO), Action::Wait(until) if until.is_zero()));
+        exchange.handle_frame(Duration::ZERO, &frame);
     }
-    assert!(matches!(exchange.turn(Duration::from_secs(9)), Turn::Done(_)));
+    assert!(matches!(exchange.poll(Duration::from_secs(9)), Action::Done(_)));
     let Some(reply) = Reply::read(&frame) else { return };
     match reply.lease(&client, Timestamp(0), None) {
         Ok(lease) => {
@@ -44,9 +44,9 @@ pub(super) fn reply6(input: &[u8]) {
     let client = LeaseClient { mac: CLIENT, id: CLIENT, hostname: None };
     let mut exchange = v6::Exchange::new(client, v6::Goal::Obtain, [1, 2, 3], Timestamp(0), Duration::from_secs(9));
     for _ in 0..2 {
-        assert!(!matches!(exchange.turn(Duration::ZERO), Turn::Wait(until) if until.is_zero()));
-        exchange.hear(Duration::ZERO, &frame);
+        assert!(!matches!(exchange.poll(Duration::ZERO), Action::Wait(until) if until.is_zero()));
+        exchange.handle_frame(Duration::ZERO, &frame);
     }
-    assert!(matches!(exchange.turn(Duration::from_secs(9)), Turn::Done(_)));
+    assert!(matches!(exchange.poll(Duration::from_secs(9)), Action::Done(_)));
     v6::Reply::read(&frame);
 }

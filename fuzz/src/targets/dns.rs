@@ -1,15 +1,15 @@
 //! Fuzzes the DNS server with queries.
 
-use ::names::{Asker, Domain, Reply, Table, answers, asked_name, failure, reply};
+use ::dns_core::{Client, Domain, Reply, Table, is_response_to, query_name, reply, servfail};
 use model::EndpointId;
-use model::names::NamedEndpoint;
+use model::dns::DnsEndpoint;
 use std::net::IpAddr;
 
 /// Builds a table with maximum-length names and more addresses than fit in a UDP response.
 fn table() -> Table {
     let mut table = Table::default();
     for number in 0..=80 {
-        table.put(NamedEndpoint {
+        table.put(DnsEndpoint {
             id: EndpointId::from_entropy([number; 32]),
             name: if number == 0 { "web".into() } else { "a".repeat(128) },
             aliases: vec!["all".into()],
@@ -24,8 +24,8 @@ fn table() -> Table {
 
 pub(super) fn query(input: &[u8]) {
     thread_local!(static TABLE: Table = table());
-    let inside = Asker::Endpoint { network: "lan", address: IpAddr::from([10, 0, 0, 1]), internal: false };
-    for (client, stream) in [(inside, false), (inside, true), (Asker::Outside, false)] {
+    let inside = Client::Endpoint { network: "lan", address: IpAddr::from([10, 0, 0, 1]), internal: false };
+    for (client, stream) in [(inside, false), (inside, true), (Client::External, false)] {
         match TABLE.with(|table| reply(table, &Domain::default(), input, client, stream)) {
             Reply::Answer(answer) => {
                 assert_eq!(answer[..2], input[..2], "response ID does not match the query ID");
@@ -35,19 +35,16 @@ pub(super) fn query(input: &[u8]) {
                     answer.len()
                 );
                 // The server must ignore responses, or two servers could reply to each other forever.
-                assert_eq!(
-                    TABLE.with(|table| reply(table, &Domain::default(), &answer, client, stream)),
-                    Reply::Silence
-                );
+                assert_eq!(TABLE.with(|table| reply(table, &Domain::default(), &answer, client, stream)), Reply::Drop);
             }
             Reply::Forward => {
-                assert!(client != Asker::Outside);
-                let answer = failure(input).unwrap_or_default();
-                assert!(answers(&answer, input), "response does not match the query");
+                assert!(client != Client::External);
+                let answer = servfail(input).unwrap_or_default();
+                assert!(is_response_to(&answer, input), "response does not match the query");
             }
-            Reply::Silence => {}
+            Reply::Drop => {}
         }
     }
-    let name = asked_name(input).unwrap_or_default();
+    let name = query_name(input).unwrap_or_default();
     assert!(name.len() <= 253 && !name.chars().any(char::is_control), "{name:?}");
 }

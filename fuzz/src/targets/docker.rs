@@ -4,7 +4,7 @@ use crate::message::assert_one_line;
 
 /// Parses the input as every type of plugin request.
 pub(super) fn request(input: &[u8]) {
-    match ::docker::fuzzing::questions(input) {
+    match ::docker::fuzzing::parse_requests(input) {
         Err(error) => {
             let text = error.to_string().replace(char::is_control, " ");
             assert_one_line(&text);

@@ -4,7 +4,7 @@ use super::round_trip_json;
 use crate::message::assert_one_line;
 use model::DriverKind;
 use netavark::document::{Attachment, Network};
-use netavark::spec::{self, Wanted};
+use netavark::spec::{self, NetworkTarget};
 use netavark::{Error, verb};
 
 fn check_message(error: &Error) {
@@ -21,8 +21,8 @@ pub(super) fn network(input: &[u8]) {
     let kind = spec::driver(&network.driver).unwrap_or(DriverKind::Macvlan);
     match spec::network(kind, &network) {
         Err(error) => check_message(&error),
-        Ok(Wanted::Bound { name, .. }) => assert!(!name.is_empty(), "network name is empty"),
-        Ok(Wanted::Defined(definition)) => {
+        Ok(NetworkTarget::Bound { name, .. }) => assert!(!name.is_empty(), "network name is empty"),
+        Ok(NetworkTarget::Defined(definition)) => {
             let requested = network.subnets.iter().flatten();
             assert_eq!(definition.subnets.len(), requested.clone().count());
             assert_eq!(definition.ip_ranges.len(), requested.filter(|s| s.lease_range.is_some()).count());

@@ -12,7 +12,7 @@ pub(super) fn options(input: &[u8]) {
     let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
     let given: BTreeMap<String, String> = text.split('\n').filter_map(pair).collect();
     for driver in [DriverKind::Macvlan, DriverKind::Ipvlan] {
-        match option::sort(driver, &given) {
+        match option::normalize(driver, &given) {
             Err(error) => check_message(error),
             Ok((taken, warnings)) => {
                 warnings.iter().for_each(check_message);
@@ -74,7 +74,7 @@ fn check_allocation(resolved: &Resolved) {
     let pool = |s: &model::Subnet| PoolSpec {
         range: s.range,
         gateway: s.gateway,
-        usual_router: s.usual_router(),
+        presumed_router: s.presumed_router(),
         aux: s.aux.clone(),
         ..PoolSpec::new(s.prefix)
     };

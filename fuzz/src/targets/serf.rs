@@ -69,7 +69,7 @@ pub(super) fn encrypted(input: &[u8]) {
     let Some(mut serf) = Keyring::new(&[7; 16]).ok().and_then(|key| member(Some(key), None)) else { return };
     serf.handle_datagram(Duration::ZERO, host(12), input);
     let stats = serf.stats();
-    assert!(stats.refused == 1 && stats.alive == 1 && stats.datagrams_out == 0, "{stats:?}");
+    assert!(stats.rejected == 1 && stats.alive == 1 && stats.datagrams_out == 0, "{stats:?}");
     if let Some(id) = serf.handle_stream_accepted(Duration::ZERO, host(12)) {
         serf.handle_stream_data(Duration::ZERO, id, input);
         assert_eq!((serf.members().len(), serf.stats().exchanges), (1, 0));
@@ -221,11 +221,11 @@ pub(super) fn tags(input: &[u8]) {
 
 /// Checks that a valid keyring file round-trips and that a member can start with it.
 pub(super) fn keyring(input: &[u8]) {
-    match ::transport::fuzzing::keyring(input) {
+    match ::serf_net::fuzzing::keyring(input) {
         Err(error) => check_message(error),
         Ok(None) => {}
         Ok(Some(keyring)) => {
-            let again = ::transport::fuzzing::keyring(&::transport::fuzzing::keyring_text(&keyring));
+            let again = ::serf_net::fuzzing::keyring(&::serf_net::fuzzing::keyring_text(&keyring));
             assert!(again.is_ok_and(|again| again.is_some_and(|again| again.keys().eq(keyring.keys()))));
             assert!(member(Some(keyring), None).is_some());
         }

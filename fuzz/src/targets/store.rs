@@ -1,7 +1,7 @@
 //! Fuzzes store URLs, etcd and Consul responses, the journal and imports.
 
 use crate::message::check_message;
-use ::store::transfer::{self, Into};
+use ::store::transfer::{self, ImportMode};
 use ::store::{Address, Redb, Store, fuzzing};
 
 pub(super) fn address(input: &[u8]) {
@@ -45,13 +45,13 @@ pub(super) fn journal(input: &[u8]) {
 /// Checks that all imported records are exported, and that importing the export changes nothing.
 pub(super) fn import(input: &[u8]) {
     let Ok(store) = Redb::in_memory() else { return };
-    match transfer::import(&store, Into::Empty, input) {
+    match transfer::import(&store, ImportMode::Empty, input) {
         Err(error) => check_message(error),
         Ok(imported) => {
             let mut file = Vec::new();
             let exported = transfer::export(&store, "", |_| false, &mut file).map(|(n, _)| n);
             assert_eq!(exported, Ok(imported.written));
-            let again = transfer::import(&store, Into::Empty, &file[..]).map(|i| (i.written, i.same));
+            let again = transfer::import(&store, ImportMode::Empty, &file[..]).map(|i| (i.written, i.same));
             assert_eq!(again, Ok((0, imported.written)));
             assert_eq!(store.list("").map(|(entries, _)| entries.len()), Ok(imported.written));
         }

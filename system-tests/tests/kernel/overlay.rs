@@ -5,7 +5,7 @@ use crate::fixture::{
     capture, ip,
     overlay::{MAC_ONE, MAC_TWO, Overlay, await_event, inside, name, sandboxes_reach_each_other, with_two_hosts},
 };
-use kernel::{Kernel, KernelEvent, MissTarget, Place, Rtnl};
+use kernel::{Kernel, KernelEvent, MissTarget, Netns, Rtnl};
 use model::MacAddr;
 use plan::{PeerEntry, PeerOp};
 use std::{
@@ -402,7 +402,7 @@ fn route_lookup_returns_link_gateway_source_and_mtu() {
         one.netns.ip("address add fd56::1/64 dev eth0 nodad");
         let route = kernel.route_to("fd56::2".parse().unwrap()).unwrap().unwrap();
         assert_eq!((route.name.as_str(), route.mtu, route.source), ("eth0", 1500, "fd56::1".parse().ok()));
-        let lo = kernel.observe(&Place::Host, None).unwrap();
+        let lo = kernel.observe(&Netns::Host, None).unwrap();
         assert_eq!(lo.len(), 2);
     });
 }

@@ -1,9 +1,9 @@
 //! Tests of `Rtnl` that need only macvlan on veth. Requires root.
 
 use crate::fixture::{Sandbox, attachment, capture, ip, link, with_host};
-use kernel::{Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanPlace, Place, Rtnl, SandboxPath};
+use kernel::{Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanInterface, Netns, Rtnl, SandboxPath};
 use model::{MacAddr, MacvlanMode};
-use plan::{LinkKind, LinkTag, LinkTitle, Op, Route, SeenKind, Sysctl, SysctlFamily};
+use plan::{LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op, Route, Sysctl, SysctlFamily};
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
@@ -35,7 +35,7 @@ fn link_is_created_and_configured_in_sandbox() {
         let observed = kernel.observe(&sandbox.place(), Some(&[LinkTag(7)])).unwrap();
         assert_eq!(observed.len(), 1);
         let info = &observed[0].info;
-        assert_eq!((info.kind.clone(), info.mtu, info.up), (SeenKind::Macvlan(MacvlanMode::Bridge), 1400, true));
+        assert_eq!((info.kind.clone(), info.mtu, info.up), (ObservedKind::Macvlan(MacvlanMode::Bridge), 1400, true));
         assert_eq!(info.mac, Some(MacAddr([0x02, 0x42, 10, 0, 0, 2])));
         assert_eq!(info.alias.as_deref(), Some("trunkline test 7"));
         assert!(info.lower.is_some() && info.lower_elsewhere);
@@ -58,7 +58,7 @@ fn link_is_created_and_configured_in_sandbox() {
         assert!(!ip("-o link").contains(": eth0"));
         // The sandbox contains only `lo` and the new link.
         assert_eq!(kernel.observe(&sandbox.place(), None).unwrap().len(), 2);
-        assert!(kernel.observe(&Place::Host, Some(&[LinkTag(7)])).unwrap().is_empty());
+        assert!(kernel.observe(&Netns::Host, Some(&[LinkTag(7)])).unwrap().is_empty());
     });
 }
 
@@ -113,8 +113,11 @@ fn lan_prober_finds_address_owners() {
         machine.ip("link set eth9p up");
         machine.ip("address add 10.0.0.3/24 dev eth9p");
         let open = |use_macvlan: bool| {
-            let place =
-                LanPlace { parent: "eth9".parse().unwrap(), beside: use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
+            let place = LanInterface {
+                parent: "eth9".parse().unwrap(),
+                use_macvlan: use_macvlan,
+                mac: MacAddr([2, 0, 0, 0, 0, 9]),
+            };
             kernel.probe_lan(&place).unwrap()
         };
         let probe = |use_macvlan: bool| {
@@ -124,7 +127,8 @@ fn lan_prober_finds_address_owners() {
                 prober.probe(address.parse().unwrap());
             }
             prober.wait(Duration::from_millis(500));
-            let mut owners: Vec<_> = prober.heard().iter().map(|by| format!("{} {}", by.address, by.mac)).collect();
+            let mut owners: Vec<_> =
+                prober.take_claims().iter().map(|by| format!("{} {}", by.address, by.mac)).collect();
             owners.sort();
             owners
         };
@@ -138,7 +142,7 @@ fn lan_prober_finds_address_owners() {
         // The probes left no neighbor cache entry.
         assert!(!machine.ip("neigh").contains("02:00:00:00:00:09"));
         kernel.apply(&container.place(), LinkTag(7), &[Op::DelLink]).unwrap();
-        kernel.await_own_links(&"eth9".parse().unwrap());
+        kernel.await_temp_links(&"eth9".parse().unwrap());
         // Creating a passthru link succeeds only if the parent has no other macvlan links.
         ip("link add link eth9 name alone type macvlan mode passthru");
     });
@@ -176,11 +180,11 @@ fn link_is_deleted_when_namespace_outlives_its_path() {
             let (place, id) = (sandbox.place(), sandbox.id());
             drop(sandbox);
             let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&kept)).into();
-            let open = Place::Sandbox(kernel::SandboxPath { path, id });
+            let open = Netns::Sandbox(kernel::SandboxPath { path, id });
             let left = || kernel.observe(&open, Some(&[LinkTag(tag)])).unwrap().len();
             assert_eq!(left(), 1);
-            let Place::Sandbox(gone) = &place else { unreachable!() };
-            assert!(!kernel.is_there(gone).unwrap());
+            let Netns::Sandbox(gone) = &place else { unreachable!() };
+            assert!(!kernel.sandbox_exists(gone).unwrap());
             let kernel = later.as_ref().unwrap_or(kernel);
             assert_eq!(kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap(), None);
             assert_eq!(left(), 0);
@@ -205,7 +209,7 @@ fn altname_lookup_returns_primary_name() {
 fn sandbox_link_is_named_eth0_when_host_has_eth0() {
     with_host(|kernel| {
         parent("eth0");
-        for title in [LinkTitle::Numbered("eth".into()), LinkTitle::Exact("eth0".parse().unwrap())] {
+        for title in [LinkNameSpec::Numbered("eth".into()), LinkNameSpec::Exact("eth0".parse().unwrap())] {
             let sandbox = Sandbox::new(kernel);
             let mut new = link(5, BRIDGE, Some("eth0"));
             new.title = title;
@@ -214,7 +218,7 @@ fn sandbox_link_is_named_eth0_when_host_has_eth0() {
             assert!(sandbox.ip("-o link").contains("eth0@"));
         }
         let eth0 = kernel.host_link(&"eth0".parse().unwrap()).unwrap().unwrap();
-        assert_eq!(eth0.kind, SeenKind::Veth);
+        assert_eq!(eth0.kind, ObservedKind::Veth);
     });
 }
 
@@ -225,7 +229,7 @@ fn duplicate_link_name_in_sandbox_is_rejected() {
         let sandbox = Sandbox::new(kernel);
         let exact = |tag| {
             let mut new = link(tag, BRIDGE, Some("eth0"));
-            new.title = LinkTitle::Exact("eth0".parse().unwrap());
+            new.title = LinkNameSpec::Exact("eth0".parse().unwrap());
             kernel.apply(&sandbox.place(), LinkTag(tag), &[Op::AddLink(new)])
         };
         exact(5).unwrap();
@@ -293,7 +297,7 @@ fn unmanaged_link_is_not_deleted() {
         // Trunkline never creates ifb links.
         ip("link add eth9 type ifb");
         ip("link set eth9 group 11");
-        let error = kernel.apply(&Place::Host, LinkTag(11), &[Op::DelLink]).unwrap_err();
+        let error = kernel.apply(&Netns::Host, LinkTag(11), &[Op::DelLink]).unwrap_err();
         assert_eq!(
             error.to_string(),
             "link del eth9: ifb interface eth9 is in group 11 but is not managed by Trunkline"
@@ -439,7 +443,7 @@ fn sandbox_destruction_is_reported() {
         let (id, path) = (sandbox.id(), sandbox.path.clone());
         drop(sandbox);
         await_event(&events, |event| *event == KernelEvent::NamespaceGone(id.clone()));
-        let place = Place::Sandbox(path);
+        let place = Netns::Sandbox(path);
         let error = kernel.observe(&place, None).unwrap_err();
         assert!(error.is_namespace_gone(), "{error}");
         assert!(kernel.apply(&place, LinkTag(1), &add(1)).unwrap_err().is_namespace_gone());
@@ -613,7 +617,7 @@ fn invalid_namespace_paths_are_rejected() {
         let (sandbox, other) = (Sandbox::new(kernel), Sandbox::new(kernel));
         let mut path = sandbox.path.clone();
         path.id = other.id();
-        assert!(matches!(kernel.observe(&Place::Sandbox(path), None), Err(Error::NamespaceGone { .. })));
+        assert!(matches!(kernel.observe(&Netns::Sandbox(path), None), Err(Error::NamespaceGone { .. })));
     });
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use lab::{ConsulServer, StoreServer};
 use store::{Address, Options, Txn, conformance, open};
+use testkit::{ConsulServer, StoreServer};
 
 #[test]
 fn backend_passes_conformance_suite() {

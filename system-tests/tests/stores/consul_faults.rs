@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::servers::{Load, Mirror, faults, open, options, retry};
-use lab::{ConsulCluster, ConsulOptions, ConsulServer, Site, StoreServer, TestCa};
 use store::{Options, Txn};
+use testkit::{ConsulCluster, ConsulOptions, ConsulServer, ServerLocation, StoreServer, TestCa};
 
 #[test]
 fn commits_survive_server_restarts_under_load() {
@@ -48,7 +48,7 @@ fn watch_detects_restore_from_snapshot() {
 #[test]
 fn tls_requires_valid_certificates() {
     let (ca, other) = (TestCa::new().unwrap(), TestCa::new().unwrap());
-    let site = Site::loopback().unwrap();
+    let site = ServerLocation::loopback().unwrap();
     let certificate = ca.sign("server", &[site.address()]).unwrap();
     let tls = ConsulOptions { tls: Some((certificate, ca.path())), verify_clients: true, token: None };
     let server = ConsulServer::start_with(site, tls).unwrap();
@@ -66,7 +66,7 @@ fn tls_requires_valid_certificates() {
 fn access_requires_valid_acl_token() {
     const TOKEN: &str = "5a7bf2a0-55b3-4f0f-a0f4-5f5df3a2fd52";
     let guarded = ConsulOptions { token: Some(TOKEN.to_owned()), ..ConsulOptions::default() };
-    let server = ConsulServer::start_with(Site::loopback().unwrap(), guarded).unwrap();
+    let server = ConsulServer::start_with(ServerLocation::loopback().unwrap(), guarded).unwrap();
     let url = server.url();
     // Consul creates the master token shortly after leader election, so retry the first write.
     let store = open(&url, &Options { token: Some(TOKEN.to_owned()), ..options() });

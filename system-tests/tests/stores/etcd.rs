@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use lab::{EtcdServer, StoreServer};
 use store::{Address, Options, conformance, open};
+use testkit::{EtcdServer, StoreServer};
 
 #[test]
 fn backend_passes_conformance_suite() {

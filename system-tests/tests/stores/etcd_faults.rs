@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::servers::{Load, Mirror, faults, is_reachable, open, options};
-use lab::{EtcdCluster, EtcdOptions, EtcdServer, Site, StoreServer, TestCa, until};
 use store::{Error, Options, Txn};
+use testkit::{EtcdCluster, EtcdOptions, EtcdServer, ServerLocation, StoreServer, TestCa, until};
 
 #[test]
 fn commits_survive_server_restarts_under_load() {
@@ -22,7 +22,7 @@ fn client_recovers_from_server_pause_longer_than_lease() {
 #[test]
 fn commits_survive_member_failure_and_replacement() {
     let mut cluster = EtcdCluster::start(3).unwrap();
-    let spare = Site::loopback().unwrap();
+    let spare = ServerLocation::loopback().unwrap();
     // List the replacement member's address up front, as a DNS name would in production.
     let address = format!("etcd://{},{}:2379", cluster.addresses(), spare.address());
     let store = open(&address, &options());
@@ -54,7 +54,7 @@ fn watch_detects_restore_from_snapshot() {
     let (_server, store, last_revision) = faults::watch_detects_restore_from_snapshot(server, snapshot, restore);
     // A new watch from a revision before the restore must also fail.
     let error = store.watch("", Some(last_revision)).unwrap_err();
-    assert!(matches!(error, Error::Receded { .. }), "{error}");
+    assert!(matches!(error, Error::RevisionRolledBack { .. }), "{error}");
 }
 
 /// The restored store receives so many writes that its revision exceeds the old one before the client connects.
@@ -76,7 +76,7 @@ fn restore_is_detected_when_revision_is_higher() {
     restored.resume().unwrap();
     server.kill9().unwrap();
     let error = mirror.wait_for_error();
-    assert!(matches!(error, Error::Receded { asked, current } if current > asked), "{error}");
+    assert!(matches!(error, Error::RevisionRolledBack { observed, current } if current > observed), "{error}");
     assert_eq!(store.get("new").unwrap(), None);
 }
 
@@ -129,7 +129,7 @@ fn watch_fails_after_failover_to_compacted_server() {
 }
 
 fn tls_server(ca: &TestCa) -> EtcdServer<'static> {
-    let site = Site::loopback().unwrap();
+    let site = ServerLocation::loopback().unwrap();
     let certificate = ca.sign("server", &[site.address()]).unwrap();
     let options = EtcdOptions { tls: Some(certificate), client_ca: Some(ca.path()), ..EtcdOptions::default() };
     EtcdServer::start_with(site, options).unwrap()

@@ -2,11 +2,11 @@
 
 use crate::fixtures::host;
 use crate::fixtures::host::{TestHost, ping};
-use lab::{Host, Port, Switch};
 use model::MacAddr;
 use packet::{Frame, Payload, Transport};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
+use testkit::{Host, Port, Switch};
 
 const V4: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 20);
 const V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 1, 0, 0, 0, 0, 0, 0x20);

@@ -1,13 +1,13 @@
 //! Tests that invalid input produces a specific error and exit code, and changes no state.
 
 use crate::fixtures::host::{TestHost, ip, mask_link_state};
-use lab::{Host, Port, Switch};
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use store::{Redb, Store};
+use testkit::{Host, Port, Switch};
 
 /// Captures the daemon, kernel and file system state. See `stored` for the store contents.
 fn snapshot(fixture: &TestHost) -> Vec<String> {

@@ -1,8 +1,8 @@
 //! Kills the daemon 200 times while clients modify macvlan networks.
 
 use crate::fixtures::crash;
-use lab::Host;
 use model::NetworkSpec;
+use testkit::Host;
 
 #[test]
 fn state_stays_consistent_across_200_kills() {

@@ -1,11 +1,11 @@
 //! Daemon lifecycle and namespace attachment tests. They use macvlan on veth, so they need no VM.
 
 use crate::fixtures::host::{TestHost, ip, mask_link_state, ping, ping_both};
-use lab::{Host, Output, Port, Switch, until};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::process::{Child, Stdio};
 use std::thread;
+use testkit::{Host, Output, Port, Switch, until};
 
 /// Returns a switch, a host and a router at 192.168.1.1.
 fn lan() -> (Switch, Host, Host) {

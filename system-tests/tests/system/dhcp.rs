@@ -1,8 +1,8 @@
 //! DHCP client tests against dnsmasq and Kea.
 
 use crate::fixtures::host::{TestHost, ping};
-use lab::{DhcpServer, Host, Port, Switch, until};
 use serde_json::{Value, json};
+use testkit::{DhcpServer, Host, Port, Switch, until};
 
 const NETWORK: &str = "-o parent=eth0 -o dhcp=true lan";
 

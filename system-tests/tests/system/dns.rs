@@ -2,9 +2,9 @@
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::host::{TestHost, lan};
-use lab::{Host, NameServer, Output, TestDaemon, until};
 use std::net::UdpSocket;
 use std::process::{Child, Stdio};
+use testkit::{DnsServer, Host, Output, TestDaemon, until};
 
 /// A child process that is killed on drop.
 struct ChildGuard(Child);
@@ -41,7 +41,7 @@ fn parse_answer(output: &Output) -> String {
 fn names_resolve_within_attached_networks() {
     let (_switch, host, _other) = lan();
     let mut fixture = TestHost::start(&host);
-    let mut server = NameServer::start(&fixture.daemon, &["--server", "192.0.2.1"]).unwrap();
+    let mut server = DnsServer::start(&fixture.daemon, &["--server", "192.0.2.1"]).unwrap();
     fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
     fixture.create("-o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
     fixture.ok("run -d --net lan --ip 192.168.1.20 --name web sleep 3600");
@@ -97,7 +97,7 @@ fn names_resolve_on_ipv6_only_lan() {
     let (_switch, host, other) = lan();
     let fixtures = [&host, &other].map(TestHost::start);
     let _servers =
-        fixtures.each_ref().map(|fixture| NameServer::start(&fixture.daemon, &["--server", "192.0.2.1"]).unwrap());
+        fixtures.each_ref().map(|fixture| DnsServer::start(&fixture.daemon, &["--server", "192.0.2.1"]).unwrap());
     for (fixture, address) in fixtures.iter().zip(["fd00:1::10", "fd00:1::20"]) {
         fixture.create("-o parent=eth0 -o dns=true --subnet fd00:1::/64 lan");
         fixture.ok(&format!("run -d --net lan --ip6 {address} --name web sleep 3600"));
@@ -122,7 +122,7 @@ fn check_reports_missing_dns_server() {
     fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
     fixture.ok("run -d --net lan --name web sleep 3600");
     until!(fixture.cli("check").stdout.contains("dns_not_running"));
-    let _server = NameServer::start(&fixture.daemon, &[]).unwrap();
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     until!(fixture.cli("check").success());
 }
 
@@ -132,8 +132,8 @@ fn overlay_names_resolve_across_hosts() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
-    let _servers: Vec<NameServer<'_>> =
-        cluster.daemons.iter().map(|daemon| NameServer::start(daemon, &[]).unwrap()).collect();
+    let _servers: Vec<DnsServer<'_>> =
+        cluster.daemons.iter().map(|daemon| DnsServer::start(daemon, &[]).unwrap()).collect();
     cluster.ok(0, "network create -d overlay --internal -o dns=true --subnet 10.9.0.0/24 --subnet fd00:9::/64 net");
     cluster.wait_for_network(1, "net");
     cluster.ok(0, "run -d --net net --ip 10.9.0.10 --name a sleep 3600");
@@ -159,7 +159,7 @@ fn listen_addresses_serve_only_container_names() {
     other.add_address("eth0", "192.168.1.1/24").unwrap();
     let listen = ["--dns-listen", "192.168.1.10,127.0.0.1:5300"];
     let fixture = TestHost { daemon: TestDaemon::start_with(&host, &listen).unwrap(), host: &host };
-    let _server = NameServer::start(&fixture.daemon, &["--domain", "lab.example"]).unwrap();
+    let _server = DnsServer::start(&fixture.daemon, &["--domain", "lab.example"]).unwrap();
     fixture.create("-o parent=eth0 --subnet 192.168.1.0/24 --ip-range 192.168.1.32/27 lan");
     fixture.ok("run -d --net lan --ip 192.168.1.40 --name web sleep 3600");
     let query = |from: &Host, args: &str| parse_answer(&from.output("dig", args.split(' ')).unwrap());
@@ -176,7 +176,7 @@ fn listen_addresses_serve_only_container_names() {
 }
 
 /// Returns the number of file descriptors that the server has open.
-fn descriptors(server: &NameServer<'_>) -> usize {
+fn descriptors(server: &DnsServer<'_>) -> usize {
     std::fs::read_dir(format!("/proc/{}/fd", server.pid().unwrap())).unwrap().count()
 }
 
@@ -187,7 +187,7 @@ fn query_flood_does_not_starve_other_containers() {
     let fixture = TestHost::start(&host);
     let silent = host.enter(|| UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
     let upstream = silent.local_addr().unwrap().to_string();
-    let server = NameServer::start(&fixture.daemon, &["--server", &upstream]).unwrap();
+    let server = DnsServer::start(&fixture.daemon, &["--server", &upstream]).unwrap();
     fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
     for name in ["a", "b"] {
         fixture.ok(&format!("run -d --net lan --name {name} sleep 3600"));

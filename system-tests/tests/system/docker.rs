@@ -1,7 +1,7 @@
 //! Tests of the Docker plugin with macvlan networks on a single host.
 
 use crate::fixtures::docker::{DockerHost, PLUGINS, lan};
-use lab::{DhcpServer, Dockerd, NameServer, TestDaemon, until};
+use testkit::{DhcpServer, DnsServer, Dockerd, TestDaemon, until};
 
 const MACVLAN: &str = "network create -d trunkline-macvlan --ipam-driver trunkline";
 
@@ -126,7 +126,7 @@ fn driver_supports_other_ipam_drivers_and_existing_networks() {
     // Addresses that Docker allocates are also claimed in Trunkline's IPAM.
     let address = node.docker("inspect -f {{.NetworkSettings.Networks.own.IPAddress}} c0");
     node.assert_fails(&format!("run --rm --net own --ip {address} busybox true"), &["already in use"]);
-    let sandbox = lab::Host::new("sandbox").unwrap();
+    let sandbox = testkit::Host::new("sandbox").unwrap();
     let path = sandbox.path().display().to_string();
     let taken = node.daemon.cli(["network", "connect", "--ip", &address, "own", &path]).unwrap();
     assert!(!taken.success() && taken.stderr.contains("[address_in_use]"), "{taken}");
@@ -346,7 +346,7 @@ fn container_names_and_aliases_resolve() {
     let daemon = TestDaemon::start_with(&host, &arguments).unwrap();
     let dockerd = Dockerd::start_with(&host, &["--host", &format!("unix://{socket}")]).unwrap();
     let node = DockerHost { host: &host, daemon, dockerd };
-    let _server = NameServer::start(&node.daemon, &[]).unwrap();
+    let _server = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan"));
     node.ok("network create -o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
     node.start_container("--net lan --ip 192.168.1.40 --network-alias db --network-alias postgres", "project-db-1");

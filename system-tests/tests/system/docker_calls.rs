@@ -1,10 +1,10 @@
 //! Tests of the Docker plugin protocol without dockerd, including retried requests and daemon crashes.
 
-use lab::{Host, TestDaemon};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use testkit::{Host, TestDaemon};
 
 /// Sends a plugin request and returns the HTTP status and body.
 fn call(plugins: &Path, plugin: &str, method: &str, body: &Value) -> (u16, String) {

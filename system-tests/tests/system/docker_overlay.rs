@@ -2,8 +2,8 @@
 
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
-use lab::{EtcdCluster, until};
 use serde_json::Value;
+use testkit::{EtcdCluster, until};
 
 const OVERLAY: &str = "network create -d trunkline-overlay --ipam-driver trunkline";
 

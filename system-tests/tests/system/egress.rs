@@ -1,15 +1,15 @@
 //! Tests of overlay egress and published ports under various host configurations.
 
 use crate::fixtures::cluster::{Cluster, Underlay};
-use lab::{Host, Sandbox, TestDaemon, until};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
+use testkit::{Host, Sandbox, TestDaemon, until};
 
 const STORE: &str = "192.168.56.5";
 
 /// Starts a cluster with a container `c` on an overlay that has egress.
-fn with_container<'h>(underlay: &'h Underlay, etcd: &lab::EtcdCluster<'_>, options: &str) -> Cluster<'h> {
+fn with_container<'h>(underlay: &'h Underlay, etcd: &testkit::EtcdCluster<'_>, options: &str) -> Cluster<'h> {
     let cluster = Cluster::start(underlay, etcd);
     cluster.ok(0, &format!("network create -d overlay --subnet 10.9.0.0/24 {options} net"));
     cluster.ok(0, "run -d --net net --ip 10.9.0.10 --name c sleep 3600");
@@ -206,7 +206,7 @@ fn egress_pool_is_configurable() {
     let etcd = underlay.etcd(1);
     let (store, host) = (etcd.url(), &underlay.hosts[0]);
     let arguments = ["--store", &store, "--advertise", "eth0", "--egress-pool", "100.64.0.0/14"];
-    let daemon = lab::TestDaemon::start_with(host, &arguments).unwrap();
+    let daemon = testkit::TestDaemon::start_with(host, &arguments).unwrap();
     daemon.ok("network create -d overlay --subnet 10.9.0.0/24 net".split(' ')).unwrap();
     let route = || daemon.ok("run --rm --net net ip route show default".split(' ')).unwrap();
     assert!(route().starts_with("default via 100.64.0.1 "), "{}", route());

@@ -2,7 +2,6 @@
 
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
-use lab::{Host, Ping, Sandbox};
 use model::NetworkSpec;
 use model::request::{ConnectRequest, EndpointSpec, Target};
 use std::path::Path;
@@ -11,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::{Redb, Store};
 use tempfile::TempDir;
+use testkit::{Host, Ping, Sandbox};
 
 /// Time after which an unused peer entry is removed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);

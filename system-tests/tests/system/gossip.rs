@@ -2,12 +2,12 @@
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::forge;
-use lab::{Host, Port, StoreServer, TestDaemon, until};
 use std::fs;
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Stdio};
 use tempfile::TempDir;
+use testkit::{Host, Port, StoreServer, TestDaemon, until};
 
 /// An untrusted `serf agent` on the underlay that has joined the gossip cluster.
 struct Attacker {

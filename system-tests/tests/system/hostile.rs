@@ -4,10 +4,10 @@
 //! genuine one instead of sleeping.
 
 use crate::fixtures::cluster::{Cluster, Underlay};
-use lab::{Sandbox, until};
 use model::MacAddr;
 use packet::icmpv6_checksum;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use testkit::{Sandbox, until};
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 

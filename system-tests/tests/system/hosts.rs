@@ -1,11 +1,11 @@
 //! Multi-host operations: settings, listings, underlay checks, metrics and store migration.
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
-use lab::{ConsulOptions, ConsulServer, Host, Ping, StoreServer, TestDaemon, until};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
+use testkit::{ConsulOptions, ConsulServer, Host, Ping, StoreServer, TestDaemon, until};
 
 fn lines(text: &str) -> Vec<Vec<&str>> {
     text.lines().map(|line| line.split("   ").map(str::trim).filter(|cell| !cell.is_empty()).collect()).collect()
@@ -123,7 +123,7 @@ fn metrics_are_served_on_unix_socket_and_tcp() {
     let cluster = Cluster::with_net(&underlay, &etcd);
     let store = etcd.url();
     let host = Host::new("h9").unwrap();
-    host.plug(&underlay.switch, "eth0", &lab::Port::Plain).unwrap();
+    host.plug(&underlay.switch, "eth0", &testkit::Port::Plain).unwrap();
     host.add_address("eth0", "192.168.56.99/24").unwrap();
     let arguments = ["--store", &store, "--host-name", "h9", "--metrics", "192.168.56.99:9100"];
     let daemon = TestDaemon::start_with(&host, &arguments).unwrap();
@@ -320,7 +320,7 @@ fn daemon_rejects_invalid_settings() {
     let taken = host.listen("192.168.56.11:7946".parse().unwrap()).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
-    let program = lab::program().unwrap().display().to_string();
+    let program = testkit::program().unwrap().display().to_string();
     for (flags, parts) in [
         ("--store zookeeper://h:1", vec!["setting store in the command line", "etcd://HOST:PORT"]),
         ("--store etcd://me:secret@192.168.56.5", vec!["--store-password-file"]),

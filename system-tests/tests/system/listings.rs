@@ -2,8 +2,8 @@
 
 use crate::fixtures::host;
 use crate::fixtures::host::TestHost;
-use lab::{Host, Port, Switch};
 use serde_json::Value;
+use testkit::{Host, Port, Switch};
 
 fn host(switch: &Switch) -> Host {
     let host = Host::new("host").unwrap();
@@ -81,7 +81,7 @@ fn prune_prompts_on_terminal() {
     let host = host(&switch);
     let fixture = TestHost::start(&host);
     let prune = |response: &str| {
-        let trunkline = lab::program().unwrap().display().to_string();
+        let trunkline = testkit::program().unwrap().display().to_string();
         let line = format!("echo {response} | script --quiet --return --command '{trunkline} network prune' /dev/null");
         let mut command = host.command("sh", ["-c", &line]);
         String::from_utf8(command.env("TRUNKLINE_SOCKET", fixture.daemon.socket()).output().unwrap().stdout).unwrap()
@@ -179,7 +179,7 @@ fn events_are_ordered_and_filterable() {
 #[test]
 fn completions_and_man_pages_need_no_daemon() {
     let host = Host::new("host").unwrap();
-    let program = lab::program().unwrap();
+    let program = testkit::program().unwrap();
     let program = program.to_string_lossy();
     for shell in ["bash", "zsh", "fish"] {
         let script = host.run(&program, ["completions", shell]).unwrap().stdout;

@@ -1,11 +1,11 @@
 //! Tests of the netavark plugin protocol against a real daemon, without Podman.
 
-use lab::{Host, Port, Switch, TestDaemon};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::process::{Child, Command, Output, Stdio};
 use tempfile::TempDir;
+use testkit::{Host, Port, Switch, TestDaemon};
 
 /// A daemon and a directory with one plugin symlink per driver name.
 struct NetavarkFixture<'h> {

@@ -1,9 +1,9 @@
 //! Tests of overlay network features across hosts, using real daemons and etcd.
 
 use crate::fixtures::cluster::{Cluster, Underlay};
-use lab::{EtcdCluster, TestDaemon, until};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use testkit::{EtcdCluster, TestDaemon, until};
 
 /// Starts a cluster, creates the overlay `net` with the flags in `network`, and waits until both hosts have it.
 fn start_overlay<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>, network: &str) -> Cluster<'h> {
@@ -233,7 +233,7 @@ fn attach_fails_cleanly_without_nft() {
     let underlay = Underlay::new(1);
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("trunkline");
-    let program = lab::program().unwrap();
+    let program = testkit::program().unwrap();
     let text = format!("#!/bin/sh\nPATH={} exec {} \"$@\"\n", directory.path().display(), program.display());
     fs::write(&script, text).unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();

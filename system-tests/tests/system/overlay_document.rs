@@ -1,8 +1,8 @@
 //! Runs the Consul queries from the Docker overlay walkthrough to check that Trunkline's records match Docker's layout.
 
 use crate::fixtures::cluster::Underlay;
-use lab::{ConsulOptions, ConsulServer, Host, StoreServer, TestDaemon, until};
 use serde_json::Value;
+use testkit::{ConsulOptions, ConsulServer, Host, StoreServer, TestDaemon, until};
 
 /// The walkthrough's script for listing endpoints, changed to use `urllib` instead of the `consul` module.
 const ENDPOINTS: &str = r#"

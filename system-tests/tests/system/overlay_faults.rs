@@ -3,9 +3,9 @@
 //! A background ping checks that unaffected traffic loses no packets. Afterward, each host must converge on the store.
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
-use lab::{EtcdOptions, Sandbox, StoreServer, until};
 use std::thread;
 use std::time::{Duration, Instant};
+use testkit::{EtcdOptions, Sandbox, StoreServer, until};
 
 /// A delay long enough for a host's store lease to expire.
 const LEASE_EXPIRY_DELAY: Duration = Duration::from_secs(20);

@@ -1,8 +1,8 @@
 //! Tests of the Debian package under systemd: installation, socket activation, upgrade, removal and purge.
 
-use lab::{Host, Machine, Port, Switch, until};
 use std::path::PathBuf;
 use std::process::Stdio;
+use testkit::{Host, Machine, Port, Switch, until};
 
 /// Returns the path of the package that `cargo xtask test` built.
 fn package() -> PathBuf {
@@ -212,7 +212,7 @@ fn docker_sockets_activate_daemon() {
     let (_switch, host, router) = lan();
     let fixture = PackageFixture::installed(&host, &router);
     let query = |plugin: &str| {
-        let socket = fixture.machine.here(&format!("/run/docker/plugins/{plugin}.sock")).display().to_string();
+        let socket = fixture.machine.host_path(&format!("/run/docker/plugins/{plugin}.sock")).display().to_string();
         host.run("curl", ["-sS", "-X", "POST", "--unix-socket", &socket, "http://plugin/Plugin.Activate"])
             .unwrap()
             .stdout
@@ -239,14 +239,14 @@ fn startup_failure_is_reported_to_clients() {
     assert!(fixture.machine.ok("systemctl restart trunkline.service").is_err());
     let status = fixture.machine.ok("trunkline status").unwrap_err().to_string();
     assert!(status.contains("the daemon failed to start") && status.contains("metrcs"), "{status}");
-    let socket = fixture.machine.here("/run/docker/plugins/trunkline-macvlan.sock").display().to_string();
+    let socket = fixture.machine.host_path("/run/docker/plugins/trunkline-macvlan.sock").display().to_string();
     let request = ["-sS", "-X", "POST", "--unix-socket", &socket, "http://plugin/Plugin.Activate"];
     let response = host.run("curl", request).unwrap().stdout;
     assert!(response.contains("\"Err\":\"the daemon failed to start") && response.contains("metrcs"), "{response}");
     fixture.ping();
     // Startup is retried, so fixing the configuration file is enough to recover.
     fixture.ok("cp /root/trunkline.toml /etc/trunkline");
-    lab::until("the daemon is back", || {
+    testkit::until("the daemon is back", || {
         fixture.machine.ok("trunkline ps").is_ok_and(|running| running.contains("web"))
     });
 }

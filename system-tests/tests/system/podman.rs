@@ -1,7 +1,7 @@
 //! End-to-end tests with Podman and netavark.
 
-use lab::{DhcpServer, EtcdServer, Host, NameServer, Podman, Port, Site, Switch, TestDaemon, until};
 use serde_json::{Value, json};
+use testkit::{DhcpServer, DnsServer, EtcdServer, Host, Podman, Port, ServerLocation, Switch, TestDaemon, until};
 
 struct PodmanFixture<'h> {
     daemon: TestDaemon<'h>,
@@ -189,7 +189,7 @@ fn dhcp_network_leases_and_releases_address() {
 fn container_names_and_aliases_resolve() {
     let (_switch, host, _router) = lan();
     let fixture = PodmanFixture::start(&host, &[]);
-    let _server = NameServer::start(&fixture.daemon, &[]).unwrap();
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     fixture.ok(&format!("{MCV} -o dns=true"));
     fixture.ok("network create -d trunkline-macvlan -o parent=eth0 -o dns=true --subnet fd00:1::/64 six");
     fixture.run("web", "--network mcv --network-alias www");
@@ -325,7 +325,8 @@ fn overlay_connects_containers_on_two_hosts() {
         host.plug(&switch, "eth0", &Port::Plain).unwrap();
         host.add_address("eth0", address).unwrap();
     }
-    let _etcd = EtcdServer::start_with(Site::on(&one, "192.168.56.1".parse().unwrap()), Default::default()).unwrap();
+    let _etcd =
+        EtcdServer::start_with(ServerLocation::on(&one, "192.168.56.1".parse().unwrap()), Default::default()).unwrap();
     let flags = |name| ["--store", "etcd://192.168.56.1:2379", "--advertise", "eth0", "--host-name", name];
     let (first, second) = (PodmanFixture::start(&one, &flags("one")), PodmanFixture::start(&two, &flags("two")));
     first.ok("network create -d trunkline-overlay --internal --subnet 10.7.0.0/24 ov");

@@ -3,7 +3,6 @@
 //! `cargo xtask test` reboots the test VM with the same state directory until the test completes.
 
 use crate::fixtures::host::TestHost;
-use lab::{Host, TestDaemon, until};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -13,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
+use testkit::{Host, TestDaemon, until};
 
 /// Number of power failures to simulate.
 const POWER_FAILURES: u32 = 10;
@@ -86,7 +86,7 @@ fn in_use(fixture: &TestHost<'_>) -> Vec<String> {
 
 /// Calls the CNI plugin as a runtime does.
 fn cni(daemon: &TestDaemon<'_>, verb: &str, network: &str, container: &str, sandbox: &Host) {
-    let program = lab::cni_program().unwrap();
+    let program = testkit::cni_program().unwrap();
     let mut command: Command = daemon.host().command::<&str>(&program.display().to_string(), []);
     command.env("CNI_COMMAND", verb).env("CNI_CONTAINERID", container).env("CNI_NETNS", sandbox.path());
     command.env("CNI_IFNAME", "eth0").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

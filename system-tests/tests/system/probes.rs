@@ -2,7 +2,7 @@
 
 use crate::fixtures::host;
 use crate::fixtures::host::{TestHost, ip, lan};
-use lab::{Host, Port};
+use testkit::{Host, Port};
 
 const NETWORK: &str = "-o parent=eth0 --subnet 192.168.1.0/24 --subnet fd00:1::/64 mcv";
 
@@ -40,10 +40,10 @@ fn probing_resumes_on_recreated_parent() {
     fixture.create(NETWORK);
     let _first = attach(&fixture, 2, 2);
     ip(&host, "link del eth0");
-    lab::until!(!fixture.degraded().is_empty());
+    testkit::until!(!fixture.degraded().is_empty());
     ip(&neighbor, "address add 192.168.1.3/24 dev eth0");
     host.plug(&switch, "eth0", &Port::Plain).unwrap();
-    lab::until!(fixture.degraded().is_empty());
+    testkit::until!(fixture.degraded().is_empty());
     attach(&fixture, 4, 3);
 }
 
@@ -82,7 +82,7 @@ fn host_loopback_addresses_count_as_conflicts() {
     let _sandbox = attach(&fixture, 2, 2);
     ip(&host, "address add 192.168.1.2/32 dev lo");
     let conflicts = || fixture.cli("check --filter code=address_conflict").stdout;
-    lab::until!(conflicts().lines().any(|line| line.contains("192.168.1.2 ") && line.contains(" lo")));
+    testkit::until!(conflicts().lines().any(|line| line.contains("192.168.1.2 ") && line.contains(" lo")));
 }
 
 #[test]
@@ -103,17 +103,17 @@ fn conflicts_are_reported_when_carrier_returns() {
     fixture.create(NETWORK);
     let _first = attach(&fixture, 3, 2);
     ip(&host, "link set far down");
-    lab::until!(fixture.degraded().iter().any(|finding| finding.contains("mcv")));
+    testkit::until!(fixture.degraded().iter().any(|finding| finding.contains("mcv")));
     fixture.assert_fails("run --rm --net mcv --ip 192.168.1.2 true", &["[address_in_use]", "on eth0"]);
     let _unknown = ["--ip 192.168.1.200", "--ip 192.168.1.201"].map(|flags| fixture.attach("mcv", flags));
     ip(&host, "link set far up");
     let events = || fixture.ok("events --since 1h --until 0s");
     let has_conflict = |ip| events().lines().any(|line| line.contains("address_conflict") && line.contains(ip));
-    lab::until!(has_conflict("192.168.1.200"));
-    lab::until!(has_conflict("192.168.1.201"));
+    testkit::until!(has_conflict("192.168.1.200"));
+    testkit::until!(has_conflict("192.168.1.201"));
     // A device that takes an address later is reported once it sends traffic.
     ip(&machine, "address add 192.168.1.3/24 dev eth0");
     let _unanswered = machine.run("ping", ["-c1", "-W1", "-I", "192.168.1.3", "192.168.1.99"]);
-    lab::until!(has_conflict("192.168.1.3"));
+    testkit::until!(has_conflict("192.168.1.3"));
     assert_eq!(events().matches("address_conflict").count(), 3);
 }

@@ -1,12 +1,12 @@
 //! Tests of `trunkline run` and the related sandbox commands.
 
 use crate::fixtures::host::TestHost;
-use lab::{Host, Output, Port, Switch, until};
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
+use testkit::{Host, Output, Port, Switch, until};
 
 /// Returns a switch and a host connected to it through `eth0`.
 fn host() -> (Switch, Host) {
@@ -150,7 +150,7 @@ fn first_network_provides_preferred_default_route() {
         assert_eq!(first[0].contains("via 172."), nets[0] == "ov", "{line}: {routes}");
     }
     // Attaching also works if the namespace already has a default route.
-    let sandbox = lab::Host::new("sandbox").unwrap();
+    let sandbox = testkit::Host::new("sandbox").unwrap();
     sandbox.run("ip", ["route", "add", "default", "dev", "lo"]).unwrap();
     fixture.ok(&fixture.connect_line("ov", "", &sandbox));
     fixture.check();
@@ -278,7 +278,7 @@ fn ctrl_c_interrupts_command() {
     grantpt(&keyboard).unwrap();
     unlockpt(&keyboard).unwrap();
     let screen = ioctl_tiocgptpeer(&keyboard, flags).unwrap();
-    let program = lab::program().unwrap();
+    let program = testkit::program().unwrap();
     let args = ["run", "-it", "--net", "mcv", "--name", "web", "cat"];
     // Reset SIGINT, which is inherited as ignored when the test runs as a background job.
     let before = ["--ctty", "--wait", "env", "--default-signal=INT", program.to_str().unwrap()];

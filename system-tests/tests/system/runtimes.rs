@@ -2,8 +2,8 @@
 
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::runtimes::{PLUGINS, RUNTIMES, Runtime, Runtimes};
-use lab::{EtcdCluster, Host, Port, Switch, TestDaemon, until};
 use std::collections::{BTreeMap, BTreeSet};
+use testkit::{EtcdCluster, Host, Port, Switch, TestDaemon, until};
 
 /// Starts a daemon and all runtimes on both underlay hosts.
 fn start_hosts<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>) -> [Runtimes<'h>; 2] {

@@ -2,12 +2,12 @@
 
 use crate::fixtures::rng::Rng;
 use crate::fixtures::runtimes::{PLUGINS, RUNTIMES, Runtime, Runtimes};
-use lab::{Host, Port, Switch, TestDaemon, until};
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
+use testkit::{Host, Port, Switch, TestDaemon, until};
 
 const KILLS: u64 = 50;
 

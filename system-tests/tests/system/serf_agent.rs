@@ -1,9 +1,9 @@
 //! Interoperability tests between Trunkline's Serf implementation and Debian's `serf agent`.
 
 use crate::fixtures::agent::{Agent, Net, TestMember};
-use lab::wait_for;
+use serf_net::{Change, Event, Filter, KeyChange, KeyResponse, Keyring, QueryOptions, Reply, Status, Tags};
 use std::time::Duration;
-use transport::{Answer, Change, Event, Filter, KeyChange, KeyResponse, Keyring, QueryOptions, Status, Tags};
+use testkit::wait_for;
 
 fn tags(pairs: &[(&str, &str)]) -> Tags {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -78,12 +78,12 @@ fn queries_work_in_both_directions() {
         timeout: Some(Duration::from_secs(2)),
         ..QueryOptions::default()
     };
-    let mut answers: Vec<Answer> = node.gossip.query("echo", b"hello", &only("^ec")).unwrap().collect();
-    answers.sort_by_key(|answer| matches!(answer, Answer::Response { .. }));
+    let mut answers: Vec<Reply> = node.gossip.query("echo", b"hello", &only("^ec")).unwrap().collect();
+    answers.sort_by_key(|answer| matches!(answer, Reply::Response { .. }));
     let from = "agent".to_owned();
     assert_eq!(
         answers,
-        [Answer::Ack { from: from.clone() }, Answer::Response { from, payload: b"you said hello".to_vec() }]
+        [Reply::Ack { from: from.clone() }, Reply::Response { from, payload: b"you said hello".to_vec() }]
     );
     assert_eq!(node.gossip.query("echo", b"hello", &only("^other")).unwrap().count(), 0);
     // Trunkline honors the node filter in the agent's query.
@@ -178,9 +178,9 @@ fn key_rotation_works_in_both_directions() {
     agent.wait_for_event("user secret kept");
     // Trunkline can also rotate the agent's keys.
     for change in [KeyChange::Install(&[9; 32]), KeyChange::Use(&[9; 32])] {
-        let answers: Vec<Answer> = node.gossip.change_keys(change).unwrap().collect();
+        let answers: Vec<Reply> = node.gossip.change_keys(change).unwrap().collect();
         let results = answers.iter().filter(
-            |answer| matches!(answer, Answer::Response { payload, .. } if KeyResponse::decode(payload).unwrap().result),
+            |answer| matches!(answer, Reply::Response { payload, .. } if KeyResponse::decode(payload).unwrap().result),
         );
         assert_eq!(results.count(), 2, "{answers:?}");
     }
@@ -266,7 +266,7 @@ fn event_burst_reaches_all_members() {
         }
     }
     let stats = node[0].gossip.stats();
-    assert!(stats.serf.alive == 6 && stats.serf.datagrams_in > 0 && stats.serf.refused == 0, "{stats:?}");
+    assert!(stats.serf.alive == 6 && stats.serf.datagrams_in > 0 && stats.serf.rejected == 0, "{stats:?}");
 }
 
 /// Startup must not block when none of the join addresses is reachable.

@@ -1,10 +1,10 @@
 //! Tests of etcd access with TLS, client certificates and password authentication.
 
 use crate::fixtures::cluster::Underlay;
-use lab::{Certificate, EtcdOptions, EtcdServer, Host, TestCa, TestDaemon, until};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use testkit::{Certificate, EtcdOptions, EtcdServer, Host, TestCa, TestDaemon, until};
 
 const STORE: &str = "etcds://192.168.56.5:2379";
 

@@ -1,12 +1,12 @@
 //! Tests of the underlay checks on healthy and faulty networks.
 
-use lab::Host;
 use model::FindingCode;
+use testkit::Host;
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
-use underlay::{Outcome, Peer, Responder, TestEnd, Tunnel, examine};
+use underlay_check::{Outcome, Peer, Responder, TestEnd, Tunnel, check_peer};
 
 const VTEPS: [IpAddr; 2] =
     [IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 1)), IpAddr::V4(std::net::Ipv4Addr::new(10, 2, 0, 1))];
@@ -47,8 +47,8 @@ fn run_checks(a: &Host, b: &Host) -> Vec<Outcome> {
     let gossip = SocketAddr::new(VTEPS[1], 7946);
     let _listener = b.enter(|| TcpListener::bind(gossip)).unwrap().unwrap();
     let peer = Peer { vtep: VTEPS[1], gossip, mtu: 1500, port: 4789 };
-    let query = |payload: &[u8]| b.enter(|| responder.answer(VTEPS[1], payload, &|end| open(b, end))).unwrap();
-    a.enter(|| examine(VTEPS[0], &peer, query, &|end| open(a, end))).unwrap()
+    let query = |payload: &[u8]| b.enter(|| responder.handle_query(VTEPS[1], payload, &|end| open(b, end))).unwrap();
+    a.enter(|| check_peer(VTEPS[0], &peer, query, &|end| open(a, end))).unwrap()
 }
 
 fn failed(outcomes: &[Outcome]) -> Vec<&'static str> {
@@ -115,7 +115,7 @@ fn broken_tunneled_tcp_is_reported() {
 fn unresponsive_peer_skips_tunnel_checks() {
     let [a, _router, _b] = hosts();
     let peer = Peer { vtep: VTEPS[1], gossip: SocketAddr::new(VTEPS[1], 7946), mtu: 1500, port: 4789 };
-    let outcomes = a.enter(|| examine(VTEPS[0], &peer, |_: &[u8]| None, &|end| open(&a, end))).unwrap();
+    let outcomes = a.enter(|| check_peer(VTEPS[0], &peer, |_: &[u8]| None, &|end| open(&a, end))).unwrap();
     let codes: Vec<_> = outcomes.into_iter().map(|outcome| outcome.result.unwrap_err().code).collect();
     assert_eq!(codes[..2], [FindingCode::GossipTcpUnreachable, FindingCode::GossipUdpUnreachable]);
     assert_eq!(codes[2..], [FindingCode::PeerTestSkipped; 3]);
@@ -132,7 +132,7 @@ fn responder_rejects_replayed_requests() {
         open(&b, end)
     };
     let send_to = |responder: &Responder, request: &str| {
-        b.enter(|| responder.answer(VTEPS[1], request.as_bytes(), &open)).unwrap()
+        b.enter(|| responder.handle_query(VTEPS[1], request.as_bytes(), &open)).unwrap()
     };
     let challenge = |responder: &Responder| String::from_utf8(send_to(responder, "challenge").unwrap()).unwrap();
     let request = format!("begin {} 00000000000000aa 10.1.0.1 4789", challenge(&responder));

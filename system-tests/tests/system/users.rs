@@ -1,7 +1,6 @@
 //! Security tests in which unprivileged local users attempt to read secrets, escalate privileges or deny service.
 
 use crate::fixtures::host::{TestHost, lan};
-use lab::{Host, Output, TestDaemon};
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::{Value, json};
 use std::fs::{self, File, Permissions};
@@ -11,6 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+use testkit::{Host, Output, TestDaemon};
 
 /// UID of a user with no access to the API socket.
 const UNPRIVILEGED_UID: u32 = 54321;
@@ -234,7 +234,7 @@ fn spawn_on_terminal(fixture: &TestHost, script: &str) -> (Child, File) {
     // Reset SIGINT and SIGQUIT, which are inherited as ignored when the test runs as a background job.
     let args = ["--default-signal=INT,QUIT", "setsid", "--ctty", "--wait", "sh", "-c", script];
     let mut command = fixture.host.command("env", args);
-    command.env("TRUNKLINE_SOCKET", fixture.daemon.socket()).env("trunkline", lab::program().unwrap());
+    command.env("TRUNKLINE_SOCKET", fixture.daemon.socket()).env("trunkline", testkit::program().unwrap());
     command.stdin(shell.try_clone().unwrap()).stdout(shell.try_clone().unwrap()).stderr(shell);
     (fixture.host.spawn(command).unwrap(), File::from(user))
 }

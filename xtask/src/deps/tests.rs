@@ -33,14 +33,14 @@ fn check(directory: &str, dependencies: &[(&str, Option<&str>)]) -> Vec<String> 
     let mut packages = vec![package(directory, dependencies)];
     for other in [
         "core/model",
-        "world/kernel",
+        "platform/kernel",
         "engine",
-        "front/api",
-        "front/docker",
-        "front/relay",
-        "front/daemon",
-        "front/cli",
-        "lab",
+        "frontends/api",
+        "frontends/docker",
+        "frontends/cni-shim",
+        "frontends/daemon",
+        "frontends/cli",
+        "testkit",
         "bench",
         "xtask",
     ] {
@@ -48,7 +48,7 @@ fn check(directory: &str, dependencies: &[(&str, Option<&str>)]) -> Vec<String> 
             packages.push(package(other, &[]));
         }
     }
-    packages.push(package("world/store", &[("rustix", None)]));
+    packages.push(package("platform/store", &[("rustix", None)]));
     layer_violations(&workspace(packages))
 }
 
@@ -58,40 +58,48 @@ fn dependencies_on_lower_layers_are_allowed() {
         check("core/ipam", &[("core/model", None), ("serde", None), ("ipnet", None), ("proptest", Some("dev"))])
             .is_empty()
     );
-    assert!(check("world/kernel", &[("core/model", None), ("libc", None), ("lab", Some("dev"))]).is_empty());
-    assert!(check("engine", &[("core/model", None), ("world/kernel", None), ("tempfile", Some("dev"))]).is_empty());
-    assert!(check("front/daemon", &[("engine", None), ("front/api", None), ("lab", Some("dev"))]).is_empty());
-    assert!(check("front/docker", &[("engine", None), ("core/model", None)]).is_empty());
-    assert!(check("front/daemon", &[("front/docker", None)]).is_empty());
-    assert!(!check("front/docker", &[("front/daemon", None)]).is_empty());
-    assert!(check("front/cni", &[("engine", None), ("core/model", None)]).is_empty());
-    assert!(check("front/relay", &[("rustix", None), ("front/api", Some("dev")), ("lab", Some("dev"))]).is_empty());
-    assert!(check("front/cli", &[("front/daemon", None), ("front/api", None), ("lab", Some("dev"))]).is_empty());
-    assert!(check("lab", &[("world/kernel", None), ("core/model", None)]).is_empty());
-    assert!(check("bench", &[("front/api", None), ("lab", None), ("rustix", Some("dev"))]).is_empty());
+    assert!(check("platform/kernel", &[("core/model", None), ("libc", None), ("testkit", Some("dev"))]).is_empty());
+    assert!(check("engine", &[("core/model", None), ("platform/kernel", None), ("tempfile", Some("dev"))]).is_empty());
+    assert!(
+        check("frontends/daemon", &[("engine", None), ("frontends/api", None), ("testkit", Some("dev"))]).is_empty()
+    );
+    assert!(check("frontends/docker", &[("engine", None), ("core/model", None)]).is_empty());
+    assert!(check("frontends/daemon", &[("frontends/docker", None)]).is_empty());
+    assert!(!check("frontends/docker", &[("frontends/daemon", None)]).is_empty());
+    assert!(check("frontends/cni", &[("engine", None), ("core/model", None)]).is_empty());
+    assert!(
+        check("frontends/cni-shim", &[("rustix", None), ("frontends/api", Some("dev")), ("testkit", Some("dev"))])
+            .is_empty()
+    );
+    assert!(
+        check("frontends/cli", &[("frontends/daemon", None), ("frontends/api", None), ("testkit", Some("dev"))])
+            .is_empty()
+    );
+    assert!(check("testkit", &[("platform/kernel", None), ("core/model", None)]).is_empty());
+    assert!(check("bench", &[("frontends/api", None), ("testkit", None), ("rustix", Some("dev"))]).is_empty());
 }
 
 #[test]
 fn upward_and_sibling_dependencies_are_rejected() {
     for (from, to) in [
-        ("core/ipam", "world/kernel"),
-        ("core/ipam", "lab"),
-        ("world/kernel", "world/store"),
-        ("world/kernel", "engine"),
-        ("world/kernel", "lab"),
-        ("front/cli", "lab"),
-        ("engine", "front/api"),
-        ("engine", "lab"),
-        ("front/api", "engine"),
-        ("front/daemon", "front/cli"),
-        ("front/daemon", "lab"),
-        ("front/netavark", "engine"),
-        ("front/netavark", "front/daemon"),
-        ("front/relay", "front/api"),
-        ("front/relay", "core/model"),
-        ("lab", "engine"),
-        ("front/cli", "bench"),
-        ("front/cli", "xtask"),
+        ("core/ipam", "platform/kernel"),
+        ("core/ipam", "testkit"),
+        ("platform/kernel", "platform/store"),
+        ("platform/kernel", "engine"),
+        ("platform/kernel", "testkit"),
+        ("frontends/cli", "testkit"),
+        ("engine", "frontends/api"),
+        ("engine", "testkit"),
+        ("frontends/api", "engine"),
+        ("frontends/daemon", "frontends/cli"),
+        ("frontends/daemon", "testkit"),
+        ("frontends/netavark", "engine"),
+        ("frontends/netavark", "frontends/daemon"),
+        ("frontends/cni-shim", "frontends/api"),
+        ("frontends/cni-shim", "core/model"),
+        ("testkit", "engine"),
+        ("frontends/cli", "bench"),
+        ("frontends/cli", "xtask"),
         ("bench", "xtask"),
         ("xtask", "core/model"),
     ] {
@@ -99,15 +107,15 @@ fn upward_and_sibling_dependencies_are_rejected() {
         assert_eq!(violations.len(), 1, "{from} → {to}");
         assert!(violations[0].starts_with(&format!("{from} → {to}: ")), "{violations:?}");
     }
-    assert_eq!(check("engine", &[("front/api", None)]), ["engine → front/api: engine must not depend on api"]);
+    assert_eq!(check("engine", &[("frontends/api", None)]), ["engine → frontends/api: engine must not depend on api"]);
 }
 
 #[test]
 fn layer_rules_apply_to_dev_and_build_dependencies() {
-    assert_eq!(check("core/ipam", &[("lab", Some("dev"))]).len(), 1);
+    assert_eq!(check("core/ipam", &[("testkit", Some("dev"))]).len(), 1);
     assert_eq!(
-        check("engine", &[("front/daemon", Some("dev"))]),
-        ["engine → front/daemon: tests in engine must not depend on front"]
+        check("engine", &[("frontends/daemon", Some("dev"))]),
+        ["engine → frontends/daemon: tests in engine must not depend on frontend"]
     );
     assert_eq!(
         check("core/ipam", &[("tempfile", Some("dev"))]),
@@ -126,10 +134,12 @@ fn core_dependencies_are_limited_to_allowlist() {
 
 #[test]
 fn plugin_dependencies_are_limited_to_allowlist() {
-    assert_eq!(check("front/relay", &[("serde_json", None), ("ipnet", None)]).len(), 1);
-    assert!(check("front/netavark", &[("front/api", None), ("core/model", None), ("serde_json", None)]).is_empty());
-    assert!(check("front/netavark", &[("lab", Some("dev")), ("tempfile", Some("dev"))]).is_empty());
-    for (directory, name) in [("front/netavark", "tokio"), ("front/api", "tokio"), ("front/api", "hyper")] {
+    assert_eq!(check("frontends/cni-shim", &[("serde_json", None), ("ipnet", None)]).len(), 1);
+    assert!(
+        check("frontends/netavark", &[("frontends/api", None), ("core/model", None), ("serde_json", None)]).is_empty()
+    );
+    assert!(check("frontends/netavark", &[("testkit", Some("dev")), ("tempfile", Some("dev"))]).is_empty());
+    for (directory, name) in [("frontends/netavark", "tokio"), ("frontends/api", "tokio"), ("frontends/api", "hyper")] {
         let violations = check(directory, &[(name, None)]);
         assert_eq!(violations.len(), 1, "{directory}");
         assert!(violations[0].contains("per-container plugins"), "{violations:?}");
@@ -147,7 +157,7 @@ fn unknown_layer_and_external_path_are_reported() {
 
 #[test]
 fn unsafe_code_is_forbidden_outside_allowlist() {
-    let metadata = workspace(vec![package("world/kernel", &[]), package("engine", &[]), package("core/model", &[])]);
+    let metadata = workspace(vec![package("platform/kernel", &[]), package("engine", &[]), package("core/model", &[])]);
     let sources = |path: &Path| {
         Ok(if path.starts_with("/p/core") {
             "//! Doc\n#![forbid(unsafe_code)]\n"
@@ -158,8 +168,8 @@ fn unsafe_code_is_forbidden_outside_allowlist() {
     };
     assert_eq!(unsafe_code(&metadata, sources).unwrap(), ["engine: target engine is missing #![forbid(unsafe_code)]"]);
     // The CNI shim may use unsafe code in its binary but not in its library.
-    let mut relay = package("front/relay", &[]);
-    relay.targets.push(Target { name: "program".into(), kind: vec!["bin".into()], ..relay.targets[0].clone() });
-    let violations = unsafe_code(&workspace(vec![relay]), sources).unwrap();
-    assert_eq!(violations, ["front/relay: target front_relay is missing #![forbid(unsafe_code)]"]);
+    let mut shim = package("frontends/cni-shim", &[]);
+    shim.targets.push(Target { name: "program".into(), kind: vec!["bin".into()], ..shim.targets[0].clone() });
+    let violations = unsafe_code(&workspace(vec![shim]), sources).unwrap();
+    assert_eq!(violations, ["frontends/cni-shim: target frontends_cni-shim is missing #![forbid(unsafe_code)]"]);
 }

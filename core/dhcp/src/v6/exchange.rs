@@ -1,7 +1,7 @@
 //! The DHCPv6 client state machine.
 
 use super::message::{ClientMessage, Kind, Reply};
-use crate::{Conversation, Turn};
+use crate::{Action, StateMachine};
 use dhcproto::v6::MessageType;
 use model::{Duid, Lease6, LeaseClient, Timestamp};
 use std::net::Ipv6Addr;
@@ -29,7 +29,7 @@ pub enum Outcome {
     /// A lease was granted. After a renewal, its address may differ from the previous one.
     Lease(Lease6),
     /// No lease was granted before the timeout. Contains the last error status from a server, if any.
-    Unanswered(Option<String>),
+    TimedOut(Option<String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,20 +88,20 @@ impl Exchange {
     }
 }
 
-impl Conversation for Exchange {
+impl StateMachine for Exchange {
     type Outcome = Outcome;
 
-    fn turn(&mut self, now: Duration) -> Turn<Outcome> {
+    fn poll(&mut self, now: Duration) -> Action<Outcome> {
         if !matches!(self.phase, Phase::Done(_)) && now >= self.timeout {
-            self.phase = Phase::Done(Outcome::Unanswered(self.reason.take()));
+            self.phase = Phase::Done(Outcome::TimedOut(self.reason.take()));
         }
         if matches!(self.phase, Phase::Requesting(..)) && now >= self.next_send && self.attempts >= MAX_REQUEST_ATTEMPTS
         {
             self.enter_phase(Phase::Soliciting, now);
         }
         let (kind, server, address) = match &self.phase {
-            Phase::Done(outcome) => return Turn::Done(outcome.clone()),
-            _ if now < self.next_send => return Turn::Wait(self.next_send.min(self.timeout)),
+            Phase::Done(outcome) => return Action::Done(outcome.clone()),
+            _ if now < self.next_send => return Action::Wait(self.next_send.min(self.timeout)),
             Phase::Soliciting => (MessageType::Solicit, None, None),
             Phase::Requesting(server, address) => (MessageType::Request, Some(&server[..]), Some(*address)),
             Phase::Extending(address, Some(server)) => (MessageType::Renew, Some(&server[..]), Some(*address)),
@@ -116,10 +116,10 @@ impl Conversation for Exchange {
         let jitter = Duration::from_millis(u64::from(self.xid[2]));
         self.next_send = now + INITIAL_RETRY_TIMEOUT * 2_u32.pow(self.attempts.min(6)) + jitter;
         (self.attempts, self.last_sent) = (self.attempts + 1, now);
-        Turn::Send(frame)
+        Action::Send(frame)
     }
 
-    fn hear(&mut self, now: Duration, frame: &[u8]) {
+    fn handle_frame(&mut self, now: Duration, frame: &[u8]) {
         let Some(reply) = Reply::read(frame).filter(|reply| reply.matches(&self.client, self.xid)) else { return };
         if reply.reason.is_some() {
             self.reason.clone_from(&reply.reason);

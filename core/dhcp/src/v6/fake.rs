@@ -18,24 +18,24 @@ pub struct Server {
     /// How long a lease lasts, in seconds.
     pub seconds: u32,
     /// The types of all received messages, in order.
-    pub heard: Vec<MessageType>,
+    pub received: Vec<MessageType>,
 }
 
 impl Server {
     /// Creates a server that leases addresses from `pool`.
     pub fn new(pool: impl IntoIterator<Item = Ipv6Addr>) -> Self {
-        Self { pool: pool.into_iter().collect(), leases: BTreeMap::new(), seconds: 3600, heard: Vec::new() }
+        Self { pool: pool.into_iter().collect(), leases: BTreeMap::new(), seconds: 3600, received: Vec::new() }
     }
 
     /// Handles a client frame and returns the reply frame, if any.
-    pub fn answer(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+    pub fn respond(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let request = Message::decode(&mut Decoder::new(packet::udp_payload(frame, SERVER_PORT)?)).ok()?;
         let (Some(DhcpOption::ClientId(client)), Some(DhcpOption::IANA(requested))) =
             (request.opts().get(OptionCode::ClientId), request.opts().get(OptionCode::IANA))
         else {
             return None;
         };
-        self.heard.push(request.msg_type());
+        self.received.push(request.msg_type());
         let free = |address: &&Ipv6Addr| !self.leases.values().any(|leased| leased == *address);
         let known = self.leases.get(client).copied();
         let (kind, address) = match request.msg_type() {

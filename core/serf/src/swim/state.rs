@@ -119,15 +119,15 @@ impl Swim {
         let port = if alive.port == 0 { self.advertise.port() } else { alive.port };
         let address = SocketAddr::new(alive.address, port);
         if alive.versions.is_some_and(|versions| !compatible(&versions)) || !is_unicast(alive.address) {
-            self.stats.refused += 1;
+            self.stats.rejected += 1;
             return;
         }
         let origin = self.origin_of(alive, address);
         match origin {
             Origin::Host | Origin::Listener => {}
-            Origin::Forged => return self.stats.refused += 1,
+            Origin::Forged => return self.stats.rejected += 1,
             Origin::OtherCluster => {
-                self.stats.refused += 1;
+                self.stats.rejected += 1;
                 let is_member = self.table.get(alive.node).is_some_and(|node| node.address == address);
                 if is_member && *alive.node != *self.name {
                     self.exclude(now, alive.node);
@@ -143,7 +143,7 @@ impl Swim {
         let Some(node) = self.table.get_mut(alive.node) else { return self.add_node(now, alive, address, is_host) };
         if node.is_host && !is_host && !node.is_dead_or_left() {
             // An unauthenticated member cannot take the name of a live host.
-            self.stats.refused += 1;
+            self.stats.rejected += 1;
             return;
         }
         let newly_authenticated = is_host && !node.is_host;
@@ -201,7 +201,7 @@ impl Swim {
 
     fn add_node(&mut self, now: Duration, alive: &Alive<'_>, address: SocketAddr, is_host: bool) {
         if self.secret.is_some() && !is_host && self.at_listener_limit() || self.table.len() >= self.max_members {
-            self.stats.refused += 1;
+            self.stats.rejected += 1;
             return;
         }
         let node = Node {

@@ -29,7 +29,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         },
         host,
         locator: Some(IpAddr::from([192, 168, 56, 12])),
-        way_out: Vec::new(),
+        egress: Vec::new(),
         attachment: Attachment {
             path: "/run/netns/x".into(),
             namespace: model::NamespaceId { device: 4, inode: id.into(), boot: String::new() },

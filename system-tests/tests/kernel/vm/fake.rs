@@ -5,7 +5,7 @@ use crate::fixture::{
     parity::{Step, Target, compare},
 };
 use model::{IpvlanFlag, IpvlanMode, MacvlanMode, VlanProtocol, VlanTag};
-use plan::{Link, LinkKind, LinkTitle, Op};
+use plan::{Link, LinkKind, LinkNameSpec, Op};
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
 const A: Target = Target::Sandbox(0);
@@ -17,7 +17,7 @@ fn ipvlan(mode: IpvlanMode, flag: IpvlanFlag) -> LinkKind {
 
 fn named(tag: u32, name: &str, kind: LinkKind, lower: Option<&str>) -> Link {
     let mut link = link(tag, kind, lower);
-    link.title = LinkTitle::Exact(name.parse().unwrap());
+    link.title = LinkNameSpec::Exact(name.parse().unwrap());
     link
 }
 

@@ -1,9 +1,9 @@
 //! Tests of `Rtnl` with ipvlan, 802.1Q, 802.1ad and dummy links. Requires root.
 
 use crate::fixture::{Sandbox, attachment, ip, link, with_host};
-use kernel::{Kernel, Place};
+use kernel::{Kernel, Netns};
 use model::{IpvlanFlag, IpvlanMode, LinkName, MacAddr, MacvlanMode, VlanProtocol, VlanTag};
-use plan::{LinkKind, LinkTag, LinkTitle, Op, Route, SeenKind};
+use plan::{LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op, Route};
 
 fn parent(name: &str) {
     ip(&format!("link add {name} type dummy"));
@@ -62,7 +62,7 @@ fn ipvlan_supports_every_mode_and_flag() {
                     kernel.apply(&sandbox.place(), LinkTag(3), ops).unwrap();
                 }
                 let observed = kernel.observe(&sandbox.place(), Some(&[LinkTag(3)])).unwrap();
-                assert_eq!(observed[0].info.kind, SeenKind::Ipvlan(*mode, *flag));
+                assert_eq!(observed[0].info.kind, ObservedKind::Ipvlan(*mode, *flag));
                 assert_eq!(observed[0].info.mac, eth9.mac);
                 assert_eq!((observed[0].addresses.len(), observed[0].routes.len()), (2, 2), "{observed:?}");
                 assert_eq!(kernel.apply(&sandbox.place(), LinkTag(3), &[Op::DelLink]).unwrap(), None);
@@ -91,7 +91,7 @@ fn ipvlan_rejects_macvlan_siblings_and_duplicate_addresses() {
         let l3 = [Op::AddLink(link(4, LinkKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge), Some("eth9")))];
         kernel.apply(&b.place(), LinkTag(4), &l3).unwrap();
         let observed = kernel.observe(&a.place(), Some(&[LinkTag(1)])).unwrap();
-        assert_eq!(observed[0].info.kind, SeenKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge));
+        assert_eq!(observed[0].info.kind, ObservedKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge));
     });
 }
 
@@ -103,25 +103,25 @@ fn stacked_vlans_are_deleted_with_outer_link() {
         let outer = tag(100, VlanProtocol::Dot1Ad);
         for (number, called, vlan, lower) in [(1, "eth9.100", outer, "eth9"), (2, "eth9.100.10", inner, "eth9.100")] {
             let mut new = link(number, LinkKind::Vlan(vlan), Some(lower));
-            new.title = LinkTitle::Exact(name(called));
+            new.title = LinkNameSpec::Exact(name(called));
             let ops = [Op::AddLink(new), Op::SetUp { alias: "trunkline test".into() }];
-            let created = kernel.apply(&Place::Host, LinkTag(number), &ops).unwrap().unwrap();
+            let created = kernel.apply(&Netns::Host, LinkTag(number), &ops).unwrap().unwrap();
             assert_eq!(created.name, called);
             let observed = kernel.host_link(&name(called)).unwrap().unwrap();
-            assert_eq!((observed.kind, observed.up, observed.group), (SeenKind::Vlan(vlan), true, number));
+            assert_eq!((observed.kind, observed.up, observed.group), (ObservedKind::Vlan(vlan), true, number));
             let lower = kernel.host_link(&name(lower)).unwrap().unwrap();
             assert_eq!((observed.lower, observed.lower_elsewhere), (Some(lower.index), false));
         }
         let mut same = link(3, LinkKind::Vlan(inner), Some("eth9.100"));
-        same.title = LinkTitle::Exact(name("other"));
-        let error = kernel.apply(&Place::Host, LinkTag(3), &[Op::AddLink(same)]).unwrap_err();
+        same.title = LinkNameSpec::Exact(name("other"));
+        let error = kernel.apply(&Netns::Host, LinkTag(3), &[Op::AddLink(same)]).unwrap_err();
         assert!(error.to_string().starts_with("link add other (vlan on eth9.100): File exists"), "{error}");
         // Deleting the outer VLAN also deletes the inner VLAN and the sandbox's macvlan link on it.
         let sandbox = Sandbox::new(kernel);
         let upper = link(5, LinkKind::Macvlan(MacvlanMode::Bridge), Some("eth9.100.10"));
         kernel.apply(&sandbox.place(), LinkTag(5), &attachment(upper, "10.0.0.2/24", Some("10.0.0.1"))).unwrap();
-        kernel.apply(&Place::Host, LinkTag(1), &[Op::DelLink]).unwrap();
-        assert!(kernel.observe(&Place::Host, Some(&[LinkTag(1), LinkTag(2)])).unwrap().is_empty());
+        kernel.apply(&Netns::Host, LinkTag(1), &[Op::DelLink]).unwrap();
+        assert!(kernel.observe(&Netns::Host, Some(&[LinkTag(1), LinkTag(2)])).unwrap().is_empty());
         assert!(kernel.observe(&sandbox.place(), Some(&[LinkTag(5)])).unwrap().is_empty());
     });
 }
@@ -130,18 +130,18 @@ fn stacked_vlans_are_deleted_with_outer_link() {
 fn host_dummy_link_is_configured_and_deleted() {
     with_host(|kernel| {
         let mut new = link(1, LinkKind::Dummy, None);
-        new.title = LinkTitle::Exact(name("dm-1"));
+        new.title = LinkNameSpec::Exact(name("dm-1"));
         new.mtu = Some(1400);
         let mut ops = attachment(new, "10.0.0.1/31", None);
         ops.push(Op::SetMtu(1300));
         ops.push(Op::AddAddress { address: "fd00::1/64".parse().unwrap(), dad: true });
-        kernel.apply(&Place::Host, LinkTag(1), &ops).unwrap();
-        let observed = kernel.observe(&Place::Host, Some(&[LinkTag(1)])).unwrap();
-        assert_eq!((observed[0].info.kind.clone(), observed[0].info.mtu), (SeenKind::Dummy, 1300));
+        kernel.apply(&Netns::Host, LinkTag(1), &ops).unwrap();
+        let observed = kernel.observe(&Netns::Host, Some(&[LinkTag(1)])).unwrap();
+        assert_eq!((observed[0].info.kind.clone(), observed[0].info.mtu), (ObservedKind::Dummy, 1300));
         assert_eq!(observed[0].addresses.len(), 2);
         assert!(!ip("-4 address show dev dm-1").contains("brd"));
         for _ in 0..2 {
-            kernel.apply(&Place::Host, LinkTag(1), &[Op::DelLink]).unwrap();
+            kernel.apply(&Netns::Host, LinkTag(1), &[Op::DelLink]).unwrap();
         }
         assert_eq!(kernel.host_link(&name("dm-1")).unwrap(), None);
     });

@@ -1,11 +1,11 @@
 //! Failure scenarios that run against both etcd and Consul.
 
 use super::{Load, Mirror, Written, check, fails_in_time, is_reachable, open, options, retry};
-use lab::{StoreCluster, StoreServer, until};
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use store::{Error, Options, Store, Txn};
+use testkit::{StoreCluster, StoreServer, until};
 
 /// Stops the load and checks that the store and the watch both reflect every applied write.
 pub(crate) fn stop_and_verify(store: &dyn Store, load: Load, mirror: &mut Mirror) {
@@ -92,7 +92,7 @@ pub(crate) fn watch_detects_restore_from_snapshot<'h, S: StoreServer<'h>>(
     restore(&mut server, &saved);
     let error = mirror.wait_for_error();
     assert!(
-        matches!(error, Error::Receded { asked, current } if asked >= last_revision && current < last_revision),
+        matches!(error, Error::RevisionRolledBack { observed, current } if observed >= last_revision && current < last_revision),
         "{error}"
     );
     assert_eq!(store.list("new/").unwrap().0, []);

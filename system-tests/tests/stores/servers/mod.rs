@@ -2,12 +2,12 @@
 
 pub(crate) mod faults;
 
-use lab::until;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
+use testkit::until;
 
 use store::{Address, Error, Event, EventKind, Options, Store, Txn, Watch};
 
@@ -93,7 +93,7 @@ fn write(store: &dyn Store, client: usize, stop: &AtomicBool, acknowledged: &Ato
             }
             Err(error) => {
                 written.errors += 1;
-                if error.unsettled() {
+                if error.may_have_applied() {
                     written.unknown += 1;
                     // Fencing guarantees that this read shows the final outcome.
                     let present = retry(|| store.get(&key)).is_some();

@@ -208,7 +208,7 @@ fn gateway_outside_subnet_is_reachable() {
 fn dhcp_ipam_leases_and_releases_address() {
     with_lan(|lan, fixture| {
         let options = ["--dhcp-option=option:dns-server,10.20.0.53", "--domain=home.arpa"];
-        let server = lab::DhcpServer::dnsmasq(&lan.router, "10.20.0.200,10.20.0.210,2m", &options).unwrap();
+        let server = testkit::DhcpServer::dnsmasq(&lan.router, "10.20.0.200,10.20.0.210,2m", &options).unwrap();
         let c = Container::new("c");
         let config = config(fixture, &json!({ "name": "leased", "ipam": { "type": "dhcp" } }));
         let result = fixture.add(&c, &config).result();
@@ -218,7 +218,7 @@ fn dhcp_ipam_leases_and_releases_address() {
         assert!(c.ip("route").contains("default via 10.20.0.1"));
         fixture.del(&c, &config).assert_ok();
         // dnsmasq updates its lease file asynchronously.
-        lab::until!(server.leases().is_empty());
+        testkit::until!(server.leases().is_empty());
     });
 }
 

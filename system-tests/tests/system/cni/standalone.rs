@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 /// Returns the paths of the shipped plugin and of its `std` build.
 fn programs() -> [PathBuf; 2] {
-    [lab::cni_program().unwrap(), crate::fixtures::bin_dir().join("trunkline-cni-std")]
+    [testkit::cni_program().unwrap(), crate::fixtures::bin_dir().join("trunkline-cni-std")]
 }
 
 /// Builds a command whose environment contains only `variables`.
@@ -225,7 +225,7 @@ fn plugin_fails_on_broken_stdout_pipe() {
 /// Without `std` to reopen closed standard streams, the daemon socket could be assigned descriptor 0, 1 or 2.
 #[test]
 fn plugin_does_not_connect_when_standard_stream_is_closed() {
-    let program = lab::cni_program().unwrap();
+    let program = testkit::cni_program().unwrap();
     let program = program.to_str().unwrap();
     let directory = TempDir::new().unwrap();
     let socket = directory.path().join("s");

@@ -2,11 +2,11 @@
 //! outages.
 
 use crate::cni::fixture::{CniFixture, Container, GATEWAY, Lan, Plugin, address, with};
-use lab::{TestDaemon, until};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use testkit::{TestDaemon, until};
 
 fn endpoints(fixture: &CniFixture<'_>) -> Vec<Value> {
     let listed: Value = serde_json::from_str(&fixture.trunkline("endpoint ls --format json")).unwrap();

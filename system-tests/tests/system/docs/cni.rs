@@ -2,10 +2,10 @@
 
 use super::lan::Lan;
 use super::read;
-use lab::{Host, TestDaemon};
 use serde_json::Value;
 use std::io::Write;
 use std::process::Stdio;
+use testkit::{Host, TestDaemon};
 
 /// Attaches a new container with a `.conflist` file, as a CNI runtime would. Returns it and its first IP address.
 pub(crate) fn attach(daemon: &TestDaemon<'_>, conflist: &str, name: &str) -> (Host, String) {
@@ -18,7 +18,7 @@ pub(crate) fn attach(daemon: &TestDaemon<'_>, conflist: &str, name: &str) -> (Ho
     config["socket"] = daemon.socket().to_str().unwrap().into();
 
     let container = Host::new(name).unwrap();
-    let mut command = daemon.host().command::<&str>(lab::cni_program().unwrap().to_str().unwrap(), []);
+    let mut command = daemon.host().command::<&str>(testkit::cni_program().unwrap().to_str().unwrap(), []);
     command.envs([("CNI_COMMAND", "ADD"), ("CNI_CONTAINERID", name), ("CNI_IFNAME", "eth0")]);
     command.env("CNI_NETNS", container.path()).env("CNI_PATH", "/opt/cni/bin");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

@@ -1,8 +1,8 @@
 //! Runs the Compose, Quadlet and configuration examples, using the copies that the package installs.
 
 use super::lan::{Lan, Node};
-use lab::{EtcdCluster, EtcdOptions, Host, Site, TestCa, until, wait_for};
 use std::net::IpAddr;
+use testkit::{EtcdCluster, EtcdOptions, Host, ServerLocation, TestCa, until, wait_for};
 
 const DOC_DIR: &str = "/usr/share/doc/trunkline";
 
@@ -85,7 +85,8 @@ fn cluster_config_connects_to_etcd_with_mutual_tls() {
     let ca = TestCa::new().unwrap();
     let tls = Some(ca.sign("etcd", &addresses).unwrap());
     let options = EtcdOptions { tls, client_ca: Some(ca.path()), ..EtcdOptions::default() };
-    let _etcd = EtcdCluster::start_with(&addresses.map(|address| Site::on(&lan.router, address)), &options).unwrap();
+    let _etcd =
+        EtcdCluster::start_with(&addresses.map(|address| ServerLocation::on(&lan.router, address)), &options).unwrap();
 
     let host = Node::with_package(&lan.host1);
     let client = ca.sign("host1", &[IpAddr::from([192, 168, 1, 10])]).unwrap();

@@ -1,9 +1,9 @@
 //! The LAN that the documentation describes: a router, two hosts and a laptop on 192.168.1.0/24.
 
 use super::repository;
-use lab::{DhcpServer, Host, Machine, Output, Switch};
 use std::env;
 use std::path::{Path, PathBuf};
+use testkit::{DhcpServer, Host, Machine, Output, Switch};
 
 /// Prefixes of the variables that Cargo needs in order to find the existing build of xtask up to date.
 const BUILD_VARIABLES: [&str; 5] =

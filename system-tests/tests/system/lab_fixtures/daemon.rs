@@ -1,7 +1,7 @@
-//! Tests of `lab::TestDaemon`. Sandboxes must survive daemon restarts but not outlive the fixture.
+//! Tests of `testkit::TestDaemon`. Sandboxes must survive daemon restarts but not outlive the fixture.
 
-use lab::{Host, Port, Switch, TestDaemon};
 use std::path::Path;
+use testkit::{Host, Port, Switch, TestDaemon};
 
 fn start(host: &Host) -> TestDaemon<'_> {
     TestDaemon::start(host).unwrap()

@@ -1,6 +1,6 @@
 //! Tests of the `Dockerd` fixture.
 
-use lab::{Dockerd, Host};
+use testkit::{Dockerd, Host};
 
 #[test]
 fn dockerd_instances_are_isolated() {

@@ -1,4 +1,4 @@
-//! Tests of the `lab` crate, which the other system tests rely on.
+//! Tests of the `testkit` crate, which the other system tests rely on.
 
 mod daemon;
 mod dockerd;

@@ -1,8 +1,8 @@
 //! Tests of the host and switch fixtures that need only veth and bridge support.
 
-use lab::{Host, Port, Sandbox, Switch};
 use packet::{Payload, Transport};
 use std::fs;
+use testkit::{Host, Port, Sandbox, Switch};
 
 fn two_hosts(switch: &Switch) -> (Host, Host) {
     let (one, two) = (Host::new("one").unwrap(), Host::new("two").unwrap());

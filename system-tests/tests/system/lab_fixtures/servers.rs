@@ -1,7 +1,9 @@
 //! Tests of the etcd and Consul fixtures.
 
-use lab::{ConsulCluster, ConsulOptions, ConsulServer, EtcdCluster, EtcdOptions, EtcdServer, Host, Site, StoreServer};
 use std::net::{IpAddr, TcpStream};
+use testkit::{
+    ConsulCluster, ConsulOptions, ConsulServer, EtcdCluster, EtcdOptions, EtcdServer, Host, ServerLocation, StoreServer,
+};
 
 /// Creates `n` hosts on one bridge and returns them with their addresses.
 fn hosts(bridge: &Host, n: u8) -> Vec<(Host, IpAddr)> {
@@ -20,7 +22,8 @@ fn hosts(bridge: &Host, n: u8) -> Vec<(Host, IpAddr)> {
 fn etcd_cluster_survives_member_restart() {
     let bridge = Host::new("bridge").unwrap();
     let hosts = hosts(&bridge, 4);
-    let sites: Vec<Site<'_>> = hosts[..3].iter().map(|(host, address)| Site::on(host, *address)).collect();
+    let sites: Vec<ServerLocation<'_>> =
+        hosts[..3].iter().map(|(host, address)| ServerLocation::on(host, *address)).collect();
     let mut cluster = EtcdCluster::start_with(&sites, &EtcdOptions::default()).unwrap();
     assert_eq!(cluster.addresses(), "192.0.2.1:2379,192.0.2.2:2379,192.0.2.3:2379");
     cluster.members[0].ctl(&["put", "a", "1"]).unwrap();
@@ -41,7 +44,8 @@ fn etcd_cluster_survives_member_restart() {
 fn consul_replicates_and_restores_snapshots() {
     let bridge = Host::new("bridge").unwrap();
     let hosts = hosts(&bridge, 3);
-    let sites: Vec<Site<'_>> = hosts.iter().map(|(host, address)| Site::on(host, *address)).collect();
+    let sites: Vec<ServerLocation<'_>> =
+        hosts.iter().map(|(host, address)| ServerLocation::on(host, *address)).collect();
     let cluster = ConsulCluster::start_with(&sites, &ConsulOptions::default()).unwrap();
     cluster.members[0].ctl(&["kv", "put", "a", "1"]).unwrap();
     assert_eq!(cluster.members[2].ctl(&["kv", "get", "a"]).unwrap().trim(), "1");

@@ -3,8 +3,8 @@
 //! VMs are slow, so this uses 40 kills instead of the 200 in the top-level `crash` module.
 
 use crate::fixtures::crash;
-use lab::Host;
 use model::NetworkSpec;
+use testkit::Host;
 
 #[test]
 fn state_stays_consistent_across_40_kills() {

@@ -1,7 +1,7 @@
 //! Runs the examples from Docker's macvlan and ipvlan walkthrough against Docker Engine.
 
 use crate::fixtures::docker::DockerHost;
-use lab::{Host, Port, Switch, until};
+use testkit::{Host, Port, Switch, until};
 
 const MACVLAN: &str = "network create -d trunkline-macvlan --ipam-driver trunkline";
 const IPVLAN: &str = "network create -d trunkline-ipvlan --ipam-driver trunkline";

@@ -1,7 +1,7 @@
 //! Runs the files in `examples/` that need VLAN or ipvlan support.
 
 use crate::docs::cni::{assert_reachable, attach};
-use lab::{Host, Port, Switch, TestDaemon};
+use testkit::{Host, Port, Switch, TestDaemon};
 
 #[test]
 fn cni_macvlan_example_is_dual_stack_on_its_vlan() {

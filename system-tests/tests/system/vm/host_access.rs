@@ -1,9 +1,9 @@
 //! Tests of `-o host_access=true`, which lets a host and its macvlan endpoints reach each other.
 
 use crate::fixtures::host::{TestHost, ip, mask_link_state, no_ping, ping, ping_both};
-use lab::{Host, Port, Switch};
 use packet::Payload;
 use std::net::Ipv4Addr;
+use testkit::{Host, Port, Switch};
 
 /// Returns a switch, a host (192.168.1.5) and a router (192.168.1.1). Both also have IPv6 addresses.
 fn lan() -> (Switch, Host, Host) {

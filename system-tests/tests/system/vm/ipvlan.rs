@@ -4,9 +4,9 @@ use crate::fixtures::host::{
     TestHost, assert_no_route, cases, default_routes, host_with_dummy, ip, lan, mask_link_state, no_ping, ping,
     ping_both,
 };
-use lab::{DhcpServer, Host, NameServer, until};
 use packet::Payload;
 use std::net::Ipv4Addr;
+use testkit::{DhcpServer, DnsServer, Host, until};
 
 #[test]
 fn ipvlan_persistence() {
@@ -311,7 +311,7 @@ fn l3_has_no_arp_and_no_broadcast() {
 fn names_resolve_in_all_modes() {
     let (_switch, host, _other) = lan();
     let fixture = TestHost::start(&host);
-    let _server = NameServer::start(&fixture.daemon, &[]).unwrap();
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     let subnets = ["192.168.1.0/24", "fd00:1::/64"];
     for (mode, subnet) in ["l2", "l3", "l3s"].into_iter().flat_map(|mode| subnets.map(|subnet| (mode, subnet))) {
         fixture.create(&format!("-d ipvlan -o parent=eth0 -o ipvlan_mode={mode} -o dns=true --subnet {subnet} n"));

@@ -1,7 +1,7 @@
 //! Tests of the VLAN fixtures, which need 802.1Q, dummy interfaces and bridge VLAN filtering.
 
-use lab::{Host, Port, Switch};
 use packet::{Payload, Transport};
+use testkit::{Host, Port, Switch};
 
 fn access(switch: &Switch, name: &str, vlan: u16, address: &str) -> Host {
     let host = Host::new(name).unwrap();

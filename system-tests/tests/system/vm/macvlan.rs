@@ -1,7 +1,7 @@
 //! Tests of the macvlan driver's four modes. Cases ported from Moby's integration tests keep their upstream names.
 
 use crate::fixtures::host::{TestHost, cases, default_routes, host_with_dummy, ip, lan, no_ping, ping, ping_both};
-use lab::Host;
+use testkit::Host;
 
 #[test]
 fn macvlan_persistence() {

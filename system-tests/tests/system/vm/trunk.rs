@@ -1,8 +1,8 @@
 //! Tests of 802.1Q trunks: automatic VLAN provisioning, on-the-wire tags and recovery from parent failures.
 
 use crate::fixtures::host::{TestHost, host_with_dummy, ip, mask_link_state, ping, ping_both};
-use lab::{Capture, Host, Port, Switch};
 use packet::{Frame, Payload, Transport};
+use testkit::{Capture, Host, Port, Switch};
 
 fn is_echo(frame: &Frame) -> bool {
     matches!(&frame.payload, Payload::Ip(ip) if matches!(ip.transport, Transport::Echo { .. }))

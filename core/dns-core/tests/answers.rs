@@ -1,0 +1,265 @@
+//! Tests the responses to encoded DNS queries.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected results")]
+
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
+use model::dns::DnsEndpoint;
+use model::{EndpointId, NamespaceId};
+use proptest::prelude::*;
+use std::net::{IpAddr, Ipv4Addr};
+use trunkline_dns_core::{Client, Domain, Reply, Table, is_response_to, reply, servfail};
+
+fn endpoint(number: u8, name: &str, network: &str, addresses: &[&str]) -> DnsEndpoint {
+    DnsEndpoint {
+        id: EndpointId::from_entropy([number; 32]),
+        name: name.into(),
+        aliases: Vec::new(),
+        network: network.into(),
+        addresses: addresses.iter().map(|a| a.parse().unwrap()).collect(),
+        internal: false,
+        sandbox: None,
+    }
+}
+
+/// Builds a table with networks `lan` and `back.end`. Each has its own `web` container, and `db` is on both.
+fn table() -> Table {
+    let sandbox = Some(NamespaceId { device: 4, inode: 7, boot: "b".into() });
+    let mut table = Table::default();
+    table.put(endpoint(1, "web", "lan", &["10.0.0.2", "fd00::2"]));
+    table.put(DnsEndpoint { sandbox: sandbox.clone(), ..endpoint(2, "db", "lan", &["10.0.0.3"]) });
+    table.put(endpoint(3, "Web", "back.end", &["10.1.0.2"]));
+    let aliases = vec!["primary".into(), "web".into()];
+    table.put(DnsEndpoint { sandbox, aliases, ..endpoint(4, "db", "back.end", &["10.1.0.3"]) });
+    table
+}
+
+fn question(name: &str, kind: RecordType, edns: Option<(u8, u16)>) -> Vec<u8> {
+    let mut message = Message::new(7, MessageType::Query, OpCode::Query);
+    message.metadata.recursion_desired = true;
+    message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+    let Some((version, size)) = edns else { return message.to_vec().unwrap() };
+    message.edns.insert(Edns::new()).set_version(version);
+    // Patch the payload size into the encoded OPT record, because `Edns` rounds small values up to 512.
+    let mut bytes = message.to_vec().unwrap();
+    let offset = bytes.len() - 8;
+    bytes[offset..offset + 2].copy_from_slice(&size.to_be_bytes());
+    bytes
+}
+
+fn mnemonic(code: ResponseCode) -> String {
+    // BADVERS shares its numeric value with BADSIG, so the decoder cannot distinguish them.
+    if u16::from(code) == u16::from(ResponseCode::BADVERS) {
+        "BADVERS".into()
+    } else {
+        format!("{code:?}").to_uppercase()
+    }
+}
+
+const fn on_lan(last: u8) -> Client<'static> {
+    Client::Endpoint { network: "lan", address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, last)), internal: false }
+}
+
+const WEB: Client<'_> = on_lan(2);
+const DB: Client<'_> = on_lan(3);
+
+fn records(answer: &[u8]) -> Vec<String> {
+    let message = Message::from_vec(answer).unwrap();
+    // `RData`'s `Display` uses `once_cell`, which fails to link unless some crate enables its `std` feature.
+    let format = |data: &RData| match data {
+        RData::A(address) => address.to_string(),
+        RData::AAAA(address) => address.to_string(),
+        RData::PTR(name) => name.to_ascii(),
+        other => panic!("unexpected record type {}", other.record_type()),
+    };
+    message.answers.iter().map(|record| format(&record.data)).collect()
+}
+
+/// Runs a query and returns the answer records, the error code or the `Reply` variant as a string.
+fn resolve(client: Client<'_>, name: &str, kind: RecordType) -> String {
+    match reply(&table(), &Domain::default(), &question(name, kind, None), client, false) {
+        Reply::Answer(answer) => {
+            let header = Message::from_vec(&answer).unwrap().metadata;
+            assert!(header.message_type == MessageType::Response && header.recursion_desired && header.id == 7);
+            match header.response_code {
+                ResponseCode::NoError => records(&answer).join(" "),
+                other => mnemonic(other),
+            }
+        }
+        other => format!("{other:?}"),
+    }
+}
+
+#[test]
+fn client_resolves_only_names_on_its_networks() {
+    for (client, name, expected) in [
+        (WEB, "web", "10.0.0.2"),
+        (WEB, "WEB.lan", "10.0.0.2"),
+        (WEB, "web.internal", "10.0.0.2"),
+        (WEB, "web.lan.internal", "10.0.0.2"),
+        (WEB, "db", "10.0.0.3"),
+        // Names on networks that the client has not joined are hidden.
+        (WEB, "primary", "Forward"),
+        (WEB, "web.back.end", "Forward"),
+        (WEB, "web.back.end.internal", "NXDOMAIN"),
+        // A client on both networks resolves names and aliases from both.
+        (DB, "primary", "10.1.0.3"),
+        (DB, "web.back.end", "10.1.0.2 10.1.0.3"),
+        (DB, "web.lan", "10.0.0.2"),
+        (Client::External, "db.back.end.internal", "10.1.0.3"),
+        (Client::External, "db.internal", "10.0.0.3 10.1.0.3"),
+    ] {
+        assert_eq!(resolve(client, name, RecordType::A), expected, "{name} for {client:?}");
+    }
+}
+
+#[test]
+fn existing_name_gets_empty_answer_for_missing_record_type() {
+    assert_eq!(resolve(WEB, "web", RecordType::AAAA), "fd00::2");
+    for (name, kind) in
+        [("db", RecordType::AAAA), ("db", RecordType::MX), ("internal", RecordType::A), ("lan.internal", RecordType::A)]
+    {
+        assert_eq!(resolve(WEB, name, kind), "", "{name} {kind}");
+    }
+}
+
+#[test]
+fn external_names_are_forwarded_only_for_endpoints() {
+    for name in ["example.com", "metadata.google.internal", "printer.lan", "nobody", "9.0.0.10.in-addr.arpa"] {
+        assert_eq!(resolve(WEB, name, RecordType::A), "Forward", "{name}");
+        // Only queries from endpoints are forwarded.
+        assert_eq!(resolve(Client::External, name, RecordType::A), "REFUSED", "{name}");
+    }
+    for name in ["nobody.internal", "nobody.lan.internal"] {
+        assert_eq!(resolve(WEB, name, RecordType::A), "NXDOMAIN", "{name}");
+    }
+}
+
+#[test]
+fn queries_from_internal_network_are_not_forwarded() {
+    let mut table = Table::default();
+    let sandbox = |inode| Some(NamespaceId { device: 4, inode, boot: "b".into() });
+    let inside = |number: u8, name| DnsEndpoint {
+        internal: true,
+        sandbox: sandbox(number.into()),
+        ..endpoint(number, name, "vault", &[&format!("10.2.0.{number}")])
+    };
+    table.put(inside(2, "safe"));
+    table.put(inside(3, "proxy"));
+    table.put(DnsEndpoint { sandbox: sandbox(3), ..endpoint(4, "proxy", "lan", &["10.0.0.4"]) });
+    let resolve = |last, name| {
+        let client = Client::Endpoint { network: "vault", address: [10, 2, 0, last].into(), internal: true };
+        reply(&table, &Domain::default(), &question(name, RecordType::A, None), client, false)
+    };
+    let Reply::Answer(answer) = resolve(2, "secret.example.com") else { panic!("the query was forwarded") };
+    assert_eq!(Message::from_vec(&answer).unwrap().response_code, ResponseCode::Refused);
+    assert!(matches!(resolve(2, "proxy"), Reply::Answer(answer) if records(&answer) == ["10.2.0.3"]));
+    // Forwarding is allowed if the client is also on a non-internal network.
+    assert_eq!(resolve(3, "example.com"), Reply::Forward);
+}
+
+#[test]
+fn reverse_lookup_returns_qualified_name() {
+    assert_eq!(resolve(WEB, "2.0.0.10.in-addr.arpa", RecordType::PTR), "web.lan.internal.");
+    assert_eq!(resolve(WEB, "2.0.1.10.in-addr.arpa", RecordType::PTR), "Forward");
+    assert_eq!(resolve(Client::External, "2.0.1.10.in-addr.arpa", RecordType::PTR), "Web.back.end.internal.");
+    let ipv6_name = format!("2.{}0.0.d.f.ip6.arpa", "0.".repeat(27));
+    assert_eq!(resolve(WEB, &ipv6_name, RecordType::PTR), "web.lan.internal.");
+}
+
+#[test]
+fn remove_clears_all_indexes() {
+    let mut table = table();
+    let all: Vec<EndpointId> = table.endpoints().map(|e| e.id.clone()).collect();
+    table.put(endpoint(1, "www", "lan", &["10.0.0.9"]));
+    let resolve = |table: &Table, name| {
+        reply(table, &Domain::default(), &question(name, RecordType::A, None), Client::External, false)
+    };
+    let Reply::Answer(answer) = resolve(&table, "www.lan.internal") else { panic!("no answer") };
+    assert_eq!(records(&answer), ["10.0.0.9"]);
+    all.iter().for_each(|id| table.remove(id));
+    let nothing = format!("{:?}", Table::default());
+    assert_eq!(format!("{table:?}"), nothing, "an index has a stale entry");
+}
+
+/// The 100 A records in this test need 1,600 bytes, which exceeds every UDP limit.
+#[test]
+fn large_response_is_truncated_over_udp_but_not_tcp() {
+    let mut table = Table::default();
+    for number in 0..100 {
+        let aliases = vec!["all".into()];
+        table.put(DnsEndpoint { aliases, ..endpoint(number, "x", "lan", &[&format!("10.0.0.{number}")]) });
+    }
+    for (edns, tcp, max_bytes, truncated) in [
+        (None, false, 512, true),
+        (Some((0, 4096)), false, 1232, true),
+        (Some((0, 0)), false, 512, true),
+        (Some((0, 1232)), true, 65535, false),
+    ] {
+        let Reply::Answer(answer) = reply(&table, &Domain::default(), &question("all", RecordType::A, edns), WEB, tcp)
+        else {
+            panic!("no answer")
+        };
+        let message = Message::from_vec(&answer).unwrap();
+        assert_eq!((message.truncation, message.edns.is_some()), (truncated, edns.is_some()));
+        assert!(answer.len() <= max_bytes && records(&answer).len() == if truncated { 0 } else { 100 });
+    }
+}
+
+#[test]
+fn malformed_and_unsupported_messages_are_rejected() {
+    let code = |question: &[u8]| match reply(&table(), &Domain::default(), question, WEB, false) {
+        Reply::Answer(answer) => mnemonic(Message::from_vec(&answer).unwrap().response_code),
+        other => format!("{other:?}"),
+    };
+    let plain = question("web", RecordType::A, None);
+    let changed = |change: &dyn Fn(&mut Message)| {
+        let mut message = Message::from_vec(&plain).unwrap();
+        change(&mut message);
+        message.to_vec().unwrap()
+    };
+    assert_eq!(code(&changed(&|m| m.metadata.message_type = MessageType::Response)), "Drop");
+    assert_eq!(code(&changed(&|m| m.metadata.op_code = OpCode::Update)), "NOTIMP");
+    assert_eq!(code(&plain[..11]), "Drop");
+    assert_eq!(code(&plain[..14]), "FORMERR");
+    assert_eq!(code(&question("web", RecordType::A, Some((1, 1232)))), "BADVERS");
+    // A query with 1,000 questions must not produce an amplified response.
+    let mut many = plain.clone();
+    many[4..6].copy_from_slice(&1000u16.to_be_bytes());
+    many.extend([0xc0, 12, 0, 1, 0, 1].repeat(999));
+    assert_eq!(code(&many), "FORMERR");
+    assert_eq!(servfail(&plain).map(|answer| code(&answer)), Some("Drop".into()));
+}
+
+#[test]
+fn response_preserves_question_case() {
+    let query = question("WeB.lAn", RecordType::A, None);
+    let Reply::Answer(response) = reply(&table(), &Domain::default(), &query, WEB, false) else { panic!("no answer") };
+    assert_eq!(response[12..query.len()], query[12..]);
+}
+
+#[test]
+fn upstream_response_is_matched_by_id_and_question_only() {
+    let query = question("example.com", RecordType::Unknown(65280), None);
+    let mut response = servfail(&question("EXAMPLE.com", RecordType::Unknown(65280), None)).unwrap();
+    // Declare an answer record that is missing from the message.
+    response[7] = 1;
+    assert!(is_response_to(&response, &query));
+    assert!(!is_response_to(&query, &query));
+    assert!(!is_response_to(&response, &question("example.com", RecordType::A, None)));
+    response[1] ^= 1;
+    assert!(!is_response_to(&response, &query));
+}
+
+proptest! {
+    #[test]
+    fn reply_handles_arbitrary_bytes(question: Vec<u8>, tcp: bool) {
+        for client in [WEB, Client::External] {
+            if let Reply::Answer(answer) = reply(&table(), &Domain::default(), &question, client, tcp) {
+                prop_assert!(Message::from_vec(&answer).unwrap().message_type == MessageType::Response);
+                prop_assert!(answer.len() <= 512 || tcp);
+            }
+        }
+        let _ = servfail(&question);
+    }
+}

@@ -1,0 +1,148 @@
+//! Addresses, routes and interfaces through which endpoints reach the DNS server.
+//!
+//! In an overlay, the server listens on the gateway addresses of each host's bridge.
+//!
+//! On a LAN, it has a macvlan or ipvlan interface in a dedicated namespace, because endpoints can reach siblings but
+//! not their parent (drivers/net/macvlan.c, drivers/net/ipvlan). All hosts use the same link-local address, so no LAN
+//! address is consumed. IPv6-only networks use a unique local address instead. Every host would answer neighbor
+//! solicitations for it, so endpoints reach it through a host-specific next hop.
+
+use crate::endpoint::{default_route, ipv6_sysctls, metric};
+use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Route, Sysctl, SysctlFamily};
+use crate::overlay::bridge_tag;
+use model::{Driver, Endpoint, HostId, MacAddr, MacvlanMode, Network};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// The DNS server's link-local address on a LAN (RFC 3927).
+const IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
+
+/// The DNS server's unique local address (RFC 4193) on an IPv6-only LAN.
+///
+/// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
+const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);
+
+/// The DNS port (RFC 1035 section 4.2).
+pub const PORT: u16 = 53;
+
+/// The name of the DNS server's interface in its namespace.
+pub const LINK: &str = "names0";
+
+/// Returns the DNS server addresses for a network's endpoints. The list is empty if DNS is disabled.
+pub fn servers(network: &Network) -> Vec<IpAddr> {
+    match on_lan(network) {
+        Some(address) => vec![address],
+        None if network.settings.names => network.subnets.iter().filter_map(|subnet| subnet.gateway).collect(),
+        None => Vec::new(),
+    }
+}
+
+/// Returns the address of the DNS interface on a LAN, or `None` if DNS is disabled or the network is an overlay.
+pub fn on_lan(network: &Network) -> Option<IpAddr> {
+    let ipv4 = network.subnets.iter().any(|subnet| !subnet.is_ipv6());
+    let address = if ipv4 { IPV4.into() } else { IPV6.into() };
+    Some(address).filter(|_| network.settings.names && !network.settings.driver.is_overlay())
+}
+
+/// Returns the next hop for reaching [`IPV6`], which is unique to this host and network.
+fn next_hop(network: &Network, host: &HostId) -> Ipv6Addr {
+    let [a, b, c, d, ..] = IPV6.segments();
+    let [host, network] = [LinkTag::of(host.as_str()), tag(network)].map(|tag| tag.0);
+    Ipv6Addr::new(a, b, c, d, (host >> 16) as u16, host as u16, (network >> 16) as u16, network as u16)
+}
+
+/// Returns the route that keeps an endpoint's DNS queries from being sent to the default gateway.
+///
+/// Returns `None` if there is no DNS interface or the endpoint has no address in the server's family.
+pub(crate) fn route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
+    let server = on_lan(network)?;
+    endpoint.ep_iface.addresses().find(|own| own.addr().is_ipv6() == server.is_ipv6())?;
+    // Routed links do not use neighbor discovery, so they need no next hop.
+    let has_neighbours = server.is_ipv6() && !network.settings.driver.is_routed();
+    let via = has_neighbours.then(|| next_hop(network, &endpoint.host).into());
+    let route = Route { destination: server.into(), via, source: None, metric: None };
+    Some(Route { metric: metric(&route, endpoint), ..route })
+}
+
+/// Returns the tag of the DNS interface.
+pub fn tag(network: &Network) -> LinkTag {
+    bridge_tag(network)
+}
+
+/// Plans the DNS interface for the local `endpoints`, or returns `None` if the network does not need one.
+///
+/// `parent_mac` is the parent interface's MAC address, which ipvlan interfaces share.
+pub fn link(
+    network: &Network,
+    host: &HostId,
+    endpoints: &[&Endpoint],
+    parent_mac: Option<MacAddr>,
+) -> Option<LinkPlan> {
+    let server = on_lan(network)?;
+    let tag = tag(network);
+    let number = if server.is_ipv6() { tag.0 ^ LinkTag::of(host.as_str()).0 } else { tag.0 };
+    let [a, b, c, d] = number.to_be_bytes();
+    let (kind, mac) = match network.settings.driver {
+        Driver::Ipvlan { mode, flag } => (LinkKind::Ipvlan(mode, flag), None),
+        // Endpoints cache this MAC address, so it must not change when the interface is re-created.
+        _ => (LinkKind::Macvlan(MacvlanMode::Bridge), Some(MacAddr([0x02, 0x55, a, b, c, d]))),
+    };
+    let scope = if network.settings.internal || network.has_own_dummy() { "internal " } else { "" };
+    let base = LinkPlan {
+        link: Link {
+            title: LinkNameSpec::Exact(LINK.parse().ok()?),
+            kind,
+            lower: network.parent.clone(),
+            mac,
+            mtu: network.settings.mtu,
+            tag,
+            alias: format!("trunkline name server of {scope}network {}", network.name),
+        },
+        master: None,
+        neighbours: Vec::new(),
+        sysctls: Vec::new(),
+        addresses: vec![server.into()],
+        dad: false,
+        routes: Vec::new(),
+        exclusive: true,
+    };
+    // Routed links need no neighbor entries (`IFF_NOARP`).
+    let shared_mac = parent_mac.filter(|_| mac.is_none() && !network.settings.driver.is_routed());
+    Some(match server {
+        IpAddr::V4(_) => with_ipv4(base, endpoints, shared_mac),
+        IpAddr::V6(_) => with_ipv6(base, next_hop(network, host)),
+    })
+}
+
+/// Restricts the DNS interface to local endpoints, so that all hosts on a LAN can use the same IPv4 address.
+///
+/// Host routes and `arp_filter` limit ARP replies to those endpoints, and permanent neighbor entries avoid ARP
+/// requests. With ipvlan, frames sent to `shared_mac` are delivered to sibling interfaces (`ipvlan_xmit_mode_l2` in
+/// drivers/net/ipvlan/ipvlan_core.c).
+fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr>) -> LinkPlan {
+    let known = || {
+        let all = endpoints.iter().filter_map(|e| Some((e.ep_iface.addr?.addr(), e.ep_iface.mac.or(shared_mac))));
+        all.map(|(address, mac)| (IpAddr::from(address), mac))
+    };
+    let set = |family, key: &str, value: &str| Sysctl { family, key: key.into(), value: value.into() };
+    let source = Some(IPV4.into());
+    let mut routes: Vec<Route> =
+        known().map(|(to, _)| Route { destination: to.into(), via: None, source, metric: None }).collect();
+    routes.sort();
+    LinkPlan {
+        neighbours: known().filter_map(|(address, mac)| Some(Neighbour { address, mac: mac? })).collect(),
+        sysctls: vec![set(SysctlFamily::Ipv4, "arp_filter", "1"), set(SysctlFamily::Ipv6, "disable_ipv6", "1")],
+        routes,
+        ..base
+    }
+}
+
+/// Configures the DNS interface for IPv6. All destinations are on-link because clients may use unknown SLAAC addresses.
+fn with_ipv6(base: LinkPlan, next_hop: Ipv6Addr) -> LinkPlan {
+    let to_all = Route { destination: default_route(true), via: None, source: None, metric: None };
+    LinkPlan {
+        sysctls: ipv6_sysctls(true, false),
+        addresses: [base.addresses, vec![IpAddr::from(next_hop).into()]].concat(),
+        routes: vec![to_all],
+        ..base
+    }
+}

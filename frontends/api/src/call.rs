@@ -1,0 +1,208 @@
+//! Typed constructors for the API's requests.
+
+use crate::path;
+use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::view::{
+    DryRun, EndpointView, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView, ParentView,
+    PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
+};
+use model::{NetworkSpec, Timestamp};
+use serde::Serialize;
+use std::{fmt, marker::PhantomData};
+use ureq_proto::http::Method;
+
+/// An API request whose response deserializes to `T`.
+#[derive(Debug)]
+pub struct Call<T> {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    pub(crate) body: Vec<u8>,
+    response: PhantomData<fn() -> T>,
+}
+
+impl<T> fmt::Display for Call<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
+}
+
+fn call<T>(method: Method, path: impl Into<String>) -> Call<T> {
+    Call { method, path: path.into(), body: Vec::new(), response: PhantomData }
+}
+
+/// Builds a POST request with a JSON body. If serialization fails, the body is empty and the daemon rejects it.
+fn post<T>(path: impl Into<String>, body: &impl Serialize) -> Call<T> {
+    Call { body: serde_json::to_vec(body).unwrap_or_default(), ..call(Method::POST, path) }
+}
+
+/// Gets the daemon's version and run directory.
+pub fn version() -> Call<VersionView> {
+    call(Method::GET, path::VERSION)
+}
+
+/// Gets a summary of the daemon's state and health.
+pub fn status() -> Call<Status> {
+    call(Method::GET, path::STATUS)
+}
+
+/// Lists all networks.
+pub fn networks() -> Call<Vec<NetworkView>> {
+    call(Method::GET, path::NETWORKS)
+}
+
+/// Gets a network by name or ID.
+pub fn network(reference: &str) -> Call<NetworkView> {
+    call(Method::GET, path::fill(path::NETWORK, reference))
+}
+
+/// Creates a network.
+pub fn create_network(spec: &NetworkSpec) -> Call<NetworkCreated> {
+    post(path::NETWORKS, spec)
+}
+
+/// Reports the changes that creating a network would apply, without applying them.
+pub fn plan_network(spec: &NetworkSpec) -> Call<DryRun> {
+    post(format!("{}?dry_run=true", path::NETWORKS), spec)
+}
+
+/// Removes a network.
+pub fn remove_network(reference: &str) -> Call<NetworkView> {
+    call(Method::DELETE, path::fill(path::NETWORK, reference))
+}
+
+/// Removes a network even if a container runtime's network depends on it.
+pub fn force_remove_network(reference: &str) -> Call<NetworkView> {
+    call(Method::DELETE, format!("{}?force=true", path::fill(path::NETWORK, reference)))
+}
+
+/// Removes all networks that no endpoint or container runtime uses.
+pub fn prune_networks() -> Call<Pruned> {
+    call(Method::POST, path::PRUNE)
+}
+
+/// Attaches a namespace to a network.
+pub fn connect(network: &str, request: &ConnectRequest) -> Call<EndpointView> {
+    post(path::fill(path::CONNECT, network), request)
+}
+
+/// Detaches a namespace from a network.
+pub fn disconnect(network: &str, request: &DisconnectRequest) -> Call<EndpointView> {
+    post(path::fill(path::DISCONNECT, network), request)
+}
+
+/// Compares a network, and optionally one of its endpoints, with the kernel's state.
+pub fn check_network(network: &str, request: &CheckRequest) -> Call<NetworkCheck> {
+    post(path::fill(path::CHECK_NETWORK, network), request)
+}
+
+/// Lists an overlay's remote endpoints and the state of their kernel entries.
+pub fn peers(network: &str) -> Call<Vec<PeerView>> {
+    call(Method::GET, path::fill(path::PEERS, network))
+}
+
+/// Lists the hosts that share the store.
+pub fn hosts() -> Call<Vec<HostView>> {
+    call(Method::GET, path::HOSTS)
+}
+
+/// Removes a permanently failed host and releases its resources.
+pub fn remove_host(reference: &str) -> Call<HostView> {
+    call(Method::DELETE, path::fill(path::HOST, reference))
+}
+
+/// Removes a host and releases its resources, even if only its daemon is down.
+pub fn force_remove_host(reference: &str) -> Call<HostView> {
+    call(Method::DELETE, format!("{}?force=true", path::fill(path::HOST, reference)))
+}
+
+/// Lists all endpoints.
+pub fn endpoints() -> Call<Vec<EndpointView>> {
+    call(Method::GET, path::ENDPOINTS)
+}
+
+/// Lists the DNS names and addresses of all endpoints.
+pub fn names() -> Call<Vec<NameView>> {
+    call(Method::GET, path::NAMES)
+}
+
+/// Lists the sandboxes created by `trunkline run`.
+pub fn sandboxes() -> Call<Vec<SandboxView>> {
+    call(Method::GET, path::SANDBOXES)
+}
+
+/// Gets a sandbox by name or ID.
+pub fn sandbox(reference: &str) -> Call<SandboxView> {
+    call(Method::GET, path::fill(path::SANDBOX, reference))
+}
+
+/// Registers a process as a sandbox and attaches it to its networks before it runs its command.
+pub fn create_sandbox(request: &SandboxRequest) -> Call<SandboxView> {
+    post(path::SANDBOXES, request)
+}
+
+/// Reports that a sandbox's command has exited.
+pub fn sandbox_exited(reference: &str, report: &ExitReport) -> Call<SandboxView> {
+    post(path::fill(path::EXITED, reference), report)
+}
+
+/// Removes a sandbox whose command has exited.
+pub fn remove_sandbox(reference: &str) -> Call<SandboxView> {
+    call(Method::DELETE, path::fill(path::SANDBOX, reference))
+}
+
+/// Lists the host interfaces that a network can use as its parent.
+pub fn parents() -> Call<Vec<ParentView>> {
+    call(Method::GET, path::PARENTS)
+}
+
+/// Lists the differences between the stored records and the kernel.
+pub fn check() -> Call<Vec<Finding>> {
+    call(Method::POST, path::CHECK)
+}
+
+/// Tests underlay connectivity to every other host.
+pub fn check_peers() -> Call<Vec<PeerCheck>> {
+    call(Method::POST, path::CHECK_PEERS)
+}
+
+/// Exports the shared records for `trunkline store import`. Send this request with [`crate::Client::lines`].
+pub fn export() -> Call<Box<serde_json::value::RawValue>> {
+    call(Method::GET, path::EXPORT)
+}
+
+/// Removes orphaned resources and lists them. With `dry_run`, only lists them.
+pub fn gc(dry_run: bool) -> Call<Vec<Finding>> {
+    call(Method::POST, if dry_run { format!("{}?dry_run=true", path::GC) } else { path::GC.into() })
+}
+
+/// Gets the events starting at `since`. Send this request with [`crate::Client::lines`].
+///
+/// With `follow`, also streams new events, and fails with [`crate::ClientError::StreamAborted`] if the client falls too
+/// far behind. If `since` is `None`, returns only new events when following, and all buffered events otherwise.
+pub fn events(since: Option<Timestamp>, follow: bool) -> Call<model::view::Event> {
+    let mut query: Vec<String> = since.map(|t| format!("since={}", t.0)).into_iter().collect();
+    if follow {
+        query.push("follow=true".into());
+    }
+    let separator = if query.is_empty() { "" } else { "?" };
+    call(Method::GET, format!("{}{separator}{}", path::EVENTS, query.join("&")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_encoded_as_query_parameters() {
+        assert_eq!(events(None, false).path, "/v1/events");
+        assert_eq!(events(Some(Timestamp(5)), true).path, "/v1/events?since=5&follow=true");
+        assert_eq!(gc(true).path, "/v1/gc?dry_run=true");
+    }
+
+    #[test]
+    fn post_has_json_body_and_get_has_none() {
+        let call = create_network(&NetworkSpec { name: "a".into(), ..NetworkSpec::default() });
+        assert_eq!(serde_json::from_slice::<NetworkSpec>(&call.body).unwrap().name, "a");
+        assert!(networks().body.is_empty());
+    }
+}

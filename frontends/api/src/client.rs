@@ -1,0 +1,155 @@
+//! A blocking HTTP client for the CLI and for short-lived plugins. It does not start a runtime or any threads.
+
+use crate::http::{self, Response};
+use crate::{ClientError, ErrorBody, call::Call, error};
+use model::ErrorCode;
+use serde::de::DeserializeOwned;
+use std::fmt::Display;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use ureq_proto::http::Method;
+
+/// Sends a GET request to any HTTP server on a Unix socket, such as Docker, and returns the response body. `timeout`
+/// applies to each read.
+///
+/// # Errors
+/// Fails if the connection fails, the response is incomplete, or the status is not 2xx.
+pub fn get(socket: &Path, path: &str, timeout: Duration) -> io::Result<Vec<u8>> {
+    let stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(timeout))?;
+    let mut response = exchange(&stream, &Method::GET, path, &[])?;
+    let mut body = Vec::new();
+    response.by_ref().take(MAX_RESPONSE_BYTES).read_to_end(&mut body)?;
+    match response.status {
+        200..300 => Ok(body),
+        status => Err(io::Error::other(format!("HTTP status {status}: {}", String::from_utf8_lossy(&body).trim()))),
+    }
+}
+
+/// Size at which [`get`] truncates a response body.
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+
+/// A keep-alive connection to the daemon. Reconnects automatically if the daemon closes it between requests.
+#[derive(Debug)]
+pub struct Client {
+    socket: PathBuf,
+    stream: UnixStream,
+}
+
+impl Client {
+    /// Connects to the daemon's API socket.
+    pub fn connect(socket: &Path) -> Result<Self, ClientError> {
+        Ok(Self { socket: socket.to_owned(), stream: open(socket)? })
+    }
+
+    /// Sends a request and waits for the response.
+    pub fn send<T: DeserializeOwned>(&mut self, call: &Call<T>) -> Result<T, ClientError> {
+        self.reconnect_if_closed()?;
+        let mut response = self.request(call)?;
+        let (status, mut body) = (response.status, Vec::new());
+        response.read_to_end(&mut body).map_err(|e| self.connection_lost(&e))?;
+        if !response.finish() {
+            // Forces the next request to reconnect.
+            let _ = self.stream.shutdown(std::net::Shutdown::Both);
+        }
+        if (200..300).contains(&status) {
+            return serde_json::from_slice(&body).map_err(|error| parse_error(call, &error));
+        }
+        Err(error_response(call, status, &body))
+    }
+
+    /// Sends a request whose response has one JSON value per line, and passes each value to `on_value`. Returns when
+    /// `on_value` returns false, the response ends, or `limit` has elapsed.
+    pub fn lines<T: DeserializeOwned>(
+        mut self,
+        call: &Call<T>,
+        limit: Option<Duration>,
+        mut on_value: impl FnMut(T) -> bool,
+    ) -> Result<(), ClientError> {
+        let deadline = limit.map(|limit| Instant::now() + limit);
+        self.reconnect_if_closed()?;
+        let mut response = self.request(call)?;
+        if !(200..300).contains(&response.status) {
+            let mut body = Vec::new();
+            response.read_to_end(&mut body).map_err(|e| self.connection_lost(&e))?;
+            return Err(error_response(call, response.status, &body));
+        }
+        let mut body = BufReader::new(response);
+        let mut line = Vec::new();
+        loop {
+            let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            if remaining.is_some_and(|remaining| remaining.is_zero()) {
+                return Ok(());
+            }
+            match self.stream.set_read_timeout(remaining).and_then(|()| body.read_until(b'\n', &mut line)) {
+                Ok(_) if line.pop() == Some(b'\n') => {}
+                Ok(_) => return Ok(()),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => return Ok(()),
+                Err(error) => return Err(self.connection_lost(&error)),
+            }
+            let value = error::parse_line(call, &line)?;
+            line.clear();
+            if !on_value(value) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reconnects if the connection was closed after the last response or by the daemon's idle timeout.
+    fn reconnect_if_closed(&mut self) -> Result<(), ClientError> {
+        if !is_open(&self.stream) {
+            self.stream = open(&self.socket)?;
+        }
+        Ok(())
+    }
+
+    fn request<T>(&self, call: &Call<T>) -> Result<Response<&UnixStream>, ClientError> {
+        exchange(&self.stream, &call.method, &call.path, &call.body).map_err(|e| self.connection_lost(&e))
+    }
+
+    fn connection_lost(&self, error: &io::Error) -> ClientError {
+        ClientError::ConnectionLost { socket: self.socket.clone(), reason: error.to_string() }
+    }
+}
+
+fn open(socket: &Path) -> Result<UnixStream, ClientError> {
+    UnixStream::connect(socket).map_err(|source| ClientError::Unreachable { socket: socket.into(), source })
+}
+
+/// Sends a request and reads the response headers.
+fn exchange<'a>(
+    mut stream: &'a UnixStream,
+    method: &Method,
+    path: &str,
+    body: &[u8],
+) -> io::Result<Response<&'a UnixStream>> {
+    let (request, parser) = http::encode(method, path, body)?;
+    stream.write_all(&request)?;
+    Response::read_head(stream, parser)
+}
+
+/// Returns whether the connection is still open and has no unexpected input pending.
+fn is_open(socket: &UnixStream) -> bool {
+    let try_read = || {
+        socket.set_nonblocking(true)?;
+        let read = (&*socket).read(&mut [0]);
+        socket.set_nonblocking(false)?;
+        read
+    };
+    try_read().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+}
+
+/// Converts a response with an error status into an error.
+fn error_response(call: &impl Display, status: u16, body: &[u8]) -> ClientError {
+    let (message, code) = match serde_json::from_slice::<ErrorBody>(body) {
+        Ok(body) => (body.message(), body.code),
+        Err(_) => (format!("{call} failed with HTTP status {status}"), ErrorCode::InvalidResponse),
+    };
+    ClientError::Rejected { status, message, code }
+}
+
+fn parse_error(call: &impl ToString, error: &impl Display) -> ClientError {
+    ClientError::InvalidResponse { call: call.to_string(), reason: error.to_string() }
+}

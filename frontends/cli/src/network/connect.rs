@@ -1,0 +1,121 @@
+//! `trunkline network connect` and `disconnect`.
+
+use crate::error::Error;
+use crate::session::Session;
+use api::call::{self, Call};
+use api::{Client, ClientError};
+use model::PublishedPorts;
+use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
+use serde::de::DeserializeOwned;
+use std::path::Path;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConnectArgs {
+    /// Static IPv4 address
+    #[arg(long, value_name = "IP")]
+    ip: Option<String>,
+    /// Static IPv6 address
+    #[arg(long, value_name = "IP")]
+    ip6: Option<String>,
+    /// Static MAC address
+    #[arg(long, value_name = "MAC")]
+    mac_address: Option<String>,
+    /// Additional DNS name (requires a network with `-o dns=true`)
+    #[arg(long, value_name = "NAME")]
+    alias: Vec<String>,
+    /// Interface name inside the namespace
+    #[arg(long, value_name = "NAME")]
+    ifname: Option<String>,
+    /// Publish a port on this host (overlay networks only)
+    #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
+    publish: Vec<PublishedPorts>,
+    /// Network name or ID
+    #[arg(add = crate::complete::networks())]
+    network: String,
+    /// Sandbox name, `ip netns` name, process ID or path to a network namespace
+    #[arg(add = crate::complete::running_sandboxes())]
+    target: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DisconnectArgs {
+    /// Network name or ID
+    #[arg(add = crate::complete::networks())]
+    network: String,
+    /// Sandbox name, `ip netns` name, process ID, path to a network namespace or endpoint ID
+    #[arg(add = crate::complete::running_sandboxes())]
+    target: String,
+}
+
+/// Upper bound on Linux PIDs (`PID_MAX_LIMIT` in include/linux/threads.h).
+const PID_MAX: u32 = 4 * 1024 * 1024;
+
+/// Parses a target as a PID, a namespace path or a sandbox. A number too large for a PID is treated as a sandbox ID
+/// prefix.
+fn target(text: &str) -> Target {
+    match text.parse::<u32>() {
+        Ok(pid) if pid <= PID_MAX => Target::Pid(pid),
+        _ if text.contains('/') => Target::Path(std::path::absolute(text).unwrap_or_else(|_| Path::new(text).into())),
+        _ => Target::Sandbox(text.to_owned()),
+    }
+}
+
+/// Directory of named network namespaces (ip-netns(8)).
+const NETNS: &str = "/run/netns";
+
+/// Sends a request for the target `text`. If no such sandbox exists, retries with the `ip netns` namespace of that
+/// name.
+fn send<T: DeserializeOwned>(daemon: &mut Client, text: &str, call: impl Fn(Target) -> Call<T>) -> Result<T, Error> {
+    let named = Path::new(NETNS).join(text);
+    match daemon.send(&call(target(text))) {
+        Err(ClientError::Rejected { status: 404, .. })
+            if matches!(target(text), Target::Sandbox(_)) && named.exists() =>
+        {
+            Ok(daemon.send(&call(Target::Path(named)))?)
+        }
+        response => Ok(response?),
+    }
+}
+
+/// Returns a flag's value, treating an empty string as unset like Docker does.
+pub(crate) fn non_empty(text: Option<&String>) -> Option<String> {
+    text.filter(|text| !text.is_empty()).cloned()
+}
+
+pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error> {
+    let endpoint = EndpointSpec {
+        network: args.network.clone(),
+        ip: non_empty(args.ip.as_ref()),
+        ip6: non_empty(args.ip6.as_ref()),
+        mac_address: non_empty(args.mac_address.as_ref()),
+        ifname: non_empty(args.ifname.as_ref()),
+        publish: args.publish.clone(),
+        aliases: args.alias.clone(),
+        ..EndpointSpec::default()
+    };
+    send(&mut session.daemon()?, &args.target, |target| {
+        call::connect(&args.network, &ConnectRequest { target, endpoint: endpoint.clone(), define: None })
+    })?;
+    Ok(0)
+}
+
+pub(crate) fn disconnect(args: &DisconnectArgs, session: &Session) -> Result<u8, Error> {
+    send(&mut session.daemon()?, &args.target, |target| {
+        call::disconnect(&args.network, &DisconnectRequest { target })
+    })?;
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn target_parses_pid_sandbox_and_path() {
+        assert_eq!(target("4242"), Target::Pid(4242));
+        assert_eq!(target("web-1"), Target::Sandbox("web-1".into()));
+        assert_eq!(target("123456789012"), Target::Sandbox("123456789012".into()));
+        assert_eq!(target("/run/netns/blue"), Target::Path("/run/netns/blue".into()));
+        assert!(matches!(target("./blue"), Target::Path(path) if path.is_absolute()));
+    }
+}

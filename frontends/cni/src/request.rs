@@ -1,0 +1,194 @@
+//! Translates a CNI request into an endpoint specification.
+
+use crate::address::StaticAddress;
+use crate::config::{Config, RouteConfig};
+use crate::definition::is_dhcp;
+use crate::environment::Arguments;
+use crate::{Environment, Error};
+use ipnet::IpNet;
+use model::request::EndpointSpec;
+use model::{EndpointRoute, Name, Owner, Runtime};
+use std::net::IpAddr;
+
+/// Returns the owner key that identifies a CNI attachment.
+pub fn owner(container: &str, ifname: &str) -> Owner {
+    Owner { engine: Runtime::Cni, container: container.to_owned(), ifname: ifname.to_owned() }
+}
+
+/// Builds the endpoint specification for an ADD request.
+///
+/// If the configuration `defines` the network, the endpoint gets only the configured routes, as with the reference
+/// plugins. Overlay and DHCP networks keep their default routes unless `ipam.routes` is set.
+///
+/// # Errors
+/// Fails if `CNI_ARGS`, the network name or a route is invalid or unsupported.
+pub fn endpoint_spec(
+    request: &Environment,
+    config: &Config,
+    requested: &[StaticAddress],
+    defines: bool,
+) -> Result<EndpointSpec, Error> {
+    let arguments = Arguments::read(&request.arguments)?;
+    let address = |ipv6| requested.iter().find(|a| a.address.is_ipv6() == ipv6).map(|a| a.address.to_string());
+    let routes = config.ipam.as_ref().and_then(|ipam| ipam.routes.as_ref());
+    let has_implicit_routes = config.driver.as_deref() == Some("overlay") || config.ipam.as_ref().is_some_and(is_dhcp);
+    let routes = match routes {
+        Some(routes) => Some(routes.iter().enumerate().map(|(n, r)| route(n, r)).collect::<Result<_, _>>()?),
+        None if defines && !has_implicit_routes => Some(Vec::new()),
+        None => None,
+    };
+    Ok(EndpointSpec {
+        network: config.network_name()?.to_owned(),
+        name: name(&request.container, &request.ifname),
+        ip: address(false),
+        ip6: address(true),
+        mac_address: mac(&arguments, config),
+        ifname: Some(request.ifname.clone()),
+        owner: Some(owner(&request.container, &request.ifname)),
+        routes,
+        metric: None,
+        // Ports are published by the chained `portmap` plugin.
+        publish: Vec::new(),
+        aliases: aliases(&arguments, config),
+    })
+}
+
+/// Derives an endpoint name from the container ID, appending the interface name unless it is `eth0`.
+fn name(container: &str, ifname: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-') { c } else { '_' };
+    let mut name = container.to_owned();
+    if ifname != "eth0" {
+        name.push('-');
+        name.extend(ifname.chars().map(plain));
+    }
+    if name.len() <= Name::MAX {
+        return name;
+    }
+    // Truncate the name and append a 64-bit FNV-1a hash to keep it unique.
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = name.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
+    format!("{}-{hash:016x}", &name[..Name::MAX - 17])
+}
+
+/// Returns the container's human-readable names: its pod name and any aliases from the container runtime.
+fn aliases(arguments: &Arguments, config: &Config) -> Vec<String> {
+    let runtime = config.runtime_config.as_ref().and_then(|r| r.aliases.as_ref());
+    arguments.pod.iter().chain(runtime.into_iter().flatten()).cloned().collect()
+}
+
+/// Returns the first MAC address found in `runtimeConfig`, `args.cni`, `CNI_ARGS` or the top-level `mac` field.
+fn mac(arguments: &Arguments, config: &Config) -> Option<String> {
+    let runtime = config.runtime_config.as_ref().and_then(|r| r.mac.as_ref());
+    let args = config.args.as_ref().and_then(|a| a.cni.as_ref()?.mac.as_ref());
+    let mut sources = [runtime, args, arguments.mac.as_ref(), config.mac.as_ref()].into_iter().flatten();
+    sources.find(|mac| !mac.is_empty()).cloned()
+}
+
+fn route(n: usize, route: &RouteConfig) -> Result<EndpointRoute, Error> {
+    for (key, value) in
+        [("mtu", &route.mtu), ("advmss", &route.advmss), ("table", &route.table), ("scope", &route.scope)]
+    {
+        if let Some(value) = value.as_ref().filter(|value| value.as_i64() != Some(0)) {
+            return Err(Error::Unsupported {
+                key: format!("ipam.routes[{n}].{key}"),
+                value: value.to_string(),
+                hint: "remove the field",
+            });
+        }
+    }
+    let text = route.dst.as_deref().unwrap_or_default();
+    let destination = text
+        .parse::<IpNet>()
+        .map_err(|_| Error::Config(format!("ipam.routes[{n}].dst {text:?}: expected a prefix such as 0.0.0.0/0")))?;
+    let gateway = route.gw.as_deref().filter(|text| !text.is_empty()).map(|text| {
+        let read = text.parse::<IpAddr>().ok().filter(|gw| gw.is_ipv6() == destination.addr().is_ipv6());
+        read.ok_or_else(|| {
+            Error::Config(format!(
+                "ipam.routes[{n}].gw {text:?}: expected an IP address in the same family as {destination}"
+            ))
+        })
+    });
+    Ok(EndpointRoute { destination: destination.trunc(), gateway: gateway.transpose()?, metric: route.priority })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Verb;
+
+    fn request(arguments: &str) -> Environment {
+        Environment {
+            verb: Verb::Add,
+            container: "c1".into(),
+            netns: Some("/n".into()),
+            ifname: "eth0".into(),
+            arguments: arguments.into(),
+        }
+    }
+
+    fn read(arguments: &str, keys: &str) -> Result<EndpointSpec, Error> {
+        let config = Config::read(format!(r#"{{"name": "n"{keys}}}"#).as_bytes())?;
+        let request = request(arguments);
+        endpoint_spec(&request, &config, &crate::address::requested(&request, &config)?, true)
+    }
+
+    #[test]
+    fn address_and_mac_sources_follow_precedence() {
+        let configured = r#", "mac": "02:00:00:00:00:01", "ipam": {"addresses": [{"address": "10.0.0.1/24"}]}"#;
+        let args = r#", "args": {"cni": {"ips": ["10.0.0.3"], "mac": "02:00:00:00:00:03"}}"#;
+        let runtime = r#", "runtimeConfig": {"ips": ["10.0.0.4/24", "fd00::4"], "mac": "02:00:00:00:00:04"}"#;
+        let environment = "IP=10.0.0.2;MAC=02:00:00:00:00:02";
+        for (arguments, keys, last) in [
+            ("", configured.to_owned(), 1),
+            (environment, configured.to_owned(), 2),
+            (environment, format!("{configured}{args}"), 3),
+            (environment, format!("{configured}{args}{runtime}"), 4),
+        ] {
+            let spec = read(arguments, &keys).unwrap();
+            assert_eq!(spec.ip, Some(format!("10.0.0.{last}")));
+            assert_eq!(spec.mac_address, Some(format!("02:00:00:00:00:0{last}")));
+            assert_eq!(spec.ip6.is_some(), last == 4);
+        }
+        assert_eq!(read("", "").unwrap().ip, None);
+        assert_eq!(read("IP=x", "").unwrap_err().code(), 7);
+        assert_eq!(read("IP=10.0.0.1,10.0.0.2", "").unwrap_err().code(), 2);
+    }
+
+    #[test]
+    fn routes_are_parsed_and_validated() {
+        let routes = |keys: &str| read("", &format!(r#", "ipam": {{"routes": {keys}}}"#)).map(|spec| spec.routes);
+        let read_all = routes(r#"[{"dst": "0.0.0.0/0"}, {"dst": "10.9.1.1/16", "gw": "10.0.0.9", "priority": 7}]"#);
+        let read_all = read_all.unwrap().unwrap();
+        assert_eq!((read_all[0].destination.prefix_len(), read_all[0].gateway), (0, None));
+        assert_eq!(read_all[1].destination.to_string(), "10.9.0.0/16");
+        assert_eq!((read_all[1].gateway, read_all[1].metric), (Some("10.0.0.9".parse().unwrap()), Some(7)));
+        for (keys, code) in [
+            (r#"[{"gw": "10.0.0.1"}]"#, 7),
+            (r#"[{"dst": "10.0.0.0/8", "gw": "fd00::1"}]"#, 7),
+            (r#"[{"dst": "10.0.0.0/8", "mtu": 1400}]"#, 2),
+            (r#"[{"dst": "10.0.0.0/8", "table": 100}]"#, 2),
+        ] {
+            assert_eq!(routes(keys).unwrap_err().code(), code, "{keys}");
+        }
+        // A network defined by the configuration has no implicit routes, but an existing network keeps its own.
+        assert_eq!(read("", "").unwrap().routes, Some(Vec::new()));
+        let config = Config::read(br#"{"name": "n", "network": "m"}"#).unwrap();
+        assert_eq!(endpoint_spec(&request(""), &config, &[], false).unwrap().routes, None);
+    }
+
+    #[test]
+    fn aliases_include_pod_name_and_runtime_aliases() {
+        let keys = r#", "runtimeConfig": {"aliases": ["db", "primary"]}"#;
+        assert_eq!(read("IgnoreUnknown=1;K8S_POD_NAME=web-0", keys).unwrap().aliases, ["web-0", "db", "primary"]);
+        assert!(read("K8S_POD_NAME=", "").unwrap().aliases.is_empty());
+    }
+
+    #[test]
+    fn endpoint_name_is_sanitized_and_truncated() {
+        assert_eq!(name("c1", "eth0"), "c1");
+        assert_eq!(name("c1", "net@1"), "c1-net_1");
+        let long = ["a".repeat(200), format!("{}b", "a".repeat(199))].map(|container| name(&container, "eth0"));
+        assert!(long.iter().all(|name| name.len() == Name::MAX));
+        assert_ne!(long[0], long[1]);
+    }
+}

@@ -1,0 +1,114 @@
+//! Handlers for the CNI commands. Each makes a single engine call.
+
+use crate::config::Config;
+use crate::definition::{definition, has_runtime_only_subnets};
+use crate::request::{endpoint_spec, owner};
+use crate::result::{output, text};
+use crate::{Environment, Error, Verb, Version, address, comparison, resolv};
+use engine::{Engine, Kind};
+use model::request::{CheckRequest, CollectRequest, ConnectRequest, Target};
+use model::view::Finding;
+use model::{NetworkSpec, Runtime};
+
+/// Executes a request and returns the text for the plugin to print.
+///
+/// # Errors
+/// Fails if the request is invalid or the engine call fails. Partial changes are rolled back.
+pub(crate) fn run(engine: &Engine, request: &Environment, config: &Config) -> Result<String, Error> {
+    if request.verb == Verb::Del {
+        return del(engine, request, config).map(|()| String::new());
+    }
+    let version = config.version()?;
+    match request.verb {
+        Verb::Add => add(engine, request, config, version),
+        Verb::Del => Ok(String::new()),
+        Verb::Check => check(engine, request, config, version).map(|()| String::new()),
+        Verb::Status => status(engine, request, config, version).map(|()| String::new()),
+        Verb::Gc => gc(engine, config, version).map(|()| String::new()),
+    }
+}
+
+/// Handles ADD, first creating the network if the configuration defines one that does not exist.
+fn add(engine: &Engine, request: &Environment, config: &Config, version: Version) -> Result<String, Error> {
+    let requested = address::requested(request, config)?;
+    let define = definition(config, &requested)?;
+    let endpoint = endpoint_spec(request, config, &requested, define.is_some())?;
+    let earlier = config.parse_prev_result()?;
+    let resolv_conf = config.ipam.as_ref().and_then(|ipam| ipam.resolv_conf.as_deref());
+    let resolv_conf = resolv_conf.filter(|path| !path.as_os_str().is_empty()).map(resolv::file);
+    let mut dns = resolv::dns(config, resolv_conf.transpose()?.as_deref());
+    let netns = request.netns.clone().unwrap_or_default();
+    let sandbox = netns.to_string_lossy().into_owned();
+    let connect = ConnectRequest { target: Target::Path(netns), endpoint, define };
+    let created = engine.connect(config.network_name()?, &connect)?;
+    if dns.nameservers.is_empty() {
+        dns.nameservers = created.name_servers.iter().map(ToString::to_string).collect();
+    }
+    text(version, &output(version, earlier, &created, &request.ifname, &sandbox, dns))
+}
+
+/// Handles DEL. Succeeds if the endpoint or network does not exist.
+fn del(engine: &Engine, request: &Environment, config: &Config) -> Result<(), Error> {
+    let target = Target::Owner(owner(&request.container, &request.ifname));
+    match engine.disconnect(config.network_name()?, &target) {
+        Err(error) if error.kind() != Kind::NotFound => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Handles CHECK by comparing the stored endpoint and `prevResult` with the kernel's state.
+fn check(engine: &Engine, request: &Environment, config: &Config, version: Version) -> Result<(), Error> {
+    version.at_least(Version::V040, "CHECK")?;
+    let prev_result = config.parse_prev_result()?.ok_or_else(|| Error::Config("CHECK requires prevResult".into()))?;
+    let target = Some(Target::Owner(owner(&request.container, &request.ifname)));
+    let requested = CheckRequest { target, define: None };
+    let found = engine.check_network(config.network_name()?, &requested).map_err(|error| match error.kind() {
+        Kind::NotFound => Error::engine(Error::UNKNOWN_CONTAINER, error),
+        _ => error.into(),
+    })?;
+    let sandbox = request.netns.clone().unwrap_or_default().to_string_lossy().into_owned();
+    let endpoint = found.endpoint.ok_or_else(|| Error::Unknown(request.container.clone()))?;
+    let problems = comparison::differences(&prev_result, &request.ifname, &sandbox, &endpoint, &found.findings);
+    if problems.is_empty() { Ok(()) } else { Err(Error::Drift(comparison::combine(&problems))) }
+}
+
+/// Handles STATUS by checking the network's dependencies, such as its parent interface and address pool.
+fn status(engine: &Engine, request: &Environment, config: &Config, version: Version) -> Result<(), Error> {
+    version.at_least(Version::V110, "STATUS")?;
+    let deferred = has_runtime_only_subnets(config);
+    let define: Option<NetworkSpec> =
+        if deferred { None } else { definition(config, &address::requested(request, config)?)? };
+    let found = match engine.check_network(config.network_name()?, &CheckRequest { target: None, define }) {
+        // The first ADD will create the network from its static address.
+        Err(error) if deferred && error.kind() == Kind::NotFound => return Ok(()),
+        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => {
+            return Err(Error::engine(Error::NOT_AVAILABLE, error));
+        }
+        found => found?,
+    };
+    let problems = comparison::combine(&found.findings.iter().map(Finding::message).collect::<Vec<_>>());
+    // Parent and overlay failures also affect existing containers.
+    let affects_connectivity = |f: &Finding| matches!(f.object.as_str(), "parent" | "overlay");
+    match found.findings.as_slice() {
+        [] => Ok(()),
+        all if all.iter().any(affects_connectivity) => Err(Error::Limited(problems)),
+        _ => Err(Error::Unavailable(problems)),
+    }
+}
+
+/// Handles GC by removing the attachments that the container runtime does not list. One failure does not stop the other
+/// removals.
+fn gc(engine: &Engine, config: &Config, version: Version) -> Result<(), Error> {
+    version.at_least(Version::V110, "GC")?;
+    let keep = config.attached()?.iter().map(|a| owner(&a.container, &a.ifname)).collect();
+    let requested = CollectRequest { engine: Runtime::Cni, keep };
+    match engine.collect_endpoints(config.network_name()?, &requested) {
+        Ok(collected) if collected.failed.is_empty() => Ok(()),
+        Ok(collected) => {
+            let problems: Vec<_> = collected.failed.iter().map(|f| format!("{}: {}", f.name, f.message())).collect();
+            Err(Error::Refused(comparison::combine(&problems)))
+        }
+        Err(error) if error.kind() == Kind::NotFound => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,48 @@
+//! Handles the CNI requests that `trunkline-cni` forwards to the daemon.
+
+use crate::app::{App, Payload, bytes};
+use crate::response::ApiError;
+use ::cni::Verb;
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use engine::Caller;
+use std::time::Instant;
+
+/// HTTP status of a response whose body is a CNI error object.
+const CNI_ERROR_STATUS: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
+
+/// Runs one CNI request and returns the output for the plugin to print.
+pub(crate) async fn call(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> Response {
+    // CNI requests refer to namespaces by path, so they require root. Container runtimes run their plugins as root.
+    if !caller.is_root() {
+        return ApiError::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root").into_response();
+    }
+    let body = match bytes(body) {
+        Ok(body) => body,
+        Err(failure) => return failure.into_response(),
+    };
+    let start = Instant::now();
+    let response = ::cni::call(&app.engine, &body);
+    record_metrics(&app, &response, start);
+    let (status, text) = match response.text {
+        Ok(text) => (StatusCode::OK, text),
+        Err(text) => (CNI_ERROR_STATUS, text),
+    };
+    (status, [(header::CONTENT_TYPE, "application/json")], Body::from(text)).into_response()
+}
+
+/// Records ADD and DEL in the same metrics as the API's attach and detach requests.
+fn record_metrics(app: &App, response: &cni::Response, start: Instant) {
+    let histogram = match response.verb {
+        Some(Verb::Add) => &app.metrics.attach,
+        Some(Verb::Del) => &app.metrics.detach,
+        _ => return,
+    };
+    match response.text {
+        Ok(_) => histogram.observe(start.elapsed()),
+        Err(_) => drop(app.metrics.failed.inc()),
+    }
+}

@@ -1,0 +1,276 @@
+//! The daemon's configuration. In order of precedence, settings come from flags, environment variables, a TOML file and
+//! the defaults.
+
+mod address;
+mod layer;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use address::GOSSIP_PORT;
+pub use address::{
+    Advertise, Bind, advertise as parse_advertise, bind as parse_bind, is_valid_host, listener as parse_listener,
+};
+pub use layer::{Flags, StoreFlags};
+pub use store::StoreConfig;
+
+use crate::Error;
+use ipnet::IpNet;
+use layer::{Layer, from_environment, from_file, from_flags};
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+/// The output format of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFormat {
+    /// One human-readable line per event.
+    Text,
+    /// One JSON object per event.
+    Json,
+}
+
+/// The validated configuration, merged from all sources.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// The main store, which is either shared (etcd or Consul) or embedded.
+    pub store: StoreConfig,
+    /// Path of the embedded database for host-local state. Without a shared store, this is also the main store.
+    pub local: PathBuf,
+    /// Directory for state that persists across reboots.
+    pub state_dir: PathBuf,
+    /// Directory for runtime state, which is cleared on reboot.
+    pub run_dir: PathBuf,
+    /// Path of the API socket.
+    pub socket: PathBuf,
+    /// Path of the read-only socket for all users. If `None`, that socket is served only if systemd passes it.
+    pub public_socket: Option<PathBuf>,
+    /// Output format of the log.
+    pub log_format: LogFormat,
+    /// This host's unique name in the cluster.
+    pub host_name: String,
+    /// Address or interface at which other hosts reach this host. Detected automatically if `None`.
+    pub advertise: Option<Setting<Advertise>>,
+    /// Listen address for gossip. Defaults to port 7946 on the advertised address.
+    pub bind: Option<Setting<Bind>>,
+    /// Gossip members to join. If empty, the daemon joins the hosts registered in the store.
+    pub join: Vec<String>,
+    /// Path of the file that contains the gossip encryption keys.
+    pub keyring: Option<PathBuf>,
+    /// Additional subnets in which networks created by other hosts may assign this host a host access address.
+    pub host_access: Vec<IpNet>,
+    /// Address pool for the overlay egress bridge.
+    pub egress_pool: Option<IpNet>,
+    /// TCP listen address for metrics.
+    pub metrics: Option<Setting<SocketAddr>>,
+    /// Host addresses on which the DNS server also listens, for clients on this host or the LAN.
+    pub dns_listen: Vec<SocketAddr>,
+    /// Directory for the Docker plugin sockets. If `None`, the plugins are served only if systemd passes their sockets.
+    pub docker_plugins: Option<PathBuf>,
+    /// Path of the Docker API socket for looking up container names. `None` disables the lookups.
+    pub docker_socket: Option<PathBuf>,
+}
+
+/// A configuration value and its source, which error messages refer to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Setting<T> {
+    /// The configured value.
+    pub value: T,
+    /// Source of the value: the command line, the environment or a file path.
+    pub place: String,
+}
+
+const DEFAULT_STATE_DIR: &str = "/var/lib/trunkline";
+/// File name of the embedded store in the state directory.
+const STORE_FILE: &str = "trunkline.redb";
+
+const COMMAND_LINE: &str = "the command line";
+const ENVIRONMENT: &str = "the environment";
+
+/// The name and settings of each configuration source, highest precedence first.
+struct Layers(Vec<(String, Layer)>);
+
+impl Layers {
+    fn read(flags: &Flags, socket: Option<&Path>, environment: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
+        let file = flags.config.clone().or_else(|| environment("TRUNKLINE_CONFIG").map(PathBuf::from));
+        let mut layers = vec![
+            (COMMAND_LINE.to_owned(), from_flags(flags, socket)),
+            (ENVIRONMENT.to_owned(), from_environment(&environment)),
+        ];
+        if let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) {
+            layers.push((path.display().to_string(), from_file(&path)?));
+        }
+        Ok(Self(layers))
+    }
+
+    /// Returns a setting from the highest-precedence source that defines it.
+    fn get<T: Clone>(&self, get: impl Fn(&Layer) -> &Option<T>) -> Option<Setting<T>> {
+        let found =
+            |(place, layer): &(String, Layer)| get(layer).clone().map(|value| Setting { value, place: place.clone() });
+        self.0.iter().find_map(found)
+    }
+
+    fn value<T: Clone>(&self, get: impl Fn(&Layer) -> &Option<T>) -> Option<T> {
+        self.get(get).map(|setting| setting.value)
+    }
+}
+
+impl Setting<String> {
+    /// Parses the value. An error includes the setting's name and source.
+    fn parse<T>(self, name: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<Setting<T>, Error> {
+        match parse(&self.value) {
+            Ok(value) => Ok(Setting { value, place: self.place }),
+            Err(reason) => Err(setting(name, &self.place, reason)),
+        }
+    }
+}
+
+/// Creates an error for the setting `name`, whose value came from `place`.
+pub(crate) fn setting(name: &str, place: &str, reason: String) -> Error {
+    Error::Setting { name: name.into(), place: place.into(), reason }
+}
+
+impl Config {
+    /// Loads and validates the configuration. `socket` is the global `--socket` flag, and `environment` looks up an
+    /// environment variable.
+    pub fn load(
+        flags: &Flags,
+        socket: Option<&Path>,
+        environment: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, Error> {
+        Self::merge(&Layers::read(flags, socket, environment)?)
+    }
+
+    fn merge(layers: &Layers) -> Result<Self, Error> {
+        let state_dir = layers.value(|l| &l.state_dir).unwrap_or_else(|| DEFAULT_STATE_DIR.into());
+        let run_dir = layers.value(|l| &l.run_dir).unwrap_or_else(|| "/run/trunkline".into());
+        let socket = layers.value(|l| &l.socket).unwrap_or_else(|| run_dir.join("trunkline.sock"));
+        let default_store = state_dir.join(STORE_FILE);
+        let public = layers.value(|l| &l.public_socket).unwrap_or_else(|| run_dir.join(api::PUBLIC_SOCKET));
+        let store = store::load(layers)?.unwrap_or_else(|| StoreConfig::file(default_store.clone()));
+        let local = store.path().map_or(default_store, Path::to_path_buf);
+        let log_format = layers.get(|l| &l.log_format).map(|s| s.parse("log_format", log_format)).transpose()?;
+        let host_name = match layers.get(|l| &l.host_name) {
+            Some(name) => name.parse("host_name", host_name)?.value,
+            None => system_host_name()?,
+        };
+        let advertise = layers.get(|l| &l.advertise).map(|s| s.parse("advertise", address::advertise)).transpose()?;
+        let bind = layers.get(|l| &l.bind).map(|s| s.parse("bind", address::bind)).transpose()?;
+        let join = layers.get(|l| &l.join).map(join).transpose()?;
+        let keyring = layers.get(|l| &l.keyring).map(|s| readable("keyring", s)).transpose()?;
+        let host_access = layers.get(|l| &l.host_access).map(parse_host_access).transpose()?;
+        let pool = layers.get(|l| &l.egress_pool).map(|s| s.parse("egress_pool", egress_pool)).transpose()?;
+        let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
+        let dns_listen = layers.get(|l| &l.dns_listen).map(parse_dns_listen).transpose()?;
+        let gossip = [
+            ("bind", bind.as_ref().map(|s| &s.place)),
+            ("join", join.as_ref().map(|s| &s.place)),
+            ("keyring", keyring.as_ref().map(|s| &s.place)),
+        ];
+        if let ((name, Some(place)), true) = (first_defined(&gossip), store.path().is_some()) {
+            let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
+            return Err(setting(name, place, reason.into()));
+        }
+        Ok(Self {
+            store,
+            local,
+            state_dir,
+            run_dir,
+            socket,
+            public_socket: Some(public).filter(|path| path != Path::new("none")),
+            log_format: log_format.map_or(LogFormat::Text, |s| s.value),
+            host_name,
+            advertise,
+            bind,
+            join: join.map(|s| s.value).unwrap_or_default(),
+            keyring: keyring.map(|s| s.value),
+            host_access: host_access.unwrap_or_default(),
+            egress_pool: pool.map(|s| s.value),
+            metrics,
+            dns_listen: dns_listen.unwrap_or_default(),
+            docker_plugins: layers.value(|l| &l.docker_plugins),
+            docker_socket: layers.value(|l| &l.docker_socket),
+        })
+    }
+
+    /// Returns whether the store is shared with other hosts (etcd or Consul).
+    pub fn is_shared(&self) -> bool {
+        self.store.path().is_none()
+    }
+}
+
+/// Returns the name and source of the first setting that is defined, or `("", None)` if none is.
+fn first_defined<'a>(settings: &[(&'static str, Option<&'a String>)]) -> (&'static str, Option<&'a String>) {
+    settings.iter().copied().find(|(_, place)| place.is_some()).unwrap_or(("", None))
+}
+
+fn parse_host_access(given: Setting<Vec<String>>) -> Result<Vec<IpNet>, Error> {
+    let invalid = |text: &str| format!("{text:?} is not a subnet; hint: use CIDR notation, such as 192.168.5.0/24");
+    let prefix = |text: &String| text.parse().map_err(|_| setting("host_access", &given.place, invalid(text)));
+    given.value.iter().map(prefix).collect()
+}
+
+const DNS_PORT: u16 = 53;
+
+fn parse_dns_listen(given: Setting<Vec<String>>) -> Result<Vec<SocketAddr>, Error> {
+    let expected = "use an IP address of this host, such as 192.168.1.10 or 127.0.0.1:5300";
+    let read = |text: &String| {
+        let address = text.parse().or_else(|_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, DNS_PORT)));
+        // A wildcard address would also cover container-facing addresses and those used by other DNS servers.
+        let address = address.ok().filter(|at| !at.ip().is_unspecified() && at.port() != 0);
+        let reason = || format!("{text:?} is not a valid listen address; hint: {expected}");
+        address.ok_or_else(|| setting("dns_listen", &given.place, reason()))
+    };
+    given.value.iter().map(read).collect()
+}
+
+/// Parses an IPv4 pool that is large enough for the egress bridge and several endpoints.
+fn egress_pool(text: &str) -> Result<IpNet, String> {
+    let invalid = || format!("{text:?} is not an IPv4 subnet of size /28 or larger, such as 100.64.0.0/16");
+    let pool: IpNet = text.parse().map_err(|_| invalid())?;
+    if pool.addr().is_ipv4() && pool.prefix_len() <= 28 { Ok(pool.trunc()) } else { Err(invalid()) }
+}
+
+fn log_format(text: &str) -> Result<LogFormat, String> {
+    match text {
+        "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
+        _ => Err(format!("{text:?} is not a log format; hint: use text or json")),
+    }
+}
+
+/// Validates a host name, which must be usable as a command-line argument and as a gossip member name.
+fn host_name(text: &str) -> Result<String, String> {
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    match (1..=128).contains(&text.len()) && text.chars().all(is_valid) {
+        true => Ok(text.into()),
+        false => Err(format!("{text:?} is not a valid host name; hint: use 1-128 letters, digits, '-', '.' or '_'")),
+    }
+}
+
+/// Returns the system's hostname, or an error if it is not a valid Trunkline host name.
+fn system_host_name() -> Result<String, Error> {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    host_name(&name).map_err(|_| {
+        setting("host_name", "the kernel", format!("{name:?} is not a valid host name; hint: set host_name"))
+    })
+}
+
+fn join(given: Setting<Vec<String>>) -> Result<Setting<Vec<String>>, Error> {
+    match given.value.iter().find(|address| !address::is_valid_host(address)) {
+        None => Ok(given),
+        Some(invalid) => Err(setting(
+            "join",
+            &given.place,
+            format!("{invalid:?} is not a valid host; hint: use HOST, HOST:PORT or [IPV6]:PORT"),
+        )),
+    }
+}
+
+/// Verifies that a setting refers to a readable regular file.
+fn readable(name: &str, file: Setting<PathBuf>) -> Result<Setting<PathBuf>, Error> {
+    match std::fs::File::open(&file.value).and_then(|f| f.metadata()) {
+        Ok(found) if found.is_file() => Ok(file),
+        Ok(_) => Err(setting(name, &file.place, format!("{} is not a regular file", file.value.display()))),
+        Err(error) => Err(setting(name, &file.place, format!("failed to read {}: {error}", file.value.display()))),
+    }
+}

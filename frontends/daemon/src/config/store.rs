@@ -1,0 +1,198 @@
+//! Configuration of the store's location, TLS files and credentials.
+
+use super::{COMMAND_LINE, DEFAULT_STATE_DIR, Flags, Layers, STORE_FILE, Setting, StoreFlags, readable, setting};
+use crate::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use store::{Address, Options, Store};
+
+/// The settings needed to open a store.
+#[derive(Debug, Clone)]
+pub struct StoreConfig {
+    /// The store's backend and its file path or server addresses.
+    pub address: Address,
+    /// The key prefix, TLS files and credentials for a shared store.
+    pub options: Options,
+}
+
+impl StoreConfig {
+    /// Returns the configuration for an embedded store at `path`.
+    pub fn file(path: PathBuf) -> Self {
+        Self { address: Address::Redb(path), options: Options::default() }
+    }
+
+    /// Returns the configuration for the embedded store at its default path.
+    pub fn default_embedded() -> Self {
+        Self::file(Path::new(DEFAULT_STATE_DIR).join(STORE_FILE))
+    }
+
+    /// Loads only the store settings, for commands that open a store directly. Returns `None` if no store is
+    /// configured.
+    pub fn load(flags: &StoreFlags, environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, Error> {
+        load(&Layers::read(&Flags { store: flags.clone(), ..Flags::default() }, None, environment)?)
+    }
+
+    /// Returns the path of the embedded store, or `None` for a shared store.
+    pub fn path(&self) -> Option<&Path> {
+        match &self.address {
+            Address::Redb(path) => Some(path),
+            Address::Etcd(_) | Address::Consul(_) => None,
+        }
+    }
+
+    /// Returns the host and port of each server. The embedded store has none.
+    pub(crate) fn servers(&self) -> Vec<(String, u16)> {
+        match &self.address {
+            Address::Redb(_) => Vec::new(),
+            Address::Etcd(servers) | Address::Consul(servers) => {
+                servers.endpoints.iter().map(|e| (e.host.clone(), e.port)).collect()
+            }
+        }
+    }
+
+    /// Opens the store. A shared store's servers do not have to be reachable yet.
+    pub fn open(&self) -> Result<Arc<dyn Store>, Error> {
+        Ok(store::open(&self.address, &self.options)?)
+    }
+}
+
+pub(super) fn load(layers: &Layers) -> Result<Option<StoreConfig>, Error> {
+    let address = layers.get(|l| &l.store).map(|given| {
+        let url = Setting { value: given.value.0, place: given.place };
+        url.parse("store", |text| text.parse::<Address>().map_err(|error| error.to_string()))
+    });
+    let address = address.transpose()?;
+    if let Some(Setting { value: Address::Etcd(servers), place }) = &address
+        && servers.login.is_some()
+        && place == COMMAND_LINE
+    {
+        let reason = "a password in the URL is visible to all users in the process list; hint: use --store-user with \
+                      --store-password-file or TRUNKLINE_STORE_PASSWORD";
+        return Err(setting("store", place, reason.into()));
+    }
+    let (options, shared_only) = options(layers)?;
+    match (address, shared_only) {
+        (None | Some(Setting { value: Address::Redb(_), .. }), Some((name, place))) => {
+            let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
+            Err(setting(name, &place, reason.into()))
+        }
+        (address, _) => {
+            if let Some(address) = &address {
+                check_credentials(&address.value, layers)?;
+            }
+            Ok(address.map(|address| StoreConfig { address: address.value, options }))
+        }
+    }
+}
+
+/// A setting's name and its configuration source.
+type SettingOrigin = (&'static str, String);
+
+/// Loads the store options. Also returns the first defined setting that requires a shared store, if any.
+fn options(layers: &Layers) -> Result<(Options, Option<SettingOrigin>), Error> {
+    let prefix = layers.get(|l| &l.store_prefix).map(|s| s.parse("store_prefix", prefix)).transpose()?;
+    let file =
+        |name, get: fn(&super::Layer) -> &Option<PathBuf>| layers.get(get).map(|s| readable(name, s)).transpose();
+    let ca = file("store_ca", |l| &l.store_ca)?;
+    let cert = file("store_cert", |l| &l.store_cert)?;
+    let key = file("store_key", |l| &l.store_key)?;
+    match (&cert, &key) {
+        (Some(cert), None) => {
+            return Err(setting("store_cert", &cert.place, "the private key is missing; hint: set store_key".into()));
+        }
+        (None, Some(key)) => {
+            return Err(setting("store_key", &key.place, "the certificate is missing; hint: set store_cert".into()));
+        }
+        _ => {}
+    }
+    let user = layers.get(|l| &l.store_user);
+    let password = secret(layers, "store_password_file", |l| &l.store_password, |l| &l.store_password_file)?;
+    let token = secret(layers, "store_token_file", |l| &l.store_token, |l| &l.store_token_file)?;
+    let login = match (&user, &password) {
+        (Some(user), Some(password)) => Some((user.value.clone(), password.value.clone())),
+        (None, None) => None,
+        (Some(user), None) => {
+            let reason = "the password is missing; hint: set store_password_file or TRUNKLINE_STORE_PASSWORD";
+            return Err(setting("store_user", &user.place, reason.into()));
+        }
+        (None, Some(password)) => {
+            let reason = "the username is missing; hint: set store_user";
+            return Err(setting("store_password", &password.place, reason.into()));
+        }
+    };
+    let sources = [
+        ("store_prefix", prefix.as_ref().map(|s| &s.place)),
+        ("store_ca", ca.as_ref().map(|s| &s.place)),
+        ("store_cert", cert.as_ref().map(|s| &s.place)),
+        ("store_user", user.as_ref().map(|s| &s.place)),
+        ("store_token", token.as_ref().map(|s| &s.place)),
+    ];
+    let shared_only = super::first_defined(&sources);
+    let shared_only = shared_only.1.map(|place| (shared_only.0, place.clone()));
+    let options = Options {
+        prefix: prefix.map_or_else(|| store::DEFAULT_PREFIX.to_owned(), |s| s.value),
+        ca: ca.map(|s| s.value),
+        cert: cert.map(|s| s.value),
+        key: key.map(|s| s.value),
+        login,
+        token: token.map(|s| s.value),
+        secret_file: secret_file(layers),
+        ..Options::default()
+    };
+    Ok((options, shared_only))
+}
+
+/// Returns the file from which to reload the password or token, or `None` if the secret is not read from a file.
+fn secret_file(layers: &Layers) -> Option<PathBuf> {
+    let password = layers.get(|l| &l.store_password_file).filter(|_| layers.get(|l| &l.store_password).is_none());
+    let token = || layers.get(|l| &l.store_token_file).filter(|_| layers.get(|l| &l.store_token).is_none());
+    password.or_else(token).map(|file| file.value)
+}
+
+/// Rejects credentials that the backend does not support: etcd uses a username and password, and Consul uses a token.
+fn check_credentials(address: &Address, layers: &Layers) -> Result<(), Error> {
+    let token =
+        layers.get(|l| &l.store_token).map(|s| s.place).or(layers.get(|l| &l.store_token_file).map(|s| s.place));
+    match (address, layers.get(|l| &l.store_user), token) {
+        (Address::Consul(_), Some(user), _) => {
+            let reason = "Consul does not support usernames; hint: set store_token_file or TRUNKLINE_STORE_TOKEN";
+            Err(setting("store_user", &user.place, reason.into()))
+        }
+        (Address::Etcd(_), _, Some(place)) => {
+            let reason = "etcd does not support tokens; hint: set store_user and store_password_file";
+            Err(setting("store_token", &place, reason.into()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns a secret that is set directly, or otherwise reads it from the configured file.
+fn secret(
+    layers: &Layers,
+    name: &'static str,
+    value: fn(&super::Layer) -> &Option<super::layer::Secret>,
+    file: fn(&super::Layer) -> &Option<PathBuf>,
+) -> Result<Option<Setting<String>>, Error> {
+    if let Some(found) = layers.get(value) {
+        return Ok(Some(Setting { value: found.value.0, place: found.place }));
+    }
+    let Some(file) = layers.get(file) else { return Ok(None) };
+    let file = readable(name, file)?;
+    let invalid = |reason: String| setting(name, &file.place, format!("{}: {reason}", file.value.display()));
+    let text = std::fs::read_to_string(&file.value).map_err(|error| invalid(error.to_string()))?;
+    let text = text.trim_end_matches(['\n', '\r']);
+    if text.is_empty() {
+        return Err(invalid("the file is empty".into()));
+    }
+    Ok(Some(Setting { value: text.to_owned(), place: file.place.clone() }))
+}
+
+/// Validates a key prefix and trims leading and trailing slashes.
+fn prefix(text: &str) -> Result<String, String> {
+    let trimmed = text.trim_matches('/');
+    let is_valid = |part: &str| !part.is_empty() && !part.chars().any(|c| c.is_control() || c.is_whitespace());
+    match trimmed.len() <= 256 && trimmed.split('/').all(is_valid) {
+        true => Ok(trimmed.to_owned()),
+        false => Err(format!("{text:?} is not a valid key prefix; hint: use a path such as trunkline/v1")),
+    }
+}

@@ -1,0 +1,220 @@
+//! Sends DNS records and listening sockets to `trunkline dns`, which lacks the privileges to enter network namespaces.
+//!
+//! The daemon never reads from these connections. Any client can answer containers' DNS queries, so the socket is
+//! restricted to root and the DNS server's user.
+
+use crate::Error;
+use crate::listen::{self, Socket, SocketFile};
+use crate::serve::{ACCEPT_BACKOFF, shutdown_requested};
+use engine::{Engine, NameFollower};
+use kernel::{Kernel, Netns};
+use model::dns::{DnsListener, DnsUpdate};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::Uid;
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{
+    AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
+    sendmsg, socket_with,
+};
+use std::collections::BTreeSet;
+use std::fs::Permissions;
+use std::io::{self, ErrorKind, IoSlice};
+use std::mem::MaybeUninit;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::task;
+
+/// Maximum number of connected DNS servers. There is normally one, but two can overlap during a restart.
+const MAX_CLIENTS: usize = 4;
+
+/// Interval for checking for listener changes and client disconnection when no endpoints change.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after which a DNS server that is not reading its updates is disconnected.
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The DNS server's user, which owns the socket if the account exists.
+const DNS_USER: &str = "trunkline-dns";
+
+/// Binds a socket at `path` that only root and [`DNS_USER`] can open.
+pub(crate) fn bind(path: &Path) -> Result<Socket, Error> {
+    let failed = |operation| move |source: io::Error| Error::Io { operation, path: path.into(), source };
+    // An existing socket must be stale, because this daemon already holds the API socket and the store's lock.
+    listen::remove_stale(path, |_| Ok(()))?;
+    let listen = || -> io::Result<UnixListener> {
+        // SOCK_SEQPACKET preserves message boundaries, so passed descriptors stay with their message.
+        let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
+        std::fs::set_permissions(path, Permissions::from_mode(0o600))?;
+        let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+        if let Some(user) = user_id(&passwd, DNS_USER) {
+            rustix::fs::chown(path, Some(user), None)?;
+        }
+        rustix::net::listen(&socket, MAX_CLIENTS as i32)?;
+        Ok(socket.into())
+    };
+    let listener = listen().map_err(failed("listen on"))?;
+    Ok(Socket { listener, file: Some(SocketFile::at(path).map_err(failed("stat"))?) })
+}
+
+/// Looks up a user ID in the contents of `/etc/passwd`, which is sufficient for system accounts.
+fn user_id(passwd: &str, name: &str) -> Option<Uid> {
+    let fields = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|fields| fields[0] == name)?;
+    fields.get(2)?.parse().ok().map(Uid::from_raw)
+}
+
+/// The sources of the records and sockets that are sent to DNS servers.
+pub(crate) struct Source {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) kernel: Arc<dyn Kernel>,
+    /// Host addresses from the `dns_listen` setting.
+    pub(crate) host_addresses: Vec<SocketAddr>,
+}
+
+/// Spawns a task that accepts DNS servers until shutdown. The task returns the threads that serve them, which exit
+/// when the engine stops.
+pub(crate) fn start(
+    runtime: &Runtime,
+    listener: UnixListener,
+    source: Source,
+    stopping: watch::Receiver<bool>,
+) -> io::Result<task::JoinHandle<Vec<JoinHandle<()>>>> {
+    let _guard = runtime.enter();
+    listener.set_nonblocking(true)?;
+    let listener = tokio::net::UnixListener::from_std(listener)?;
+    Ok(runtime.spawn(async move {
+        let mut clients = Vec::new();
+        tokio::select! {
+            () = accept(listener, Arc::new(source), &mut clients) => {}
+            () = shutdown_requested(stopping) => {}
+        }
+        clients
+    }))
+}
+
+async fn accept(listener: tokio::net::UnixListener, source: Arc<Source>, clients: &mut Vec<JoinHandle<()>>) {
+    loop {
+        let started = match listener.accept().await {
+            Ok((stream, _)) => stream.into_std().and_then(|stream| serve(stream, Arc::clone(&source), clients)),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = started {
+            tracing::warn!(%error, "failed to accept a connection from the DNS server");
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
+        }
+    }
+}
+
+fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<()>>) -> io::Result<()> {
+    clients.retain(|client| !client.is_finished());
+    if clients.len() >= MAX_CLIENTS {
+        return Err(io::Error::other(format!("connection limit of {MAX_CLIENTS} reached")));
+    }
+    stream.set_nonblocking(false)?;
+    set_socket_timeout(&stream, Timeout::Send, Some(SEND_TIMEOUT))?;
+    let subscriber = task::block_in_place(|| source.engine.follow_names());
+    let work = move || match send_updates(&stream, &source, subscriber) {
+        // The DNS server disconnected.
+        Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {}
+        Err(error) => tracing::warn!(%error, "failed to send an update to the DNS server; disconnecting it"),
+        Ok(()) => {}
+    };
+    clients.push(thread::Builder::new().name("names-client".into()).spawn(work)?);
+    Ok(())
+}
+
+/// Sends a snapshot followed by incremental updates, until the DNS server disconnects or the subscription ends.
+fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: NameFollower) -> io::Result<()> {
+    let (mut sent, mut warned) = (BTreeSet::new(), BTreeSet::new());
+    while let Some(update) = subscriber.next(POLL_INTERVAL) {
+        if is_closed(stream) {
+            return Ok(());
+        }
+        // Send listeners before records, because a container can send queries as soon as it starts.
+        sync_listeners(stream, source, &mut sent, &mut warned)?;
+        update.iter().try_for_each(|update| send(stream, update, &[]))?;
+    }
+    Ok(())
+}
+
+/// Sends the listeners that were added or removed since the last call. `warned` contains the host addresses whose bind
+/// failure has already been logged.
+fn sync_listeners(
+    stream: &UnixStream,
+    source: &Source,
+    sent: &mut BTreeSet<DnsListener>,
+    warned: &mut BTreeSet<SocketAddr>,
+) -> io::Result<()> {
+    let host_addresses = source.host_addresses.iter().map(|at| (host_listener(*at), Netns::Host));
+    let now: Vec<(DnsListener, Netns)> = host_addresses.chain(source.engine.name_listeners()).collect();
+    let removed: Vec<DnsListener> = sent.iter().filter(|t| !now.iter().any(|(n, _)| n == *t)).cloned().collect();
+    for listener in removed {
+        sent.remove(&listener);
+        send(stream, &DnsUpdate::ListenerGone(listener), &[])?;
+    }
+    for (listener, netns) in now {
+        if sent.contains(&listener) {
+            continue;
+        }
+        let update = DnsUpdate::Listener(listener.clone());
+        match source.kernel.listen(&netns, listener.address) {
+            Ok((udp, tcp)) => send(stream, &update, &[udp.as_fd(), tcp.as_fd()])?,
+            // Usually, the DNS server still holds this socket from before the daemon restarted.
+            Err(error) if error.kind() == ErrorKind::AddrInUse => send(stream, &update, &[])?,
+            Err(error) => {
+                // Retry on the next call: the namespace may be shutting down, or the host address may not be assigned
+                // yet.
+                if netns == Netns::Host && warned.insert(listener.address) {
+                    let address = listener.address;
+                    tracing::warn!(%address, %error, "failed to bind the dns_listen address; will retry");
+                }
+                continue;
+            }
+        }
+        sent.insert(listener);
+    }
+    Ok(())
+}
+
+/// Returns the listener description for an address in the host's namespace.
+fn host_listener(address: SocketAddr) -> DnsListener {
+    DnsListener { network: None, internal: false, namespace: None, address }
+}
+
+fn send(stream: &UnixStream, update: &DnsUpdate, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let text = serde_json::to_vec(update)?;
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut ancillary = SendAncillaryBuffer::new(&mut space);
+    if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(sockets)) {
+        return Err(io::Error::other("too many sockets for one message"));
+    }
+    sendmsg(stream, &[IoSlice::new(&text)], &mut ancillary, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+/// Returns whether the peer has closed the connection, without blocking.
+fn is_closed(stream: &UnixStream) -> bool {
+    let mut fds = [PollFd::new(stream, PollFlags::empty())];
+    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+    poll(&mut fds, Some(&now)).is_ok_and(|_| fds[0].revents().contains(PollFlags::HUP))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_id_requires_exact_name_and_uid_field() {
+        let passwd = "root:x:0:0:root:/root:/bin/bash\n\ntrunkline-dns-x:x:7::\ntrunkline-dns:x:991:991::/:/x\n";
+        assert_eq!(user_id(passwd, DNS_USER), Some(Uid::from_raw(991)));
+        assert_eq!(user_id("trunkline-dns\n", DNS_USER), None);
+    }
+}

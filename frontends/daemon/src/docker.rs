@@ -1,0 +1,70 @@
+//! Serves each Docker plugin on a separate socket, which is inherited from systemd or created in Docker's plugin
+//! directory.
+
+use crate::listen::{self, Socket, SocketFile};
+use crate::{Error, app::App};
+use ::docker::{CONTENT_TYPE, Plugin};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use std::collections::BTreeMap;
+use std::os::unix::net::UnixListener;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+/// The plugins' listening sockets.
+pub(crate) type Sockets = BTreeMap<Plugin, UnixListener>;
+
+/// Binds a socket in `directory` for each plugin that did not inherit one. Returns all sockets, and the files to remove
+/// on shutdown.
+pub(crate) fn sockets(directory: &Path, inherited: Sockets) -> Result<(Sockets, Vec<SocketFile>), Error> {
+    let (mut all, mut files) = (inherited, Vec::new());
+    for plugin in Plugin::ALL {
+        if all.contains_key(&plugin) {
+            continue;
+        }
+        let Socket { listener, file } =
+            listen::bind(&directory.join(format!("{}.sock", plugin.name())), listen::GROUP_MODE)?;
+        all.insert(plugin, listener);
+        files.extend(file);
+    }
+    Ok((all, files))
+}
+
+/// Returns the router for one plugin. Docker's plugin protocol uses only POST.
+pub(crate) fn router(app: App, plugin: Plugin) -> Router {
+    let handler =
+        async move |State(app): State<App>, method: Method, uri: Uri, body| handle(&app, plugin, &method, &uri, body);
+    Router::new().fallback(handler).layer(DefaultBodyLimit::max(api::MAX_BODY)).with_state(app)
+}
+
+fn handle(
+    app: &App,
+    plugin: Plugin,
+    method: &Method,
+    uri: &Uri,
+    body: Result<axum::body::Bytes, BytesRejection>,
+) -> Response {
+    if method != Method::POST {
+        return StatusCode::METHOD_NOT_ALLOWED.into_response();
+    }
+    let body = match body {
+        Ok(body) => body,
+        Err(error) => return (error.status(), error.body_text()).into_response(),
+    };
+    // A panic does not poison the engine's locks, so the daemon can keep serving requests.
+    let response = catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, plugin, uri.path(), &body)));
+    match response {
+        Ok(docker::Response::Body(body)) => {
+            (StatusCode::OK, [(header::CONTENT_TYPE, CONTENT_TYPE)], Body::from(body)).into_response()
+        }
+        Ok(docker::Response::Unknown) => StatusCode::NOT_FOUND.into_response(),
+        Err(_) => {
+            tracing::error!(plugin = plugin.name(), method = uri.path(), "request handler panicked");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
+        }
+    }
+}

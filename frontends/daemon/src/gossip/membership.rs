@@ -1,0 +1,193 @@
+//! Sends and verifies gossip events and queries.
+//!
+//! Any Serf agent can join the cluster, so hosts sign their messages with a key from the shared store. Each query
+//! includes a nonce, which prevents a recorded response from being replayed for another query.
+
+use crate::Error;
+use engine::GossipKey;
+use model::view::MemberView;
+use parking_lot::RwLock;
+use serf_net::{Filter, Purpose, Query, QueryOptions, Reply, Secret, Stats, Status, Transport};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// This host's handle to the gossip cluster.
+pub(crate) struct Membership {
+    /// `None` while the transport is restarting on a new address.
+    transport: RwLock<Option<Transport>>,
+    secret: RwLock<Option<Secret>>,
+}
+
+impl std::fmt::Debug for Membership {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Membership").field("advertise", &self.advertise()).finish()
+    }
+}
+
+/// The payload of a received query and the result of verifying its signature.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct DecodedQuery {
+    pub(crate) text: Vec<u8>,
+    /// Whether the query was signed with the shared store's key.
+    pub(crate) is_signed: bool,
+}
+
+impl Membership {
+    pub(crate) fn new(transport: Transport, key: Option<GossipKey>) -> Self {
+        Self { transport: RwLock::new(Some(transport)), secret: RwLock::new(key.map(Secret::new)) }
+    }
+
+    /// Shuts down the current transport, then replaces it with the one that `start` returns.
+    pub(crate) fn replace<T>(&self, start: impl FnOnce() -> Result<(Transport, T), Error>) -> Result<T, Error> {
+        // Release the lock before the old transport shuts down.
+        let old = self.transport.write().take();
+        drop(old);
+        let (transport, events) = start()?;
+        *self.transport.write() = Some(transport);
+        Ok(events)
+    }
+
+    /// Sets the key for signing and verifying messages.
+    pub(crate) fn set_key(&self, key: GossipKey) {
+        let secret = Secret::new(key);
+        *self.secret.write() = Some(secret.clone());
+        if let Some(Err(error)) = self.with_transport(|transport| transport.set_secret(secret)) {
+            tracing::warn!(%error, "gossip: failed to apply the key from the store");
+        }
+    }
+
+    fn with_transport<T>(&self, work: impl FnOnce(&Transport) -> T) -> Option<T> {
+        self.transport.read().as_ref().map(work)
+    }
+
+    fn secret(&self) -> Option<Secret> {
+        self.secret.read().clone()
+    }
+
+    /// Returns whether `host` is an authenticated member and is alive.
+    pub(crate) fn is_alive(&self, host: &str) -> bool {
+        // A member that is marked as leaving still responds.
+        let alive = |member: serf_net::Member| matches!(member.status, Status::Alive | Status::Leaving);
+        self.with_transport(|transport| transport.is_host(host) && transport.member(host).is_some_and(alive))
+            .unwrap_or(false)
+    }
+
+    /// Returns whether `member` has proved that it has the shared store's key.
+    pub(crate) fn is_host(&self, member: &str) -> bool {
+        self.with_transport(|transport| transport.is_host(member)).unwrap_or(false)
+    }
+
+    /// Returns whether a live member has this name and address, even if it has not authenticated.
+    pub(crate) fn has_live_member_at(&self, host: &str, address: SocketAddr) -> bool {
+        let member = self.with_transport(|transport| transport.member(host)).flatten();
+        member.is_some_and(|member| member.status == Status::Alive && member.address == address)
+    }
+
+    pub(crate) fn join(&self, addresses: &[String]) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.join(addresses)) {
+            tracing::warn!(%error, "gossip: failed to join the hosts listed in the store");
+        }
+    }
+
+    /// Returns the advertised gossip address, or `None` while the transport is restarting.
+    pub(crate) fn advertise(&self) -> Option<SocketAddr> {
+        self.with_transport(Transport::advertise)
+    }
+
+    /// Returns all known members, in any state.
+    pub(crate) fn members(&self) -> Vec<MemberView> {
+        let view = |member: serf_net::Member| MemberView {
+            name: member.name,
+            address: member.address,
+            status: member.status.to_string(),
+            tags: member.tags.into_iter().collect(),
+        };
+        self.with_transport(Transport::members).unwrap_or_default().into_iter().map(view).collect()
+    }
+
+    /// Returns the transport's statistics, or zeros while it is restarting.
+    pub(crate) fn stats(&self) -> Stats {
+        self.with_transport(Transport::stats).unwrap_or_default()
+    }
+
+    /// Announces that a member has left the cluster permanently.
+    pub(crate) fn force_leave(&self, member: &str) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.force_leave(member, true)) {
+            tracing::debug!(member, %error, "gossip: failed to remove member");
+        }
+    }
+
+    /// Broadcasts a user event, signed if a key is set. As in libnetwork, receivers may coalesce events that have the
+    /// same name.
+    pub(crate) fn broadcast(&self, name: &str, payload: &[u8]) {
+        let signed = self.secret().map(|secret| secret.seal(Purpose::Event, name.as_bytes(), payload));
+        let payload = signed.as_deref().unwrap_or(payload);
+        if let Some(Err(error)) = self.with_transport(|transport| transport.user_event(name, payload, true)) {
+            tracing::debug!(name, %error, "gossip: failed to broadcast event");
+        }
+    }
+
+    /// Returns an event's payload without its signature, or `None` if the signature cannot be verified.
+    pub(crate) fn verify_event<'a>(&self, name: &str, payload: &'a [u8]) -> Option<&'a [u8]> {
+        self.secret()?.open(Purpose::Event, name.as_bytes(), payload)
+    }
+
+    /// Verifies a query and strips its signature and nonce. Returns the payload unchanged if verification fails.
+    pub(crate) fn decode_query(&self, query: &Query) -> DecodedQuery {
+        let signed = self.secret().and_then(|secret| {
+            let text = secret.open(Purpose::Query, query.name.as_bytes(), &query.payload)?;
+            let end = text.iter().rposition(|byte| *byte == b' ')?;
+            Some(text[..end].to_vec())
+        });
+        match signed {
+            Some(text) => DecodedQuery { text, is_signed: true },
+            None => DecodedQuery { text: query.payload.clone(), is_signed: false },
+        }
+    }
+
+    /// Responds to a query. The response is signed only if the query was.
+    pub(crate) fn respond(&self, query: &Query, request: &DecodedQuery, response: &[u8]) {
+        let signed = self.secret().filter(|_| request.is_signed);
+        let signed = signed.map(|secret| secret.seal(Purpose::Response, &query.payload, response));
+        let response = signed.as_deref().unwrap_or(response);
+        if let Some(Err(error)) = self.with_transport(|transport| transport.respond(query, response)) {
+            tracing::debug!(query = query.name, %error, "gossip: failed to respond to query");
+        }
+    }
+
+    /// Queries one member. Returns `None` if no correctly signed response arrives within `timeout`.
+    pub(crate) fn query_member(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
+        let filters = vec![Filter::Nodes(vec![member.to_owned()])];
+        self.send_query(query, text, QueryOptions { filters, ..QueryOptions::default() }, timeout)
+    }
+
+    /// Queries all members and returns the first correctly signed response, or `None` after `timeout`.
+    pub(crate) fn query_all(&self, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
+        self.send_query(query, text, QueryOptions::default(), timeout)
+    }
+
+    fn send_query(&self, name: &str, text: &[u8], options: QueryOptions, timeout: Duration) -> Option<Vec<u8>> {
+        let secret = self.secret()?;
+        let mut nonce = [0; 8];
+        getrandom::fill(&mut nonce).ok()?;
+        let text = [text, format!(" {:016x}", u64::from_be_bytes(nonce)).as_bytes()].concat();
+        let request = secret.seal(Purpose::Query, name.as_bytes(), &text);
+        let options = QueryOptions { timeout: Some(timeout), ..options };
+        let responses = match self.with_transport(|transport| transport.query(name, &request, &options))? {
+            Ok(responses) => responses,
+            Err(error) => {
+                tracing::warn!(query = name, %error, "gossip: failed to send query");
+                return None;
+            }
+        };
+        let deadline = Instant::now() + timeout;
+        loop {
+            let response = responses.next_within(deadline.saturating_duration_since(Instant::now()))?;
+            if let Reply::Response { payload, .. } = response
+                && let Some(response) = secret.open(Purpose::Response, &request, &payload)
+            {
+                return Some(response.to_vec());
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The Trunkline daemon, which serves the engine's HTTP API on Unix sockets.
+//!
+//! - `service` handles startup and shutdown, using the settings from [`config`] and the sockets from `listen`.
+//! - `serve` accepts connections and enforces their limits.
+//! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
+//! - `docker` and `cni` handle requests from container runtimes.
+//! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
+
+#![forbid(unsafe_code)]
+
+mod app;
+mod body;
+mod cni;
+pub mod config;
+mod dns_feed;
+mod docker;
+mod docker_names;
+mod error;
+mod events;
+mod export;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod gossip;
+mod listen;
+mod logs;
+mod metrics;
+mod openapi;
+mod peer_checks;
+mod public;
+mod response;
+mod sandbox_logs;
+mod serve;
+mod service;
+mod startup_error;
+mod vtep;
+
+pub use app::router;
+pub use config::{Config, Flags, StoreConfig, StoreFlags};
+pub use engine::{is_in_use, is_shared_record, sole_owner, validate_write};
+pub use error::Error;
+pub use serve::{Limits, Server};
+pub use service::run;
+pub use startup_error::serve_startup_error;
+
+/// Initializes logging in the daemon's text format, for other services such as the DNS server.
+pub fn init_logging() {
+    logs::start(config::LogFormat::Text);
+}

@@ -1,0 +1,197 @@
+//! The Prometheus metrics served at `/metrics`.
+
+mod instrumented_store;
+mod process;
+mod scrape;
+
+pub(crate) use instrumented_store::{InstrumentedStore, StoreMetrics};
+
+use crate::gossip::Membership;
+use engine::Engine;
+use model::view::{HostState, StoreState};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+use scrape::{Scrape, labeled_counter, labeled_gauge};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Upper bounds of the latency buckets, in seconds. The kernel's part of an attach takes 0.2 ms, and a commit to a
+/// shared store takes several milliseconds.
+const BUCKETS: [f64; 14] = [0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0];
+
+/// A histogram of durations in seconds.
+#[derive(Debug)]
+pub(crate) struct Latency(Histogram);
+
+impl Default for Latency {
+    fn default() -> Self {
+        Self(Histogram::new(BUCKETS))
+    }
+}
+
+impl Latency {
+    pub(crate) fn observe(&self, duration: Duration) {
+        self.0.observe(duration.as_secs_f64());
+    }
+}
+
+/// Metrics that the daemon records itself. All other values are read when a client requests them.
+#[derive(Debug, Default)]
+pub(crate) struct Metrics {
+    /// Duration of successful attach requests. A `run` with several networks counts as one request.
+    pub(crate) attach: Latency,
+    /// Duration of successful detach requests.
+    pub(crate) detach: Latency,
+    /// Number of failed attach and detach requests.
+    pub(crate) failed: Counter,
+    /// Duration and outcome of store transactions.
+    pub(crate) store: Arc<StoreMetrics>,
+}
+
+impl Metrics {
+    /// Collects all metrics and encodes them in the OpenMetrics text format.
+    pub(crate) fn encode(&self, engine: &Engine, membership: Option<&Membership>) -> Result<String, fmt::Error> {
+        let mut scrape = Scrape::default();
+        let version = labeled_gauge([([("version", env!("CARGO_PKG_VERSION"))], 1)]);
+        scrape.add("trunkline_build_info", "Trunkline build information. The value is always 1.", version);
+        self.collect_state(engine, &mut scrape);
+        self.collect_requests(engine, &mut scrape);
+        self.collect_store(engine, &mut scrape);
+        if let Some(membership) = membership {
+            collect_gossip(membership, &mut scrape);
+        }
+        process::collect(&mut scrape);
+        scrape.encode()
+    }
+
+    fn collect_state(&self, engine: &Engine, scrape: &mut Scrape) {
+        let gauges = engine.gauges();
+        scrape.gauge("trunkline_networks", "Number of networks.", gauges.networks);
+        scrape.gauge("trunkline_endpoints", "Number of endpoints on this host.", gauges.endpoints);
+        scrape.gauge("trunkline_remote_endpoints", "Number of endpoints on other hosts.", gauges.remote_endpoints);
+        scrape.gauge(
+            "trunkline_sandboxes_running",
+            "Number of running `trunkline run` sandboxes.",
+            gauges.sandboxes_running,
+        );
+        scrape.gauge("trunkline_degraded", "Number of `trunkline check` findings for this host.", gauges.degraded);
+        scrape.gauge("trunkline_overlays", "Number of overlay networks active on this host.", gauges.overlays);
+        scrape.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
+        scrape.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
+        let hosts = engine.hosts();
+        let by_state = [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]
+            .map(|(state, label)| ([("state", label)], hosts.iter().filter(|host| host.status == state).count()));
+        scrape.add("trunkline_hosts", "Number of hosts that share the store, by status.", labeled_gauge(by_state));
+        let counters = engine.counters();
+        let changes = "Overlay peer entries added to or deleted from the kernel.";
+        scrape.counter("trunkline_peer_changes_total", changes, counters.peer_changes);
+        let repaired = "Overlay peer entries repaired after an external change.";
+        scrape.counter("trunkline_peer_repairs_total", repaired, counters.peer_repairs);
+        scrape.counter(
+            "trunkline_misses_total",
+            "Address lookups (misses) on overlays with peers=lazy.",
+            counters.misses,
+        );
+        let unanswered = "Address lookups on overlays with peers=lazy that found no endpoint.";
+        scrape.counter("trunkline_misses_unanswered_total", unanswered, counters.misses_unanswered);
+    }
+
+    fn collect_requests(&self, engine: &Engine, scrape: &mut Scrape) {
+        scrape.add(
+            "trunkline_attach_seconds",
+            "Duration of successful attach requests in seconds.",
+            self.attach.0.clone(),
+        );
+        scrape.add(
+            "trunkline_detach_seconds",
+            "Duration of successful detach requests in seconds.",
+            self.detach.0.clone(),
+        );
+        let failed = self.failed.get();
+        scrape.counter("trunkline_attach_failures_total", "Failed attach and detach requests.", failed);
+        let events = engine.event_counts().into_iter();
+        let events = events.map(|((object, action), count)| ([("object", object), ("action", action)], count));
+        scrape.add(
+            "trunkline_events_total",
+            "Events emitted, as shown by `trunkline events`.",
+            labeled_counter(events),
+        );
+    }
+
+    fn collect_store(&self, engine: &Engine, scrape: &mut Scrape) {
+        let reachable = matches!(engine.store_state(), StoreState::Reachable { .. });
+        scrape.gauge(
+            "trunkline_store_reachable",
+            "Whether the store is reachable (1) or not (0).",
+            u32::from(reachable),
+        );
+        scrape.add(
+            "trunkline_store_commit_seconds",
+            "Duration of store transactions in seconds, including failed ones.",
+            self.store.commits.0.clone(),
+        );
+        let conflicts = self.store.conflicts.get();
+        scrape.counter(
+            "trunkline_store_conflicts_total",
+            "Store transactions rejected because of a conflict.",
+            conflicts,
+        );
+        let failures = self.store.failures.get();
+        scrape.counter("trunkline_store_failures_total", "Failed store transactions, excluding conflicts.", failures);
+        if let Some(revision) = engine.seen_revision() {
+            scrape.gauge(
+                "trunkline_store_seen_revision",
+                "Latest store revision that this host has processed.",
+                revision,
+            );
+            let lag = self.store.lag(revision).as_secs_f64();
+            let help = "Age in seconds of the oldest local write that the store watch has not yet delivered.";
+            scrape.gauge("trunkline_store_watch_lag_seconds", help, lag);
+        }
+    }
+}
+
+fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
+    let stats = membership.stats();
+    let serf = stats.serf;
+    let members = [("alive", serf.alive), ("failed", serf.failed), ("left", serf.left)];
+    let members = labeled_gauge(members.map(|(state, count)| ([("state", state)], count)));
+    scrape.add("trunkline_gossip_members", "Number of gossip members, by state.", members);
+    for (name, help, incoming, outgoing) in [
+        (
+            "trunkline_gossip_datagrams_total",
+            "Gossip UDP datagrams, by direction.",
+            serf.datagrams_in,
+            serf.datagrams_out,
+        ),
+        ("trunkline_gossip_bytes_total", "Gossip UDP bytes, by direction.", serf.bytes_in, serf.bytes_out),
+        (
+            "trunkline_gossip_stream_bytes_total",
+            "Gossip TCP bytes, by direction.",
+            serf.stream_bytes_in,
+            serf.stream_bytes_out,
+        ),
+    ] {
+        scrape.add(
+            name,
+            help,
+            labeled_counter([([("direction", "in")], incoming), ([("direction", "out")], outgoing)]),
+        );
+    }
+    for (name, help, count) in [
+        ("trunkline_gossip_exchanges_total", "Full state syncs with other gossip members.", serf.exchanges),
+        ("trunkline_gossip_stream_failures_total", "Failed gossip TCP connections.", serf.stream_failures),
+        ("trunkline_gossip_send_failures_total", "Gossip datagrams that could not be sent.", stats.send_failures),
+        ("trunkline_gossip_refused_total", "Gossip datagrams and messages rejected as invalid.", serf.rejected),
+        ("trunkline_gossip_suspicions_total", "Times this host marked a gossip member as suspect.", serf.suspicions),
+        ("trunkline_gossip_refutations_total", "Times this host refuted a report that it was down.", serf.refutations),
+        ("trunkline_gossip_conflicts_total", "Gossip member name conflicts.", serf.conflicts),
+        ("trunkline_gossip_events_total", "Gossip user events received.", serf.events),
+        ("trunkline_gossip_queries_total", "Gossip queries received.", serf.queries),
+    ] {
+        scrape.counter(name, help, count);
+    }
+    scrape.gauge("trunkline_gossip_health", "Local gossip health score, from 0 (healthy) to 7 (worst).", serf.health);
+    scrape.gauge("trunkline_gossip_queued", "Number of queued gossip broadcasts.", serf.queued);
+}

@@ -1,0 +1,95 @@
+//! Implements `check --peers`, which tests underlay connectivity to all other hosts concurrently.
+
+use crate::gossip::Membership;
+use crate::response::ApiError;
+use axum::http::StatusCode;
+use engine::Engine;
+use model::view::{HostView, PeerCheck};
+use model::{ErrorCode, FindingCode, Problem};
+use std::net::IpAddr;
+use std::thread;
+use std::time::Duration;
+use underlay_check::{Outcome, Peer, TestEnd, Tunnel};
+
+/// Time to wait for a remote daemon's response to each query attempt.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_ATTEMPTS: usize = 2;
+
+/// MTU in bytes to assume if a host's underlay MTU is unknown.
+const DEFAULT_MTU: u32 = 1500;
+
+/// Returns a function that creates the local end of a VXLAN test tunnel.
+pub(crate) fn tunnel_opener(engine: &Engine) -> impl Fn(&TestEnd) -> Result<Tunnel, String> {
+    |end| {
+        let link = engine.open_test_link(end).map_err(|error| error.to_string())?;
+        Ok(Tunnel { namespace: link.namespace().to_owned(), guard: Box::new(link) })
+    }
+}
+
+/// Tests connectivity to every other host. Fails if the store is not shared.
+pub(crate) fn peers(engine: &Engine, membership: Option<&Membership>) -> Result<Vec<PeerCheck>, ApiError> {
+    let unavailable =
+        |reason: &str| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason).with_code(ErrorCode::Unsupported);
+    let hosts = engine.hosts();
+    let local = hosts.iter().find(|host| host.this).and_then(|host| Some((host.vtep?, host.underlay_mtu)));
+    let (Some(membership), Some((vtep, mtu))) = (membership, local) else {
+        return Err(unavailable(
+            "testing other hosts requires a shared store; hint: start the daemon with --store etcd://HOST:PORT or \
+             consul://HOST:PORT",
+        ));
+    };
+    let ports = &engine.vxlan_ports();
+    // Skip records with this host's VTEP address, which a previous installation may have left in the store.
+    let others: Vec<&HostView> = hosts.iter().filter(|host| !host.this && host.vtep != Some(vtep)).collect();
+    let checks = thread::scope(|scope| {
+        let test =
+            |host| scope.spawn(move || check_host(engine, membership, vtep, mtu.unwrap_or(DEFAULT_MTU), ports, host));
+        let running: Vec<_> = others.iter().map(|host| test(*host)).collect();
+        running.into_iter().map(|thread| thread.join().unwrap_or_default()).collect::<Vec<_>>()
+    });
+    Ok(checks.into_iter().flatten().collect())
+}
+
+/// Runs all checks against one host on the first VXLAN port, and only a reachability check on the remaining ports.
+fn check_host(
+    engine: &Engine,
+    membership: &Membership,
+    local: IpAddr,
+    mtu: u32,
+    ports: &[u16],
+    host: &HostView,
+) -> Vec<PeerCheck> {
+    let view = |outcome: Outcome| {
+        let (code, detail, hint) = match outcome.result {
+            Ok(detail) => (None, detail, None),
+            Err(Problem { code, reason, hint }) => (Some(code), reason, hint),
+        };
+        PeerCheck { host: host.name.clone(), check: outcome.check.into(), ok: code.is_none(), code, detail, hint }
+    };
+    let failure = |check, code, message: &str| vec![view(Outcome { check, result: Err(Problem::new(code, message)) })];
+    let (Some(vtep), Some(gossip)) = (host.vtep, host.gossip) else {
+        let message = "host has not registered an address; hint: check its daemon log";
+        return failure("gossip-tcp", FindingCode::PeerAddressMissing, message);
+    };
+    if vtep.is_ipv4() != local.is_ipv4() {
+        let message = format!(
+            "remote VTEP {vtep} and local VTEP {local} use different address families; hint: use --advertise to select \
+             the same family on both hosts"
+        );
+        return failure("vxlan", FindingCode::PeerAddressFamilyMismatch, &message);
+    }
+    let mtu = host.underlay_mtu.unwrap_or(DEFAULT_MTU).min(mtu);
+    let Some((port, extra_ports)) = ports.split_first() else { return Vec::new() };
+    let peer = Peer { vtep, gossip, mtu, port: *port };
+    let query = |payload: &[u8]| {
+        let once = |_| membership.query_member(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT);
+        (0..QUERY_ATTEMPTS).find_map(once)
+    };
+    let mut outcomes = underlay_check::check_peer(local, &peer, query, &tunnel_opener(engine));
+    // Skip the remaining ports if the host does not respond to gossip, because that failure is already reported.
+    if outcomes.iter().any(|outcome| outcome.check == "gossip-udp" && outcome.result.is_ok()) {
+        let others = extra_ports.iter().map(|port| Peer { port: *port, ..peer.clone() });
+        outcomes.extend(others.map(|peer| underlay_check::check_port(local, &peer, query)));
+    }
+    outcomes.into_iter().map(view).collect()
+}

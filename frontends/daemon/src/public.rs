@@ -1,0 +1,285 @@
+//! The read-only routes for unprivileged clients.
+//!
+//! Responses have the same types as on the API socket, but [`Redact`] removes sensitive fields. Its implementations
+//! list every field, so adding a field causes a compile error until it is classified as public or private.
+
+use crate::app::{self, App};
+use crate::response::{ApiError, json};
+use api::path;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::get;
+use model::NamespaceId;
+use model::view::{EndpointView, Finding, Health, HostView, NameView, NetworkView, Status, StoreState, VersionView};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Lifetime of the cached status. Computing the status is expensive, and any user can request it in a loop.
+const STATUS_TTL: Duration = Duration::from_secs(1);
+
+/// Placeholder for a required string that has been redacted.
+const REDACTED: &str = "run with sudo for details";
+
+/// The most recent redacted status and the time when it was computed.
+#[derive(Debug, Default)]
+pub(crate) struct StatusCache(Mutex<Option<(Instant, Status)>>);
+
+/// Serializes the requests on a listener, so that its handlers use at most one CPU.
+type RequestLock = Arc<tokio::sync::Mutex<()>>;
+
+async fn serialize_requests(State(lock): State<RequestLock>, request: Request, next: Next) -> Response {
+    let _guard = lock.lock().await;
+    next.run(request).await
+}
+
+/// Returns the router for the public socket. All routes that are not listed return 403 Forbidden.
+pub(crate) fn routes(app: App) -> Router {
+    routes_with_lock(app, RequestLock::default())
+}
+
+fn routes_with_lock(app: App, lock: RequestLock) -> Router {
+    let app = App { public: Some(Arc::default()), ..app };
+    Router::new()
+        .route(path::OPENAPI, get(app::openapi))
+        .route(path::VERSION, get(app::version))
+        .route(path::STATUS, get(status))
+        .route(path::NETWORKS, get(app::networks))
+        .route(path::NETWORK, get(app::network))
+        .route(path::ENDPOINTS, get(app::endpoints))
+        .route(path::NAMES, get(app::names))
+        .route(path::METRICS, get(app::metrics))
+        .fallback(async || permission_denied())
+        .method_not_allowed_fallback(async || permission_denied())
+        .layer(from_fn_with_state(lock, serialize_requests))
+        .with_state(app)
+}
+
+/// Returns the router for the unauthenticated TCP metrics listener, which handles one request at a time.
+pub(crate) fn metrics_routes(app: App) -> Router {
+    Router::new()
+        .route(path::METRICS, get(app::metrics))
+        .fallback(async || {
+            ApiError::new(StatusCode::NOT_FOUND, format!("not found; hint: this port serves only {}", path::METRICS))
+        })
+        .layer(from_fn_with_state(RequestLock::default(), serialize_requests))
+        .with_state(app)
+}
+
+/// Returns the error for a request that is not allowed on the public socket.
+pub(crate) fn permission_denied() -> ApiError {
+    ApiError::new(
+        StatusCode::FORBIDDEN,
+        "permission denied; hint: run with sudo (unprivileged users can only read the status, networks, endpoints, \
+         DNS names and metrics)",
+    )
+}
+
+async fn status(State(app): State<App>) -> Result<Response, ApiError> {
+    let Some(cache) = &app.public else { return Err(permission_denied()) };
+    let mut cache = cache.0.lock();
+    if let Some((_, status)) = cache.as_ref().filter(|(at, _)| at.elapsed() < STATUS_TTL) {
+        return Ok(json(StatusCode::OK, status));
+    }
+    let status = app.engine.status().redact();
+    let response = json(StatusCode::OK, &status);
+    *cache = Some((Instant::now(), status));
+    Ok(response)
+}
+
+/// A response that unprivileged users may read once its sensitive fields are removed.
+pub(crate) trait Redact {
+    /// Clears the fields that unprivileged users must not see.
+    fn redact(self) -> Self;
+}
+
+impl<T: Redact> Redact for Vec<T> {
+    fn redact(self) -> Self {
+        self.into_iter().map(Redact::redact).collect()
+    }
+}
+
+impl Redact for VersionView {
+    fn redact(self) -> Self {
+        Self { version: self.version, run_dir: None }
+    }
+}
+
+impl Redact for NameView {
+    fn redact(self) -> Self {
+        let Self { name, aliases, network, host, addresses } = self;
+        Self { name, aliases, network, host, addresses }
+    }
+}
+
+impl Redact for Health {
+    fn redact(self) -> Self {
+        match self {
+            Self::Ready => Self::Ready,
+            // The reason may contain file paths.
+            Self::Degraded { code, .. } => Self::Degraded { code, reason: REDACTED.into(), hint: None },
+        }
+    }
+}
+
+impl Redact for NetworkView {
+    fn redact(self) -> Self {
+        Self {
+            id: self.id,
+            name: self.name,
+            driver: self.driver,
+            scope: self.scope,
+            parent: self.parent,
+            // Knowing the VNI would let a user inject VXLAN packets into the network.
+            vni: None,
+            vtep: None,
+            netns: None,
+            warnings: Vec::new(),
+            peers: self.peers,
+            parent_provisioned: self.parent_provisioned,
+            settings: self.settings,
+            subnets: self.subnets,
+            ipv6: self.ipv6,
+            internal: self.internal,
+            labels: BTreeMap::new(),
+            options: BTreeMap::new(),
+            host_addresses: self.host_addresses,
+            name_servers: self.name_servers,
+            endpoints: self.endpoints.redact(),
+            health: self.health.redact(),
+            created: self.created,
+        }
+    }
+}
+
+impl Redact for EndpointView {
+    fn redact(self) -> Self {
+        Self {
+            id: self.id,
+            name: self.name,
+            aliases: self.aliases,
+            network_id: self.network_id,
+            network: self.network,
+            addresses: self.addresses,
+            mac: None,
+            host: self.host,
+            host_name: self.host_name,
+            locator: None,
+            path: PathBuf::new(),
+            namespace: NamespaceId { device: 0, inode: 0, boot: String::new() },
+            sandbox: self.sandbox,
+            owner: None,
+            gateways: self.gateways,
+            routes: Vec::new(),
+            name_servers: self.name_servers,
+            link: None,
+            link_mac: None,
+            mtu: None,
+            published: Vec::new(),
+            egress: None,
+            lease: None,
+            advertised: self.advertised,
+            lease6: None,
+            health: self.health.redact(),
+            created: self.created,
+        }
+    }
+}
+
+impl Redact for HostView {
+    fn redact(self) -> Self {
+        Self {
+            id: self.id,
+            name: self.name,
+            this: self.this,
+            status: self.status,
+            vtep: None,
+            gossip: None,
+            underlay_mtu: None,
+            endpoints: self.endpoints,
+            version: self.version,
+        }
+    }
+}
+
+impl Redact for Finding {
+    fn redact(self) -> Self {
+        Self { code: self.code, object: self.object, name: self.name, problem: REDACTED.into(), hint: None }
+    }
+}
+
+impl Redact for StoreState {
+    fn redact(self) -> Self {
+        match self {
+            Self::Reachable { since } => Self::Reachable { since },
+            Self::Unreachable { since, .. } => Self::Unreachable { since, reason: REDACTED.into() },
+        }
+    }
+}
+
+impl Redact for Status {
+    fn redact(self) -> Self {
+        Self {
+            version: self.version,
+            // Keep only the scheme, because the rest of the URL contains server addresses, usernames or paths.
+            store: self.store.split(':').next().unwrap_or_default().into(),
+            store_state: self.store_state.redact(),
+            host: self.host.map(Redact::redact),
+            members: Vec::new(),
+            networks: self.networks,
+            endpoints: self.endpoints,
+            sandboxes_running: self.sandboxes_running,
+            modules: self.modules.into_iter().map(|(name, health)| (name, health.redact())).collect(),
+            degraded: self.degraded.redact(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Body;
+    use engine::{Engine, EngineConfig};
+    use hyper::service::Service;
+    use hyper_util::service::TowerToHyperService;
+    use kernel::fake::FakeKernel;
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    #[test]
+    fn redaction_keeps_the_code_and_drops_the_reason_and_hint() {
+        let problem = model::Problem::new(model::FindingCode::RepairFailed, "/secret is missing; hint: create /secret");
+        let redacted = model::Problem::new(problem.code, REDACTED);
+        assert_eq!(Health::from(problem.clone()).redact(), redacted.clone().into());
+        assert_eq!(problem.into_finding("network", "lan").redact(), redacted.into_finding("network", "lan"));
+    }
+
+    #[test]
+    fn public_requests_run_one_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = store::Redb::in_memory().unwrap();
+        let settings = EngineConfig::new(directory.path());
+        let kernel = FakeKernel::new();
+        kernel.add_namespace("/proc/thread-self/ns/net".as_ref());
+        let engine = Engine::open(settings, Arc::new(kernel), Arc::new(store)).unwrap();
+        let (_stop, stopping) = tokio::sync::watch::channel(false);
+        let app = App { engine, membership: None, metrics: Arc::default(), public: None, stopping };
+        let lock = RequestLock::default();
+        let routes = TowerToHyperService::new(routes_with_lock(app, Arc::clone(&lock)));
+        let mut context = Context::from_waker(Waker::noop());
+        for path in
+            ["/metrics", "/v1/version", "/v1/status", "/v1/networks", "/v1/networks/lan", "/v1/endpoints", "/v1/x"]
+        {
+            let mut response = pin!(routes.call(Request::get(path).body(Body::empty()).unwrap()));
+            let guard = lock.try_lock().unwrap();
+            assert!(response.as_mut().poll(&mut context).is_pending(), "{path} did not wait for the lock");
+            drop(guard);
+            assert!(matches!(response.as_mut().poll(&mut context), Poll::Ready(Ok(_))), "{path}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Reports a startup failure to clients.
+//!
+//! systemd keeps the sockets open while it restarts a failing daemon, so clients would otherwise wait indefinitely.
+//! That would block Docker's startup, and with it every container on the host.
+
+use crate::listen;
+use crate::response::json;
+use crate::serve::{Limits, Server};
+use crate::service::Signals;
+use axum::Router;
+use axum::http::StatusCode;
+use model::ErrorCode;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Time to serve the error before exiting, so that systemd can restart the daemon.
+const SERVE_DURATION: Duration = Duration::from_secs(5);
+
+/// An error body that both API clients and Docker can parse.
+#[derive(Clone, Serialize)]
+struct StartupErrorBody {
+    #[serde(flatten)]
+    api: api::ErrorBody,
+    #[serde(rename = "Err")]
+    docker: String,
+}
+
+/// Responds to all requests on the inherited sockets with a 503 error that contains `reason`, for five seconds or until
+/// SIGTERM or SIGINT. Returns immediately if systemd passed no sockets.
+pub fn serve_startup_error(reason: &str) {
+    let Ok(inherited) = listen::inherited() else { return };
+    let line = format!("the daemon failed to start: {}", reason.replace(char::is_control, " "));
+    let code = ErrorCode::DaemonFailed;
+    let body = StartupErrorBody { api: api::ErrorBody::new(code, &line), docker: code.annotate(&line) };
+    let routes = Router::new().fallback(async move || json(StatusCode::SERVICE_UNAVAILABLE, &body));
+    let api = inherited.api.map(|socket| (socket.listener, Limits::API));
+    let public = inherited.public.map(|socket| (socket.listener, Limits::PUBLIC));
+    let docker = inherited.docker.into_values().map(|listener| (listener, Limits::DOCKER));
+    let listeners =
+        api.into_iter().chain(public).chain(docker).map(|(listener, limits)| (listener, routes.clone(), limits));
+    let listeners: Vec<_> = listeners.collect();
+    if listeners.is_empty() {
+        return;
+    }
+    let Ok(runtime) = Server::runtime() else { return };
+    runtime.block_on(async {
+        let (stop, stopping) = watch::channel(false);
+        let served = Server::start(listeners, stopping).and_then(|server| Ok((server, Signals::new()?)));
+        let Ok((server, mut signals)) = served else { return };
+        let _ = tokio::time::timeout(SERVE_DURATION, signals.next()).await;
+        stop.send_replace(true);
+        server.join().await;
+    });
+}

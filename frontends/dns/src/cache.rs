@@ -1,0 +1,69 @@
+//! On-disk cache of DNS records, which lets the server start while the daemon is down.
+
+use crate::Error;
+use crate::service::Service;
+use model::dns::DnsEndpoint;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Minimum time between writes of the cache file.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The cache file, which holds one JSON-encoded endpoint per line.
+pub(crate) struct RecordCache {
+    path: PathBuf,
+}
+
+impl RecordCache {
+    /// Opens the cache in `directory`, creating the directory if needed.
+    pub(crate) fn open(directory: &Path) -> Result<Self, Error> {
+        let created = fs::create_dir_all(directory);
+        created.map_err(|source| Error::Io { operation: "create directory", path: directory.into(), source })?;
+        Ok(Self { path: directory.join("names.jsonl") })
+    }
+
+    /// Reads the cached endpoints. Skips lines that fail to parse, because a newer version may have written them.
+    pub(crate) fn read(&self) -> Result<Vec<DnsEndpoint>, Error> {
+        match fs::read_to_string(&self.path) {
+            Ok(text) => Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()),
+            Err(source) if source.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            Err(source) => Err(Error::Io { operation: "read", path: self.path.clone(), source }),
+        }
+    }
+
+    /// Atomically replaces the cache file with the current records.
+    pub(crate) fn write(&self, service: &Service) -> Result<(), Error> {
+        let mut text = Vec::new();
+        for endpoint in service.table().endpoints() {
+            // An endpoint contains only strings and numbers, so serialization cannot fail.
+            if serde_json::to_writer(&mut text, endpoint).is_ok() {
+                text.push(b'\n');
+            }
+        }
+        let temp_path = self.path.with_extension("new");
+        let write = || {
+            let mut file = File::create(&temp_path)?;
+            file.write_all(&text)?;
+            file.sync_all()?;
+            fs::rename(&temp_path, &self.path)
+        };
+        write().map_err(|source| Error::Io { operation: "write", path: self.path.clone(), source })
+    }
+
+    /// Rewrites the cache file whenever the records change. Never returns.
+    pub(crate) async fn save_on_change(self: Arc<Self>, service: Arc<Service>) {
+        loop {
+            service.changed.notified().await;
+            // Write on a blocking thread so that a slow disk does not delay queries.
+            let (cache, service) = (Arc::clone(&self), Arc::clone(&service));
+            let written = tokio::task::spawn_blocking(move || cache.write(&service)).await;
+            if let Ok(Err(error)) = written {
+                tracing::warn!(%error, "failed to save the DNS record cache");
+            }
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Configuration of the DNS server.
+
+use dns_core::Domain;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// The standard DNS port (RFC 1035 section 4.2).
+const PORT: u16 = 53;
+
+/// The flags of `trunkline dns`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Flags {
+    /// DNS domain for container names, as in `CONTAINER.NETWORK.DOMAIN`
+    #[arg(
+        long,
+        env = "TRUNKLINE_DNS_DOMAIN",
+        hide_env_values = true,
+        value_name = "DOMAIN",
+        default_value = "internal"
+    )]
+    pub domain: Domain,
+    /// Upstream DNS servers, separated by commas. Prefix a server with `DOMAIN=` to use it only for that domain
+    /// [default: the servers in `/etc/resolv.conf`]
+    #[arg(
+        long,
+        env = "TRUNKLINE_DNS_SERVER",
+        hide_env_values = true,
+        value_name = "[DOMAIN=]IP[:PORT]",
+        value_delimiter = ','
+    )]
+    pub server: Vec<Server>,
+    /// Directory for cached DNS records, which let the server start while the daemon is down
+    #[arg(
+        long,
+        env = "TRUNKLINE_DNS_STATE_DIR",
+        hide_env_values = true,
+        value_name = "DIR",
+        default_value = "/var/lib/trunkline-dns"
+    )]
+    pub state_dir: PathBuf,
+    /// Path to the socket on which the daemon publishes DNS records
+    #[arg(
+        long,
+        env = "TRUNKLINE_NAMES_SOCKET",
+        hide_env_values = true,
+        value_name = "PATH",
+        default_value = "/run/trunkline/names.sock"
+    )]
+    pub names_socket: PathBuf,
+}
+
+/// An upstream DNS server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Server {
+    /// The domain to forward to this server, or `None` for a default server.
+    pub domain: Option<Domain>,
+    /// The server's IP address and port.
+    pub address: SocketAddr,
+}
+
+impl FromStr for Server {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (domain, address) = match text.split_once('=') {
+            Some((domain, address)) => (Some(domain.parse()?), address),
+            None => (None, text),
+        };
+        let found = address.parse().or_else(|_| address.parse().map(|ip: IpAddr| SocketAddr::new(ip, PORT)));
+        let address = found.map_err(|_| format!("{address:?} is not a valid IP, IP:PORT or [IPV6]:PORT"))?;
+        Ok(Self { domain, address })
+    }
+}
+
+/// Parses the `nameserver` lines of a resolv.conf(5) file.
+pub(crate) fn resolv_conf(text: &str) -> Vec<SocketAddr> {
+    let server = |line: &str| {
+        let address = line.trim().strip_prefix("nameserver")?.split_ascii_whitespace().next()?;
+        address.parse().ok().map(|ip: IpAddr| SocketAddr::new(ip, PORT))
+    };
+    text.lines().filter_map(server).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_parses_optional_domain_and_port() {
+        for (text, domain, address) in [
+            ("192.168.1.1", None, "192.168.1.1:53"),
+            ("fd00::1", None, "[fd00::1]:53"),
+            ("Corp.example=10.0.0.53:5353", Some("corp.example"), "10.0.0.53:5353"),
+        ] {
+            let server: Server = text.parse().unwrap();
+            assert_eq!(server.domain.as_ref().map(Domain::as_str), domain);
+            assert_eq!(server.address, address.parse().unwrap());
+        }
+        for text in ["", "a", "=1.1.1.1", "corp="] {
+            assert!(text.parse::<Server>().is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn resolv_conf_skips_comments_and_invalid_servers() {
+        let text = "# x\nnameserver 192.168.1.1\n nameserver\t::1 # own\nsearch lan\nnameserver x\n";
+        assert_eq!(resolv_conf(text), ["192.168.1.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
+    }
+}

@@ -1,0 +1,162 @@
+//! Receives endpoint records and listening sockets from the daemon. The last known state stays in use while the daemon
+//! is unreachable.
+
+use crate::service::Service;
+use crate::{fd_store, listeners};
+use model::EndpointId;
+use model::dns::{DnsListener, DnsUpdate};
+use rustix::net::{
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SocketAddrUnix, SocketFlags, SocketType,
+    connect, recvmsg, socket_with,
+};
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Size of the receive buffer. An endpoint with the maximum number of names needs about 5 KiB.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
+
+/// The endpoints and listeners received during a connection's initial sync. All others are removed once it completes.
+#[derive(Default)]
+struct InitialSync {
+    endpoints: BTreeSet<EndpointId>,
+    listeners: BTreeSet<DnsListener>,
+}
+
+/// Spawns a thread that receives updates from the daemon and reconnects as needed.
+pub(crate) fn subscribe(socket: &Path, service: Arc<Service>, runtime: Handle) -> io::Result<()> {
+    let socket = PathBuf::from(socket);
+    let work = move || {
+        let mut outage_logged = false;
+        loop {
+            match open(&socket) {
+                Ok(daemon) => {
+                    tracing::info!("connected to the daemon");
+                    outage_logged = false;
+                    let reason = listen(&daemon, &service, &runtime).err().map(|error| error.to_string());
+                    tracing::info!(reason, "disconnected from the daemon; serving cached DNS records");
+                }
+                Err(error) if !outage_logged => {
+                    outage_logged = true;
+                    let socket = socket.display();
+                    tracing::warn!(%socket, %error, "failed to connect to the daemon; serving cached DNS records");
+                }
+                Err(_) => {}
+            }
+            thread::sleep(RECONNECT_INTERVAL);
+        }
+    };
+    thread::Builder::new().name("daemon".into()).spawn(work).map(drop)
+}
+
+fn open(path: &Path) -> io::Result<OwnedFd> {
+    let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+    connect(&socket, &SocketAddrUnix::new(path)?)?;
+    Ok(socket)
+}
+
+/// Applies updates from the daemon until the connection closes.
+fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Result<()> {
+    let (mut buffer, mut initial_sync) = (vec![0; MAX_MESSAGE_BYTES], Some(InitialSync::default()));
+    loop {
+        let (length, sockets) = receive(daemon, &mut buffer)?;
+        if length == 0 {
+            return Ok(());
+        }
+        match serde_json::from_slice(&buffer[..length]) {
+            Ok(update) => apply_update(update, sockets, service, runtime, &mut initial_sync),
+            // A newer daemon may send message types that this version does not know.
+            Err(error) => tracing::debug!(%error, "ignoring an unknown message from the daemon"),
+        }
+    }
+}
+
+fn receive(daemon: &OwnedFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+    let received = loop {
+        match recvmsg(daemon, &mut [IoSliceMut::new(buffer)], &mut ancillary, RecvFlags::CMSG_CLOEXEC) {
+            Err(rustix::io::Errno::INTR) => {}
+            received => break received?,
+        }
+    };
+    let sockets = ancillary.drain().filter_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(sockets) => Some(sockets),
+        _ => None,
+    });
+    Ok((received.bytes, sockets.flatten().collect()))
+}
+
+fn apply_update(
+    update: DnsUpdate,
+    sockets: Vec<OwnedFd>,
+    service: &Arc<Service>,
+    runtime: &Handle,
+    initial_sync: &mut Option<InitialSync>,
+) {
+    match update {
+        DnsUpdate::Endpoint(endpoint) => {
+            if let Some(initial_sync) = initial_sync {
+                initial_sync.endpoints.insert(endpoint.id.clone());
+            }
+            service.table_mut().put(endpoint);
+        }
+        DnsUpdate::EndpointGone(id) => service.table_mut().remove(&id),
+        DnsUpdate::Listener(listener) => {
+            if let Err(error) = open_listener(&listener, sockets, service, runtime) {
+                tracing::warn!(
+                    address = %listener.address,
+                    network = listener.network,
+                    %error,
+                    "failed to listen for DNS queries"
+                );
+            }
+            if let Some(initial_sync) = initial_sync {
+                initial_sync.listeners.insert(listener);
+            }
+        }
+        DnsUpdate::ListenerGone(listener) => service.listeners.close(&listener),
+        DnsUpdate::Complete => {
+            let Some(InitialSync { endpoints, listeners }) = initial_sync.take() else { return };
+            let stale = |id: &&EndpointId| !endpoints.contains(id);
+            let stale: Vec<EndpointId> = service.table().endpoints().map(|e| &e.id).filter(stale).cloned().collect();
+            if !stale.is_empty() {
+                let mut table = service.table_mut();
+                stale.iter().for_each(|id| table.remove(id));
+            }
+            let all = service.listeners.list();
+            all.iter()
+                .filter(|listener| !listeners.contains(listener))
+                .for_each(|listener| service.listeners.close(listener));
+            tracing::info!(endpoints = endpoints.len(), listeners = listeners.len(), "DNS records synchronized");
+        }
+    }
+}
+
+/// Starts serving on the sockets received from the daemon. If none were sent, the listener must already be open.
+fn open_listener(
+    listener: &DnsListener,
+    sockets: Vec<OwnedFd>,
+    service: &Arc<Service>,
+    runtime: &Handle,
+) -> io::Result<()> {
+    match <[OwnedFd; 2]>::try_from(sockets) {
+        Ok([udp, tcp]) => {
+            let (udp, tcp) = (udp.into(), tcp.into());
+            // Close any stale sockets for the same listener first.
+            service.listeners.close(listener);
+            fd_store::save(listener, &udp, &tcp);
+            listeners::open(service, runtime, listener, udp, tcp)
+        }
+        Err(_) if service.listeners.contains(listener) => Ok(()),
+        Err(_) => Err(io::Error::new(ErrorKind::AddrInUse, "address already in use by another process")),
+    }
+}

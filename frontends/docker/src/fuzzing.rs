@@ -1,0 +1,20 @@
+//! Exposes the Docker request parsers to the fuzz target.
+
+use crate::{Error, ipam, network, read, wire};
+use engine::{EngineNetwork, PoolId};
+use model::DriverKind;
+
+/// Parses `body` as each nontrivial request type and returns the resulting network and pool ID.
+///
+/// # Errors
+/// Returns the first parse or validation error.
+pub fn parse_requests(body: &[u8]) -> Result<(EngineNetwork, Option<PoolId>), Error> {
+    let request = network::network(DriverKind::Macvlan, read(body)?)?;
+    let endpoint: wire::CreateEndpoint = read(body)?;
+    network::endpoint_request(&endpoint.interface)?;
+    let address_request: wire::AddressRequest = read(body)?;
+    ipam::address(&address_request.address)?;
+    let pool = if address_request.pool.is_empty() { None } else { Some(ipam::pool(&address_request.pool)?) };
+    let _ = (ipam::pool_request(read(body)?), read::<wire::Join>(body)?, read::<wire::GwAllocCheck>(body)?);
+    Ok((request, pool))
+}

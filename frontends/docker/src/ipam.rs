@@ -1,0 +1,103 @@
+//! Docker's remote IPAM driver, backed by Trunkline's address pools.
+
+use crate::wire::{
+    AddressRequest, AddressResponse, AddressSpaces, EmptyResponse, IpamCapabilities, PoolResponse, RequestPool,
+};
+use crate::{Error, Response, read, response};
+use engine::{Engine, PoolId, PoolRequest};
+use model::Runtime;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// Name of Trunkline's address space, also used as the prefix of its pool IDs.
+pub(crate) const ADDRESS_SPACE: &str = "trunkline";
+/// The `netlabel.Gateway` key from libnetwork.
+const GATEWAY: &str = "com.docker.network.gateway";
+
+pub(crate) fn call(engine: &Engine, method: &str, body: &[u8]) -> Option<Result<Response, Error>> {
+    Some(match method {
+        // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
+        // parent's.
+        "GetCapabilities" => {
+            Ok(response(&IpamCapabilities { requires_mac_address: false, requires_request_replay: false }))
+        }
+        "GetDefaultAddressSpaces" => Ok(response(&AddressSpaces {
+            local_default_address_space: ADDRESS_SPACE,
+            global_default_address_space: ADDRESS_SPACE,
+        })),
+        "RequestPool" => request_pool(engine, body),
+        "ReleasePool" => release_pool(engine, body),
+        "RequestAddress" => request_address(engine, body),
+        "ReleaseAddress" => release_address(engine, body),
+        _ => return None,
+    })
+}
+
+/// Option in which Docker passes the container name (since moby#50586).
+const NAME: &str = "com.docker.network.endpoint.name";
+
+/// The pool that Docker's `null` IPAM driver returns, used here for both address families.
+pub(crate) const NULL_POOL: &str = "0.0.0.0/0";
+
+/// Handles `RequestPool`. Reports [`NULL_POOL`] for an existing network that is selected only by name.
+///
+/// If a driver-chosen pool overlaps a host route or DNS server, Docker retries until it gets a different one
+/// (`requestPoolHelper`). The host is usually on the network's LAN, so Docker would retry forever. Only the null pool
+/// is exempt from that check.
+fn request_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+    let pool_request = pool_request(read(body)?);
+    let pool = engine.request_pool(&pool_request)?;
+    let data = pool.gateway.map(|gateway| (GATEWAY, gateway.to_string()));
+    let by_name_only = pool_request.network.is_some() && pool_request.subnet.is_none();
+    Ok(response(&PoolResponse {
+        id: format!("{ADDRESS_SPACE}/{}", pool.id),
+        pool: if by_name_only { NULL_POOL.to_owned() } else { pool.id.subnet.to_string() },
+        data: data.into_iter().collect(),
+    }))
+}
+
+/// Converts Docker's pool request to the engine's type.
+pub(crate) fn pool_request(request: RequestPool) -> PoolRequest {
+    let RequestPool { pool, sub_pool, options, ipv6 } = request;
+    let non_empty = |text: String| (!text.is_empty()).then_some(text);
+    let network = options.get("network").cloned().and_then(non_empty);
+    PoolRequest { network, subnet: non_empty(pool), range: non_empty(sub_pool), ipv6 }
+}
+
+pub(crate) fn pool(text: &str) -> Result<PoolId, Error> {
+    let invalid = || Error::Value { field: "PoolID", value: text.into(), expected: "Trunkline pool ID" };
+    let id = text.strip_prefix(ADDRESS_SPACE).and_then(|rest| rest.strip_prefix('/')).ok_or_else(invalid)?;
+    id.parse().map_err(|_| invalid())
+}
+
+pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, Error> {
+    // Docker sends a bare address, but other clients include a prefix length.
+    let bare = text.split_once('/').map_or(text, |(address, _)| address);
+    let invalid = |_| Error::Value { field: "Address", value: text.into(), expected: "address" };
+    if bare.is_empty() { Ok(None) } else { bare.parse().map(Some).map_err(invalid) }
+}
+
+fn release_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+    let request: AddressRequest = read(body)?;
+    engine.release_pool(&pool(&request.pool)?)?;
+    Ok(response(&EmptyResponse {}))
+}
+
+fn request_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+    let request: AddressRequest = read(body)?;
+    let gateway = request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
+    let (pool, address) = (pool(&request.pool)?, address(&request.address)?);
+    let found = engine.request_address(Runtime::Docker, &pool, address, gateway)?;
+    if let Some(name) = request.options.get(NAME) {
+        engine.name_address(&pool, found.addr(), name);
+    }
+    Ok(response(&AddressResponse { address: found.to_string(), data: BTreeMap::new() }))
+}
+
+fn release_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+    let request: AddressRequest = read(body)?;
+    if let Some(address) = address(&request.address)? {
+        engine.release_address(&pool(&request.pool)?, address)?;
+    }
+    Ok(response(&EmptyResponse {}))
+}

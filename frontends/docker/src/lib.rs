@@ -1,0 +1,118 @@
+//! Docker's remote network and IPAM driver protocols (`drivers/remote` and `ipams/remote` in libnetwork).
+//!
+//! To create a network, Docker requests a pool, a gateway and then the network. To attach a container, it requests an
+//! address, an endpoint and then a join.
+//!
+//! Handlers must be idempotent, because Docker retries for 30 seconds if a response is lost. They must never call
+//! Docker, which holds locks while it waits for the response. [`call`] is the entry point.
+
+#![forbid(unsafe_code)]
+
+mod error;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod ipam;
+mod network;
+mod wire;
+
+pub use error::Error;
+
+use ::engine::Engine;
+use model::DriverKind;
+use serde::{Serialize, de::DeserializeOwned};
+
+/// The media type of plugin requests and responses.
+pub const CONTENT_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
+
+/// A Docker plugin. Each has its own socket, and Docker identifies it by the socket's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Plugin {
+    /// A network driver.
+    Network(DriverKind),
+    /// The IPAM driver.
+    Ipam,
+}
+
+impl Plugin {
+    /// All plugins that the daemon serves.
+    pub const ALL: [Self; 4] = [
+        Self::Network(DriverKind::Macvlan),
+        Self::Network(DriverKind::Ipvlan),
+        Self::Network(DriverKind::Overlay),
+        Self::Ipam,
+    ];
+
+    /// Returns the name used with `docker network create --driver` or `--ipam-driver`.
+    pub fn name(self) -> String {
+        match self {
+            Self::Network(kind) => format!("trunkline-{kind}"),
+            Self::Ipam => "trunkline".into(),
+        }
+    }
+
+    /// Returns the socket's `FileDescriptorName=` for systemd socket activation.
+    pub fn descriptor(self) -> String {
+        match self {
+            Self::Network(kind) => format!("docker-{kind}"),
+            Self::Ipam => "docker-ipam".into(),
+        }
+    }
+}
+
+/// The response to a plugin request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Response {
+    /// A JSON body that contains either the result or an error.
+    Body(Vec<u8>),
+    /// The plugin does not implement the method.
+    Unknown,
+}
+
+/// Handles a call to a plugin method, such as `/NetworkDriver.Join`.
+pub fn call(engine: &Engine, plugin: Plugin, method: &str, body: &[u8]) -> Response {
+    if method == "/Plugin.Activate" {
+        let implements = match plugin {
+            Plugin::Network(_) => "NetworkDriver",
+            Plugin::Ipam => "IpamDriver",
+        };
+        return response(&wire::Activate { implements: vec![implements] });
+    }
+    let outcome = match (plugin, method.strip_prefix("/NetworkDriver."), method.strip_prefix("/IpamDriver.")) {
+        (Plugin::Network(kind), Some(method), _) => network::call(engine, kind, method, body),
+        (Plugin::Ipam, _, Some(method)) => ipam::call(engine, method, body),
+        _ => None,
+    };
+    let Some(outcome) = outcome else { return Response::Unknown };
+    tracing::debug!(plugin = plugin.name(), method, body = %String::from_utf8_lossy(body), ok = outcome.is_ok());
+    outcome.unwrap_or_else(|error| {
+        let error = error.code().annotate(&error.to_string()).replace(char::is_control, " ");
+        tracing::warn!(plugin = plugin.name(), method, error, "Docker request failed");
+        match plugin {
+            Plugin::Network(_) => response(&wire::NetworkError { err: error }),
+            Plugin::Ipam => response(&wire::IpamError { error }),
+        }
+    })
+}
+
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+    if body.iter().all(u8::is_ascii_whitespace) {
+        return Err(Error::NoBody);
+    }
+    serde_json::from_slice(body).map_err(|error| Error::Body { reason: error.to_string() })
+}
+
+fn response<T: Serialize>(value: &T) -> Response {
+    // Responses are structs and string-keyed maps, so serialization cannot fail.
+    Response::Body(serde_json::to_vec(value).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_distinguishes_empty_body_from_empty_object() {
+        assert!(matches!(read::<wire::Reference>(b""), Err(Error::NoBody)));
+        assert!(read::<wire::Reference>(b"{}").is_ok());
+    }
+}

@@ -1,0 +1,356 @@
+//! Pure conversions between netavark's types and the daemon's API types.
+
+use crate::Error;
+use crate::document::{Address, Attachment, Interface, LeaseRange, Network, Status, Subnet};
+use ipnet::IpNet;
+use model::request::EndpointSpec;
+use model::view::{EndpointView, NetworkView};
+use model::{AddressRange, DriverKind, EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The `ipam_options.driver` value that stops Podman from allocating addresses itself. `none` would also work, but
+/// would wrongly suggest that containers have no addresses.
+pub const IPAM_DRIVER: &str = "trunkline";
+
+/// Default-route options that are also supported by Podman's built-in drivers.
+const METRIC: &str = "metric";
+const NO_DEFAULT_ROUTE: &str = "no_default_route";
+
+/// Option for a gateway outside the subnet, such as a link-local router address, which Podman's `--gateway` rejects.
+pub const GATEWAY: &str = "gateway";
+
+/// Returns the plugin's file name for `driver`.
+pub fn file_name(driver: DriverKind) -> &'static str {
+    match driver {
+        DriverKind::Macvlan => "trunkline-macvlan",
+        DriverKind::Ipvlan => "trunkline-ipvlan",
+        DriverKind::Overlay => "trunkline-overlay",
+    }
+}
+
+/// Returns the driver for a plugin file name, or `None` if the name is unknown.
+pub fn driver(file: &str) -> Option<DriverKind> {
+    [DriverKind::Macvlan, DriverKind::Ipvlan, DriverKind::Overlay].into_iter().find(|d| file_name(*d) == file)
+}
+
+/// Podman's IPAM driver name for interfaces without IP addresses.
+pub const NO_IPAM: &str = "none";
+
+/// Podman's IPAM driver name for addresses leased through DHCP.
+pub const DHCP: &str = "dhcp";
+
+fn ipam_driver(network: &Network) -> &str {
+    network.ipam_options.as_ref().and_then(|options| options.get("driver")).map_or("", String::as_str)
+}
+
+/// Checks that `--ipam-driver` is supported and consistent with the other settings.
+fn validate_ipam(network: &Network, has_parent: bool) -> Result<(), String> {
+    match ipam_driver(network) {
+        "" | "host-local" | IPAM_DRIVER | DHCP => Ok(()),
+        NO_IPAM if !has_parent || driver(&network.driver) == Some(DriverKind::Overlay) => {
+            Err("--ipam-driver none requires a macvlan or ipvlan network with a parent interface; hint: add -o \
+                 parent=INTERFACE, or remove --ipam-driver"
+                .into())
+        }
+        NO_IPAM if network.subnets.iter().flatten().next().is_some() => {
+            Err("--ipam-driver none cannot be combined with --subnet".into())
+        }
+        NO_IPAM => Ok(()),
+        other => {
+            Err(format!("unsupported --ipam-driver {other}; hint: remove the flag to use Trunkline's built-in IPAM"))
+        }
+    }
+}
+
+/// The Trunkline network that a Podman network maps to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NetworkTarget {
+    /// A network defined by Podman. It is created if missing, and must match the definition otherwise.
+    Defined(NetworkSpec),
+    /// An existing network selected with `-o network=NAME`.
+    Bound {
+        /// The name of the Trunkline network.
+        name: String,
+        /// Whether the network is required to be internal.
+        internal: bool,
+    },
+}
+
+impl NetworkTarget {
+    /// Returns the name of the Trunkline network.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Defined(spec) => &spec.name,
+            Self::Bound { name, .. } => name,
+        }
+    }
+
+    /// Returns Podman's definition of the network, or `None` if it selects an existing network.
+    pub fn definition(&self) -> Option<&NetworkSpec> {
+        match self {
+            Self::Defined(spec) => Some(spec),
+            Self::Bound { .. } => None,
+        }
+    }
+}
+
+/// Translates a Podman network into the Trunkline network that it maps to.
+///
+/// # Errors
+/// Fails if the network belongs to another driver or uses unsupported settings.
+pub fn network(kind: DriverKind, network: &Network) -> Result<NetworkTarget, Error> {
+    let unsupported = |reason: String| Error::Unsupported { name: network.name.clone(), reason };
+    if driver(&network.driver) != Some(kind) {
+        let (name, given) = (network.name.clone(), network.driver.clone());
+        return Err(Error::Driver { name, given, driver: file_name(kind) });
+    }
+    let mut options = network.options.clone().unwrap_or_default();
+    // These options apply per endpoint and are handled by `endpoint`.
+    [METRIC, NO_DEFAULT_ROUTE].iter().for_each(|key| drop(options.remove(*key)));
+    let bound = options.remove("network").filter(|name| !name.is_empty());
+    // Accept `mode`, the option name used by Podman's built-in drivers.
+    if let Some(mode) = options.remove("mode") {
+        set_option(&mut options, &format!("{kind}_mode"), mode).map_err(unsupported)?;
+    }
+    if let Some(link) = network.network_interface.clone().filter(|link| !link.is_empty()) {
+        set_option(&mut options, "parent", link).map_err(unsupported)?;
+    }
+    if let Some(name) = bound {
+        return match options.keys().next() {
+            None => Ok(NetworkTarget::Bound { name, internal: network.internal == Some(true) }),
+            Some(key) => Err(unsupported(format!(
+                "cannot change the settings of existing network {name}; hint: remove option {key}"
+            ))),
+        };
+    }
+    let off_subnet = options.remove(GATEWAY).map(|gateway| parse_gateway(&gateway)).transpose().map_err(unsupported)?;
+    validate_ipam(network, options.contains_key("parent")).map_err(unsupported)?;
+    if ipam_driver(network) == DHCP {
+        set_option(&mut options, "dhcp", "true".into()).map_err(unsupported)?;
+    }
+    let subnets = network.subnets.as_deref().unwrap_or_default();
+    let ranges = subnets.iter().filter_map(|s| Some(range(s.subnet, s.lease_range?)));
+    let ranges = ranges.collect::<Result<Vec<_>, _>>().map_err(unsupported)?;
+    Ok(NetworkTarget::Defined(NetworkSpec {
+        name: network.name.clone(),
+        driver: kind.to_string(),
+        subnets: subnets.iter().map(|s| s.subnet.trunc().to_string()).collect(),
+        gateways: gateways(subnets, off_subnet).map(|gateway| gateway.to_string()).collect(),
+        ip_ranges: ranges.into_iter().map(|r| r.to_string()).collect(),
+        ipv6: network.ipv6_enabled == Some(true),
+        internal: network.internal == Some(true),
+        labels: network.labels.clone().unwrap_or_default(),
+        options,
+        ..NetworkSpec::default()
+    }))
+}
+
+/// Returns `definition` with the `planned` subnets and a gateway for each, unless the network is internal.
+///
+/// After `create`, Podman defaults each missing gateway to the first host address (`ValidateSubnet` in
+/// containers/common), so that address must be reserved.
+pub fn with_gateways(definition: &NetworkSpec, planned: &[model::Subnet]) -> NetworkSpec {
+    if definition.internal {
+        return definition.clone();
+    }
+    let first = |s: &model::Subnet| s.gateway.or_else(|| s.prefix.hosts().find(|a| *a != s.prefix.addr()));
+    NetworkSpec {
+        subnets: planned.iter().map(|s| s.prefix.to_string()).collect(),
+        gateways: planned.iter().filter_map(first).map(|gateway| gateway.to_string()).collect(),
+        ..definition.clone()
+    }
+}
+
+fn parse_gateway(gateway: &str) -> Result<IpAddr, String> {
+    gateway.parse().map_err(|_| format!("option {GATEWAY}: {gateway:?} is not a valid IP address"))
+}
+
+/// Returns the subnets' gateways. An `off_subnet` gateway replaces all others of its address family.
+fn gateways(subnets: &[Subnet], off_subnet: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
+    let own = subnets.iter().filter_map(|subnet| subnet.gateway);
+    own.filter(move |own| off_subnet.is_none_or(|off_subnet| off_subnet.is_ipv4() != own.is_ipv4())).chain(off_subnet)
+}
+
+fn set_option(options: &mut BTreeMap<String, String>, key: &str, value: String) -> Result<(), String> {
+    match options.insert(key.to_owned(), value.clone()) {
+        Some(other) if other != value => Err(format!("conflicting values for {key}: {other:?} and {value:?}")),
+        _ => Ok(()),
+    }
+}
+
+fn range(subnet: IpNet, range: LeaseRange) -> Result<AddressRange, String> {
+    let first = range.start_ip.unwrap_or(subnet.network());
+    let last = range.end_ip.unwrap_or(subnet.broadcast());
+    let found = AddressRange::span(first, last).filter(|range| range.is_in(&subnet));
+    found.ok_or_else(|| format!("{first} to {last} is not a valid IP range in {subnet}"))
+}
+
+/// Converts a network's subnets to Podman's format.
+pub fn subnets(network: &NetworkView) -> Vec<Subnet> {
+    let one = |used: &model::view::SubnetUse| {
+        let model::Subnet { prefix, gateway, range, .. } = &used.subnet;
+        let lease = |r: &AddressRange| LeaseRange { start_ip: Some(r.first()), end_ip: Some(r.last()) };
+        let gateway = gateway.filter(|gateway| prefix.contains(gateway));
+        Subnet { subnet: *prefix, gateway, lease_range: range.as_ref().map(lease) }
+    };
+    network.subnets.iter().map(one).collect()
+}
+
+/// Returns the owner key that identifies a Podman attachment.
+pub fn owner(attachment: &Attachment) -> Owner {
+    Owner {
+        engine: Runtime::Podman,
+        container: attachment.container_id.clone(),
+        ifname: attachment.network_options.interface_name.clone(),
+    }
+}
+
+/// Builds the endpoint specification for an attachment.
+///
+/// # Errors
+/// Returns [`Error::Unsupported`] for invalid or unsupported settings.
+pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
+    let unsupported = |reason: String| Error::Unsupported { name: attachment.network.name.clone(), reason };
+    let options = &attachment.network_options;
+    if let Some(key) = options.options.iter().flatten().map(|(key, _)| key).next() {
+        return Err(unsupported(format!("unsupported per-container network option {key:?}")));
+    }
+    let (mut ip, mut ip6) = (None, None);
+    for address in options.static_ips.iter().flatten() {
+        let slot = if address.is_ipv4() { &mut ip } else { &mut ip6 };
+        if let Some(first) = slot.replace(address.to_string()) {
+            return Err(unsupported(format!(
+                "cannot assign both {first} and {address}; hint: request at most one IPv4 and one IPv6 address"
+            )));
+        }
+    }
+    let own = Some(&attachment.container_name).filter(|name| !name.is_empty());
+    // Skip the short container ID, which Podman adds as an alias.
+    let is_name = |alias: &&String| !attachment.container_id.starts_with(alias.as_str());
+    Ok(EndpointSpec {
+        aliases: own.into_iter().chain(options.aliases.iter().flatten().filter(is_name)).cloned().collect(),
+        ip,
+        ip6,
+        mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),
+        ifname: Some(options.interface_name.clone()),
+        owner: Some(owner(attachment)),
+        routes: routes(&attachment.network).map_err(unsupported)?,
+        metric: metric(attachment).map_err(unsupported)?,
+        publish: if publishes(&attachment.network) { published(attachment).map_err(unsupported)? } else { Vec::new() },
+        ..EndpointSpec::default()
+    })
+}
+
+/// Returns whether the network supports published ports. Podman sends the same port mappings to all of a container's
+/// networks.
+pub fn publishes(network: &Network) -> bool {
+    driver(&network.driver) == Some(DriverKind::Overlay) && network.internal != Some(true)
+}
+
+fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
+    let mut published = Vec::new();
+    for mapping in attachment.port_mappings.iter().flatten() {
+        let invalid = || format!("failed to publish port {}: invalid mapping {:?}", mapping.host_port, mapping);
+        let address = match mapping.host_ip.as_str() {
+            "" => None,
+            text => Some(text.parse::<IpAddr>().map_err(|_| invalid())?).filter(|address| !address.is_unspecified()),
+        };
+        let protocols = if mapping.protocol.is_empty() { "tcp" } else { &mapping.protocol };
+        for protocol in protocols.split(',') {
+            let protocol = protocol.parse().map_err(|()| invalid())?;
+            let (host, inner, count) = (mapping.host_port, mapping.container_port, mapping.range.max(1));
+            published.push(PublishedPorts::new(address, host, inner, count, protocol).ok_or_else(invalid)?);
+        }
+    }
+    Ok(published)
+}
+
+/// Returns the default route's metric: the `metric` option if set, or N + 1 for interface `ethN`.
+///
+/// Netavark sets up networks in arbitrary order, so this keeps the preferred route stable across restarts. Podman's
+/// built-in networks use metric 100 and therefore have lower priority.
+fn metric(attachment: &Attachment) -> Result<Option<u32>, String> {
+    let requested = attachment.network.options.as_ref().and_then(|options| options.get(METRIC));
+    if let Some(text) = requested {
+        return text.parse().map(Some).map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"));
+    }
+    let number = attachment.network_options.interface_name.strip_prefix("eth").and_then(|n| n.parse::<u32>().ok());
+    Ok(number.map(|number| number.saturating_add(1)))
+}
+
+/// Parses the `no_default_route` option.
+fn is_without_default_route(network: &Network) -> Result<bool, String> {
+    match network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)).map(String::as_str) {
+        None | Some("" | "0" | "false") => Ok(false),
+        Some("1" | "true") if driver(&network.driver) == Some(DriverKind::Overlay) => {
+            Err(format!("overlay networks do not support option {NO_DEFAULT_ROUTE}; hint: use --internal instead"))
+        }
+        Some("1" | "true") => Ok(true),
+        Some(text) => Err(format!("option {NO_DEFAULT_ROUTE}: expected true or false, got {text:?}")),
+    }
+}
+
+/// Returns the endpoint's routes, or `None` to use Trunkline's defaults. An explicit list replaces those defaults, so
+/// it includes the default routes as well.
+fn routes(network: &Network) -> Result<Option<Vec<EndpointRoute>>, String> {
+    let requested = network.routes.as_deref().unwrap_or_default();
+    let without_default = is_without_default_route(network)?;
+    let Some(first) = requested.first() else { return Ok(without_default.then(Vec::new)) };
+    let routed = network.options.iter().flatten().any(|(key, value)| key.ends_with("mode") && value.starts_with("l3"));
+    if network.driver != file_name(DriverKind::Macvlan) && (routed || network.driver != file_name(DriverKind::Ipvlan)) {
+        return Err(format!(
+            "cannot add a route to {}: static routes require a macvlan or ipvlan l2 network",
+            first.destination
+        ));
+    }
+    if let Some(route) = requested.iter().find(|r| r.route_type.as_deref().is_some_and(|kind| kind != "unicast")) {
+        let kind = route.route_type.as_deref().unwrap_or_default();
+        return Err(format!("route to {} has unsupported type {kind:?}: expected unicast", route.destination));
+    }
+    let requested = requested.iter().map(|r| EndpointRoute {
+        destination: r.destination.trunc(),
+        gateway: r.gateway,
+        metric: r.metric,
+    });
+    let gateways = network.subnets.iter().flatten().filter_map(|s| s.gateway);
+    let gateways: Vec<IpAddr> = gateways.filter(|_| network.internal != Some(true) && !without_default).collect();
+    let default = |of: fn(&&IpAddr) -> bool| {
+        let gateway = *gateways.iter().find(of)?;
+        let destination = if gateway.is_ipv6() { IpNet::V6(Default::default()) } else { IpNet::V4(Default::default()) };
+        Some(EndpointRoute { destination, gateway: Some(gateway), metric: None })
+    };
+    Ok(Some(default(|g| g.is_ipv4()).into_iter().chain(default(|g| g.is_ipv6())).chain(requested).collect()))
+}
+
+/// Fills the unset IP and MAC addresses in `spec` from `previous`, so that a repeated setup returns the same result.
+pub fn reuse_addresses(spec: &mut EndpointSpec, previous: &EndpointView) {
+    let v4 = |a: &IpNet| matches!(a, IpNet::V4(_));
+    let text = |found: Option<&IpNet>| found.map(|a| a.addr().to_string());
+    if spec.ip.is_none() {
+        spec.ip = text(previous.addresses.iter().find(|a| v4(a)));
+    }
+    if spec.ip6.is_none() {
+        spec.ip6 = text(previous.addresses.iter().find(|a| !v4(a)));
+    }
+    if spec.mac_address.is_none() {
+        spec.mac_address = previous.mac.map(|mac| mac.to_string());
+    }
+}
+
+/// Builds the `setup` response for an endpoint.
+pub fn status(attachment: &Attachment, endpoint: &EndpointView) -> Status {
+    let gateway = |address: &IpNet| endpoint.gateways.iter().copied().find(|gateway| address.contains(gateway));
+    let address = |a: &IpNet| Address { ipnet: *a, gateway: gateway(a) };
+    let given = attachment.network.network_dns_servers.clone().filter(|servers| !servers.is_empty());
+    // An ipvlan interface has no MAC address of its own, so report the one it shares with its parent.
+    let mac = endpoint.mac.or(endpoint.link_mac);
+    let interface = Interface {
+        mac_address: mac.map_or_else(|| "00:00:00:00:00:00".to_owned(), |mac| mac.to_string()),
+        subnets: endpoint.addresses.iter().map(address).collect(),
+    };
+    Status {
+        dns_server_ips: given.or_else(|| Some(endpoint.name_servers.clone()).filter(|servers| !servers.is_empty())),
+        interfaces: [(attachment.network_options.interface_name.clone(), interface)].into(),
+    }
+}

@@ -1,0 +1,212 @@
+//! The netavark plugin commands. Each is idempotent, because it may be repeated after a crash.
+
+use crate::document::{Attachment, Network, Status};
+use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_IPAM, NetworkTarget};
+use crate::{API_VERSION, Error};
+use api::{Client, ClientError, call};
+use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, Target};
+use model::view::{EndpointView, NetworkView};
+use model::{DriverKind, NetworkSpec, Owner};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use std::path::Path;
+
+const NOT_FOUND: Option<u16> = Some(404);
+const CONFLICT: Option<u16> = Some(409);
+
+/// A plugin instance for one network driver.
+#[derive(Debug, Clone, Copy)]
+pub struct Plugin<'a> {
+    /// The driver that this instance implements.
+    pub driver: DriverKind,
+    /// The daemon's socket.
+    pub socket: &'a Path,
+}
+
+/// Returns the `info` response, which contains the plugin and API versions.
+pub fn info() -> Value {
+    json!({ "version": env!("CARGO_PKG_VERSION"), "api_version": API_VERSION })
+}
+
+/// Parses the JSON input of the command `verb`.
+///
+/// # Errors
+/// Returns [`Error::Input`] if the input is malformed.
+pub fn read<T: DeserializeOwned>(verb: &'static str, input: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(input).map_err(|error| Error::Input { verb, reason: error.to_string() })
+}
+
+impl Plugin<'_> {
+    fn connect(&self) -> Result<Client, Error> {
+        Ok(Client::connect(self.socket)?)
+    }
+
+    /// Creates or looks up the Trunkline network and returns the definition for Podman to store.
+    ///
+    /// # Errors
+    /// Fails if the network cannot be created, or if it exists with different settings.
+    pub fn create(&self, input: &[u8]) -> Result<Value, Error> {
+        let document: Map<String, Value> = read("create", input)?;
+        let network: Network = read("create", input)?;
+        let target = spec::network(self.driver, &network)?;
+        let mut daemon = self.connect()?;
+        let found = match &target {
+            NetworkTarget::Defined(definition) => {
+                let planned = daemon.send(&call::plan_network(definition));
+                // Ignore planning errors such as a name conflict; the create request will report them.
+                let planned = planned.map(|planned| spec::with_gateways(definition, &planned.subnets));
+                ensure_network(&mut daemon, planned.as_ref().unwrap_or(definition), definition)?
+            }
+            NetworkTarget::Bound { name, internal } => {
+                let found = daemon.send(&call::network(name))?;
+                if let Some(other) = self.mismatch_hint(&network, *internal, &found) {
+                    let reason = format!("cannot change the settings of existing network {name}; hint: {other}");
+                    return Err(Error::Unsupported { name: network.name, reason });
+                }
+                found
+            }
+        };
+        Ok(resolved_document(document, &found))
+    }
+
+    /// Compares Podman's settings with an existing network and returns a hint for fixing the first mismatch.
+    fn mismatch_hint(&self, network: &Network, internal: bool, found: &NetworkView) -> Option<String> {
+        if found.driver != self.driver {
+            return Some(format!("use -d {}", spec::file_name(found.driver)));
+        }
+        if internal && !found.internal {
+            return Some("remove --internal".into());
+        }
+        let mut given = network.subnets.iter().flatten().map(|s| s.subnet.trunc());
+        let other = given.find(|prefix| !found.subnets.iter().any(|s| s.subnet.prefix == *prefix));
+        other.map(|prefix| format!("remove --subnet {prefix}"))
+    }
+
+    /// Attaches the network namespace at `path`. Recreates a network defined by Podman if it is missing.
+    ///
+    /// # Errors
+    /// Fails if the input is invalid or the request to the daemon fails.
+    pub fn setup(&self, path: &Path, input: &[u8]) -> Result<Status, Error> {
+        let attachment: Attachment = read("setup", input)?;
+        let target = spec::network(self.driver, &attachment.network)?;
+        let request = ConnectRequest {
+            target: Target::Path(path.to_owned()),
+            endpoint: spec::endpoint(&attachment)?,
+            define: target.definition().cloned(),
+        };
+        let endpoint = attach(&mut self.connect()?, target.name(), request)?;
+        if attachment.port_mappings.iter().flatten().next().is_some() && !spec::publishes(&attachment.network) {
+            let why = match self.driver {
+                DriverKind::Overlay => "the network is internal",
+                _ => "containers are directly reachable at their own IP addresses",
+            };
+            eprintln!("warning: network {}: published ports have no effect: {why}", attachment.network.name);
+        }
+        Ok(spec::status(&attachment, &endpoint))
+    }
+
+    /// Detaches a container. Succeeds if the endpoint, its namespace or the network no longer exists.
+    ///
+    /// # Errors
+    /// Fails if the input is invalid or the request to the daemon fails. The endpoint may then remain until the daemon
+    /// detects that its namespace was deleted.
+    pub fn teardown(&self, input: &[u8]) -> Result<(), Error> {
+        let attachment: Attachment = read("teardown", input)?;
+        let target = spec::network(self.driver, &attachment.network)?;
+        Ok(detach(&mut self.connect()?, target.name(), spec::owner(&attachment))?)
+    }
+}
+
+/// Creates a network from `completed`, or returns the existing network of that name if it matches `definition`.
+fn ensure_network(
+    daemon: &mut Client,
+    completed: &NetworkSpec,
+    definition: &NetworkSpec,
+) -> Result<NetworkView, Error> {
+    let name = definition.name.as_str();
+    match daemon.send(&call::create_network(completed)) {
+        Ok(created) => {
+            created.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            Ok(daemon.send(&call::network(created.id.as_str()))?)
+        }
+        Err(conflict) if conflict.status() == CONFLICT => {
+            // Compare with the network of the same name. If there is none, the conflict has another cause.
+            let found = daemon.send(&call::network(name)).ok().filter(|found| found.name == name);
+            let define = Some(definition.clone());
+            daemon.send(&call::check_network(name, &CheckRequest { target: None, define }))?;
+            found.ok_or(conflict.into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn attach(daemon: &mut Client, name: &str, mut request: ConnectRequest) -> Result<EndpointView, Error> {
+    let conflict = match daemon.send(&call::connect(name, &request)) {
+        Err(error) if error.status() == CONFLICT => error,
+        done => return Ok(done?),
+    };
+    // An interrupted setup may have left an endpoint behind. Replace it, because the same path may now refer to a
+    // different namespace.
+    let Some(owner) = request.endpoint.owner.clone() else { return Err(conflict.into()) };
+    let endpoints = daemon.send(&call::network(name)).map(|network| network.endpoints).unwrap_or_default();
+    let Some(previous) = endpoints.into_iter().find(|e| e.owner.as_ref() == Some(&owner)) else {
+        return Err(conflict.into());
+    };
+    detach(daemon, name, owner)?;
+    let requested = request.clone();
+    spec::reuse_addresses(&mut request.endpoint, &previous);
+    match daemon.send(&call::connect(name, &request)) {
+        // Another container may have taken the previous address, so retry with the original request.
+        Err(_) => Ok(daemon.send(&call::connect(name, &requested))?),
+        done => Ok(done?),
+    }
+}
+
+/// Detaches an endpoint, succeeding if it does not exist.
+fn detach(daemon: &mut Client, network: &str, owner: Owner) -> Result<(), ClientError> {
+    match daemon.send(&call::disconnect(network, &DisconnectRequest { target: Target::Owner(owner) })) {
+        Err(error) if error.status() == NOT_FOUND => Ok(()),
+        done => done.map(drop),
+    }
+}
+
+/// Updates Podman's network definition with the resolved settings, and disables Podman's own IPAM and DNS server.
+fn resolved_document(mut document: Map<String, Value>, network: &NetworkView) -> Value {
+    document.retain(|_, value| !value.is_null());
+    let subnets = serde_json::to_value(spec::subnets(network)).unwrap_or_default();
+    document.insert("subnets".into(), subnets);
+    let mut gateways = network.subnets.iter().filter_map(|used| Some((used.subnet.prefix, used.subnet.gateway?)));
+    let outside = gateways.find(|(prefix, gateway)| !prefix.contains(gateway));
+    let options = document.entry("options").or_insert_with(|| json!({})).as_object_mut();
+    if let (Some((_, gateway)), Some(options)) = (outside, options.filter(|options| !options.contains_key("network"))) {
+        options.insert(GATEWAY.into(), gateway.to_string().into());
+    }
+    document.insert("ipv6_enabled".into(), network.ipv6.into());
+    document.insert("internal".into(), network.internal.into());
+    document.insert("dns_enabled".into(), false.into());
+    let ipam = document.entry("ipam_options").or_insert_with(|| json!({}));
+    if let Some(ipam) = ipam.as_object_mut() {
+        let driver = match network.subnets.is_empty() {
+            true => NO_IPAM,
+            false if network.settings.dhcp => DHCP,
+            false => IPAM_DRIVER,
+        };
+        ipam.insert("driver".into(), driver.into());
+    }
+    Value::Object(document)
+}
+
+/// Builds netavark's error object, replacing any control characters that came from the input.
+pub fn failure(error: &Error) -> Value {
+    json!({ "error": error.code().annotate(&error.to_string()).replace(char::is_control, " ") })
+}
+
+/// Serializes a response as JSON.
+///
+/// # Errors
+/// Fails if serialization fails, which is not expected for the plugin's response types.
+pub fn write(document: &impl Serialize) -> Result<String, Error> {
+    serde_json::to_string(document)
+        .map_err(|error| Error::Process { operation: "write the response", source: error.into() })
+}

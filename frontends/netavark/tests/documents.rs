@@ -1,0 +1,211 @@
+//! Tests the conversions between netavark's types and the daemon's API types.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected results")]
+
+use model::view::EndpointView;
+use model::{DriverKind, NetworkSpec, Runtime};
+use proptest::collection::vec;
+use proptest::option::of;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use std::net::{IpAddr, Ipv4Addr};
+use trunkline_netavark::document::{Attachment, Network};
+use trunkline_netavark::spec::{self, NetworkTarget};
+
+fn network(value: Value) -> Network {
+    serde_json::from_value(value).unwrap()
+}
+
+fn defined(value: Value) -> NetworkSpec {
+    match spec::network(DriverKind::Macvlan, &network(value)).unwrap() {
+        NetworkTarget::Defined(spec) => spec,
+        bound => panic!("{bound:?}"),
+    }
+}
+
+/// The input is adapted from the example in netavark's documentation.
+#[test]
+fn podman_network_converts_to_spec() {
+    let spec = defined(json!({
+        "dns_enabled": false, "driver": "trunkline-macvlan", "internal": true, "ipv6_enabled": true, "name": "example1",
+        "id": "2f259bab93aaaaa2542ba43ef33eb990d0999ee1b9924b557b7be53c0b7a1bb9", "created": "2022-01-01T00:00:00Z",
+        "network_interface": "eth0.215", "options": {"mtu": "1400", "mode": "vepa"},
+        "ipam_options": {"driver": "host-local"},
+        "subnets": [
+            {"subnet": "192.168.1.0/24", "gateway": "192.168.1.1", "lease_range": {"start_ip": "192.168.1.10"}},
+            {"subnet": "fd00:1::/64", "gateway": null, "lease_range": null},
+        ],
+        "network_dns_servers": ["9.9.9.9"], "labels": {"a": "b"}, "unknown_field": {},
+    }));
+    let options = [("macvlan_mode", "vepa"), ("mtu", "1400"), ("parent", "eth0.215")];
+    assert_eq!(
+        spec,
+        NetworkSpec {
+            name: "example1".into(),
+            driver: "macvlan".into(),
+            subnets: vec!["192.168.1.0/24".into(), "fd00:1::/64".into()],
+            gateways: vec!["192.168.1.1".into()],
+            ip_ranges: vec!["192.168.1.10-192.168.1.255".into()],
+            ipv6: true,
+            internal: true,
+            labels: [("a".into(), "b".into())].into(),
+            options: options.map(|(key, value)| (key.into(), value.into())).into(),
+            ..NetworkSpec::default()
+        }
+    );
+    spec.resolve().unwrap();
+}
+
+#[test]
+fn route_and_ipam_options_are_translated_or_rejected() {
+    let requested = |driver: &str, options: Value, ifname: &str| {
+        let network = json!({ "name": "n", "driver": driver, "options": options });
+        let document =
+            json!({ "container_id": "c", "network": network, "network_options": { "interface_name": ifname } });
+        spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| (e.metric, e.routes))
+    };
+    assert_eq!(requested("trunkline-macvlan", json!({}), "eth0").unwrap(), (Some(1), None));
+    assert_eq!(requested("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(2), None));
+    assert_eq!(requested("trunkline-overlay", json!({}), "lan").unwrap(), (None, None));
+    assert_eq!(requested("trunkline-macvlan", json!({ "metric": "70" }), "eth1").unwrap(), (Some(70), None));
+    assert_eq!(requested("trunkline-macvlan", json!({ "no_default_route": "1" }), "eth0").unwrap().1, Some(Vec::new()));
+    assert!(requested("trunkline-overlay", json!({ "no_default_route": "1" }), "eth0").is_err());
+    assert!(requested("trunkline-macvlan", json!({ "metric": "low" }), "eth0").is_err());
+    let driver = |driver: &str, subnets: Value| {
+        let document = json!({ "name": "n", "driver": "trunkline-macvlan", "options": { "parent": "eth0" },
+            "ipam_options": { "driver": driver }, "subnets": subnets });
+        spec::network(DriverKind::Macvlan, &network(document))
+    };
+    assert!(driver("host-local", json!([])).is_ok() && driver("none", json!([])).is_ok());
+    assert!(driver("none", json!([{ "subnet": "10.0.0.0/24" }])).is_err());
+    let spec::NetworkTarget::Defined(leased) = driver("dhcp", json!([])).unwrap() else { panic!("not defined") };
+    assert_eq!(leased.options["dhcp"], "true");
+}
+
+#[test]
+fn driver_is_selected_by_file_name() {
+    for kind in [DriverKind::Macvlan, DriverKind::Ipvlan, DriverKind::Overlay] {
+        assert_eq!(spec::driver(spec::file_name(kind)), Some(kind));
+    }
+    assert_eq!(spec::driver("trunkline-netavark"), None);
+    assert_eq!(spec::driver("macvlan"), None);
+}
+
+/// Generates an address in 10.0.0.0/8.
+fn address() -> impl Strategy<Value = IpAddr> {
+    any::<[u8; 3]>().prop_map(|[a, b, c]| IpAddr::V4(Ipv4Addr::new(10, a, b, c)))
+}
+
+proptest! {
+    #[test]
+    fn lease_range_is_preserved_or_rejected(
+        length in 8u8..=32,
+        base in address(),
+        start in of(address()),
+        end in of(address())
+    ) {
+        let subnet = ipnet::IpNet::new(base, length).unwrap().trunc();
+        let document = json!({"name": "n", "driver": "trunkline-macvlan",
+            "subnets": [{"subnet": subnet, "lease_range": {"start_ip": start, "end_ip": end}}]});
+        let (first, last) = (start.unwrap_or(subnet.network()), end.unwrap_or(subnet.broadcast()));
+        let valid = first <= last && subnet.contains(&first) && subnet.contains(&last);
+        match spec::network(DriverKind::Macvlan, &network(document)) {
+            Ok(NetworkTarget::Defined(spec)) => {
+                let range: model::AddressRange = spec.ip_ranges[0].parse().unwrap();
+                prop_assert!(valid && range.first() == first && range.last() == last);
+            }
+            other => prop_assert!(!valid && other.is_err()),
+        }
+    }
+
+    #[test]
+    fn with_gateways_fills_only_missing_gateways(
+        length in 8u8..=32,
+        base in address(),
+        given in any::<bool>(),
+        internal in any::<bool>()
+    ) {
+        let prefix = ipnet::IpNet::new(base, length).unwrap().trunc();
+        let gateway = given.then(|| prefix.broadcast());
+        let planned = [model::Subnet { gateway, ..model::Subnet::bare(prefix) }];
+        let requested = NetworkSpec { name: "n".into(), internal, ..NetworkSpec::default() };
+        let completed = spec::with_gateways(&requested, &planned);
+        if internal {
+            prop_assert_eq!(completed, requested);
+        } else {
+            prop_assert_eq!(&completed.subnets, &[prefix.to_string()]);
+            match completed.gateways.as_slice() {
+                [] => prop_assert!(length == 32 && !given),
+                [one] => {
+                    let one: IpAddr = one.parse().unwrap();
+                    prop_assert!(prefix.contains(&one) && (given || one != prefix.addr()));
+                    prop_assert!(!given || Some(one) == gateway);
+                }
+                more => prop_assert!(false, "{more:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn attachment_options_are_preserved_or_rejected(
+        ips in vec(prop_oneof![address(),
+        any::<[u8; 16]>().prop_map(IpAddr::from)],
+        0..4
+    ),
+              mac in of("[0-9a-f:]{0,17}"), ifname in "[a-z0-9/]{0,20}", container in "[a-f0-9]{1,64}") {
+        let document = json!({"container_id": container, "network": {"name": "n", "driver": "trunkline-macvlan"},
+            "network_options": {"interface_name": ifname, "static_ips": ips, "static_mac": mac}});
+        let attachment: Attachment = serde_json::from_value(document).unwrap();
+        let count = |v6: bool| ips.iter().filter(|ip| ip.is_ipv6() == v6).count();
+        match spec::endpoint(&attachment) {
+            Err(_) => prop_assert!(count(false) > 1 || count(true) > 1),
+            Ok(spec) => {
+                let mut requested: Vec<String> = spec.ip.iter().chain(&spec.ip6).cloned().collect();
+                let mut given: Vec<String> = ips.iter().map(ToString::to_string).collect();
+                requested.sort();
+                given.sort();
+                prop_assert_eq!(requested, given);
+                prop_assert_eq!(spec.mac_address, mac.filter(|mac| !mac.is_empty()));
+                prop_assert_eq!(spec.ifname, Some(ifname.clone()));
+                let owner = spec.owner.unwrap();
+                prop_assert_eq!((owner.engine, owner.container, owner.ifname), (Runtime::Podman, container, ifname));
+            }
+        }
+    }
+}
+
+fn endpoint(addresses: &[&str], gateways: &[&str], mac: Option<&str>, link_mac: Option<&str>) -> EndpointView {
+    serde_json::from_value(json!({
+        "id": "0".repeat(64), "name": "e", "network_id": "1".repeat(64), "network": "n", "addresses": addresses,
+        "mac": mac, "host": "2".repeat(64), "host_name": null, "locator": null, "path": "/run/netns/x",
+        "namespace": {"device": 4, "inode": 5, "boot": "b"}, "sandbox": null, "owner": null, "gateways": gateways,
+        "routes": [], "link": "eth0", "link_mac": link_mac, "mtu": 1500, "health": {"state": "ready"}, "created": 0,
+    }))
+    .unwrap()
+}
+
+#[test]
+fn status_reports_addresses_and_retry_reuses_them() {
+    let attachment: Attachment = serde_json::from_value(json!({
+        "container_id": "c", "network": {"name": "n", "driver": "trunkline-ipvlan", "network_dns_servers": ["9.9.9.9"]},
+        "network_options": {"interface_name": "lan0"},
+    }))
+    .unwrap();
+    let dual = endpoint(&["10.0.0.2/24", "fd00::2/64"], &["fd00::1"], None, Some("02:00:00:00:00:01"));
+    assert_eq!(
+        serde_json::to_value(spec::status(&attachment, &dual)).unwrap(),
+        json!({"dns_server_ips": ["9.9.9.9"], "interfaces": {"lan0": {"mac_address": "02:00:00:00:00:01",
+            "subnets": [{"ipnet": "10.0.0.2/24"}, {"ipnet": "fd00::2/64", "gateway": "fd00::1"}]}}})
+    );
+    let mut retry = spec::endpoint(&attachment).unwrap();
+    retry.ip = Some("10.0.0.77".into());
+    spec::reuse_addresses(&mut retry, &dual);
+    assert_eq!(
+        (retry.ip.as_deref(), retry.ip6.as_deref(), retry.mac_address),
+        (Some("10.0.0.77"), Some("fd00::2"), None)
+    );
+    let own = endpoint(&["10.0.0.2/24"], &[], Some("02:00:00:00:00:02"), Some("02:00:00:00:00:02"));
+    let mut retry = spec::endpoint(&attachment).unwrap();
+    spec::reuse_addresses(&mut retry, &own);
+    assert_eq!(retry.mac_address.as_deref(), Some("02:00:00:00:00:02"));
+}

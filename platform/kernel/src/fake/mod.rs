@@ -1,0 +1,387 @@
+//! An in-memory kernel that enforces the real kernel's constraints that a bug is likely to violate.
+
+mod fixture;
+mod lan;
+mod neighbors;
+mod network;
+mod overlay;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use crate::{
+    Announcement, EgressStatus, Error, Events, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent, LanInterface,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, stream::Publisher,
+};
+use ipnet::IpNet;
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use network::{FakeLink, Network};
+use parking_lot::{Mutex, MutexGuard};
+use plan::{
+    Hardware, LinkInfo, LinkTag, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const BOOT: &str = "fake0000-0000-4000-8000-000000000001";
+
+/// The key of the host namespace.
+const HOST: u64 = 0;
+
+#[derive(Default)]
+struct State {
+    networks: BTreeMap<u64, Network>,
+    paths: BTreeMap<PathBuf, u64>,
+    hardware: BTreeMap<String, Hardware>,
+    missing: BTreeSet<String>,
+    watched: BTreeSet<u64>,
+    watched_overlays: BTreeSet<u64>,
+    routes: BTreeMap<IpAddr, RouteTo>,
+    answering: BTreeSet<IpAddr>,
+    alternative_names: BTreeMap<String, LinkName>,
+    masquerades: BTreeMap<LinkName, EgressRules>,
+    /// The simulated devices that reply to address probes.
+    neighbours: neighbors::Neighbors,
+    machines: lan::Machines,
+    refused: Vec<String>,
+    in_use: BTreeSet<MacAddr>,
+    publisher: Publisher,
+    announced: Vec<Announcement>,
+    counts: Counts,
+    next_namespace: u64,
+    next_mac: u32,
+}
+
+/// Call counters of a [`FakeKernel`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// The number of `apply` calls.
+    pub applies: u64,
+    /// The number of operations that `apply` attempted.
+    pub ops: u64,
+    /// The number of links created.
+    pub links_added: u64,
+    /// The number of links deleted by `DelLink`.
+    pub links_deleted: u64,
+    /// The number of namespaces created by `create_namespace`.
+    pub namespaces_added: u64,
+    /// The number of neighbor and FDB operations.
+    pub peer_ops: u64,
+    /// The number of queries, such as `observe` and `host_links`.
+    pub reads: u64,
+}
+
+/// An in-memory [`Kernel`] for tests.
+pub struct FakeKernel {
+    state: Mutex<State>,
+}
+
+impl Default for FakeKernel {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl FakeKernel {
+    /// Creates a kernel whose host namespace contains only `lo`.
+    pub fn new() -> Self {
+        let mut state = State { next_namespace: 4_026_531_841, ..State::default() };
+        state.networks.insert(HOST, Network::fresh());
+        Self { state: Mutex::new(state) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+}
+
+fn namespace_id(inode: u64) -> NamespaceId {
+    NamespaceId { device: 4, inode, boot: BOOT.to_owned() }
+}
+
+impl State {
+    fn publish(&self, event: &KernelEvent) {
+        self.publisher.publish(event);
+    }
+
+    fn end(&mut self, key: u64) {
+        self.paths.retain(|_, inode| *inode != key);
+        let links: Vec<_> =
+            self.networks.get(&key).map(|network| network.links.keys().copied().collect()).unwrap_or_default();
+        self.watched_overlays.remove(&key);
+        if self.watched.remove(&key) {
+            self.publish(&KernelEvent::NamespaceGone(namespace_id(key)));
+        }
+        links.into_iter().for_each(|index| self.remove(key, index));
+        self.networks.remove(&key);
+    }
+
+    fn fresh_mac(&mut self) -> MacAddr {
+        self.next_mac += 1;
+        let [a, b, c, d] = self.next_mac.to_be_bytes();
+        MacAddr([0x0e, 0, a, b, c, d])
+    }
+
+    fn sandbox(&self, sandbox: &SandboxPath) -> Result<u64, Error> {
+        match self.paths.get(&sandbox.path) {
+            Some(inode) if namespace_id(*inode) == sandbox.id => Ok(*inode),
+            _ => Err(Error::NamespaceGone { path: sandbox.path.clone(), id: sandbox.id.clone() }),
+        }
+    }
+
+    fn place(&self, place: &Netns) -> Result<u64, Error> {
+        place.namespace().map_or(Ok(HOST), |there| self.sandbox(there))
+    }
+
+    fn host(&self) -> impl Iterator<Item = &FakeLink> {
+        self.networks.get(&HOST).into_iter().flat_map(|host| host.links.values())
+    }
+
+    /// Deletes a link after its upper links. VLAN, macvlan, ipvlan and VXLAN devices unregister with their lower link
+    /// (NETDEV_UNREGISTER).
+    fn remove(&mut self, network: u64, index: u32) {
+        if network == HOST {
+            let uppers: Vec<_> = self
+                .networks
+                .iter()
+                .flat_map(|(key, there)| there.links.values().map(move |link| (*key, link)))
+                .filter(|(_, link)| link.lower == Some(index))
+                .map(|(key, link)| (key, link.info.index))
+                .collect();
+            uppers.into_iter().for_each(|(key, upper)| self.remove(key, upper));
+        }
+        let gone = self.networks.get_mut(&network).and_then(|there| there.links.remove(&index));
+        let Some(gone) = gone else { return };
+        if let Some(there) = self.networks.get_mut(&network) {
+            there.links.values_mut().filter(|l| l.info.master == Some(index)).for_each(|port| port.info.master = None);
+            there.peers.retain(|key, _| overlay::link_of(key).as_str() != gone.info.name);
+            gone.info.master.into_iter().for_each(|bridge| there.refresh_mtu(bridge));
+            there.refresh_bridges();
+        }
+        // Deleting a veth also deletes its peer.
+        if let Some((elsewhere, other)) = gone.peer {
+            self.remove(elsewhere, other);
+        }
+        if self.watched_overlays.contains(&network) {
+            let namespace = namespace_id(network);
+            self.publish(&KernelEvent::OverlayLinkGone { namespace, name: gone.info.name.clone() });
+        }
+        if network == HOST {
+            self.publish(&KernelEvent::LinkGone { index, name: gone.info.name });
+        } else if self.watched.contains(&network) {
+            let namespace = namespace_id(network);
+            self.publish(&KernelEvent::SandboxLinkGone { namespace, name: gone.info.name });
+        }
+    }
+}
+
+impl Kernel for FakeKernel {
+    fn boot_id(&self) -> &str {
+        BOOT
+    }
+
+    fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
+        let inode = self.state().paths.get(path).copied();
+        let none = || Error::NotANamespace { path: path.to_owned(), reason: "wrong file type".into() };
+        inode.map(namespace_id).ok_or_else(none)
+    }
+
+    fn sandbox_exists(&self, sandbox: &SandboxPath) -> Result<bool, Error> {
+        Ok(self.state().paths.get(&sandbox.path).copied().map(namespace_id).as_ref() == Some(&sandbox.id))
+    }
+
+    fn sandboxes(&self) -> Result<Vec<SandboxPath>, Error> {
+        let state = self.state();
+        let own = state.paths.get(Path::new("/proc/thread-self/ns/net"));
+        let others = state.paths.iter().filter(|(_, key)| Some(*key) != own);
+        Ok(others.map(|(path, key)| SandboxPath { path: path.clone(), id: namespace_id(*key) }).collect())
+    }
+
+    fn settings(&self) -> Result<HostSettings, Error> {
+        Ok(HostSettings { ipv6: true, neighbor_limit: Some(1024) })
+    }
+
+    fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        Ok(state.host().find(|link| link.info.name == name.as_str()).map(|link| link.info.clone()))
+    }
+
+    fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
+        Ok(self.state().alternative_names.get(name).cloned())
+    }
+
+    fn host_links(&self) -> Result<Vec<LinkInfo>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        Ok(state.host().map(|link| link.info.clone()).collect())
+    }
+
+    fn host_uppers(&self, link: u32) -> Result<Vec<LinkInfo>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        let on_it = |info: &&LinkInfo| info.lower == Some(link) && !info.lower_elsewhere;
+        let kinds = |info: &&LinkInfo| matches!(info.kind, ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..));
+        Ok(state.host().map(|there| &there.info).filter(on_it).filter(kinds).cloned().collect())
+    }
+
+    fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        let desired = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
+        let addresses = |there: &FakeLink| {
+            there
+                .addresses
+                .iter()
+                .map(|a| HostAddress { link: there.info.index, address: *a, leased: false })
+                .collect::<Vec<_>>()
+        };
+        Ok(state.host().filter(desired).flat_map(addresses).collect())
+    }
+
+    fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        let route = |link: &FakeLink, route: Route| HostRoute { route, link: link.info.index };
+        let desired = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
+        Ok(state
+            .host()
+            .filter(desired)
+            .flat_map(|there| there.all_routes().map(move |observed| route(there, observed)))
+            .collect())
+    }
+
+    fn hardware(&self, name: &LinkName) -> Hardware {
+        self.state().hardware.get(name.as_str()).cloned().unwrap_or_default()
+    }
+
+    fn supports(&self, kind: &str) -> Result<(), Error> {
+        match self.state().missing.contains(kind) {
+            true => Err(rules::missing(kind, format!("probe {kind} support"))),
+            false => Ok(()),
+        }
+    }
+
+    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        let key = state.place(place)?;
+        let desired = |info: &LinkInfo| tags.is_none_or(|tags| tags.iter().any(|tag| info.has_tag(*tag)));
+        let Some(network) = state.networks.get(&key) else { return Ok(Vec::new()) };
+        Ok(network.links.values().filter(|link| desired(&link.info)).map(|link| network.observed(link)).collect())
+    }
+
+    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+        self.state().apply(place, tag, ops)
+    }
+
+    fn announce(&self, announcement: Announcement) {
+        self.state().announced.push(announcement);
+    }
+
+    fn watch_sandbox(&self, sandbox: &SandboxPath) -> Result<(), Error> {
+        let mut state = self.state();
+        let key = state.sandbox(sandbox)?;
+        state.watched.insert(key);
+        Ok(())
+    }
+
+    fn events(&self) -> Result<Events, Error> {
+        Ok(self.state().publisher.subscribe())
+    }
+
+    fn create_namespace(&self, path: &Path, _forwards: bool) -> Result<NamespaceId, Error> {
+        self.state().create_namespace(path)
+    }
+
+    fn remove_namespace(&self, path: &Path) -> Result<(), Error> {
+        let mut state = self.state();
+        let there = state.paths.get(path).copied();
+        there.into_iter().for_each(|key| state.end(key));
+        Ok(())
+    }
+
+    fn namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error> {
+        let state = self.state();
+        Ok(state.paths.keys().filter(|path| path.parent() == Some(directory)).cloned().collect())
+    }
+
+    fn peer_entries(&self, overlay: &SandboxPath) -> Result<BTreeSet<PeerEntry>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        let key = state.sandbox(overlay)?;
+        Ok(state.networks.get(&key).into_iter().flat_map(|network| network.peers.values()).cloned().collect())
+    }
+
+    fn idle_peers(&self, overlay: &SandboxPath) -> Result<BTreeMap<MacAddr, Duration>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        let key = state.sandbox(overlay)?;
+        let entries = state.networks.get(&key).into_iter().flat_map(|network| network.peers.values());
+        let macs = entries.filter(|entry| matches!(entry, PeerEntry::Fdb { .. })).map(PeerEntry::mac);
+        let idle = |mac: &MacAddr| if state.in_use.contains(mac) { Duration::ZERO } else { Duration::MAX };
+        Ok(macs.map(|mac| (mac, idle(&mac))).collect())
+    }
+
+    fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
+        self.state().program(overlay, ops)
+    }
+
+    fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        let mut state = self.state();
+        let key = state.sandbox(overlay)?;
+        state.watched_overlays.insert(key);
+        Ok(())
+    }
+
+    fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
+        Ok(self.state().route_to(address))
+    }
+
+    fn probe(&self, address: IpAddr, _timeout: Duration) -> Result<bool, Error> {
+        Ok(self.state().answering.contains(&address))
+    }
+
+    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
+        Ok(self.state().neighbours.prober(&place.parent))
+    }
+
+    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
+        let state = self.state();
+        let parent = state.host().find(|link| link.info.name == place.parent.as_str());
+        parent.ok_or_else(|| Error::refused(format!("open packet socket on {}", place.parent), libc::ENODEV))?;
+        Ok(state.machines.join(place))
+    }
+
+    fn await_temp_links(&self, _parent: &LinkName) {}
+
+    fn listen(&self, _place: &Netns, _at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+        // A fake namespace cannot deliver traffic to real sockets.
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    fn reserve_port(&self, _at: SocketAddr, _protocol: PortProtocol) -> std::io::Result<PortReservation> {
+        Ok(PortReservation::FAKE)
+    }
+
+    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
+        self.state().masquerades.insert(bridge.clone(), rules.clone());
+        Ok(())
+    }
+
+    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
+        let state = self.state();
+        let installed = state.masquerades.get(bridge).is_some_and(|there| there == rules);
+        let missing = (!installed).then(|| format!("masquerade rule for {bridge}")).into_iter().collect();
+        Ok(EgressStatus { missing, blocked: state.refused.clone() })
+    }
+
+    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
+        self.state().masquerades.remove(bridge);
+        Ok(())
+    }
+}

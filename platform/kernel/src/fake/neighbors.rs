@@ -1,0 +1,98 @@
+//! Simulated devices that reply to address probes. Time is virtual and advances only when a prober waits.
+
+use super::FakeKernel;
+use crate::{AddressOwner, LanProber};
+use model::{LinkName, MacAddr};
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Arc, Weak},
+    thread::{self, ThreadId},
+    time::Duration,
+};
+
+/// Replies in flight to a prober, each with its remaining delay.
+type Inbox = Mutex<Vec<(Duration, AddressOwner)>>;
+
+#[derive(Default)]
+struct Lan {
+    /// Each device's reply delay.
+    machines: BTreeMap<(IpAddr, MacAddr), Duration>,
+    inboxes: Vec<Weak<Inbox>>,
+    waits: Vec<(ThreadId, Duration)>,
+}
+
+/// The simulated LANs, keyed by parent link.
+#[derive(Default)]
+pub(super) struct Neighbors(BTreeMap<LinkName, Arc<Mutex<Lan>>>);
+
+struct FakeProber {
+    lan: Arc<Mutex<Lan>>,
+    inbox: Arc<Inbox>,
+}
+
+impl Neighbors {
+    fn lan(&mut self, parent: &LinkName) -> &Arc<Mutex<Lan>> {
+        self.0.entry(parent.clone()).or_default()
+    }
+
+    pub(super) fn prober(&mut self, parent: &LinkName) -> Box<dyn LanProber> {
+        let (lan, inbox) = (Arc::clone(self.lan(parent)), Arc::default());
+        lan.lock().inboxes.push(Arc::downgrade(&inbox));
+        Box::new(FakeProber { lan, inbox })
+    }
+}
+
+impl FakeKernel {
+    fn on_lan<T>(&self, parent: &LinkName, work: impl FnOnce(&mut Lan) -> T) -> T {
+        work(&mut self.state().neighbours.lan(parent).lock())
+    }
+
+    /// Adds a device to the LAN of `parent` that replies to probes immediately but does not announce its address.
+    pub fn add_neighbor(&self, parent: &LinkName, address: IpAddr, mac: MacAddr) {
+        self.on_lan(parent, |lan| lan.machines.insert((address, mac), Duration::ZERO));
+    }
+
+    /// Adds a device that announces its address and replies to probes after `delay`, like a Wi-Fi station.
+    pub fn add_slow_neighbor(&self, parent: &LinkName, address: IpAddr, mac: MacAddr, delay: Duration) {
+        let announcement = (Duration::ZERO, AddressOwner { address, mac, arp_reply: false });
+        self.on_lan(parent, |lan| {
+            lan.machines.insert((address, mac), delay);
+            lan.inboxes.iter().filter_map(Weak::upgrade).for_each(|inbox| inbox.lock().push(announcement));
+        });
+    }
+
+    /// Removes the devices that use `address` from the LAN of `parent`.
+    pub fn remove_neighbor(&self, parent: &LinkName, address: IpAddr) {
+        self.on_lan(parent, |lan| lan.machines.retain(|(known, _), _| *known != address));
+    }
+
+    /// Returns the number of open probers on the LAN of `parent`.
+    pub fn probers(&self, parent: &LinkName) -> usize {
+        self.on_lan(parent, |lan| lan.inboxes.iter().filter(|inbox| inbox.strong_count() > 0).count())
+    }
+
+    /// Returns the total virtual time that the calling thread has waited for probe replies.
+    pub fn waited_for_lan(&self, parent: &LinkName) -> Duration {
+        let caller = thread::current().id();
+        self.on_lan(parent, |lan| lan.waits.iter().filter(|(by, _)| *by == caller).map(|(_, time)| *time).sum())
+    }
+}
+
+impl LanProber for FakeProber {
+    fn probe(&self, address: IpAddr) {
+        for ((_, mac), delay) in self.lan.lock().machines.iter().filter(|((has, _), _)| *has == address) {
+            self.inbox.lock().push((*delay, AddressOwner { address, mac: *mac, arp_reply: address.is_ipv4() }));
+        }
+    }
+
+    fn wait(&self, time: Duration) {
+        self.lan.lock().waits.push((thread::current().id(), time));
+        self.inbox.lock().iter_mut().for_each(|(left, _)| *left = left.saturating_sub(time));
+    }
+
+    fn take_claims(&self) -> Vec<AddressOwner> {
+        self.inbox.lock().extract_if(.., |(left, _)| left.is_zero()).map(|(_, owner)| owner).collect()
+    }
+}

@@ -1,0 +1,283 @@
+//! Overlay support in the fake kernel: namespaces, bridges, VXLAN devices, veth pairs, and neighbor and FDB entries.
+
+use super::{
+    FakeKernel, HOST, State, namespace_id,
+    network::{self, FakeLink, Network},
+    rules::{Rejection, bare},
+};
+use crate::{Error, KernelEvent, MissTarget, RouteTo, SandboxPath, describe};
+use ipnet::IpNet;
+use model::{LinkName, MacAddr, NamespaceId};
+use plan::{
+    Link, LinkKind, LinkNameSpec, ObservedKind, ObservedPort, PeerEntry, PeerKey, PeerOp, Port, VethPeer,
+    egress::EgressRules,
+};
+use std::{collections::BTreeMap, net::IpAddr, path::Path};
+
+/// Returns the VXLAN device that `key` belongs to.
+pub(super) fn link_of(key: &PeerKey) -> &LinkName {
+    match key {
+        PeerKey::Neighbour { link, .. } | PeerKey::Fdb { link, .. } => link,
+    }
+}
+
+impl FakeKernel {
+    /// Simulates another process adding or changing an entry. Does nothing if the namespace does not exist.
+    pub fn put_peer_entry(&self, overlay: &NamespaceId, entry: PeerEntry) {
+        self.state().put_entry(overlay.inode, entry);
+    }
+
+    /// Simulates another process deleting an entry.
+    pub fn remove_peer_entry(&self, overlay: &NamespaceId, key: &PeerKey) {
+        self.state().delete_entry(overlay.inode, key);
+    }
+
+    /// Emits a VXLAN miss event if the link exists and its overlay is watched.
+    pub fn miss(&self, overlay: &NamespaceId, link: &LinkName, target: MissTarget) {
+        let state = self.state();
+        let there = state.networks.get(&overlay.inode).and_then(|network| network.named(link.as_str()));
+        if there.is_some() && state.watched_overlays.contains(&overlay.inode) {
+            state.publish(&KernelEvent::Miss { namespace: overlay.clone(), link: link.clone(), target });
+        }
+    }
+
+    /// Sets whether [`crate::Kernel::idle_peers`] reports `mac` as active. Addresses are idle by default.
+    pub fn set_in_use(&self, mac: MacAddr, in_use: bool) {
+        let mut state = self.state();
+        match in_use {
+            true => state.in_use.insert(mac),
+            false => state.in_use.remove(&mac),
+        };
+    }
+
+    /// Overrides the result of [`crate::Kernel::route_to`] for `address`.
+    pub fn set_route_to(&self, address: IpAddr, route: RouteTo) {
+        self.state().routes.insert(address, route);
+    }
+
+    /// Sets whether `address` replies to [`crate::Kernel::probe`]. By default, no address replies.
+    pub fn set_answering(&self, address: IpAddr, answers: bool) {
+        let mut state = self.state();
+        match answers {
+            true => state.answering.insert(address),
+            false => state.answering.remove(&address),
+        };
+    }
+
+    /// Simulates foreign firewall rules that block forwarding, one per message, and emits `RulesChanged`.
+    pub fn block_forwarding(&self, messages: &[&str]) {
+        let mut state = self.state();
+        state.refused = messages.iter().map(|message| (*message).to_owned()).collect();
+        state.publish(&KernelEvent::RulesChanged);
+    }
+
+    /// Simulates a firewall flush that removes the NAT rules of all bridges.
+    pub fn flush_rules(&self) {
+        let mut state = self.state();
+        state.masquerades.clear();
+        state.publish(&KernelEvent::RulesChanged);
+    }
+
+    /// Returns the egress rules installed for each bridge.
+    pub fn masquerades(&self) -> BTreeMap<LinkName, EgressRules> {
+        self.state().masquerades.clone()
+    }
+}
+
+impl State {
+    pub(super) fn create_namespace(&mut self, path: &Path) -> Result<NamespaceId, Error> {
+        if let Some(key) = self.paths.get(path) {
+            return Ok(namespace_id(*key));
+        }
+        let key = self.next_namespace;
+        self.next_namespace += 1;
+        let mut network = Network::fresh();
+        network.links.values_mut().for_each(|lo| (lo.info.up, lo.info.carrier) = (true, true));
+        self.networks.insert(key, network);
+        self.paths.insert(path.to_owned(), key);
+        self.counts.namespaces_added += 1;
+        Ok(namespace_id(key))
+    }
+
+    /// Selects the host route with the longest matching prefix, and then the lowest metric.
+    pub(super) fn route_to(&self, address: IpAddr) -> Option<RouteTo> {
+        if let Some(route) = self.routes.get(&address) {
+            return Some(route.clone());
+        }
+        let own = self.host().find(|link| link.addresses.iter().any(|there| there.addr() == address));
+        let all = self.host().flat_map(|link| link.all_routes().map(move |route| (link, route)));
+        let found = all.filter(|(_, route)| route.destination.contains(&address));
+        let best = found.max_by_key(|(_, route)| {
+            (route.destination.prefix_len(), std::cmp::Reverse(route.metric.unwrap_or_default()))
+        });
+        let (link, via) = match (own, best) {
+            (Some(link), _) => (link, None),
+            (None, Some((link, route))) => (link, route.via),
+            (None, None) => return None,
+        };
+        let source = link.addresses.iter().map(IpNet::addr).find(|there| there.is_ipv4() == address.is_ipv4());
+        let (info, is_local) = (&link.info, own.is_some());
+        Some(RouteTo { link: info.index, name: info.name.clone(), via, source, mtu: info.mtu, is_local })
+    }
+
+    /// Rejects a VXLAN device with the same VNI, port, address family and lower link as an existing one. The kernel
+    /// checks this in the UDP socket's namespace, not the device's (vxlan_core.c, `vxlan_vni_in_use`).
+    pub(super) fn check_vxlan(&self, link: &Link, lower: Option<u32>) -> Result<(), Rejection> {
+        let LinkKind::Vxlan(desired) = &link.kind else { return Ok(()) };
+        let is_v6 = |vxlan: &plan::Vxlan| vxlan.local.or(vxlan.remote).is_some_and(|address| address.is_ipv6());
+        let same = |there: &FakeLink| match &there.info.kind {
+            ObservedKind::Vxlan(vxlan) => {
+                (vxlan.vni, vxlan.port, is_v6(vxlan)) == (desired.vni, desired.port, is_v6(desired))
+                    && there.lower == lower
+            }
+            _ => false,
+        };
+        match self.networks.values().flat_map(|network| network.links.values()).any(same) {
+            true => Err((libc::EEXIST, Some("A VXLAN device with the specified VNI already exists"))),
+            false => Ok(()),
+        }
+    }
+
+    /// Validates a veth's peer and returns its namespace key and configuration. Returns `None` if `link` has no peer.
+    pub(super) fn check_pair(
+        &self,
+        link: &Link,
+        refused: &impl Fn(Rejection) -> Error,
+    ) -> Result<Option<(u64, VethPeer)>, Error> {
+        let LinkKind::Veth(Some(peer)) = &link.kind else { return Ok(None) };
+        let peer_namespace = match &peer.place {
+            Some((path, id)) => self.sandbox(&SandboxPath { path: path.clone(), id: id.clone() })?,
+            None => HOST,
+        };
+        let taken =
+            |name: &LinkName| self.networks.get(&peer_namespace).is_some_and(|n| n.named(name.as_str()).is_some());
+        match &peer.title {
+            LinkNameSpec::Exact(name) if taken(name) => Err(refused(bare(libc::EEXIST))),
+            _ => Ok(Some((peer_namespace, peer.clone()))),
+        }
+    }
+
+    /// Creates the peer of the existing veth `first`.
+    pub(super) fn add_peer(&mut self, first: (u64, u32), peer_namespace: u64, peer: VethPeer, mtu: u32) {
+        let mac = self.fresh_mac();
+        let apart = first.0 != peer_namespace;
+        let Some(there) = self.networks.get_mut(&peer_namespace) else { return };
+        let name = match &peer.title {
+            LinkNameSpec::Exact(name) => name.to_string(),
+            LinkNameSpec::Numbered(prefix) => there.numbered(prefix),
+        };
+        let mut info = network::plain(there.free_index(), &name, ObservedKind::Veth, mac);
+        (info.mtu, info.group) = (mtu, peer.tag.0);
+        (info.lower, info.lower_elsewhere) = (Some(first.1), apart);
+        let index = info.index;
+        let mut link = FakeLink::new(info.clone(), None);
+        link.peer = Some(first);
+        there.links.insert(index, link);
+        let one = self.networks.get_mut(&first.0).and_then(|network| network.links.get_mut(&first.1));
+        if let Some(one) = one {
+            one.peer = Some((peer_namespace, index));
+            (one.info.lower, one.info.lower_elsewhere) = (Some(index), apart);
+        }
+        if peer_namespace == HOST {
+            self.publish(&KernelEvent::LinkChanged(info));
+        }
+    }
+
+    pub(super) fn set_port(&mut self, key: u64, index: u32, port: &Port) -> Result<(), Rejection> {
+        let there = self.networks.get_mut(&key).ok_or(bare(libc::ENODEV))?;
+        let master = there.named_mut(port.bridge.as_str()).ok_or(bare(libc::ENODEV))?;
+        if master.info.kind != ObservedKind::Bridge {
+            return Err(bare(libc::EOPNOTSUPP));
+        }
+        master.had_ports = true;
+        let master = master.info.index;
+        if let Some(link) = there.links.get_mut(&index) {
+            link.info.master = Some(master);
+            link.port = Some(ObservedPort {
+                isolated: port.isolated,
+                learning: port.learns(),
+                flood: port.station.is_none(),
+                locked: Some(port.station.is_some()),
+                stations: port.station.into_iter().collect(),
+            });
+        }
+        if let Some(bridge) = there.links.get_mut(&master) {
+            bridge.neighbours.retain(|known| !port.addresses.contains(&known.address));
+            bridge.neighbours.extend(port.neighbours());
+        }
+        there.refresh_mtu(master);
+        there.refresh_bridges();
+        Ok(())
+    }
+
+    /// Updates carriers after a link change. A veth has carrier while both ends are up.
+    pub(super) fn refresh_carriers(&mut self, key: u64, index: u32) {
+        let link = |at: (u64, u32)| self.networks.get(&at.0).and_then(|network| network.links.get(&at.1));
+        if let Some(other) = link((key, index)).and_then(|link| link.peer) {
+            let both = [(key, index), other];
+            let up = both.iter().all(|at| link(*at).is_some_and(|link| link.info.up));
+            for (key, index) in both {
+                let Some(network) = self.networks.get_mut(&key) else { continue };
+                network.links.get_mut(&index).into_iter().for_each(|link| link.info.carrier = up);
+                network.refresh_bridges();
+            }
+        }
+        self.networks.get_mut(&key).into_iter().for_each(Network::refresh_bridges);
+    }
+
+    pub(super) fn program(&mut self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
+        let key = self.sandbox(overlay)?;
+        let mut first = None;
+        for (step, op) in ops.iter().enumerate() {
+            self.counts.peer_ops += 1;
+            let result = match op {
+                PeerOp::Put(entry) => self.check_entry(key, entry).map(|()| self.put_entry(key, entry.clone())),
+                PeerOp::Delete(entry) => {
+                    // An FDB deletion must also match the VTEP.
+                    let there = self.networks.get(&key).and_then(|network| network.peers.get(&entry.to_key()));
+                    if matches!(entry, PeerEntry::Neighbour { .. }) || there == Some(entry) {
+                        self.delete_entry(key, &entry.to_key());
+                    }
+                    Ok(())
+                }
+            };
+            if let Err((errno, extack)) = result {
+                let (op, extack) = (describe::peer_op(op), extack.map(str::to_owned));
+                let error = Box::new(Error::Rejected { op, errno, extack });
+                first.get_or_insert(Error::Step { step, error });
+            }
+        }
+        first.map_or(Ok(()), Err)
+    }
+
+    fn check_entry(&self, key: u64, entry: &PeerEntry) -> Result<(), Rejection> {
+        let name = entry.to_key();
+        let link = self.networks.get(&key).and_then(|network| network.named(link_of(&name).as_str()));
+        let link = link.ok_or(bare(libc::ENODEV))?;
+        match (&link.info.kind, entry) {
+            (_, PeerEntry::Neighbour { .. }) => Ok(()),
+            // The address family is fixed when the device is created (vxlan_core.c, `vxlan_fdb_parse`).
+            (ObservedKind::Vxlan(vxlan), PeerEntry::Fdb { vtep, .. }) => {
+                let is_v6 = vxlan.local.or(vxlan.remote).is_some_and(|address| address.is_ipv6());
+                if vtep.is_ipv6() == is_v6 { Ok(()) } else { Err(bare(libc::EAFNOSUPPORT)) }
+            }
+            _ => Err(bare(libc::EOPNOTSUPP)),
+        }
+    }
+
+    fn put_entry(&mut self, key: u64, entry: PeerEntry) {
+        let Some(network) = self.networks.get_mut(&key) else { return };
+        let before = network.peers.insert(entry.to_key(), entry.clone());
+        // The kernel sends no notification if the entry is unchanged.
+        if before.as_ref() != Some(&entry) && self.watched_overlays.contains(&key) {
+            self.publish(&KernelEvent::PeerEntryChanged { namespace: namespace_id(key), entry });
+        }
+    }
+
+    fn delete_entry(&mut self, key: u64, entry: &PeerKey) {
+        let gone = self.networks.get_mut(&key).and_then(|network| network.peers.remove(entry));
+        if gone.is_some() && self.watched_overlays.contains(&key) {
+            self.publish(&KernelEvent::PeerEntryGone { namespace: namespace_id(key), key: entry.clone() });
+        }
+    }
+}

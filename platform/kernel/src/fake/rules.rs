@@ -1,0 +1,352 @@
+//! Applies link operations in the fake kernel, with the real kernel's validation and error codes.
+
+use super::{
+    HOST, State,
+    network::{self, FakeLink, Network},
+};
+use crate::{Error, LinkRef, Netns, describe};
+use ipnet::IpNet;
+use model::{IpvlanFlag, IpvlanMode, MacvlanMode};
+use plan::{Link, LinkInfo, LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op, Route};
+
+/// An errno and an optional extended acknowledgment message.
+pub(super) type Rejection = (i32, Option<&'static str>);
+
+pub(super) const fn bare(errno: i32) -> Rejection {
+    (errno, None)
+}
+
+pub(super) fn missing(kind: &str, op: String) -> Error {
+    Error::MissingModule { op, kind: kind.into(), module: describe::module(kind).into() }
+}
+
+fn removes(op: &Op) -> bool {
+    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_))
+}
+
+impl State {
+    pub(super) fn apply(&mut self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+        self.counts.applies += 1;
+        let key = match self.place(place) {
+            Err(error) if error.is_namespace_gone() && ops.iter().all(removes) && !ops.is_empty() => return Ok(None),
+            key => key?,
+        };
+        for (step, op) in ops.iter().enumerate() {
+            self.counts.ops += 1;
+            self.apply_op(key, tag, op).map_err(|error| Error::Step { step, error: Box::new(error) })?;
+        }
+        let created = |link: &FakeLink| LinkRef {
+            index: link.info.index,
+            name: link.info.name.clone(),
+            mac: link.info.mac,
+            mtu: link.info.mtu,
+        };
+        Ok(self.tagged(key, tag).map(created))
+    }
+
+    fn tagged(&self, key: u64, tag: LinkTag) -> Option<&FakeLink> {
+        self.networks.get(&key)?.links.values().find(|link| link.info.has_tag(tag))
+    }
+
+    fn apply_op(&mut self, key: u64, tag: LinkTag, op: &Op) -> Result<(), Error> {
+        if let Op::AddLink(link) = op {
+            return self.add_link(key, link, op);
+        }
+        let Some(index) = self.tagged(key, tag).map(|link| link.info.index) else {
+            let name = format!("group {}", tag.0);
+            return if removes(op) { Ok(()) } else { Err(Error::NoLink { op: describe::op(op, &name), tag }) };
+        };
+        let name = self.tagged(key, tag).map(|link| link.info.name.clone()).unwrap_or_default();
+        if let Op::DelLink = op {
+            self.counts.links_deleted += 1;
+            self.remove(key, index);
+            return Ok(());
+        }
+        let result = self.change(key, index, op);
+        let changed = self.networks.get(&HOST).and_then(|host| host.links.get(&index)).map(|link| link.info.clone());
+        if let (HOST, Ok(()), Some(info)) = (key, &result, changed) {
+            self.publish(&crate::KernelEvent::LinkChanged(info));
+        }
+        result.map_err(|(errno, extack)| Error::Rejected {
+            op: describe::op(op, &name),
+            errno,
+            extack: extack.map(str::to_owned),
+        })
+    }
+
+    fn add_link(&mut self, key: u64, link: &Link, op: &Op) -> Result<(), Error> {
+        let operation = |name: &str| describe::op(op, name);
+        let kind = link.kind.as_str();
+        if self.missing.contains(kind) {
+            return Err(missing(kind, operation("")));
+        }
+        let refused = |(errno, extack): Rejection| Error::Rejected {
+            op: operation(""),
+            errno,
+            extack: extack.map(str::to_owned),
+        };
+        let lower = match (&link.lower, self.networks.get(&HOST)) {
+            (Some(name), Some(host)) => {
+                let found = host.named(name.as_str()).ok_or_else(|| refused(bare(libc::ENODEV)))?;
+                Some(found.info.clone())
+            }
+            _ => None,
+        };
+        let uppers: Vec<_> = self.uppers(lower.as_ref().map(|lower| lower.index));
+        check_lower(&link.kind, lower.as_ref(), &uppers, link.mtu).map_err(refused)?;
+        self.check_vxlan(link, lower.as_ref().map(|lower| lower.index)).map_err(refused)?;
+        let pair = self.check_pair(link, &refused)?;
+        if let Some(existing) = self.tagged(key, link.tag) {
+            let extack = Some(format!("interface already exists as {}", existing.info.name));
+            return Err(Error::Rejected { op: operation(""), errno: libc::EEXIST, extack });
+        }
+        let random = self.fresh_mac();
+        let Some(there) = self.networks.get_mut(&key) else { return Err(refused(bare(libc::EINVAL))) };
+        let name = match &link.title {
+            LinkNameSpec::Numbered(prefix) => there.numbered(prefix),
+            LinkNameSpec::Exact(name) if there.named(name.as_str()).is_some() => {
+                return Err(refused(bare(libc::EEXIST)));
+            }
+            LinkNameSpec::Exact(name) => name.to_string(),
+        };
+        let info = new_info(there, link, lower.as_ref(), &name, random, key != HOST);
+        let index = info.index;
+        let mut created = FakeLink::new(info.clone(), lower.as_ref().map(|lower| lower.index));
+        created.fixed_mtu = info.mtu != 1500;
+        there.links.insert(index, created);
+        self.counts.links_added += 1;
+        if let (LinkKind::Ipvlan(mode, flag), Some(lower)) = (&link.kind, lower) {
+            self.switch_port(lower.index, *mode, *flag);
+        }
+        if let Some((elsewhere, peer)) = pair {
+            self.add_peer((key, index), elsewhere, peer, info.mtu);
+        }
+        if key == HOST {
+            self.publish(&crate::KernelEvent::LinkChanged(info));
+        }
+        Ok(())
+    }
+
+    /// Returns the upper links of `lower` in all namespaces.
+    fn uppers(&self, lower: Option<u32>) -> Vec<FakeLink> {
+        let all = self.networks.values().flat_map(|network| network.links.values());
+        all.filter(|link| lower.is_some() && link.lower == lower).cloned().collect()
+    }
+
+    /// Sets the mode and flag of every ipvlan link on `lower`. The kernel stores them per lower link, so a new link
+    /// silently reconfigures the existing ones (ipvlan_main.c, `ipvlan_set_port_mode`).
+    fn switch_port(&mut self, lower: u32, mode: IpvlanMode, flag: IpvlanFlag) {
+        let all = self.networks.values_mut().flat_map(|network| network.links.values_mut());
+        for link in all.filter(|link| link.lower == Some(lower)) {
+            if let ObservedKind::Ipvlan(..) = link.info.kind {
+                link.info.kind = ObservedKind::Ipvlan(mode, flag);
+            }
+        }
+    }
+
+    fn change(&mut self, key: u64, index: u32, op: &Op) -> Result<(), Rejection> {
+        let gone = bare(libc::ENODEV);
+        if let Op::SetPort(port) = op {
+            return self.set_port(key, index, port);
+        }
+        let link = self.networks.get(&key).and_then(|there| there.links.get(&index)).ok_or(gone)?;
+        let siblings = self.uppers(link.lower);
+        let lower =
+            link.lower.and_then(|lower| self.networks.get(&HOST)?.links.get(&lower)).map(|link| link.info.clone());
+        let there = self.networks.get_mut(&key).ok_or(gone)?;
+        let taken: Vec<Route> = there.links.values().flat_map(FakeLink::all_routes).collect();
+        let link = there.links.get_mut(&index).ok_or(gone)?;
+        match op {
+            Op::SetSysctl(setting) => {
+                link.sysctls.insert(format!("{}/{}", setting.family, setting.key), setting.value.clone());
+            }
+            Op::SetMtu(mtu) => {
+                let reserved = if matches!(link.info.kind, ObservedKind::Vxlan(_)) { 50 } else { 0 };
+                let max_mtu = lower.as_ref().map_or(65535, |lower| lower.mtu - reserved);
+                if !(68..=max_mtu).contains(mtu) {
+                    return Err((libc::EINVAL, Some("mtu greater than device maximum")));
+                }
+                link.fixed_mtu |= link.info.mtu != *mtu;
+                link.info.mtu = *mtu;
+                let bridge = link.info.master;
+                bridge.into_iter().for_each(|bridge| there.refresh_mtu(bridge));
+            }
+            Op::SetAlias(alias) => link.info.alias = Some(alias.clone()),
+            Op::SetUp { alias } => set_up(link, alias, lower.as_ref(), &siblings)?,
+            Op::AddAddress { address, .. } => add_address(link, *address, &siblings)?,
+            Op::DelAddress(address) => delete_address(link, *address),
+            Op::PutNeighbour(neighbour) => {
+                link.neighbours.retain(|there| there.address != neighbour.address);
+                link.neighbours.push(*neighbour);
+            }
+            Op::DelNeighbour(neighbour) => link.neighbours.retain(|there| there.address != neighbour.address),
+            Op::AddRoute(route) => add_route(link, route, &taken)?,
+            Op::DelRoute(route) => link.routes.retain(|there| there != route),
+            // These operations were handled earlier.
+            Op::AddLink(_) | Op::DelLink | Op::SetPort(_) => {}
+        }
+        self.refresh_carriers(key, index);
+        Ok(())
+    }
+}
+
+/// Checks whether the kernel driver would allow a new link of this kind on `lower`.
+fn check_lower(
+    kind: &LinkKind,
+    lower: Option<&LinkInfo>,
+    uppers: &[FakeLink],
+    mtu: Option<u32>,
+) -> Result<(), Rejection> {
+    let Some(lower) = lower else {
+        let alone = matches!(kind, LinkKind::Dummy | LinkKind::Bridge | LinkKind::Vxlan(_) | LinkKind::Veth(_));
+        return if alone { Ok(()) } else { Err(bare(libc::EINVAL)) };
+    };
+    let is_macvlan = |link: &FakeLink| matches!(link.info.kind, ObservedKind::Macvlan(_));
+    let is_ipvlan = |link: &FakeLink| matches!(link.info.kind, ObservedKind::Ipvlan(..));
+    let passthru = |link: &FakeLink| link.info.kind == ObservedKind::Macvlan(MacvlanMode::Passthru);
+    // A bridge, bond or team port already has an rx_handler, and a link can have only one.
+    let handled = lower.master.is_some();
+    match kind {
+        LinkKind::Macvlan(_) | LinkKind::Ipvlan(..) if lower.kind == ObservedKind::Loopback => Err(bare(libc::EINVAL)),
+        LinkKind::Macvlan(_) if handled || uppers.iter().any(is_ipvlan) => Err(bare(libc::EBUSY)),
+        LinkKind::Ipvlan(..) if handled || uppers.iter().any(is_macvlan) => Err(bare(libc::EBUSY)),
+        // macvlan.c, macvlan_common_newlink: "Only 1 macvlan device can be created in passthru mode".
+        LinkKind::Macvlan(_) if uppers.iter().any(passthru) => Err(bare(libc::EINVAL)),
+        LinkKind::Macvlan(MacvlanMode::Passthru) if uppers.iter().any(is_macvlan) => Err(bare(libc::EINVAL)),
+        LinkKind::Macvlan(_) | LinkKind::Vlan(_) if mtu.is_some_and(|mtu| mtu > lower.mtu) => Err(bare(libc::EINVAL)),
+        LinkKind::Vlan(tag) if uppers.iter().any(|link| link.info.kind == ObservedKind::Vlan(*tag)) => {
+            Err((libc::EEXIST, Some("VLAN device already exists")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn new_info(
+    there: &mut Network,
+    link: &Link,
+    lower: Option<&LinkInfo>,
+    name: &str,
+    random: model::MacAddr,
+    elsewhere: bool,
+) -> LinkInfo {
+    let kind = match &link.kind {
+        &LinkKind::Macvlan(mode) => ObservedKind::Macvlan(mode),
+        &LinkKind::Ipvlan(mode, flag) => ObservedKind::Ipvlan(mode, flag),
+        &LinkKind::Vlan(tag) => ObservedKind::Vlan(tag),
+        LinkKind::Dummy => ObservedKind::Dummy,
+        LinkKind::Bridge => ObservedKind::Bridge,
+        &LinkKind::Vxlan(vxlan) => ObservedKind::Vxlan(vxlan),
+        LinkKind::Veth(_) => ObservedKind::Veth,
+    };
+    let lowers_mac = lower.and_then(|lower| lower.mac);
+    let mac = match link.kind {
+        // An ipvlan link always uses its lower link's MAC address.
+        LinkKind::Ipvlan(..) => lowers_mac,
+        LinkKind::Vlan(_) | LinkKind::Macvlan(MacvlanMode::Passthru) => link.mac.or(lowers_mac),
+        _ => link.mac,
+    };
+    let mut info = network::plain(there.free_index(), name, kind, mac.unwrap_or(random));
+    info.mtu = link.mtu.or(lower.map(|lower| lower.mtu - overhead(&link.kind))).unwrap_or(1500);
+    (info.lower, info.lower_elsewhere) = match &link.kind {
+        // VXLAN does not report its lower link in IFLA_LINK. Outside its socket's namespace it reports its own index.
+        LinkKind::Vxlan(_) => (elsewhere.then_some(info.index), elsewhere),
+        _ => (lower.map(|lower| lower.index), elsewhere && lower.is_some()),
+    };
+    info.group = link.tag.0;
+    info
+}
+
+/// Returns the encapsulation overhead in bytes (net/vxlan.h, VXLAN_HEADROOM and VXLAN6_HEADROOM).
+fn overhead(kind: &LinkKind) -> u32 {
+    match kind {
+        LinkKind::Vxlan(vxlan) if vxlan.local.or(vxlan.remote).is_some_and(|a| a.is_ipv6()) => 70,
+        LinkKind::Vxlan(_) => 50,
+        _ => 0,
+    }
+}
+
+fn set_up(link: &mut FakeLink, alias: &str, lower: Option<&LinkInfo>, siblings: &[FakeLink]) -> Result<(), Rejection> {
+    // The alias stays even if the link then cannot come up (rtnetlink.c, do_setlink).
+    link.info.alias = Some(alias.to_owned());
+    match link.info.kind {
+        // A VLAN cannot come up while its lower link is down (vlan_dev.c, `vlan_dev_open`).
+        ObservedKind::Vlan(_) if lower.is_some_and(|lower| !lower.up) => return Err(bare(libc::ENETDOWN)),
+        // The MAC address must differ from the parent's and from every active sibling's (macvlan.c, `macvlan_open`).
+        ObservedKind::Macvlan(mode) if mode != MacvlanMode::Passthru && !link.info.up => {
+            let same = |other: &FakeLink| other.info.up && other.info.mac == link.info.mac;
+            if siblings.iter().any(same) || lower.is_some_and(|lower| lower.mac == link.info.mac) {
+                return Err(bare(libc::EADDRINUSE));
+            }
+        }
+        _ => {}
+    }
+    link.info.up = true;
+    link.info.carrier = lower.is_none_or(|lower| lower.up && lower.carrier);
+    Ok(())
+}
+
+fn add_address(link: &mut FakeLink, address: IpNet, siblings: &[FakeLink]) -> Result<(), Rejection> {
+    if link.addresses.contains(&address) {
+        return Ok(());
+    }
+    // An IPv6 address can be assigned to a link only once, regardless of prefix length (addrconf.c).
+    if address.addr().is_ipv6() && link.addresses.iter().any(|there| there.addr() == address.addr()) {
+        return Err((libc::EEXIST, Some("address already assigned")));
+    }
+    // Addresses must be unique among the ipvlan links of one parent (ipvlan_main.c).
+    let held = |other: &FakeLink| other.addresses.iter().any(|there| there.addr() == address.addr());
+    if matches!(link.info.kind, ObservedKind::Ipvlan(..)) && siblings.iter().any(held) {
+        return Err((libc::EADDRINUSE, Some("Address already assigned to an ipvlan device")));
+    }
+    link.addresses.push(address);
+    Ok(())
+}
+
+fn delete_address(link: &mut FakeLink, address: IpNet) {
+    let Some(place) = link.addresses.iter().position(|there| *there == address) else { return };
+    link.addresses.remove(place);
+    if address.addr().is_ipv6() {
+        return;
+    }
+    // Deleting a subnet's primary address also deletes its secondary addresses, unless `promote_secondaries` is set
+    // (devinet.c, `__inet_del_ifa`).
+    let subnet = |there: &IpNet| there.trunc() == address.trunc();
+    let promotes = link.sysctls.get("ipv4/promote_secondaries").is_some_and(|value| value == "1");
+    if !promotes && !link.addresses.iter().take(place).any(subnet) {
+        link.addresses.retain(|there| !subnet(there));
+    }
+    // Deleting the last IPv4 address also deletes the link's IPv4 routes (fib_frontend.c, `fib_disable_ip`).
+    if !link.addresses.iter().any(|there| there.addr().is_ipv4()) {
+        link.routes.retain(|route| route.destination.addr().is_ipv6());
+    }
+}
+
+fn add_route(link: &mut FakeLink, route: &Route, taken: &[Route]) -> Result<(), Rejection> {
+    let same = |there: &Route| {
+        there.destination == route.destination.trunc()
+            && there.via == route.via
+            && there.metric == route.metric
+            && (route.source.is_none() || there.source == route.source)
+    };
+    if link.all_routes().any(|there| same(&there)) {
+        return Ok(());
+    }
+    if let Some(via) = route.via {
+        let reached = link.all_routes().any(|there| there.via.is_none() && there.destination.contains(&via));
+        if !reached && via.is_ipv6() {
+            return Err(bare(libc::EHOSTUNREACH));
+        }
+        if !reached {
+            return Err((libc::ENETUNREACH, Some("Nexthop has invalid gateway")));
+        }
+    }
+    if !link.info.up {
+        return Err((libc::ENETDOWN, Some("Device for nexthop is not up")));
+    }
+    let equal = |there: &Route| there.destination == route.destination.trunc() && there.metric == route.metric;
+    if route.destination.addr().is_ipv4() && taken.iter().any(equal) {
+        return Err(bare(libc::EEXIST));
+    }
+    link.routes.push(Route { destination: route.destination.trunc(), ..route.clone() });
+    Ok(())
+}

@@ -1,0 +1,407 @@
+//! Fault injection, for testing that a failure at any step leaks nothing.
+//!
+//! Each operation in an `apply` call, and each other mutating call, is one step. Steps are numbered from 1 over the
+//! lifetime of the [`FaultyKernel`]. A test can fail a step, or simulate a process crash just before or after it. After
+//! a crash, earlier changes persist and further calls fail until [`FaultyKernel::revive`].
+
+use crate::{
+    Announcement, EgressStatus, Error, Events, HostAddress, HostRoute, HostSettings, Kernel, LanInterface, LanProber,
+    LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, describe,
+};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use parking_lot::{Mutex, MutexGuard};
+use plan::{Hardware, LinkInfo, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Fail(u64),
+    KillBefore(u64),
+    KillAfter(u64),
+}
+
+#[derive(Debug, Default)]
+struct State {
+    steps: u64,
+    fault: Option<Fault>,
+    dead: bool,
+}
+
+/// The outcome chosen for a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Do,
+    DoAndDie,
+    Fail(u64),
+    Dead,
+}
+
+/// A [`Kernel`] wrapper that injects failures and simulated crashes.
+pub struct FaultyKernel<K> {
+    inner: K,
+    state: Mutex<State>,
+}
+
+impl<K: Kernel> FaultyKernel<K> {
+    /// Wraps `inner` with no fault configured.
+    pub fn new(inner: K) -> Self {
+        Self { inner, state: Mutex::default() }
+    }
+
+    /// Returns the wrapped kernel, bypassing fault injection.
+    pub fn inner(&self) -> &K {
+        &self.inner
+    }
+
+    /// Returns the number of steps so far.
+    pub fn steps(&self) -> u64 {
+        self.state().steps
+    }
+
+    /// Makes `step` fail with [`Error::Injected`] without being applied. Replaces any configured fault.
+    pub fn fail_at(&self, step: u64) {
+        self.state().fault = Some(Fault::Fail(step));
+    }
+
+    /// Simulates a crash before `step`. Calls then return [`Error::Killed`].
+    pub fn kill_before(&self, step: u64) {
+        self.state().fault = Some(Fault::KillBefore(step));
+    }
+
+    /// Simulates a crash after `step`, which is applied but returns [`Error::Killed`].
+    pub fn kill_after(&self, step: u64) {
+        self.state().fault = Some(Fault::KillAfter(step));
+    }
+
+    /// Simulates a crash immediately.
+    pub fn kill(&self) {
+        self.state().dead = true;
+    }
+
+    /// Returns whether a simulated crash has occurred.
+    pub fn is_dead(&self) -> bool {
+        self.state().dead
+    }
+
+    /// Simulates a restart by clearing the crash and any configured fault. The step counter is not reset.
+    pub fn revive(&self) {
+        let mut state = self.state();
+        (state.dead, state.fault) = (false, None);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    fn alive(&self) -> Result<(), Error> {
+        match self.state().dead {
+            true => Err(Error::Killed),
+            false => Ok(()),
+        }
+    }
+
+    fn next(&self) -> Verdict {
+        let mut state = self.state();
+        if state.dead {
+            return Verdict::Dead;
+        }
+        state.steps += 1;
+        let this = state.steps;
+        match state.fault {
+            Some(Fault::Fail(step)) if step == this => Verdict::Fail(this),
+            Some(Fault::KillBefore(step)) if step == this => {
+                state.dead = true;
+                Verdict::Dead
+            }
+            Some(Fault::KillAfter(step)) if step == this => {
+                state.dead = true;
+                Verdict::DoAndDie
+            }
+            _ => Verdict::Do,
+        }
+    }
+
+    /// Runs `change` as one step, subject to the configured fault.
+    fn step<T>(&self, op: &str, change: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        match self.next() {
+            Verdict::Do => change(),
+            Verdict::DoAndDie => change().and(Err(Error::Killed)),
+            Verdict::Fail(step) => Err(Error::Injected { op: op.into(), step }),
+            Verdict::Dead => Err(Error::Killed),
+        }
+    }
+}
+
+impl<K: Kernel> Kernel for FaultyKernel<K> {
+    fn boot_id(&self) -> &str {
+        self.inner.boot_id()
+    }
+
+    fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
+        self.alive()?;
+        self.inner.namespace(path)
+    }
+
+    fn sandbox_exists(&self, sandbox: &SandboxPath) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.sandbox_exists(sandbox)
+    }
+
+    fn sandboxes(&self) -> Result<Vec<SandboxPath>, Error> {
+        self.alive()?;
+        self.inner.sandboxes()
+    }
+
+    fn settings(&self) -> Result<HostSettings, Error> {
+        self.inner.settings()
+    }
+
+    fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
+        self.alive()?;
+        self.inner.host_link(name)
+    }
+
+    fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
+        self.alive()?;
+        self.inner.alternative_name(name)
+    }
+
+    fn host_links(&self) -> Result<Vec<LinkInfo>, Error> {
+        self.alive()?;
+        self.inner.host_links()
+    }
+
+    fn host_uppers(&self, link: u32) -> Result<Vec<LinkInfo>, Error> {
+        self.alive()?;
+        self.inner.host_uppers(link)
+    }
+
+    fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
+        self.alive()?;
+        self.inner.host_addresses(link)
+    }
+
+    fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
+        self.alive()?;
+        self.inner.host_routes(link)
+    }
+
+    fn hardware(&self, name: &LinkName) -> Hardware {
+        self.inner.hardware(name)
+    }
+
+    fn supports(&self, kind: &str) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.supports(kind)
+    }
+
+    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+        self.alive()?;
+        self.inner.observe(place, tags)
+    }
+
+    /// Forwards the operations one at a time so that a fault can occur between any two.
+    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+        self.alive()?;
+        let mut link = None;
+        let mut name = format!("group {}", tag.0);
+        for (step, op) in ops.iter().enumerate() {
+            let one = || self.inner.apply(place, tag, std::slice::from_ref(op));
+            link = self.step(&describe::op(op, &name), one).map_err(|error| match error {
+                Error::Killed => Error::Killed,
+                error => Error::Step { step, error: Box::new(error.cause().clone()) },
+            })?;
+            if let Some(link) = &link {
+                name.clone_from(&link.name);
+            }
+        }
+        if ops.is_empty() { self.inner.apply(place, tag, ops) } else { Ok(link) }
+    }
+
+    fn announce(&self, announcement: Announcement) {
+        // `announce` cannot return an error, so a fault only drops the announcement.
+        let _ = self.step("announce", || {
+            self.inner.announce(announcement);
+            Ok(())
+        });
+    }
+
+    fn watch_sandbox(&self, sandbox: &SandboxPath) -> Result<(), Error> {
+        self.step(&format!("watch {}", sandbox.id), || self.inner.watch_sandbox(sandbox))
+    }
+
+    fn events(&self) -> Result<Events, Error> {
+        self.alive()?;
+        self.inner.events()
+    }
+
+    fn create_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
+        self.step(&format!("create namespace {}", path.display()), || self.inner.create_namespace(path, forwards))
+    }
+
+    fn remove_namespace(&self, path: &Path) -> Result<(), Error> {
+        self.step(&format!("remove namespace {}", path.display()), || self.inner.remove_namespace(path))
+    }
+
+    fn namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error> {
+        self.alive()?;
+        self.inner.namespaces(directory)
+    }
+
+    fn peer_entries(&self, overlay: &SandboxPath) -> Result<BTreeSet<PeerEntry>, Error> {
+        self.alive()?;
+        self.inner.peer_entries(overlay)
+    }
+
+    fn idle_peers(&self, overlay: &SandboxPath) -> Result<BTreeMap<MacAddr, Duration>, Error> {
+        self.alive()?;
+        self.inner.idle_peers(overlay)
+    }
+
+    /// Counts the whole batch as one step, because its operations are numerous and independent.
+    fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
+        self.step(&format!("program {} entries of {}", ops.len(), overlay.id), || self.inner.program(overlay, ops))
+    }
+
+    fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        self.step(&format!("watch {}", overlay.id), || self.inner.watch_overlay(overlay))
+    }
+
+    fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
+        self.alive()?;
+        self.inner.route_to(address)
+    }
+
+    fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.probe(address, timeout)
+    }
+
+    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
+        self.alive()?;
+        self.inner.probe_lan(place)
+    }
+
+    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
+        self.alive()?;
+        self.inner.open_dhcp_socket(place)
+    }
+
+    fn await_temp_links(&self, parent: &LinkName) {
+        self.inner.await_temp_links(parent);
+    }
+
+    fn listen(&self, place: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+        self.inner.listen(place, at)
+    }
+
+    fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation> {
+        self.inner.reserve_port(at, protocol)
+    }
+
+    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
+        self.step(&format!("configure NAT for {bridge}"), || self.inner.masquerade(bridge, rules))
+    }
+
+    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
+        self.alive()?;
+        self.inner.inspect_egress(bridge, rules)
+    }
+
+    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
+        self.step(&format!("remove NAT for {bridge}"), || self.inner.unmasquerade(bridge))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FaultyKernel;
+    use crate::{Error, Kernel, fake::FakeKernel};
+    use model::MacvlanMode;
+    use plan::{Link, LinkKind, LinkNameSpec, LinkTag, Op, egress::EgressRules};
+    use std::path::Path;
+
+    fn ops() -> Vec<Op> {
+        let link = Link {
+            title: LinkNameSpec::Numbered("eth".into()),
+            kind: LinkKind::Macvlan(MacvlanMode::Bridge),
+            lower: "eth0".parse().ok(),
+            mac: None,
+            mtu: None,
+            tag: LinkTag(3),
+            alias: "test".into(),
+        };
+        let address = Op::AddAddress { address: "10.0.0.2/24".parse().unwrap(), dad: false };
+        vec![Op::AddLink(link), Op::SetUp { alias: "test".into() }, address]
+    }
+
+    fn kernel() -> (FaultyKernel<FakeKernel>, crate::Netns) {
+        let fake = FakeKernel::new();
+        fake.add_physical("eth0");
+        let sandbox = fake.add_namespace(Path::new("/run/netns/a"));
+        (FaultyKernel::new(fake), crate::Netns::Sandbox(sandbox))
+    }
+
+    #[test]
+    fn injected_failure_keeps_earlier_steps() {
+        let (kernel, place) = kernel();
+        kernel.fail_at(3);
+        let error = kernel.apply(&place, LinkTag(3), &ops()).unwrap_err();
+        assert_eq!(error.to_string(), "address add 10.0.0.2/24 dev eth0: injected fault at step 3");
+        assert_eq!(error.step(), Some(2));
+        let seen = kernel.observe(&place, None).unwrap();
+        assert!(seen.iter().any(|link| link.info.up && link.info.has_tag(LinkTag(3)) && link.addresses.is_empty()));
+        assert_eq!(kernel.steps(), 3);
+    }
+
+    #[test]
+    fn step_is_applied_only_when_crash_follows_it() {
+        for (after, done) in [(false, 0), (true, 1)] {
+            let (kernel, place) = kernel();
+            if after {
+                kernel.kill_after(1)
+            } else {
+                kernel.kill_before(1)
+            }
+            assert_eq!(kernel.apply(&place, LinkTag(3), &ops()), Err(Error::Killed));
+            assert_eq!(kernel.observe(&place, None), Err(Error::Killed));
+            assert!(kernel.is_dead());
+            kernel.revive();
+            assert_eq!(kernel.observe(&place, Some(&[LinkTag(3)])).unwrap().len(), done);
+        }
+    }
+
+    #[test]
+    fn overlay_and_nat_changes_count_as_steps() {
+        let (kernel, _) = kernel();
+        let path = Path::new("/run/overlays/ov");
+        let bridge = "gw".parse().unwrap();
+        kernel.fail_at(1);
+        let error = kernel.create_namespace(path, true).unwrap_err();
+        assert_eq!(error.to_string(), "create namespace /run/overlays/ov: injected fault at step 1");
+        assert!(kernel.namespaces(Path::new("/run/overlays")).unwrap().is_empty());
+        kernel.kill_after(2);
+        assert_eq!(kernel.create_namespace(path, true), Err(Error::Killed));
+        assert_eq!(kernel.namespaces(Path::new("/run/overlays")), Err(Error::Killed));
+        kernel.revive();
+        let id = kernel.create_namespace(path, true).unwrap();
+        let overlay = crate::SandboxPath { path: path.to_owned(), id };
+        kernel.watch_overlay(&overlay).unwrap();
+        kernel.program(&overlay, &[]).unwrap();
+        kernel.masquerade(&bridge, &EgressRules::default()).unwrap();
+        kernel.inspect_egress(&bridge, &EgressRules::default()).unwrap();
+        kernel.unmasquerade(&bridge).unwrap();
+        kernel.remove_namespace(path).unwrap();
+        assert_eq!(kernel.steps(), 8);
+        // Queries do not count as steps.
+        assert!(kernel.peer_entries(&overlay).is_err());
+        kernel.route_to([192, 0, 2, 1].into()).unwrap();
+        kernel.probe([192, 0, 2, 1].into(), std::time::Duration::ZERO).unwrap();
+        assert_eq!(kernel.steps(), 8);
+    }
+}

@@ -1,0 +1,52 @@
+//! Reads and changes links, addresses and routes over rtnetlink, in the host namespace and in sandboxes. This crate
+//! contains most of the project's `unsafe` code; `cargo xtask deps` restricts where else it may appear.
+//!
+//! [`Rtnl`] implements [`Kernel`] for the running kernel. For tests, the `fake` feature adds the in-memory
+//! `fake::FakeKernel` and the fault-injecting wrapper `faulty::FaultyKernel`.
+
+mod describe;
+mod error;
+mod event;
+#[cfg(any(test, feature = "fake"))]
+pub mod fake;
+#[cfg(any(test, feature = "fake"))]
+pub mod faulty;
+mod hardware;
+mod namespace;
+mod nat;
+mod place;
+mod ports;
+mod rtnl;
+mod rtnl_queue;
+mod stream;
+mod sysctl;
+mod traits;
+mod workers;
+
+pub use error::Error;
+pub use event::{KernelEvent, MissTarget};
+pub use place::{Netns, SandboxPath};
+pub use ports::PortReservation;
+pub use rtnl::Rtnl;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use rtnl::fuzzing;
+pub use stream::{CloseGuard, Events};
+pub use traits::{
+    AddressOwner, Announcement, EgressStatus, HostAddress, HostRoute, HostSettings, Kernel, LanInterface, LanProber,
+    LanSocket, LinkRef, RouteTo,
+};
+
+/// Low-level rtnetlink access, for test networks and for baseline benchmarks.
+pub mod raw {
+    pub use crate::rtnl::socket::{NetlinkError, Socket};
+
+    /// Builders for link, address and route requests.
+    pub mod message {
+        pub use crate::rtnl::{
+            addresses::add as new_address,
+            links::{create as new_link, delete as delete_link, set_alias as set_link_alias, set_up as set_link_up},
+            routes::add as new_route,
+        };
+    }
+}

@@ -1,0 +1,70 @@
+//! Egress NAT for networks whose subnets are not routable outside the host.
+//!
+//! Each bridge has one nftables table, `inet trunkline-BRIDGE`, which is replaced atomically. An accept in one base
+//! chain does not override a drop in another, so accept rules are also inserted into iptables ([`iptables`]) and into
+//! foreign nftables chains ([`foreign`]). Running the `nft` and `iptables` commands is fast enough, because it happens
+//! per network rather than per attach.
+
+mod firewalld;
+pub(crate) mod foreign;
+mod forwarding;
+pub(crate) mod iptables;
+mod nft;
+mod program;
+mod ruleset;
+
+use crate::{EgressStatus, Error};
+use forwarding::Guarded;
+use model::LinkName;
+use plan::{LinkInfo, egress::EgressRules};
+use ruleset::Ruleset;
+
+fn ruleset<'a>(bridge: &'a LinkName, rules: &'a EgressRules, links: &'a [LinkInfo]) -> Ruleset<'a> {
+    let uplinks = forwarding::uplinks(links, bridge.as_str());
+    Ruleset { bridge, rules, guarded: Guarded::current(), uplinks }
+}
+
+/// Configures NAT and forwarding for `bridge` in the calling thread's namespace, whose links are `links`.
+pub(crate) fn masquerade(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]) -> Result<(), Error> {
+    let (op, prefixes) = (format!("configure NAT for {bridge}"), &rules.prefixes);
+    ruleset(bridge, rules, links).load(&op)?;
+    // Enable forwarding only after the rules that restrict it are loaded.
+    forwarding::enable(prefixes, links, &op)?;
+    iptables::install(bridge, prefixes, &op)?;
+    foreign::install(bridge, prefixes, &op)
+}
+
+/// Reports how the host differs from the state that [`masquerade`] configures. Changes nothing.
+pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]) -> Result<EgressStatus, Error> {
+    let (op, prefixes) = (format!("inspect egress rules for {bridge}"), &rules.prefixes);
+    let (ruleset, table) = (ruleset(bridge, rules, links), ruleset::table(bridge));
+    let up_to_date = match program::run("nft", &["-j", "list", "table", "inet", &table], "", &op) {
+        // The table does not exist.
+        Err(Error::Program { .. }) if program::exists("nft") => false,
+        listed => serde_json::from_str(&listed?).is_ok_and(|listed| ruleset.matches(&listed)),
+    };
+    let mut missing: Vec<String> = forwarding::missing(prefixes, links).collect();
+    missing.extend((!up_to_date).then(|| format!("nftables table inet {table}")));
+    missing.extend(iptables::missing(bridge, prefixes, &op)?);
+    let (lacking, refused) = foreign::examine(bridge, prefixes, &op)?;
+    missing.extend(lacking);
+    Ok(EgressStatus { missing, blocked: refused })
+}
+
+/// Reverts [`masquerade`].
+pub(crate) fn unmasquerade(bridge: &LinkName) -> Result<(), Error> {
+    let op = format!("remove NAT for {bridge}");
+    // Disable forwarding before removing the rules that restrict it.
+    forwarding::restore(&op)?;
+    match nft::apply(ruleset::delete_tables(bridge), &op) {
+        // Without `nft` there is normally no table, and an attach that failed for that reason must still roll back.
+        Err(error) if !program::exists("nft") => {
+            tracing::warn!(%bridge, %error, "skipped nftables cleanup; stale rules may remain");
+        }
+        removed => {
+            removed?;
+            foreign::remove(bridge, &op)?;
+        }
+    }
+    iptables::remove(bridge, &op)
+}

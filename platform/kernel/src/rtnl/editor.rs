@@ -1,0 +1,471 @@
+//! Translates link operations into netlink requests in the link's namespace.
+
+use super::{
+    OpContext, addresses, anti_spoof, delete, host, links, neighbors::Change, observe, peers, ports, routes,
+    socket::NetlinkError, socket::Socket,
+};
+use crate::{
+    Error, LinkRef, SandboxPath, describe,
+    namespace::{Namespace, NamespaceGuard},
+    sysctl,
+};
+use model::LinkName;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::RouteNetlinkMessage;
+use plan::{Link, LinkInfo, LinkKind, LinkNameSpec, LinkTag, Neighbour, ObservedKind, Op, VethPeer};
+use std::sync::{
+    Arc, Once,
+    atomic::{AtomicBool, Ordering},
+};
+
+/// The temporary name of a link that is renamed after creation. The kernel replaces `%d` with a number.
+const TEMPORARY_NAME: &str = "trunkline%d";
+
+/// The index of the first link in a fresh namespace, after `lo`.
+const FIRST_INDEX: u32 = 2;
+
+/// Detected kernel behavior for requests that specify a new link's index.
+#[derive(Debug, Default)]
+pub(super) struct IndexSupport {
+    /// Whether the kernel checks a requested index against the host namespace instead of the target namespace, as
+    /// kernels before about 6.15 do (rtnetlink.c, `__rtnl_newlink`).
+    checked_on_host: AtomicBool,
+}
+
+fn is_managed(link: &LinkInfo) -> bool {
+    use ObservedKind::{Bridge, Dummy, Ipvlan, Macvlan, Veth, Vlan, Vxlan};
+    matches!(link.kind, Macvlan(_) | Ipvlan(..) | Vlan(_) | Dummy | Bridge | Vxlan(_) | Veth)
+}
+
+/// The link that the operations target.
+#[derive(Clone)]
+struct Target {
+    created: LinkRef,
+    /// The link's kind, if Trunkline never creates that kind.
+    foreign: Option<ObservedKind>,
+}
+
+impl From<LinkInfo> for Target {
+    fn from(link: LinkInfo) -> Self {
+        let foreign = (!is_managed(&link)).then(|| link.kind.clone());
+        Self { created: LinkRef::from(&link), foreign }
+    }
+}
+
+/// Applies the operations of one `apply` call to one link. The field order ensures that the thread leaves the namespace
+/// before the socket is closed.
+pub(super) struct LinkEditor<'a> {
+    /// Set once the thread has entered the link's namespace.
+    guard: Option<NamespaceGuard>,
+    /// A socket in the link's namespace, opened on first use.
+    socket: Option<Socket>,
+    context: &'a OpContext,
+    /// The calling thread's original namespace, if known.
+    home: Option<&'a Arc<Namespace>>,
+    /// The sandbox or overlay namespace, or `None` for the host.
+    namespace: Option<&'a Namespace>,
+    in_sandbox: bool,
+    tag: LinkTag,
+    /// The link, once it has been found.
+    link: Option<Target>,
+}
+
+impl<'a> LinkEditor<'a> {
+    pub(super) fn new(
+        context: &'a OpContext,
+        home: Option<&'a Arc<Namespace>>,
+        namespace: Option<&'a Namespace>,
+        in_sandbox: bool,
+        tag: LinkTag,
+    ) -> Self {
+        Self { context, home, namespace, in_sandbox, tag, guard: None, socket: None, link: None }
+    }
+
+    /// Returns the target link, or `None` if it does not exist.
+    pub(super) fn target(&mut self) -> Result<Option<LinkRef>, Error> {
+        Ok(self.find()?.map(|found| found.created))
+    }
+
+    /// Leaves the namespace and returns the socket, if one was opened.
+    pub(super) fn into_socket(mut self) -> Option<Socket> {
+        self.socket.take()
+    }
+
+    pub(super) fn apply_op(&mut self, op: &Op) -> Result<(), Error> {
+        match op {
+            Op::AddLink(link) => self.add_link(link, op),
+            Op::SetSysctl(setting) => {
+                let link = self.link(op)?;
+                self.enter()?;
+                sysctl::set(setting, &link.name, || describe::op(op, &link.name))
+            }
+            Op::DelLink => match self.find()? {
+                Some(link) => self.delete(&link),
+                None => Ok(()),
+            },
+            Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNeighbour(_) if self.find()?.is_none() => Ok(()),
+            op => self.change(op),
+        }
+    }
+
+    /// Applies an operation that modifies the existing link.
+    fn change(&mut self, op: &Op) -> Result<(), Error> {
+        let link = self.link(op)?;
+        let index = link.index;
+        let create = NLM_F_CREATE | NLM_F_EXCL;
+        let (message, flags) = match op {
+            Op::SetMtu(mtu) => (links::set_mtu(index, *mtu), 0),
+            Op::SetPort(port) => {
+                let bridge = self.bridge(&port.bridge, op, &link.name)?;
+                let set = ports::set(self.socket()?, index, bridge, port);
+                set.map_err(|error| error.with_op(describe::op(op, &link.name)))?;
+                return self.update_anti_spoof(|| anti_spoof::allow(&port.neighbours().collect::<Vec<_>>()));
+            }
+            Op::PutNeighbour(neighbour @ Neighbour { address, mac }) => {
+                self.neighbour(Change::PutNeighbour { link: index, address: *address, mac: *mac }, op, &link.name)?;
+                return self.update_anti_spoof(|| anti_spoof::allow(&[*neighbour]));
+            }
+            Op::DelNeighbour(neighbour) => {
+                let change = Change::DeleteNeighbour { link: index, address: neighbour.address };
+                self.neighbour(change, op, &link.name)?;
+                return self.update_anti_spoof(|| anti_spoof::forbid(*neighbour));
+            }
+            Op::SetAlias(alias) => (links::set_alias(index, alias), 0),
+            Op::SetUp { alias } => {
+                let result = self.socket()?.request(links::set_alias(index, alias), 0);
+                result.map_err(|error| error.with_op(describe::op(op, &link.name)))?;
+                (links::set_up(index), 0)
+            }
+            Op::AddAddress { address, dad } => (addresses::add(index, *address, *dad), create),
+            Op::DelAddress(address) => (addresses::delete(index, *address), 0),
+            Op::AddRoute(route) => (routes::add(index, route), create),
+            Op::DelRoute(route) => (routes::delete(index, route), 0),
+            Op::AddLink(_) | Op::SetSysctl(_) | Op::DelLink => return Ok(()),
+        };
+        match self.socket()?.request(message, flags) {
+            Ok(()) => Ok(()),
+            Err(error) if self.is_already_applied(op, index, &error)? => Ok(()),
+            // The kernel has no handler for the IPv6 family (rtnetlink.c, `rtnetlink_rcv_msg`).
+            Err(error) if error.errno == libc::EOPNOTSUPP && is_ipv6_address(op) => {
+                Err(Error::NoIpv6 { op: describe::op(op, &link.name) })
+            }
+            Err(error) => Err(error.with_op(describe::op(op, &link.name))),
+        }
+    }
+
+    /// Updates the anti-spoofing rules if the link is in an overlay. Logs once and continues if the kernel rejects
+    /// them.
+    fn update_anti_spoof(&mut self, change: impl FnOnce() -> Result<(), NetlinkError>) -> Result<(), Error> {
+        static WARNED: Once = Once::new();
+        if self.namespace.is_some() && !self.in_sandbox {
+            self.enter()?;
+            if let Err(error) = change() {
+                let error = error.with_op("configure nftables bridge rules");
+                WARNED.call_once(
+                    || tracing::warn!(%error, "ARP and NDP spoofing protection is unavailable on overlay networks"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn neighbour(&mut self, change: Change, op: &Op, name: &str) -> Result<(), Error> {
+        match ports::change(self.socket()?, &[change]) {
+            Err(error) if !peers::is_already_applied(&change, error.errno) => {
+                Err(error.with_op(describe::op(op, name)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the index of a bridge in the link's namespace.
+    fn bridge(&mut self, bridge: &LinkName, op: &Op, name: &str) -> Result<u32, Error> {
+        let found = observe::index(self.socket()?, bridge.as_str());
+        found.map_err(|error| error.with_op(describe::op(op, name)))
+    }
+
+    /// Returns whether the error means only that the desired state already exists.
+    fn is_already_applied(&mut self, op: &Op, index: u32, error: &NetlinkError) -> Result<bool, Error> {
+        match (op, error.errno) {
+            (Op::AddAddress { address, .. }, libc::EEXIST) => {
+                let observed = observe::dump_addresses(self.socket()?, index)?;
+                Ok(observed.iter().any(|observed| observed.link == index && observed.address == *address))
+            }
+            (Op::AddRoute(desired), libc::EEXIST) => {
+                let observed = observe::dump_routes(self.socket()?)?;
+                // The kernel's subnet routes have a source address, which the desired route may omit.
+                let same = |there: &plan::Route| {
+                    there.destination == desired.destination.trunc()
+                        && there.via == desired.via
+                        && (desired.source.is_none() || there.source == desired.source)
+                };
+                Ok(observed.iter().any(|observed| observed.link == index && same(&observed.route)))
+            }
+            (Op::DelAddress(_), libc::EADDRNOTAVAIL) | (Op::DelRoute(_), libc::ESRCH) => Ok(true),
+            _ => Ok(false),
+        }
+    }
+
+    fn add_link(&mut self, link: &Link, op: &Op) -> Result<(), Error> {
+        let name = match &link.title {
+            LinkNameSpec::Exact(name) => name.to_string(),
+            LinkNameSpec::Numbered(prefix) => format!("{prefix}%d"),
+        };
+        let operation = describe::op(op, &name);
+        if self.create_first(link, &name, &operation)? {
+            return Ok(());
+        }
+        match self.create(link, &name, None)? {
+            Ok(()) => self.link = Some(self.find_created(link, &operation)?.into()),
+            Err(error) if error.errno == libc::EEXIST && self.is_free(link)? => {
+                self.create_and_rename(link, &name, &operation)?;
+            }
+            Err(error) => return Err(new_link_error(error, link.kind.as_str(), operation)),
+        }
+        match (self.link.clone(), link.mtu) {
+            (Some(created), Some(mtu)) if link.kind == LinkKind::Bridge => self.fix_mtu(&created, mtu, &operation),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets a new bridge's MTU explicitly so that it does not track its ports. Deletes the bridge on failure.
+    fn fix_mtu(&mut self, bridge: &Target, mtu: u32, operation: &str) -> Result<(), Error> {
+        if let Err(error) = self.socket()?.request(links::set_mtu(bridge.created.index, mtu), 0) {
+            self.delete(bridge)?;
+            return Err(error.with_op(operation));
+        }
+        Ok(())
+    }
+
+    /// Creates a sandbox's first link with the known index [`FIRST_INDEX`], which avoids a link dump. Returns `false`
+    /// if the caller must create the link without an index instead.
+    ///
+    /// This fast path does not check for an existing link with the same tag; callers are expected to have done so.
+    fn create_first(&mut self, link: &Link, name: &str, operation: &str) -> Result<bool, Error> {
+        let indexes = &self.context.indexes;
+        if !self.in_sandbox || indexes.checked_on_host.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        match self.create(link, name, Some(FIRST_INDEX))? {
+            Ok(()) => {
+                self.link = Some(self.first(link, operation)?);
+                Ok(true)
+            }
+            Err(NetlinkError { errno: libc::EBUSY, .. }) => Ok(false),
+            // Either the index or the exact name is taken.
+            Err(NetlinkError { errno: libc::EEXIST, .. }) => {
+                let by_name = matches!(link.title, LinkNameSpec::Exact(_));
+                if !by_name && observe::by_index(self.socket()?, FIRST_INDEX)?.is_none() {
+                    indexes.checked_on_host.store(true, Ordering::Relaxed);
+                }
+                Ok(false)
+            }
+            Err(error) => Err(new_link_error(error, link.kind.as_str(), operation.into())),
+        }
+    }
+
+    /// Reads the new link with index [`FIRST_INDEX`] using ioctls, which do not wait for the RTNL.
+    fn first(&mut self, link: &Link, operation: &str) -> Result<Target, Error> {
+        let socket = self.socket()?;
+        let with_op = |error: NetlinkError| error.with_op(operation);
+        let name = observe::name(socket, FIRST_INDEX).map_err(with_op)?;
+        let mac = match link.mac.filter(|_| !matches!(link.kind, LinkKind::Ipvlan(..))) {
+            Some(mac) => Some(mac),
+            None => observe::address(socket, &name).map_err(with_op)?,
+        };
+        let mtu = observe::mtu(socket, &name).map_err(with_op)?;
+        Ok(Target { created: LinkRef { index: FIRST_INDEX, name, mac, mtu }, foreign: None })
+    }
+
+    /// Creates the link directly in its target namespace, using a host socket because the lower link is on the host.
+    /// Moving the link afterward would cost 20 ms of RCU grace periods.
+    fn create(&self, link: &Link, name: &str, index: Option<u32>) -> Result<Result<(), NetlinkError>, Error> {
+        let peer = match &link.kind {
+            LinkKind::Veth(Some(VethPeer { place: Some((path, id)), .. })) => {
+                Some(self.context.sandbox(&SandboxPath { path: path.clone(), id: id.clone() })?)
+            }
+            _ => None,
+        };
+        self.context.sockets.with(|socket| {
+            let mut attempt = || {
+                // The index is not cached, because it may be reassigned to another link.
+                let lower = link.lower.as_ref().map(|lower| observe::index(socket, lower.as_str())).transpose()?;
+                let target = self.namespace.map(std::os::fd::AsFd::as_fd);
+                let peer = peer.as_ref().map(std::os::fd::AsFd::as_fd);
+                let new = links::create_pair(link, name, lower, target, peer);
+                socket.request(links::with_index(new, index.unwrap_or(0)), NLM_F_CREATE | NLM_F_EXCL)
+            };
+            Ok(match attempt() {
+                // The lower link may have been re-created after the lookup.
+                Err(error) if error.errno == libc::ENODEV => attempt(),
+                result => result,
+            })
+        })
+    }
+
+    /// Returns whether an exact name rejected with EEXIST is free in the target namespace. Kernels before about 6.15
+    /// check it against the host namespace instead (rtnetlink.c, `__rtnl_newlink`).
+    fn is_free(&mut self, link: &Link) -> Result<bool, Error> {
+        match (&link.title, self.namespace) {
+            (LinkNameSpec::Exact(name), Some(_)) => Ok(observe::by_name(self.socket()?, name.as_str())?.is_none()),
+            _ => Ok(false),
+        }
+    }
+
+    fn create_and_rename(&mut self, link: &Link, name: &str, operation: &str) -> Result<(), Error> {
+        self.create(link, TEMPORARY_NAME, None)?
+            .map_err(|error| new_link_error(error, link.kind.as_str(), operation.into()))?;
+        let mut created = self.find_created(link, operation)?;
+        if let Err(error) = self.socket()?.request(links::rename(created.index, name), 0) {
+            self.delete(&created.into())?;
+            return Err(error.with_op(operation));
+        }
+        name.clone_into(&mut created.name);
+        self.link = Some(created.into());
+        Ok(())
+    }
+
+    /// Finds the link that was just created. If an older link has the same tag, deletes the new one and fails with
+    /// EEXIST.
+    fn find_created(&mut self, link: &Link, operation: &str) -> Result<LinkInfo, Error> {
+        if let (LinkNameSpec::Exact(name), None) = (&link.title, self.namespace) {
+            let found = observe::by_name(self.socket()?, name.as_str())?;
+            return found.ok_or_else(|| Error::refused(operation, libc::ENODEV));
+        }
+        let mut tagged = self.tagged()?;
+        // Indexes are allocated in ascending order (net/core/dev.c, `dev_index_reserve`).
+        let newest = tagged.pop().ok_or_else(|| Error::refused(operation, libc::ENODEV))?;
+        match tagged.first() {
+            None => Ok(newest),
+            Some(existing) => {
+                let extack = Some(format!("interface already exists as {}", existing.name));
+                self.delete(&newest.into())?;
+                Err(Error::Rejected { op: operation.into(), errno: libc::EEXIST, extack })
+            }
+        }
+    }
+
+    /// Returns the links with the target tag, sorted by index.
+    fn tagged(&mut self) -> Result<Vec<LinkInfo>, Error> {
+        let tag = self.tag;
+        let mut found = observe::links(self.socket()?)?;
+        found.retain(|link| link.has_tag(tag));
+        found.sort_by_key(|link| link.index);
+        Ok(found)
+    }
+
+    /// Finds the link with the target tag. A container can copy the tag, so this prefers a managed kind, then a lower
+    /// link outside the sandbox, then the lowest index.
+    fn find(&mut self) -> Result<Option<Target>, Error> {
+        if self.link.is_none() && self.in_sandbox {
+            // Fast path: a match at the first index would also win the ranking below.
+            let tag = self.tag;
+            let found = observe::by_index(self.socket()?, FIRST_INDEX)?;
+            let found = found.filter(|link| link.has_tag(tag) && is_managed(link) && link.lower_elsewhere);
+            self.link = found.map(Target::from);
+        }
+        if self.link.is_none() {
+            let in_sandbox = self.namespace.is_some();
+            let rank = |link: &LinkInfo| (!is_managed(link), in_sandbox && !link.lower_elsewhere, link.index);
+            self.link = self.tagged()?.into_iter().min_by_key(rank).map(Target::from);
+        }
+        Ok(self.link.clone())
+    }
+
+    /// Returns the target link. Fails if it is missing or of an unmanaged kind.
+    fn link(&mut self, op: &Op) -> Result<LinkRef, Error> {
+        let tag = self.tag;
+        match self.find()? {
+            Some(Target { created, foreign: None }) => Ok(created),
+            Some(Target { created, foreign: Some(kind) }) => {
+                Err(foreign(describe::op(op, &created.name), created.name, kind, tag))
+            }
+            None => Err(Error::NoLink { op: describe::op(op, &format!("group {}", tag.0)), tag }),
+        }
+    }
+
+    fn delete(&mut self, link: &Target) -> Result<(), Error> {
+        let LinkRef { index, name, .. } = &link.created;
+        let operation = describe::op(&Op::DelLink, name);
+        if let Some(kind) = &link.foreign {
+            return Err(foreign(operation, name.clone(), kind.clone(), self.tag));
+        }
+        self.link = None;
+        let request = match self.socket.take() {
+            Some(socket) => socket,
+            None => self.open()?,
+        };
+        let listener = if self.namespace.is_some() {
+            self.enter()?;
+            delete::listen()?
+        } else {
+            let _guard = self.context.host.enter()?;
+            delete::listen()?
+        };
+        delete::delete(&self.context.deleters, request, &listener, *index).map_err(|error| error.with_op(operation))
+    }
+
+    fn open(&mut self) -> Result<Socket, Error> {
+        if self.namespace.is_none() {
+            return self.context.sockets.take();
+        }
+        self.enter()?;
+        host::open_socket()
+    }
+
+    fn socket(&mut self) -> Result<&mut Socket, Error> {
+        let socket = match self.socket.take() {
+            Some(socket) => socket,
+            None => self.open()?,
+        };
+        Ok(self.socket.insert(socket))
+    }
+
+    /// Enters the link's namespace until `self` is dropped. Opening sockets and writing sysctls require this, and each
+    /// round trip costs four system calls.
+    fn enter(&mut self) -> Result<(), Error> {
+        if self.guard.is_none() {
+            let namespace = self.namespace.unwrap_or(&self.context.host);
+            self.guard = Some(match self.home {
+                Some(home) => namespace.enter_from(home)?,
+                None => namespace.enter()?,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Drop for LinkEditor<'_> {
+    fn drop(&mut self) {
+        if let (None, Some(socket)) = (self.namespace, self.socket.take()) {
+            self.context.sockets.release(socket);
+        }
+    }
+}
+
+fn foreign(op: String, name: String, kind: ObservedKind, tag: LinkTag) -> Error {
+    let kind = match kind {
+        ObservedKind::Other(word) => word,
+        ObservedKind::Loopback => "loopback".into(),
+        _ => "physical".into(),
+    };
+    Error::Foreign { op, name, kind, tag }
+}
+
+fn is_ipv6_address(op: &Op) -> bool {
+    matches!(op, Op::AddAddress { address, .. } if address.addr().is_ipv6())
+}
+
+/// Converts a link creation error, mapping "Unknown device type" to [`Error::MissingModule`].
+pub(super) fn new_link_error(error: NetlinkError, kind: &str, op: String) -> Error {
+    let unknown = error.extack.as_ref().is_some_and(|text| text.contains("Unknown device type"));
+    if error.errno == libc::EOPNOTSUPP && unknown {
+        return Error::MissingModule { op, kind: kind.into(), module: describe::module(kind).into() };
+    }
+    error.with_op(op)
+}
+
+/// Sends a creation request that fails if the object already exists.
+pub(super) fn create(socket: &mut Socket, message: RouteNetlinkMessage) -> Result<(), NetlinkError> {
+    socket.request(message, NLM_F_CREATE | NLM_F_EXCL)
+}

@@ -1,0 +1,43 @@
+//! Detects addresses in use with ARP probes (RFC 5227 section 2.1.1) and neighbor solicitations (RFC 4862 section
+//! 5.4.2). Probes have no sender IP address, so they do not change neighbor caches.
+
+use super::lan_socket::PacketSockets;
+use crate::{AddressOwner, LanProber, LanSocket};
+use packet::{Frame, Payload, Transport};
+use std::{net::IpAddr, time::Duration};
+
+/// The maximum number of frames read per call. Enough to drain the socket buffer without letting a flood block the
+/// caller.
+const MAX_FRAMES: usize = 1024;
+
+impl LanProber for PacketSockets {
+    fn probe(&self, address: IpAddr) {
+        self.send(&packet::probe(self.mac, address));
+    }
+
+    fn wait(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+
+    fn take_claims(&self) -> Vec<AddressOwner> {
+        let frames = std::iter::from_fn(|| self.receive(Duration::ZERO).ok().flatten()).take(MAX_FRAMES);
+        frames.filter_map(|frame| owner(&Frame::parse(&frame)?)).filter(|owner| owner.mac != self.mac).collect()
+    }
+}
+
+/// Returns the address that the frame's sender claims. ARP probes, whose sender address is 0.0.0.0, claim none.
+fn owner(frame: &Frame) -> Option<AddressOwner> {
+    match &frame.payload {
+        Payload::Arp(arp) if !arp.sender.is_unspecified() => {
+            Some(AddressOwner { address: arp.sender.into(), mac: arp.sender_mac, arp_reply: !arp.request })
+        }
+        Payload::Ip(datagram) => match datagram.transport {
+            Transport::NeighbourAdvertisement { target, link_address, .. } => {
+                let mac = link_address.unwrap_or(frame.source);
+                Some(AddressOwner { address: target.into(), mac, arp_reply: false })
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}

@@ -1,0 +1,313 @@
+//! Builds and parses rtnetlink link messages.
+
+use super::{kinds, socket::text};
+use model::{IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
+use netlink_packet_core::{DefaultNla, Emitable, NlaBuffer, NlasIterator, Parseable};
+use netlink_packet_route::{
+    AddressFamily, RouteNetlinkMessage,
+    link::{
+        InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, LinkAttribute, LinkExtentMask,
+        LinkFlags, LinkHeader, LinkInfo as Info, LinkMessage, MacVlanMode, VlanProtocol as WireProtocol,
+    },
+};
+use plan::{Link, LinkInfo, LinkKind, LinkTag, ObservedKind};
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+pub(crate) const RTM_NEWLINK: u16 = 16;
+pub(crate) const RTM_DELLINK: u16 = 17;
+
+// Attribute types from linux/if_link.h, which netlink-packet-route does not export.
+const IFLA_ADDRESS: u16 = 1;
+const IFLA_IFNAME: u16 = 3;
+const IFLA_MTU: u16 = 4;
+const IFLA_LINK: u16 = 5;
+const IFLA_MASTER: u16 = 10;
+const IFLA_LINKINFO: u16 = 18;
+const IFLA_IFALIAS: u16 = 20;
+const IFLA_GROUP: u16 = 27;
+const IFLA_LINK_NETNSID: u16 = 37;
+const IFLA_INFO_KIND: u16 = 1;
+const IFLA_INFO_DATA: u16 = 2;
+
+fn message(index: u32, attributes: Vec<LinkAttribute>) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.header.index = index;
+    message.attributes = attributes;
+    message
+}
+
+fn without_statistics() -> LinkAttribute {
+    LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])
+}
+
+/// Builds a request to dump all links.
+pub(crate) fn get_all() -> RouteNetlinkMessage {
+    RouteNetlinkMessage::GetLink(message(0, vec![without_statistics()]))
+}
+
+/// Builds a request to dump the links of one kind. The kernel filters them (rtnetlink.c, `link_kind_filtered`).
+pub(crate) fn get_kind(kind: &str) -> RouteNetlinkMessage {
+    let info = LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Other(kind.to_owned()))]);
+    RouteNetlinkMessage::GetLink(message(0, vec![info, without_statistics()]))
+}
+
+/// Builds a request for one link by name, which the kernel looks up in constant time.
+pub(crate) fn get_named(name: &str) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::GetLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), without_statistics()]))
+}
+
+/// Builds a request for one link by alternative name (IFLA_ALT_IFNAME in linux/if_link.h).
+pub(crate) fn get_by_alt_name(name: &str) -> RouteNetlinkMessage {
+    const IFLA_ALT_IFNAME: u16 = 53;
+    let mut text = name.as_bytes().to_vec();
+    text.push(0);
+    let name = LinkAttribute::Other(DefaultNla::new(IFLA_ALT_IFNAME, text));
+    RouteNetlinkMessage::GetLink(message(0, vec![name, without_statistics()]))
+}
+
+/// Builds a request for one link by index.
+pub(crate) fn get_index(index: u32) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::GetLink(message(index, vec![without_statistics()]))
+}
+
+/// Sets the requested index in an RTM_NEWLINK message. With 0, the kernel chooses the index.
+pub(crate) fn with_index(mut new: RouteNetlinkMessage, index: u32) -> RouteNetlinkMessage {
+    if let RouteNetlinkMessage::NewLink(link) = &mut new {
+        link.header.index = index;
+    }
+    new
+}
+
+/// Builds an RTM_NEWLINK request for a link on the lower link with index `lower`. The kernel replaces `%d` in `name`
+/// with a number. The link is created in `namespace`, or in the socket's namespace if `None`.
+pub fn create(link: &Link, name: &str, lower: Option<u32>, namespace: Option<BorrowedFd<'_>>) -> RouteNetlinkMessage {
+    create_pair(link, name, lower, namespace, None)
+}
+
+/// Builds a request like [`create`], and places a veth's peer in the namespace `peer` if given.
+pub(crate) fn create_pair(
+    link: &Link,
+    name: &str,
+    lower: Option<u32>,
+    namespace: Option<BorrowedFd<'_>>,
+    peer: Option<BorrowedFd<'_>>,
+) -> RouteNetlinkMessage {
+    let mut attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::Group(link.tag.0)];
+    attributes.extend(namespace.map(|fd| LinkAttribute::NetNsFd(fd.as_raw_fd())));
+    // VXLAN takes its lower link in IFLA_VXLAN_LINK instead.
+    attributes.extend(lower.filter(|_| !matches!(link.kind, LinkKind::Vxlan(_))).map(LinkAttribute::Link));
+    // An ipvlan link uses its lower link's MAC address; the kernel silently ignores any other.
+    if let (Some(mac), false) = (link.mac, matches!(link.kind, LinkKind::Ipvlan(..))) {
+        attributes.push(LinkAttribute::Address(mac.0.to_vec()));
+    }
+    // A bridge's MTU is set after creation, because otherwise it keeps tracking the smallest port MTU
+    // (net/bridge/br_device.c, `br_change_mtu`).
+    attributes.extend(link.mtu.filter(|_| link.kind != LinkKind::Bridge).map(LinkAttribute::Mtu));
+    let (kind, data) = match &link.kind {
+        LinkKind::Vxlan(vxlan) => kinds::vxlan(vxlan, lower),
+        LinkKind::Veth(other) => kinds::veth(other.as_ref(), link.mtu, peer),
+        kind => kind_and_data(kind),
+    };
+    attributes.push(kinds::info(kind, data));
+    RouteNetlinkMessage::NewLink(message(0, attributes))
+}
+
+/// Builds an RTM_NEWLINK request with only a name and a kind.
+pub(crate) fn create_plain(name: &str, kind: &str) -> RouteNetlinkMessage {
+    let info = LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Other(kind.to_owned()))]);
+    RouteNetlinkMessage::NewLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), info]))
+}
+
+fn kind_and_data(kind: &LinkKind) -> (InfoKind, Option<InfoData>) {
+    match *kind {
+        LinkKind::Macvlan(mode) => {
+            let mode = match mode {
+                MacvlanMode::Bridge => MacVlanMode::Bridge,
+                MacvlanMode::Private => MacVlanMode::Private,
+                MacvlanMode::Vepa => MacVlanMode::Vepa,
+                MacvlanMode::Passthru => MacVlanMode::Passthrough,
+            };
+            (InfoKind::MacVlan, Some(InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)])))
+        }
+        LinkKind::Ipvlan(mode, flag) => {
+            let mode = match mode {
+                IpvlanMode::L2 => IpVlanMode::L2,
+                IpvlanMode::L3 => IpVlanMode::L3,
+                IpvlanMode::L3s => IpVlanMode::L3S,
+            };
+            let flags = match flag {
+                IpvlanFlag::Bridge => IpVlanFlags::empty(),
+                IpvlanFlag::Private => IpVlanFlags::Private,
+                IpvlanFlag::Vepa => IpVlanFlags::Vepa,
+            };
+            let data = vec![InfoIpVlan::Mode(mode), InfoIpVlan::Flags(flags)];
+            (InfoKind::IpVlan, Some(InfoData::IpVlan(data)))
+        }
+        LinkKind::Vlan(tag) => {
+            let protocol = match tag.protocol {
+                VlanProtocol::Dot1Q => WireProtocol::Ieee8021Q,
+                VlanProtocol::Dot1Ad => WireProtocol::Ieee8021Ad,
+            };
+            let data = vec![InfoVlan::Id(tag.id.get()), InfoVlan::Protocol(protocol)];
+            (InfoKind::Vlan, Some(InfoData::Vlan(data)))
+        }
+        LinkKind::Dummy => (InfoKind::Dummy, None),
+        LinkKind::Bridge => (InfoKind::Bridge, None),
+        // `create_pair` builds the data for these kinds.
+        LinkKind::Vxlan(_) => (InfoKind::Vxlan, None),
+        LinkKind::Veth(_) => (InfoKind::Veth, None),
+    }
+}
+
+/// Builds a request to set the alias, which link creation silently ignores. Prefer sending it while the link is down,
+/// because changing an active link triggers notifications (net/core/dev.c, `netif_state_change`).
+pub fn set_alias(index: u32, alias: &str) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::IfAlias(alias.to_owned())]))
+}
+
+/// Builds a request to bring a link up.
+pub fn set_up(index: u32) -> RouteNetlinkMessage {
+    let mut message = message(index, Vec::new());
+    message.header.flags = LinkFlags::Up;
+    message.header.change_mask = LinkFlags::Up;
+    RouteNetlinkMessage::SetLink(message)
+}
+
+pub(crate) fn set_mtu(index: u32, mtu: u32) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::Mtu(mtu)]))
+}
+
+/// Builds a request to add a link to the bridge with index `master`.
+pub(crate) fn set_master(index: u32, master: u32) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::Controller(master)]))
+}
+
+pub(crate) fn rename(index: u32, name: &str) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::IfName(name.to_owned())]))
+}
+
+/// Builds an RTM_DELLINK request.
+pub fn delete(index: u32) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::DelLink(message(index, Vec::new()))
+}
+
+/// Builds a request to delete all links with `tag` in the namespace whose nsid is `namespace`.
+pub(crate) fn delete_group(namespace: i32, tag: LinkTag) -> RouteNetlinkMessage {
+    // IFLA_IF_NETNSID is the older name of IFLA_TARGET_NETNSID.
+    RouteNetlinkMessage::DelLink(message(0, vec![LinkAttribute::IfNetnsId(namespace), LinkAttribute::Group(tag.0)]))
+}
+
+/// Parses an RTM_NEWLINK or RTM_DELLINK payload. Returns `None` for bridge port messages (AF_BRIDGE) and for wireless
+/// events, which have no MTU.
+///
+/// Only the needed attributes are parsed, so that a container cannot hide a link by setting an unusual attribute.
+pub(crate) fn read(payload: &[u8]) -> Option<LinkInfo> {
+    let header = LinkHeader::parse(payload).ok()?;
+    if header.interface_family != AddressFamily::Unspec {
+        return None;
+    }
+    let loopback = header.flags.contains(LinkFlags::Loopback);
+    let mut link = LinkInfo {
+        index: header.index,
+        name: String::new(),
+        kind: if loopback { ObservedKind::Loopback } else { ObservedKind::Physical },
+        lower: None,
+        lower_elsewhere: false,
+        master: None,
+        mac: None,
+        mtu: 0,
+        up: header.flags.contains(LinkFlags::Up),
+        carrier: header.flags.contains(LinkFlags::LowerUp),
+        group: 0,
+        alias: None,
+    };
+    let mut complete = false;
+    for attribute in NlasIterator::new(payload.get(header.buffer_len()..)?).map_while(Result::ok) {
+        let value = attribute.value();
+        match attribute.kind() {
+            IFLA_ADDRESS => link.mac = value.try_into().ok().map(MacAddr),
+            IFLA_IFNAME => link.name = text(value),
+            IFLA_MTU => {
+                link.mtu = read_u32(value)?;
+                complete = true;
+            }
+            IFLA_LINK => link.lower = read_u32(value).filter(|index| *index != 0),
+            IFLA_MASTER => link.master = read_u32(value),
+            IFLA_IFALIAS => link.alias = Some(text(value)),
+            IFLA_GROUP => link.group = read_u32(value)?,
+            IFLA_LINK_NETNSID => link.lower_elsewhere = true,
+            IFLA_LINKINFO => link.kind = read_kind(value, loopback),
+            _ => {}
+        }
+    }
+    // Deletion notifications also include the MTU.
+    complete.then_some(link)
+}
+
+fn read_u32(value: &[u8]) -> Option<u32> {
+    value.try_into().ok().map(u32::from_ne_bytes)
+}
+
+fn read_kind(info: &[u8], loopback: bool) -> ObservedKind {
+    let attributes: Vec<_> = NlasIterator::new(info).map_while(Result::ok).collect();
+    let find = |kind| attributes.iter().find(|attribute| attribute.kind() == kind);
+    // A port's IFLA_LINKINFO may contain only port data and no kind.
+    let kind_name = match find(IFLA_INFO_KIND) {
+        Some(kind_name) => text(kind_name.value()),
+        None if loopback => return ObservedKind::Loopback,
+        None => return ObservedKind::Physical,
+    };
+    let data = find(IFLA_INFO_DATA).map_or(&[][..], |data| data.value());
+    let known = match kind_name.as_str() {
+        "macvlan" | "macvtap" => read_macvlan(data),
+        "ipvlan" | "ipvtap" => read_ipvlan(data),
+        "vlan" => read_vlan(data),
+        "dummy" => Some(ObservedKind::Dummy),
+        "bridge" => Some(ObservedKind::Bridge),
+        "veth" => Some(ObservedKind::Veth),
+        "vxlan" => kinds::read_vxlan(data),
+        _ => None,
+    };
+    known.unwrap_or(ObservedKind::Other(kind_name))
+}
+
+fn parse_data<'a, T: Parseable<NlaBuffer<&'a [u8]>>>(data: &'a [u8]) -> impl Iterator<Item = T> {
+    NlasIterator::new(data).map_while(Result::ok).filter_map(|attribute| T::parse(&attribute).ok())
+}
+
+fn read_macvlan(data: &[u8]) -> Option<ObservedKind> {
+    parse_data(data).find_map(|attribute| match attribute {
+        InfoMacVlan::Mode(MacVlanMode::Bridge) => Some(ObservedKind::Macvlan(MacvlanMode::Bridge)),
+        InfoMacVlan::Mode(MacVlanMode::Private) => Some(ObservedKind::Macvlan(MacvlanMode::Private)),
+        InfoMacVlan::Mode(MacVlanMode::Vepa) => Some(ObservedKind::Macvlan(MacvlanMode::Vepa)),
+        InfoMacVlan::Mode(MacVlanMode::Passthrough) => Some(ObservedKind::Macvlan(MacvlanMode::Passthru)),
+        _ => None,
+    })
+}
+
+fn read_ipvlan(data: &[u8]) -> Option<ObservedKind> {
+    let (mut mode, mut flag) = (None, IpvlanFlag::Bridge);
+    for attribute in parse_data(data) {
+        match attribute {
+            InfoIpVlan::Mode(IpVlanMode::L2) => mode = Some(IpvlanMode::L2),
+            InfoIpVlan::Mode(IpVlanMode::L3) => mode = Some(IpvlanMode::L3),
+            InfoIpVlan::Mode(IpVlanMode::L3S) => mode = Some(IpvlanMode::L3s),
+            InfoIpVlan::Flags(flags) if flags.contains(IpVlanFlags::Private) => flag = IpvlanFlag::Private,
+            InfoIpVlan::Flags(flags) if flags.contains(IpVlanFlags::Vepa) => flag = IpvlanFlag::Vepa,
+            _ => {}
+        }
+    }
+    mode.map(|mode| ObservedKind::Ipvlan(mode, flag))
+}
+
+fn read_vlan(data: &[u8]) -> Option<ObservedKind> {
+    let (mut id, mut protocol) = (None, VlanProtocol::Dot1Q);
+    for attribute in parse_data(data) {
+        match attribute {
+            InfoVlan::Id(number) => id = VlanId::try_from(number).ok(),
+            InfoVlan::Protocol(WireProtocol::Ieee8021Ad) => protocol = VlanProtocol::Dot1Ad,
+            _ => {}
+        }
+    }
+    id.map(|id| ObservedKind::Vlan(VlanTag { id, protocol }))
+}

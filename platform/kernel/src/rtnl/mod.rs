@@ -1,0 +1,338 @@
+//! The rtnetlink implementation of [`Kernel`].
+//!
+//! Sockets stay open only in the host namespace and in overlay namespaces. A sandbox is entered for one operation at a
+//! time, because an open socket would keep an exited container's namespace alive and its MAC address on the LAN. Calls
+//! that wait for an RCU grace period, such as deleting a link or closing a packet socket, run on worker threads.
+
+pub(crate) mod addresses;
+mod announce;
+mod anti_spoof;
+mod apply;
+mod delete;
+mod editor;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod host;
+mod kinds;
+mod lan_prober;
+mod lan_socket;
+pub(crate) mod links;
+pub(crate) mod neighbors;
+mod nft;
+mod notifications;
+mod observe;
+mod overlays;
+mod peers;
+mod ports;
+mod reach;
+pub(crate) mod routes;
+pub(crate) mod socket;
+mod supports;
+mod temp_link;
+#[cfg(test)]
+mod tests;
+mod unreachable;
+mod watch;
+mod watch_overlay;
+mod watch_rules;
+mod watched;
+
+use crate::{
+    Announcement, EgressStatus, Error, Events, HostAddress, HostRoute, HostSettings, Kernel, LanInterface, LanProber,
+    LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, hardware,
+    namespace::{self, Namespace},
+    nat,
+    rtnl_queue::RtnlQueue,
+    workers::Workers,
+};
+use announce::Announcer;
+use host::HostSockets;
+use lan_socket::Traffic;
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use parking_lot::Mutex;
+use peers::OverlaySockets;
+use plan::{Hardware, LinkInfo, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use watch::Watcher;
+
+/// The maximum number of concurrent link deletions. They share RCU grace periods, so 125 take little longer than one.
+const MAX_CONCURRENT_DELETIONS: usize = 128;
+
+/// The kernel that this process runs on.
+pub struct Rtnl {
+    context: Arc<OpContext>,
+    queue: RtnlQueue,
+    overlays: OverlaySockets,
+    announcer: Announcer,
+    temp_links: Arc<temp_link::TempLinks>,
+    watcher: Mutex<Option<Arc<Watcher>>>,
+}
+
+/// State shared by all threads that apply link operations.
+struct OpContext {
+    boot: String,
+    host: Arc<Namespace>,
+    sockets: HostSockets,
+    deleters: Workers,
+    kinds: observe::Kinds,
+    indexes: editor::IndexSupport,
+}
+
+impl OpContext {
+    fn sandbox(&self, sandbox: &SandboxPath) -> Result<Namespace, Error> {
+        Namespace::sandbox(sandbox, &self.boot)
+    }
+}
+
+impl Rtnl {
+    /// Opens the kernel, treating the calling thread's network namespace as the host namespace.
+    ///
+    /// # Errors
+    /// Fails if /proc is unreadable or an rtnetlink socket cannot be opened.
+    pub fn open() -> Result<Self, Error> {
+        let boot = "/proc/sys/kernel/random/boot_id";
+        let boot = std::fs::read_to_string(boot).map_err(|error| Error::io(format!("read {boot}"), &error))?;
+        let host = Arc::new(Namespace::current()?);
+        let (queue, announcer) = (RtnlQueue::new(Arc::clone(&host)), Announcer::new(Arc::clone(&host)));
+        let context = OpContext {
+            boot: boot.trim().to_owned(),
+            sockets: HostSockets::open(Arc::clone(&host))?,
+            deleters: Workers::new(Arc::clone(&host), MAX_CONCURRENT_DELETIONS),
+            kinds: observe::Kinds::default(),
+            indexes: editor::IndexSupport::default(),
+            host,
+        };
+        let (overlays, watcher) = (OverlaySockets::default(), Mutex::new(None));
+        Ok(Self { context: Arc::new(context), queue, overlays, announcer, temp_links: Arc::default(), watcher })
+    }
+
+    /// Returns the watcher, starting it on first use.
+    fn watcher(&self) -> Result<Arc<Watcher>, Error> {
+        let mut watcher = self.watcher.lock();
+        match &*watcher {
+            Some(watcher) => Ok(Arc::clone(watcher)),
+            None => Ok(Arc::clone(watcher.insert(Arc::new(Watcher::start(Arc::clone(&self.context.host))?)))),
+        }
+    }
+
+    /// Returns the watcher if it has been started.
+    fn watcher_if_any(&self) -> Option<Arc<Watcher>> {
+        self.watcher.lock().clone()
+    }
+
+    /// Watches an already open namespace if the watcher is running.
+    fn watch_open(&self, namespace: &Namespace, id: &NamespaceId) {
+        let Some(watcher) = self.watcher_if_any() else { return };
+        // Register even a known ID, because it may belong to a destroyed namespace whose notification is still unread.
+        if self.context.sockets.with(|socket| watcher.watch(socket, namespace, id)).is_err() {
+            // A later `watch_sandbox` call retries and reports the error.
+            watcher.invalidate(id);
+        }
+    }
+
+    fn unwatch(&self, overlay: &NamespaceId) {
+        let watcher = self.watcher.lock();
+        watcher.iter().for_each(|watcher| watcher.unwatch_overlay(overlay));
+    }
+}
+
+impl Kernel for Rtnl {
+    fn boot_id(&self) -> &str {
+        &self.context.boot
+    }
+
+    fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
+        namespace::identify(path, &self.context.boot)
+    }
+
+    fn sandbox_exists(&self, sandbox: &SandboxPath) -> Result<bool, Error> {
+        match self.context.sandbox(sandbox) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_namespace_gone() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn sandboxes(&self) -> Result<Vec<SandboxPath>, Error> {
+        let host = self.context.host.identity(&self.context.boot)?;
+        let mut all = namespace::all(&self.context.boot)?;
+        // Skip namespaces without an nsid here. They may belong to another daemon that runs in its own host namespace.
+        let is_managed = |sandbox: &SandboxPath| {
+            let namespace = self.context.sandbox(sandbox).ok();
+            namespace.is_some_and(|it| {
+                self.context.sockets.with(|socket| Ok(watch::has_nsid(socket, &it))).is_ok_and(|is_managed| is_managed)
+            })
+        };
+        all.retain(|sandbox| sandbox.id != host && is_managed(sandbox));
+        Ok(all)
+    }
+
+    fn settings(&self) -> Result<HostSettings, Error> {
+        let _guard = self.context.host.enter()?;
+        let read = |key: &str| fs::read_to_string(format!("/proc/sys/net/{key}")).ok();
+        Ok(HostSettings {
+            ipv6: read("ipv6/conf/all/disable_ipv6").is_some_and(|off| off.trim() == "0"),
+            neighbor_limit: read("ipv4/neigh/default/gc_thresh3").and_then(|text| text.trim().parse().ok()),
+        })
+    }
+
+    fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
+        self.context.sockets.with(|socket| observe::by_name(socket, name.as_str()))
+    }
+
+    fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
+        let link = self.context.sockets.with(|socket| observe::by_alt_name(socket, name))?;
+        Ok(link.and_then(|link| link.name.parse().ok()))
+    }
+
+    fn host_links(&self) -> Result<Vec<LinkInfo>, Error> {
+        self.context.sockets.with(observe::links)
+    }
+
+    fn host_uppers(&self, link: u32) -> Result<Vec<LinkInfo>, Error> {
+        self.context.sockets.with(|socket| observe::uppers(socket, link, &self.context.kinds))
+    }
+
+    fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
+        self.context.sockets.with(|socket| observe::addresses(socket, link))
+    }
+
+    fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
+        self.context.sockets.with(|socket| observe::routes(socket, link))
+    }
+
+    fn hardware(&self, name: &LinkName) -> Hardware {
+        hardware::inspect(name)
+    }
+
+    fn supports(&self, kind: &str) -> Result<(), Error> {
+        supports::probe(kind)
+    }
+
+    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+        match place {
+            Netns::Host => self.context.sockets.with(|socket| observe::snapshot(socket, tags)),
+            Netns::Sandbox(sandbox) => {
+                let mut socket = {
+                    let namespace = self.context.sandbox(sandbox)?;
+                    let _guard = namespace.enter()?;
+                    host::open_socket()?
+                };
+                observe::snapshot(&mut socket, tags)
+            }
+            Netns::Overlay(overlay) => self.in_overlay(overlay, |socket| observe::snapshot(socket, tags)),
+        }
+    }
+
+    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+        apply::apply(self, place, tag, ops)
+    }
+
+    fn announce(&self, announcement: Announcement) {
+        self.announcer.add(announcement, &self.context.boot);
+    }
+
+    fn watch_sandbox(&self, sandbox: &SandboxPath) -> Result<(), Error> {
+        let watcher = self.watcher()?;
+        if watcher.is_watched(&sandbox.id) {
+            return Ok(());
+        }
+        // Keep the namespace open so that it cannot be destroyed before its nsid is recorded.
+        let namespace = self.context.sandbox(sandbox)?;
+        self.context.sockets.with(|socket| watcher.watch(socket, &namespace, &sandbox.id))
+    }
+
+    fn events(&self) -> Result<Events, Error> {
+        Ok(self.watcher()?.subscribe())
+    }
+
+    fn create_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
+        self.mount_namespace(path, forwards)
+    }
+
+    fn remove_namespace(&self, path: &Path) -> Result<(), Error> {
+        self.remove_named_namespace(path)
+    }
+
+    fn namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error> {
+        self.list_namespaces(directory)
+    }
+
+    fn peer_entries(&self, overlay: &SandboxPath) -> Result<BTreeSet<PeerEntry>, Error> {
+        self.in_overlay(overlay, peers::entries)
+    }
+
+    fn idle_peers(&self, overlay: &SandboxPath) -> Result<BTreeMap<MacAddr, Duration>, Error> {
+        self.in_overlay(overlay, peers::idle)
+    }
+
+    fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
+        self.in_overlay(overlay, |socket| peers::program(socket, ops))
+    }
+
+    fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        let namespace = self.context.sandbox(overlay)?;
+        self.overlays.record(overlay);
+        self.watcher()?.watch_overlay(&namespace, &overlay.id)
+    }
+
+    fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
+        self.context.sockets.with(|socket| reach::route_to(socket, address))
+    }
+
+    fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
+        let socket = {
+            let _guard = self.context.host.enter()?;
+            reach::open(address)?
+        };
+        reach::probe(&socket, address, timeout)
+    }
+
+    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
+        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, place, lan_socket::Traffic::AddressOwners)?))
+    }
+
+    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
+        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, place, Traffic::DhcpClients)?))
+    }
+
+    fn await_temp_links(&self, parent: &LinkName) {
+        self.temp_links.wait(parent);
+    }
+
+    fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation> {
+        let _guard = self.context.host.enter().map_err(std::io::Error::other)?;
+        PortReservation::take(at, protocol)
+    }
+
+    fn listen(&self, place: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+        let other = std::io::Error::other::<Error>;
+        let namespace = place.namespace().map(|there| self.context.sandbox(there)).transpose().map_err(other)?;
+        let _guard = namespace.as_ref().unwrap_or(&self.context.host).enter().map_err(other)?;
+        Ok((UdpSocket::bind(at)?, TcpListener::bind(at)?))
+    }
+
+    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
+        let links = self.host_links()?;
+        let _guard = self.context.host.enter()?;
+        nat::masquerade(bridge, rules, &links)
+    }
+
+    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
+        let links = self.host_links()?;
+        let _guard = self.context.host.enter()?;
+        nat::examine(bridge, rules, &links)
+    }
+
+    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
+        let _guard = self.context.host.enter()?;
+        nat::unmasquerade(bridge)
+    }
+}

@@ -1,0 +1,208 @@
+//! Queries links, addresses and routes in a socket's namespace.
+
+use super::{
+    addresses, links,
+    links::RTM_NEWLINK,
+    ports, routes,
+    socket::{NetlinkError, Socket},
+};
+use crate::{Error, HostAddress, HostRoute};
+use model::MacAddr;
+use plan::{Advertised, LinkInfo, LinkTag, ObservedKind, ObservedLink, is_link_local};
+use std::{
+    collections::BTreeMap,
+    io, mem,
+    os::fd::{AsFd, AsRawFd},
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+pub(super) fn read_link(kind: u16, payload: &[u8]) -> Option<LinkInfo> {
+    (kind == RTM_NEWLINK).then(|| links::read(payload)).flatten()
+}
+
+pub(super) fn links(socket: &mut Socket) -> Result<Vec<LinkInfo>, Error> {
+    socket.dump(links::get_all(), read_link).map_err(|error| error.with_op("list interfaces"))
+}
+
+/// Returns a link's index, or ENODEV if it does not exist. Uses SIOCGIFINDEX, which takes a microsecond and does not
+/// wait for the RTNL.
+pub(super) fn index(socket: &Socket, name: &str) -> Result<u32, NetlinkError> {
+    rustix::net::netdevice::name_to_index(socket, name).map_err(|errno| NetlinkError::of(errno.raw_os_error()))
+}
+
+/// Returns the name of the link with `index`. Uses SIOCGIFNAME, which does not wait for the RTNL.
+pub(super) fn name(socket: &Socket, index: u32) -> Result<String, NetlinkError> {
+    rustix::net::netdevice::index_to_name(socket, index).map_err(|errno| NetlinkError::of(errno.raw_os_error()))
+}
+
+/// Returns a link's MAC address, or `None` if it is not an Ethernet link (SIOCGIFHWADDR).
+pub(super) fn address(socket: &Socket, name: &str) -> Result<Option<MacAddr>, NetlinkError> {
+    let response = link_ioctl(socket, name, libc::SIOCGIFHWADDR as libc::Ioctl)?;
+    // SAFETY: SIOCGIFHWADDR initializes this union member.
+    let found = unsafe { response.ifr_ifru.ifru_hwaddr };
+    let bytes: Vec<u8> = found.sa_data.iter().take(6).map(|byte| *byte as u8).collect();
+    let ethernet = found.sa_family == libc::ARPHRD_ETHER;
+    Ok(bytes.try_into().ok().filter(|_| ethernet).map(MacAddr))
+}
+
+/// Returns a link's MTU in bytes (SIOCGIFMTU).
+pub(super) fn mtu(socket: &Socket, name: &str) -> Result<u32, NetlinkError> {
+    let response = link_ioctl(socket, name, libc::SIOCGIFMTU as libc::Ioctl)?;
+    // SAFETY: SIOCGIFMTU initializes this union member.
+    Ok(unsafe { response.ifr_ifru.ifru_mtu }.unsigned_abs())
+}
+
+/// Runs a netdevice(7) ioctl on the link `name`.
+fn link_ioctl(socket: &Socket, name: &str, command: libc::Ioctl) -> Result<libc::ifreq, NetlinkError> {
+    // SAFETY: `ifreq` is a plain C struct for which all zeros is a valid value.
+    let mut request: libc::ifreq = unsafe { mem::zeroed() };
+    if name.len() >= request.ifr_name.len() {
+        return Err(NetlinkError::of(libc::ENODEV));
+    }
+    for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
+        *to = from as libc::c_char;
+    }
+    // SAFETY: the descriptor is open, the name ends with a zero, and the kernel writes no more than an `ifreq`.
+    let result = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), command, &raw mut request) };
+    if result == 0 { Ok(request) } else { Err(io::Error::last_os_error().into()) }
+}
+
+/// Looks up a link by name or by alternative name.
+pub(super) fn by_name(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
+    match socket.get(links::get_named(name), read_link) {
+        Err(error) if error.errno == libc::ENODEV => Ok(None),
+        result => result.map_err(|error| error.with_op(format!("look up interface {name}"))),
+    }
+}
+
+/// Looks up a link by an alternative name, which may be longer than a regular name.
+pub(super) fn by_alt_name(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
+    match socket.get(links::get_by_alt_name(name), read_link) {
+        // Kernels before 5.5 lack alternative names and treat the request as having no name.
+        Err(error) if matches!(error.errno, libc::ENODEV | libc::EINVAL | libc::ERANGE) => Ok(None),
+        result => result.map_err(|error| error.with_op(format!("look up interface {name}"))),
+    }
+}
+
+/// Looks up a link by index.
+pub(super) fn by_index(socket: &mut Socket, index: u32) -> Result<Option<LinkInfo>, Error> {
+    match socket.get(links::get_index(index), read_link) {
+        Err(error) if error.errno == libc::ENODEV => Ok(None),
+        result => result.map_err(|error| error.with_op(format!("look up interface {index}"))),
+    }
+}
+
+/// Returns the macvlan and ipvlan links on `link` that are in the same namespace.
+pub(super) fn uppers(socket: &mut Socket, link: u32, kinds: &Kinds) -> Result<Vec<LinkInfo>, Error> {
+    let mut found = Vec::new();
+    for (kind, unknown) in [("macvlan", &kinds.macvlan_unknown), ("ipvlan", &kinds.ipvlan_unknown)] {
+        if unknown.load(Ordering::Relaxed) && !could_be_loaded_since(kind) {
+            continue;
+        }
+        let dumped = socket.dump(links::get_kind(kind), read_link);
+        let dumped = dumped.map_err(|error| error.with_op(format!("list {kind} interfaces")))?;
+        // The kernel ignores the filter if the kind's module is not loaded, in which case the dump includes `lo`.
+        unknown.store(dumped.iter().any(|link| link.kind == ObservedKind::Loopback), Ordering::Relaxed);
+        found.extend(dumped);
+    }
+    let on_it = |upper: &LinkInfo| upper.lower == Some(link) && !upper.lower_elsewhere;
+    found.retain(|upper| on_it(upper) && matches!(upper.kind, ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..)));
+    Ok(found)
+}
+
+/// Records link kinds whose module was not loaded, because dumping such a kind wastefully returns every link.
+#[derive(Debug, Default)]
+pub(super) struct Kinds {
+    macvlan_unknown: AtomicBool,
+    ipvlan_unknown: AtomicBool,
+}
+
+/// Returns whether the module for `kind` may now be loaded. Every loaded module has a directory in /sys/module.
+fn could_be_loaded_since(kind: &str) -> bool {
+    let modules = Path::new("/sys/module");
+    modules.join(kind).exists() || !modules.exists()
+}
+
+/// Returns the addresses of one link, or of all links if `link` is `None`.
+pub(super) fn addresses(socket: &mut Socket, link: Option<u32>) -> Result<Vec<HostAddress>, Error> {
+    let observed = dump_addresses(socket, link.unwrap_or(0))?;
+    let convert = |observed: addresses::ObservedAddress| HostAddress {
+        link: observed.link,
+        address: observed.address,
+        leased: observed.leased,
+    };
+    Ok(observed.into_iter().map(convert).collect())
+}
+
+/// Dumps the addresses of one link, or of all links if `index` is 0.
+pub(super) fn dump_addresses(socket: &mut Socket, index: u32) -> Result<Vec<addresses::ObservedAddress>, Error> {
+    socket.dump(addresses::get_all(index), addresses::read).map_err(|error| error.with_op("list addresses"))
+}
+
+/// Returns the main table's routes through one link, or through all links if `link` is `None`.
+pub(super) fn routes(socket: &mut Socket, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
+    let mut observed = dump_routes(socket)?;
+    observed.retain(|observed| link.is_none_or(|link| observed.link == link));
+    Ok(observed.into_iter().map(|observed| HostRoute { route: observed.route, link: observed.link }).collect())
+}
+
+pub(super) fn dump_routes(socket: &mut Socket) -> Result<Vec<routes::ObservedRoute>, Error> {
+    let dumped = socket.dump(routes::get_all(), routes::read).map_err(|error| error.with_op("list routes"))?;
+    Ok(dumped.into_iter().flatten().collect())
+}
+
+/// Returns the links with any of `tags`, or all links if `None`, with their addresses, routes and bridge state.
+pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+    let found = socket.dump(links::get_all(), ports::read);
+    let mut found = found.map_err(|error| error.with_op("list interfaces"))?;
+    let names: BTreeMap<_, _> = found.iter().map(|read| (read.link.index, read.link.name.clone())).collect();
+    if let Some(tags) = tags {
+        found.retain(|read| tags.iter().any(|tag| read.link.has_tag(*tag)));
+    }
+    if found.is_empty() {
+        return Ok(Vec::new());
+    }
+    let addresses = dump_addresses(socket, 0)?;
+    let routes = dump_routes(socket)?;
+    let addresses_of = |info: &LinkInfo, automatic| {
+        let of_it =
+            addresses.iter().filter(move |observed| observed.link == info.index && observed.automatic == automatic);
+        of_it.map(|observed| observed.address).collect::<Vec<_>>()
+    };
+    let advertised = |info: &LinkInfo, managed| Advertised {
+        addresses: addresses_of(info, true).into_iter().filter(|address| !is_link_local(address)).collect(),
+        managed,
+    };
+    let assemble = |ports::ParsedLink { link: info, port, settings: sysctls, managed }| ObservedLink {
+        master: info.master.and_then(|master| names.get(&master).cloned()),
+        port,
+        sysctls,
+        neighbours: Vec::new(),
+        addresses: addresses_of(&info, false),
+        advertised: advertised(&info, managed),
+        routes: routes
+            .iter()
+            .filter(|observed| observed.link == info.index && !observed.automatic)
+            .map(|observed| observed.route.clone())
+            .collect(),
+        info,
+    };
+    let mut observed: Vec<ObservedLink> = found.into_iter().map(assemble).collect();
+    for link in &mut observed {
+        let (index, with_op) = (link.info.index, |error: NetlinkError| error.with_op("list neighbors"));
+        if let Some(port) = &mut link.port {
+            port.stations = ports::stations(socket, index).map_err(with_op)?;
+        }
+        if link.info.kind == ObservedKind::Bridge || link.info.name == plan::dns::LINK {
+            link.neighbours = ports::neighbors_of(socket, index).map_err(with_op)?;
+        }
+    }
+    Ok(observed)
+}
+
+/// Returns whether the socket's namespace has a local route for `address`.
+pub(super) fn is_local(socket: &mut Socket, address: std::net::Ipv6Addr) -> bool {
+    // The lookup fails while no route exists yet.
+    matches!(socket.get(routes::get(address.into()), routes::read_is_local), Ok(Some(true)))
+}

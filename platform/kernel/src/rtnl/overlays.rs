@@ -1,0 +1,202 @@
+//! Creates and removes overlay namespaces, each bind-mounted on a file as with `ip netns`.
+
+use super::{Rtnl, delete, host, links, observe};
+use crate::{Error, SandboxPath, namespace};
+use model::NamespaceId;
+use plan::ObservedKind;
+use rustix::{
+    fs::{self, Mode, OFlags},
+    io::Errno,
+    mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_bind_recursive, mount_change, unmount},
+    net::netdevice::name_to_index,
+    thread::{UnshareFlags, unshare_unsafe},
+};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    thread,
+};
+
+/// The sysctls of every overlay namespace, as (path under /proc/sys/net, value, whether it must exist).
+///
+/// - Reverse path filtering is off because the namespace routes between the network's subnets.
+/// - Redirects are off because containers would follow them, and `ping` counts them as errors.
+/// - Bridge netfilter is off because br_netfilter enables it in every new namespace (br_netfilter_hooks.c,
+///   `br_netfilter_sysctl_init_net`), and overlays have no iptables rules.
+///
+/// The neighbor GC thresholds need no change: permanent entries do not count (net/core/neighbour.c, `neigh_alloc`).
+const SETTINGS: [(&str, &str, bool); 7] = [
+    ("ipv4/conf/all/rp_filter", "0", true),
+    ("ipv4/conf/default/rp_filter", "0", true),
+    ("ipv4/conf/all/send_redirects", "0", true),
+    ("ipv4/conf/default/send_redirects", "0", true),
+    ("bridge/bridge-nf-call-iptables", "0", false),
+    ("bridge/bridge-nf-call-ip6tables", "0", false),
+    ("bridge/bridge-nf-call-arptables", "0", false),
+];
+
+/// The forwarding sysctls, and whether each must exist. They are always written, because a new namespace can inherit
+/// them from the initial one (`net.core.devconf_inherit_init_net`).
+const FORWARDING: [(&str, bool); 2] = [("ipv4/ip_forward", true), ("ipv6/conf/all/forwarding", false)];
+
+/// The maximum number of mounts to remove from one file. Only other processes create more than one.
+const MAX_STACKED_MOUNTS: usize = 8;
+
+fn refused(op: &str, path: &Path, errno: Errno) -> Error {
+    Error::refused(format!("{op} {}", path.display()), errno.raw_os_error())
+}
+
+impl Rtnl {
+    pub(super) fn mount_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error> {
+        let existing = namespace::identify(path, &self.context.boot).ok();
+        self.release_replaced(path, existing.as_ref());
+        if let Some(id) = existing {
+            return Ok(id);
+        }
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory)
+                .map_err(|error| Error::io(format!("create directory {}", directory.display()), &error))?;
+            share(directory)?;
+        }
+        match fs::unlink(path) {
+            Ok(()) | Err(Errno::NOENT) => {}
+            Err(errno) => return Err(refused("remove stale namespace file", path, errno)),
+        }
+        // O_EXCL avoids following a symlink or mounting over another process's file.
+        let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let created = fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH);
+        created.map_err(|errno| refused("create", path, errno))?;
+        let result = in_new_namespace(path, forwards).and_then(|()| namespace::identify(path, &self.context.boot));
+        if result.is_err() {
+            let _ = fs::unlink(path);
+        }
+        result
+    }
+
+    /// Deletes a namespace's links, and then its mount and file. The kernel destroys namespaces asynchronously, so a
+    /// VXLAN device left inside could block the reuse of its VNI.
+    pub(super) fn remove_named_namespace(&self, path: &Path) -> Result<(), Error> {
+        self.release_replaced(path, None);
+        if let Ok(id) = namespace::identify(path, &self.context.boot) {
+            self.close_sockets(&id);
+            // Never delete the host's links, even if its namespace was mounted at this path.
+            if id != self.context.host.identity(&self.context.boot)? {
+                self.clear(&SandboxPath { path: path.to_owned(), id })?;
+            }
+        }
+        for _ in 0..MAX_STACKED_MOUNTS {
+            match unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
+                Ok(()) => {}
+                // The file is not a mount point or does not exist.
+                Err(Errno::INVAL | Errno::NOENT | Errno::NOTDIR) => break,
+                Err(errno) => return Err(refused("unmount", path, errno)),
+            }
+        }
+        match fs::unlink(path) {
+            Ok(()) | Err(Errno::NOENT | Errno::NOTDIR) => Ok(()),
+            Err(errno) => Err(refused("remove", path, errno)),
+        }
+    }
+
+    /// Releases the overlay previously recorded at `path`, unless it is `current`.
+    fn release_replaced(&self, path: &Path, current: Option<&NamespaceId>) {
+        let earlier = self.overlays.take_recorded(path);
+        earlier.iter().filter(|earlier| Some(*earlier) != current).for_each(|earlier| self.close_sockets(earlier));
+    }
+
+    /// Closes all sockets that would keep the namespace alive.
+    pub(super) fn close_sockets(&self, id: &NamespaceId) {
+        self.overlays.close_sockets(id);
+        self.unwatch(id);
+    }
+
+    fn clear(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        let namespace = match self.context.sandbox(overlay) {
+            Err(error) if error.is_namespace_gone() => return Ok(()),
+            namespace => namespace?,
+        };
+        let _guard = namespace.enter()?;
+        let mut socket = host::open_socket()?;
+        let mut found = observe::links(&mut socket)?;
+        found.retain(|link| link.kind != ObservedKind::Loopback);
+        // Delete bridges last, because VXLAN devices and veths hold resources outside the namespace.
+        found.sort_by_key(|link| (link.kind == ObservedKind::Bridge, link.index));
+        let listener = delete::listen()?;
+        for link in found {
+            let request = host::open_socket()?;
+            match delete::delete(&self.context.deleters, request, &listener, link.index) {
+                Ok(()) => {}
+                // Fallback devices such as `sit0` cannot be deleted and disappear with the namespace.
+                Err(error) if error.errno == libc::EOPNOTSUPP => {}
+                Err(error) => return Err(error.with_op(format!("link del {}", link.name))),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn list_namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error> {
+        let entries = match std::fs::read_dir(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries,
+        };
+        let read =
+            entries.and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, io::Error>>());
+        let mut found = read.map_err(|error| Error::io(format!("list {}", directory.display()), &error))?;
+        found.retain(|path| namespace::identify(path, &self.context.boot).is_ok());
+        found.sort();
+        Ok(found)
+    }
+}
+
+/// Makes `directory` a shared mount, so that unmounts propagate to other mount namespaces. A copy of a mount left in a
+/// service or container would keep the network namespace alive.
+fn share(directory: &Path) -> Result<(), Error> {
+    let shared = || mount_change(directory, MountPropagationFlags::SHARED | MountPropagationFlags::REC);
+    let result = match shared() {
+        // The directory is not a mount point yet.
+        Err(Errno::INVAL) => mount_bind_recursive(directory, directory).and_then(|()| shared()),
+        result => result,
+    };
+    result.map_err(|errno| refused("enable shared mount propagation on", directory, errno))
+}
+
+/// Creates and mounts a namespace on a temporary thread, so that the calling thread's namespace is unchanged.
+fn in_new_namespace(path: &Path, forwards: bool) -> Result<(), Error> {
+    let created = thread::scope(|scope| {
+        let body = || {
+            // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
+            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
+                .map_err(|errno| refused("create network namespace", path, errno))?;
+            configure(forwards)?;
+            mount_bind("/proc/thread-self/ns/net", path)
+                .map_err(|errno| refused("mount network namespace on", path, errno))
+        };
+        thread::Builder::new().name("kernel-netns".into()).spawn_scoped(scope, body).map(thread::ScopedJoinHandle::join)
+    });
+    match created {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(refused("create network namespace", path, Errno::IO)),
+        Err(error) => Err(Error::io("start a thread", &error)),
+    }
+}
+
+/// Brings up `lo` and writes the sysctls in the calling thread's new namespace.
+fn configure(forwards: bool) -> Result<(), Error> {
+    let mut socket = host::open_socket()?;
+    let with_op = |error: super::socket::NetlinkError| error.with_op("link set lo up");
+    let lo = name_to_index(&socket, "lo").map_err(|errno| Error::refused("link set lo up", errno.raw_os_error()))?;
+    socket.request(links::set_up(lo), 0).map_err(with_op)?;
+    let forwarding = FORWARDING.map(|(key, required)| (key, if forwards { "1" } else { "0" }, required));
+    for (key, value, required) in forwarding.into_iter().chain(SETTINGS) {
+        let file = Path::new("/proc/sys/net").join(key);
+        match std::fs::write(&file, value) {
+            // The kernel lacks IPv6 or br_netfilter.
+            Err(error) if !required && error.kind() == io::ErrorKind::NotFound => {}
+            result => {
+                let name = format!("sysctl net.{}={value}", key.replace('/', "."));
+                result.map_err(|error| Error::io(name, &error))?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,235 @@
+//! Reads and programs the neighbor and FDB entries of VXLAN devices in overlay namespaces.
+
+use super::{
+    Rtnl, host, links, neighbors,
+    neighbors::{Change, ObservedEntry, RTM_NEWNEIGH, Table},
+    observe,
+    socket::{NetlinkError, Socket},
+};
+use crate::{Error, SandboxPath, describe, namespace::Namespace};
+use model::{LinkName, MacAddr, NamespaceId};
+use parking_lot::Mutex;
+use plan::{ObservedKind, PeerEntry, PeerOp};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+/// The number of messages per send, chosen by measurement. Smaller batches need more system calls, and larger ones need
+/// larger kernel allocations.
+const BATCH_SIZE: usize = 128;
+
+/// The maximum number of pooled sockets per overlay.
+const MAX_IDLE_SOCKETS: usize = 2;
+
+/// A pool of rtnetlink sockets for each overlay namespace.
+#[derive(Default)]
+pub(super) struct OverlaySockets {
+    idle: Mutex<BTreeMap<NamespaceId, Vec<Socket>>>,
+    /// The overlay last used at each path, so that its sockets can be closed when another overlay replaces it.
+    paths: Mutex<BTreeMap<PathBuf, NamespaceId>>,
+}
+
+impl OverlaySockets {
+    /// Closes an overlay's pooled sockets. Sockets in use are closed when they are returned.
+    pub(super) fn close_sockets(&self, id: &NamespaceId) {
+        let sockets = self.idle.lock().remove(id);
+        // Close the sockets after releasing the lock.
+        drop(sockets);
+    }
+
+    /// Records which overlay is mounted at a path.
+    pub(super) fn record(&self, overlay: &SandboxPath) {
+        let mut paths = self.paths.lock();
+        if paths.get(&overlay.path) != Some(&overlay.id) {
+            paths.insert(overlay.path.clone(), overlay.id.clone());
+        }
+    }
+
+    /// Removes and returns the overlay recorded for `path`.
+    pub(super) fn take_recorded(&self, path: &Path) -> Option<NamespaceId> {
+        self.paths.lock().remove(path)
+    }
+
+    fn take(&self, namespace: &Namespace, id: &NamespaceId) -> Result<Socket, Error> {
+        if let Some(socket) = self.idle.lock().entry(id.clone()).or_default().pop() {
+            return Ok(socket);
+        }
+        let _guard = namespace.enter()?;
+        host::open_socket()
+    }
+
+    fn release(&self, id: &NamespaceId, socket: Socket) {
+        let mut idle = self.idle.lock();
+        if let Some(pool) = idle.get_mut(id).filter(|pool| !socket.is_broken() && pool.len() < MAX_IDLE_SOCKETS) {
+            pool.push(socket);
+        }
+    }
+}
+
+impl Rtnl {
+    /// Runs `work` with a socket in `overlay`. Fails if the path no longer refers to that namespace.
+    pub(super) fn in_overlay<T>(
+        &self,
+        overlay: &SandboxPath,
+        work: impl FnOnce(&mut Socket) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let namespace = self.context.sandbox(overlay).inspect_err(|error| {
+            // Another process unmounted the namespace. Open sockets would keep it and its VXLAN device alive.
+            if error.is_namespace_gone() {
+                self.close_sockets(&overlay.id);
+            }
+        })?;
+        self.overlays.record(overlay);
+        let mut socket = self.overlays.take(&namespace, &overlay.id)?;
+        let result = work(&mut socket);
+        self.overlays.release(&overlay.id, socket);
+        result
+    }
+}
+
+/// Returns the permanent entries of all VXLAN devices in the socket's namespace.
+pub(super) fn entries(socket: &mut Socket) -> Result<BTreeSet<PeerEntry>, Error> {
+    let mut found = BTreeSet::new();
+    for (index, name) in devices(socket)? {
+        for table in [Table::Neighbors4, Table::Neighbors6, Table::Fdb] {
+            found.extend(dump(socket, table, index, &name, |observed| entry(observed, index, &name))?);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the idle time of each MAC address in the FDBs of all VXLAN devices.
+pub(super) fn idle(socket: &mut Socket) -> Result<BTreeMap<MacAddr, Duration>, Error> {
+    let mut found = BTreeMap::new();
+    for (index, name) in devices(socket)? {
+        let read = |observed: &ObservedEntry| entry(observed, index, &name).map(|entry| entry.mac()).zip(observed.idle);
+        found.extend(dump(socket, Table::Fdb, index, &name, read)?);
+    }
+    Ok(found)
+}
+
+fn dump<T>(
+    socket: &mut Socket,
+    table: Table,
+    link: u32,
+    name: &LinkName,
+    read: impl Fn(&ObservedEntry) -> Option<T>,
+) -> Result<Vec<T>, Error> {
+    let read = |kind, payload: &[u8]| match kind {
+        RTM_NEWNEIGH => neighbors::read(payload).and_then(|observed| read(&observed)),
+        _ => None,
+    };
+    let dumped = socket.dump(neighbors::get_all(table, link), read);
+    dumped.map_err(|error| error.with_op(format!("list neighbor and FDB entries of {name}")))
+}
+
+/// Returns the index and name of each VXLAN device.
+fn devices(socket: &mut Socket) -> Result<Vec<(u32, LinkName)>, Error> {
+    let links = socket.dump(links::get_kind("vxlan"), observe::read_link);
+    let mut links = links.map_err(|error| error.with_op("list VXLAN interfaces"))?;
+    // The kernel ignores the kind filter if the module is not loaded.
+    links.retain(|link| matches!(link.kind, ObservedKind::Vxlan(_)));
+    Ok(links.into_iter().filter_map(|link| Some((link.index, link.name.parse().ok()?))).collect())
+}
+
+/// Converts a message to a permanent entry of the VXLAN device `link`. Returns `None` for other links' entries, the
+/// default destination (all-zero MAC address), and entries without a VTEP.
+pub(super) fn entry(observed: &ObservedEntry, link: u32, name: &LinkName) -> Option<PeerEntry> {
+    let (address, mac) = (observed.address?, observed.mac?);
+    if observed.link != link || !observed.permanent || mac.0 == [0; 6] {
+        return None;
+    }
+    let link = name.clone();
+    match observed.bridge {
+        false => Some(PeerEntry::Neighbour { link, address, mac }),
+        true if observed.own => Some(PeerEntry::Fdb { link, mac, vtep: address }),
+        true => None,
+    }
+}
+
+/// A pending change and the index of the operation that it came from.
+struct Message {
+    step: usize,
+    change: Change,
+}
+
+/// Applies all `ops`, continuing after failures, and returns the error of the first one that failed.
+pub(super) fn program(socket: &mut Socket, ops: &[PeerOp]) -> Result<(), Error> {
+    let mut first: Option<(usize, NetlinkError)> = None;
+    let mut record = |step: usize, error: NetlinkError| {
+        if first.as_ref().is_none_or(|(earlier, _)| step < *earlier) {
+            first = Some((step, error));
+        }
+    };
+    let mut links = BTreeMap::new();
+    // Cache the latest lookup, because consecutive operations usually target the same link.
+    let mut latest: Option<(&LinkName, Option<u32>)> = None;
+    let mut pending = Vec::with_capacity(BATCH_SIZE + 1);
+    for (step, op) in ops.iter().enumerate() {
+        let (PeerOp::Put(entry) | PeerOp::Delete(entry)) = op;
+        let (PeerEntry::Neighbour { link, .. } | PeerEntry::Fdb { link, .. }) = entry;
+        let found = match latest.filter(|(name, _)| *name == link) {
+            Some((_, found)) => found,
+            None => match links.get(link) {
+                Some(found) => *found,
+                None => *links.entry(link).or_insert(observe::by_name(socket, link.as_str())?.map(|link| link.index)),
+            },
+        };
+        latest = Some((link, found));
+        match found {
+            Some(link) => pending.push(Message { step, change: change(op, link) }),
+            None if matches!(op, PeerOp::Delete(_)) => {}
+            None => record(step, NetlinkError::of(libc::ENODEV)),
+        }
+        if pending.len() >= BATCH_SIZE {
+            flush(socket, &mut pending, ops, &mut record)?;
+        }
+    }
+    flush(socket, &mut pending, ops, &mut record)?;
+    match first {
+        None => Ok(()),
+        Some((step, error)) => {
+            let op = ops.get(step).map(describe::peer_op).unwrap_or_default();
+            Err(Error::Step { step, error: Box::new(error.with_op(op)) })
+        }
+    }
+}
+
+fn change(op: &PeerOp, link: u32) -> Change {
+    match *op {
+        PeerOp::Put(PeerEntry::Neighbour { address, mac, .. }) => Change::PutNeighbour { link, address, mac },
+        PeerOp::Put(PeerEntry::Fdb { mac, vtep, .. }) => Change::PutFdb { link, mac, vtep },
+        PeerOp::Delete(PeerEntry::Neighbour { address, .. }) => Change::DeleteNeighbour { link, address },
+        PeerOp::Delete(PeerEntry::Fdb { mac, vtep, .. }) => Change::DeleteFdb { link, mac, vtep },
+    }
+}
+
+fn flush(
+    socket: &mut Socket,
+    pending: &mut Vec<Message>,
+    ops: &[PeerOp],
+    record: &mut impl FnMut(usize, NetlinkError),
+) -> Result<(), Error> {
+    let sent = socket.batch(
+        pending,
+        |message, bytes| neighbors::write(&message.change, bytes),
+        |index, error| {
+            let Some(message) = pending.get(index) else { return };
+            if !is_already_applied(&message.change, error.errno) {
+                record(message.step, error);
+            }
+        },
+    );
+    let operation = || pending.first().and_then(|message| ops.get(message.step)).map(describe::peer_op);
+    let sent = sent.map_err(|error| error.with_op(operation().unwrap_or_default()));
+    pending.clear();
+    sent
+}
+
+/// Returns whether a deletion failed only because the entry (ENOENT) or its table (ESRCH) does not exist.
+pub(super) fn is_already_applied(change: &Change, errno: i32) -> bool {
+    let deletes = matches!(change, Change::DeleteNeighbour { .. } | Change::DeleteFdb { .. });
+    deletes && matches!(errno, libc::ENOENT | libc::ESRCH)
+}

@@ -1,0 +1,257 @@
+//! A blocking rtnetlink socket for requests and dumps.
+
+mod batch;
+
+use crate::Error;
+use netlink_packet_core::{
+    Emitable, NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE,
+    NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkSerializable, NlasIterator,
+};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_sys::{SocketAddr, protocols::NETLINK_ROUTE};
+use std::{io, os::fd::AsFd};
+
+/// The maximum size of a dump datagram (net/netlink/af_netlink.c, `netlink_dump`).
+const MAX_DATAGRAM_BYTES: usize = 32 * 1024;
+
+/// The buffer size for an acknowledgment: its header, the errno, the request's header and an error message.
+const MAX_ACK_BYTES: usize = 1024;
+
+/// The maximum number of attempts at a dump that concurrent changes interrupt (NLM_F_DUMP_INTR).
+const MAX_DUMP_ATTEMPTS: usize = 64;
+
+/// NLMSGERR_ATTR_MSG of linux/netlink.h.
+const EXTACK_MESSAGE: u16 = 1;
+
+/// A netlink error, without the context of the failed operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetlinkError {
+    /// The positive error number.
+    pub errno: i32,
+    /// The kernel's error message (NLMSGERR_ATTR_MSG), if any.
+    pub extack: Option<String>,
+}
+
+impl NetlinkError {
+    pub(crate) fn of(errno: i32) -> Self {
+        Self { errno, extack: None }
+    }
+
+    pub(crate) fn with_op(self, op: impl Into<String>) -> Error {
+        Error::Rejected { op: op.into(), errno: self.errno, extack: self.extack }
+    }
+}
+
+impl From<io::Error> for NetlinkError {
+    fn from(error: io::Error) -> Self {
+        Self::of(error.raw_os_error().unwrap_or(libc::EIO))
+    }
+}
+
+/// An rtnetlink socket, tied to the namespace in which it was opened.
+pub struct Socket {
+    inner: netlink_sys::Socket,
+    sequence: u32,
+    outgoing: Vec<u8>,
+    incoming: Vec<u8>,
+    /// Whether a request was interrupted, so that stale responses may be queued.
+    broken: bool,
+}
+
+impl Socket {
+    /// Opens a socket with extended acknowledgments and strict request checking.
+    pub fn open() -> Result<Self, NetlinkError> {
+        let inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
+        inner.set_ext_ack(true)?;
+        inner.set_cap_ack(true)?;
+        inner.set_netlink_get_strict_chk(true)?;
+        Ok(Self { inner, sequence: 0, outgoing: Vec::new(), incoming: Vec::new(), broken: false })
+    }
+
+    /// Opens a raw socket subscribed to the given multicast groups.
+    pub(crate) fn listening(groups: &[u32]) -> Result<netlink_sys::Socket, NetlinkError> {
+        let mut inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
+        inner.bind_auto()?;
+        for group in groups {
+            inner.add_membership(*group)?;
+        }
+        Ok(inner)
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.broken
+    }
+
+    fn write(&mut self, message: &RouteNetlinkMessage, flags: u16) {
+        self.sequence = self.sequence.wrapping_add(1);
+        let mut header = NetlinkHeader::default();
+        let begin = header.buffer_len();
+        let length = begin + Emitable::buffer_len(message);
+        header.length = length as u32;
+        header.message_type = message.message_type();
+        header.flags = NLM_F_REQUEST | flags;
+        header.sequence_number = self.sequence;
+        self.outgoing.clear();
+        self.outgoing.resize(length.next_multiple_of(4), 0);
+        header.emit(&mut self.outgoing);
+        message.serialize(&mut self.outgoing[begin..length]);
+    }
+
+    fn send(&mut self) -> Result<(), NetlinkError> {
+        self.broken = true;
+        loop {
+            match self.inner.send_to(&self.outgoing, &SocketAddr::new(0, 0), 0) {
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Grows the receive buffer to fit any response. This is done lazily because most sockets receive only
+    /// acknowledgments.
+    fn reserve_buffer(&mut self) {
+        self.incoming.clear();
+        self.incoming.reserve(MAX_DATAGRAM_BYTES);
+    }
+
+    fn receive(&mut self) -> Result<(), NetlinkError> {
+        loop {
+            self.incoming.clear();
+            match self.inner.recv_from(&mut self.incoming, libc::MSG_TRUNC) {
+                // Ignore messages that are not from the kernel, whose port is 0.
+                Ok((_, from)) if from.port_number() != 0 => {}
+                Ok((length, _)) if length > self.incoming.len() => return Err(NetlinkError::of(libc::EMSGSIZE)),
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Sends one request and waits for its acknowledgment.
+    ///
+    /// Requests are not batched, because the kernel continues a batch after a failure, and the saved system call is
+    /// only 1% of the cost of a change.
+    pub fn request(&mut self, message: RouteNetlinkMessage, flags: u16) -> Result<(), NetlinkError> {
+        self.incoming.clear();
+        self.incoming.reserve(MAX_ACK_BYTES);
+        self.collect(&message, flags | NLM_F_ACK, &|_, _| None::<()>).map(|_| ())
+    }
+
+    /// Requests a single object and parses it with `read`.
+    pub fn get<T>(
+        &mut self,
+        message: RouteNetlinkMessage,
+        read: impl Fn(u16, &[u8]) -> Option<T>,
+    ) -> Result<Option<T>, NetlinkError> {
+        self.reserve_buffer();
+        let (mut objects, _) = self.collect(&message, NLM_F_ACK, &read)?;
+        Ok(objects.pop())
+    }
+
+    /// Runs a dump and returns the objects that `read` accepts. Restarts the dump if the table changes during it.
+    pub fn dump<T>(
+        &mut self,
+        message: RouteNetlinkMessage,
+        read: impl Fn(u16, &[u8]) -> Option<T>,
+    ) -> Result<Vec<T>, NetlinkError> {
+        self.reserve_buffer();
+        for _ in 0..MAX_DUMP_ATTEMPTS {
+            let (objects, interrupted) = self.collect(&message, NLM_F_DUMP, &read)?;
+            if !interrupted {
+                return Ok(objects);
+            }
+        }
+        Err(NetlinkError {
+            errno: libc::EINTR,
+            extack: Some("netlink dump was repeatedly interrupted by concurrent changes".into()),
+        })
+    }
+
+    fn collect<T>(
+        &mut self,
+        message: &RouteNetlinkMessage,
+        flags: u16,
+        read: &impl Fn(u16, &[u8]) -> Option<T>,
+    ) -> Result<(Vec<T>, bool), NetlinkError> {
+        self.write(message, flags);
+        self.send()?;
+        let (mut objects, mut interrupted) = (Vec::new(), false);
+        loop {
+            self.receive()?;
+            for message in Messages(&self.incoming) {
+                if message.sequence_number() != self.sequence {
+                    continue;
+                }
+                interrupted |= message.flags() & NLM_F_DUMP_INTR != 0;
+                match message.message_type() {
+                    NLMSG_ERROR | NLMSG_DONE => {
+                        self.broken = false;
+                        return acknowledgement(&message).map(|()| (objects, interrupted));
+                    }
+                    kind => objects.extend(read(kind, message.payload())),
+                }
+            }
+        }
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+        self.inner.as_fd()
+    }
+}
+
+/// An iterator over the messages in a datagram. Stops at a truncated message.
+pub(crate) struct Messages<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Iterator for Messages<'a> {
+    type Item = NetlinkBuffer<&'a [u8]>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.0.is_empty() {
+            // Return early, because `new_checked` would format an error message for the normal end of input.
+            return None;
+        }
+        let message = NetlinkBuffer::new_checked(self.0).ok()?;
+        let length = (message.length() as usize).next_multiple_of(4).min(self.0.len());
+        let (this, rest) = self.0.split_at(length);
+        self.0 = rest;
+        NetlinkBuffer::new_checked(this).ok()
+    }
+}
+
+/// Parses the result in an NLMSG_ERROR or NLMSG_DONE message. The payload holds a negative errno, then the original
+/// request for NLMSG_ERROR (only its header if capped), then attributes.
+pub(super) fn acknowledgement(message: &NetlinkBuffer<&[u8]>) -> Result<(), NetlinkError> {
+    let payload = message.payload();
+    let code = payload.get(..4).and_then(|code| code.try_into().ok()).map_or(0, i32::from_ne_bytes);
+    if code == 0 {
+        return Ok(());
+    }
+    let request = match message.message_type() {
+        NLMSG_DONE => 0,
+        _ if message.flags() & NLM_F_CAPPED != 0 => 16,
+        _ => payload
+            .get(4..8)
+            .and_then(|length| length.try_into().ok())
+            .map_or(16, |length| (u32::from_ne_bytes(length) as usize).next_multiple_of(4)),
+    };
+    let attributes = match message.flags() & NLM_F_ACK_TLVS {
+        0 => &[],
+        _ => payload.get(4 + request..).unwrap_or_default(),
+    };
+    let extack = NlasIterator::new(attributes)
+        .flatten()
+        .find(|attribute| attribute.kind() == EXTACK_MESSAGE)
+        .map(|attribute| text(attribute.value()))
+        .filter(|text| !text.is_empty());
+    Err(NetlinkError { errno: code.saturating_neg(), extack })
+}
+
+/// Reads a C string attribute. Invalid UTF-8 is replaced, because other processes can set these strings.
+pub(crate) fn text(value: &[u8]) -> String {
+    let end = value.iter().position(|byte| *byte == 0).unwrap_or(value.len());
+    String::from_utf8_lossy(&value[..end]).into_owned()
+}

@@ -1,0 +1,73 @@
+//! Detects support for a link kind by creating a link.
+
+use super::{
+    editor::{create, new_link_error},
+    host, links,
+    observe::index,
+    socket::{NetlinkError, Socket},
+};
+use crate::Error;
+use model::{IpvlanFlag, IpvlanMode, LinkName, MacvlanMode, VlanId, VlanProtocol, VlanTag};
+use plan::{Link, LinkKind, LinkNameSpec, LinkTag};
+use rustix::thread::{UnshareFlags, unshare_unsafe};
+use std::thread;
+
+/// Creates a link of this kind in a temporary namespace. The kernel loads the module if it can
+/// (`request_module("rtnl-link-KIND")`).
+pub(super) fn probe(kind: &str) -> Result<(), Error> {
+    let op = format!("probe {kind} support");
+    let in_own_namespace = || {
+        // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
+        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.map_err(|errno| Error::io(&op, &errno.into()))?;
+        probe_in_current_namespace(kind, &op)
+    };
+    thread::scope(|scope| scope.spawn(in_own_namespace).join()).unwrap_or_else(|_| Err(Error::refused(&op, libc::EIO)))
+}
+
+fn probe_in_current_namespace(kind: &str, op: &str) -> Result<(), Error> {
+    let mut socket = host::open_socket()?;
+    let vlan = VlanId::try_from(2).map_err(|_| Error::refused(op, libc::EINVAL))?;
+    let known = match kind {
+        "macvlan" => Some(LinkKind::Macvlan(MacvlanMode::Bridge)),
+        "ipvlan" => Some(LinkKind::Ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge)),
+        "vlan" => Some(LinkKind::Vlan(VlanTag { id: vlan, protocol: VlanProtocol::Dot1Q })),
+        _ => None,
+    };
+    let Some(upper) = known else {
+        return match create(&mut socket, links::create_plain("new", kind)) {
+            Ok(()) => Ok(()),
+            Err(error) => match new_link_error(error, kind, op.into()) {
+                missing @ Error::MissingModule { .. } => Err(missing),
+                // The kind is supported but requires more attributes, such as a VNI.
+                Error::Rejected { errno: libc::EINVAL, .. } => Ok(()),
+                other => Err(other),
+            },
+        };
+    };
+    let lower = lower_link(&mut socket).map_err(|error| error.with_op(format!("{op}: create parent interface")))?;
+    let name = |text: &str| text.parse::<LinkName>().map_err(|_| Error::refused(op, libc::EINVAL));
+    let link = Link {
+        title: LinkNameSpec::Exact(name("new")?),
+        kind: upper,
+        lower: Some(name("lower")?),
+        mac: None,
+        mtu: None,
+        tag: LinkTag(1),
+        alias: String::new(),
+    };
+    create(&mut socket, links::create(&link, "new", Some(lower), None))
+        .map_err(|error| new_link_error(error, kind, op.into()))
+}
+
+/// Creates a lower link of the first supported kind and returns its index.
+fn lower_link(socket: &mut Socket) -> Result<u32, NetlinkError> {
+    let mut result = Err(NetlinkError::of(libc::EOPNOTSUPP));
+    for kind in ["dummy", "veth", "bridge"] {
+        result = create(socket, links::create_plain("lower", kind));
+        if result.is_ok() {
+            break;
+        }
+    }
+    result?;
+    index(socket, "lower")
+}

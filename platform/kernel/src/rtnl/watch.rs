@@ -1,0 +1,484 @@
+//! Watches the host, sandboxes and overlays for changes on one thread.
+//!
+//! Sockets in the host namespace receive the host's link, address and nftables notifications. Another uses
+//! NETLINK_LISTEN_ALL_NSID to receive link deletions from every namespace that has an nsid, and the removal of nsids.
+//! Unlike a descriptor, an nsid does not keep a sandbox alive. Each overlay has its own sockets
+//! ([`super::watch_overlay`]).
+
+use super::{
+    links::{self, RTM_DELLINK, RTM_NEWLINK},
+    notifications::{RECEIVE_BUFFER_BYTES, Received, filter_types, receive, set_buffer_size},
+    socket::{Messages, NetlinkError, Socket},
+    watch_overlay::OverlayWatcher,
+    watch_rules::RulesWatcher,
+    watched::Watched,
+};
+use crate::{Error, Events, KernelEvent, namespace::Namespace, stream::Publisher};
+use model::NamespaceId;
+use netlink_packet_core::Parseable;
+use netlink_packet_route::{
+    RouteNetlinkMessage,
+    nsid::{NsidAttribute, NsidMessage},
+};
+use parking_lot::Mutex;
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io, mem,
+    os::fd::{AsFd, AsRawFd, OwnedFd},
+    sync::{
+        Arc,
+        atomic::{AtomicI32, Ordering},
+    },
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+const RTM_NEWNSID: u16 = 88;
+const RTM_DELNSID: u16 = 89;
+
+/// RTNLGRP_LINK of linux/rtnetlink.h.
+const HOST_GROUPS: [u32; 1] = [1];
+
+/// RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR. These use a separate socket that is not debounced, so that a new host
+/// address is not allocated to an endpoint in the meantime.
+const ADDRESS_GROUPS: [u32; 2] = [5, 9];
+const RTM_NEWADDR: u16 = 20;
+const RTM_DELADDR: u16 = 21;
+
+/// RTNLGRP_LINK and RTNLGRP_NSID.
+const SANDBOX_GROUPS: [u32; 2] = [1, 28];
+
+/// The number of misses in one read that triggers a backoff. Most are duplicates, and reading them takes CPU time from
+/// other threads.
+const MISS_STORM_THRESHOLD: usize = 64;
+const MISS_BACKOFF: Duration = Duration::from_millis(5);
+
+/// The delay before reading host link notifications. Each attach causes several for its parent, and handling them
+/// immediately would compete with the store commit for a CPU.
+const LINK_DEBOUNCE: Duration = Duration::from_millis(5);
+
+/// A command for the watcher thread.
+enum Command {
+    WatchOverlay(OverlayWatcher),
+    UnwatchOverlay(NamespaceId),
+    Stop,
+}
+
+#[derive(Default)]
+struct Shared {
+    publisher: Publisher,
+    watched: Mutex<Watched>,
+    /// The nsid to request for the next sandbox.
+    next: AtomicI32,
+    commands: Mutex<Vec<Command>>,
+    /// The watched overlays, including those whose command is still queued.
+    overlays: Mutex<BTreeSet<NamespaceId>>,
+}
+
+/// A handle to the watcher thread, which exits when this is dropped.
+pub(super) struct Watcher {
+    shared: Arc<Shared>,
+    waker: Arc<OwnedFd>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Watcher {
+    pub(super) fn start(host: Arc<Namespace>) -> Result<Self, Error> {
+        let with_op = |error: NetlinkError| error.with_op("subscribe to netlink notifications");
+        let (host_links, addresses, sandboxes, rules) = {
+            let _guard = host.enter()?;
+            let host_links = Socket::listening(&HOST_GROUPS).map_err(with_op)?;
+            let addresses = Socket::listening(&ADDRESS_GROUPS).map_err(with_op)?;
+            let sandboxes = Socket::listening(&SANDBOX_GROUPS).map_err(with_op)?;
+            (host_links, addresses, sandboxes, RulesWatcher::listen())
+        };
+        // Failure is not fatal, because a kernel without nftables has no rules to watch.
+        let rules = rules.inspect_err(|error| tracing::info!(%error, "failed to subscribe to nftables changes")).ok();
+        filter_types(&sandboxes, &[RTM_DELLINK, RTM_DELNSID])
+            .map_err(|error| Error::io("filter netlink notifications", &error))?;
+        sandboxes
+            .set_listen_all_namespaces(true)
+            .map_err(|error| Error::io("subscribe to notifications from all namespaces", &error))?;
+        for socket in [&host_links, &sandboxes] {
+            set_buffer_size(socket, RECEIVE_BUFFER_BYTES).map_err(with_op)?;
+        }
+        let flags = EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK;
+        let waker = eventfd(0, flags).map_err(|errno| Error::io("eventfd", &errno.into()))?;
+        let (shared, waker) = (Arc::<Shared>::default(), Arc::new(waker));
+        let buffer = vec![0; 64 * 1024];
+        let listener = Listener {
+            shared: Arc::clone(&shared),
+            host_links,
+            sandboxes,
+            addresses,
+            rules,
+            overlays: Vec::new(),
+            debounce_until: None,
+            debouncing: false,
+            miss_backoff_until: None,
+            buffer,
+        };
+        let thread_waker = Arc::clone(&waker);
+        let thread = thread::Builder::new()
+            .name("kernel-watch".into())
+            .spawn(move || {
+                // A new thread inherits its creator's namespace, which may be a sandbox.
+                match host.enter_permanently() {
+                    Ok(()) => listener.listen(&thread_waker),
+                    Err(error) => tracing::error!(%error, "failed to start watching for kernel network changes"),
+                }
+            })
+            .map_err(|error| Error::io("start a thread", &error))?;
+        Ok(Self { shared, waker, thread: Some(thread) })
+    }
+
+    pub(super) fn subscribe(&self) -> Events {
+        self.shared.publisher.subscribe()
+    }
+
+    fn send(&self, command: Command) {
+        self.shared.commands.lock().push(command);
+        // Writing to an eventfd succeeds unless its counter would overflow.
+        let _ = rustix::io::write(&*self.waker, &1_u64.to_ne_bytes());
+    }
+
+    /// Starts watching an overlay, unless it is already watched.
+    pub(super) fn watch_overlay(&self, namespace: &Namespace, id: &NamespaceId) -> Result<(), Error> {
+        let mut overlays = self.shared.overlays.lock();
+        if !overlays.contains(id) {
+            let overlay = {
+                let _guard = namespace.enter()?;
+                OverlayWatcher::open(id.clone())?
+            };
+            overlays.insert(id.clone());
+            self.send(Command::WatchOverlay(overlay));
+        }
+        Ok(())
+    }
+
+    /// Stops watching an overlay. Its sockets are closed asynchronously.
+    pub(super) fn unwatch_overlay(&self, id: &NamespaceId) {
+        if self.shared.overlays.lock().remove(id) {
+            self.send(Command::UnwatchOverlay(id.clone()));
+        }
+    }
+
+    /// Assigns and records an nsid for `namespace`, using a host socket. The caller holds the namespace open, so
+    /// RTM_DELNSID cannot arrive before the nsid is recorded.
+    pub(super) fn watch(&self, socket: &mut Socket, namespace: &Namespace, id: &NamespaceId) -> Result<(), Error> {
+        let preferred = self.shared.next.fetch_add(1, Ordering::Relaxed).max(0);
+        let nsid = match ensure_nsid(socket, namespace, preferred) {
+            Ok(Some(nsid)) => nsid,
+            Ok(None) => return Err(Error::refused(format!("watch namespace {id}"), libc::ENOENT)),
+            Err(error) => return Err(error.with_op(format!("watch namespace {id}"))),
+        };
+        if nsid != preferred {
+            self.shared.next.fetch_max(nsid.saturating_add(1), Ordering::Relaxed);
+        }
+        self.shared.watched.lock().insert(nsid, id);
+        Ok(())
+    }
+
+    /// Marks a namespace's nsid as unconfirmed, so that the next watch request registers it again.
+    pub(super) fn invalidate(&self, id: &NamespaceId) {
+        self.shared.watched.lock().invalidate(id);
+    }
+
+    /// Returns the nsid of a watched namespace.
+    pub(super) fn nsid(&self, id: &NamespaceId) -> Option<i32> {
+        self.shared.watched.lock().nsid(id)
+    }
+
+    /// Returns whether a watched namespace has this nsid.
+    pub(super) fn is_taken(&self, nsid: i32) -> bool {
+        self.shared.watched.lock().owner(nsid).is_some()
+    }
+
+    /// Returns whether the namespace is watched and has not been reported destroyed.
+    pub(super) fn is_watched(&self, id: &NamespaceId) -> bool {
+        self.shared.watched.lock().is_watched(id)
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.send(Command::Stop);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+pub(super) fn read_nsid(kind: u16, payload: &[u8]) -> Option<i32> {
+    if !matches!(kind, RTM_NEWNSID | RTM_DELNSID) {
+        return None;
+    }
+    NsidMessage::parse(payload).ok()?.attributes.into_iter().find_map(|attribute| match attribute {
+        NsidAttribute::Id(nsid) => Some(nsid),
+        _ => None,
+    })
+}
+
+/// Returns the nsid of `namespace`, assigning one if necessary. Tries `preferred` first, which may be taken because the
+/// kernel also assigns nsids for cross-namespace links.
+fn ensure_nsid(socket: &mut Socket, namespace: &Namespace, preferred: i32) -> Result<Option<i32>, NetlinkError> {
+    let fd = NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32);
+    let about = |attributes| {
+        let mut message = NsidMessage::default();
+        message.attributes = attributes;
+        message
+    };
+    // With -1, the kernel chooses a free nsid.
+    for nsid in [preferred, -1] {
+        match socket.request(RouteNetlinkMessage::NewNsId(about(vec![fd.clone(), NsidAttribute::Id(nsid)])), 0) {
+            Ok(()) if nsid >= 0 => return Ok(Some(nsid)),
+            // EEXIST means that the namespace already has an nsid or this one is taken (net_namespace.c,
+            // `rtnl_net_newid`).
+            Err(error) if error.errno != libc::EEXIST => return Err(error),
+            _ => {}
+        }
+        let there = socket.get(RouteNetlinkMessage::GetNsId(about(vec![fd.clone()])), read_nsid)?;
+        if let Some(nsid) = there.filter(|nsid| *nsid >= 0) {
+            return Ok(Some(nsid));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether `namespace` has an nsid in the socket's namespace. Once watched, a sandbox keeps its nsid for life.
+pub(super) fn has_nsid(socket: &mut Socket, namespace: &Namespace) -> bool {
+    let mut message = NsidMessage::default();
+    message.attributes = vec![NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32)];
+    let nsid = socket.get(RouteNetlinkMessage::GetNsId(message), read_nsid);
+    nsid.is_ok_and(|nsid| nsid.is_some_and(|nsid| nsid >= 0))
+}
+
+/// Lists all nsids in the socket's namespace.
+pub(super) fn nsids(socket: &mut Socket) -> Result<Vec<i32>, NetlinkError> {
+    socket.dump(RouteNetlinkMessage::GetNsId(NsidMessage::default()), read_nsid)
+}
+
+struct Listener {
+    shared: Arc<Shared>,
+    host_links: netlink_sys::Socket,
+    sandboxes: netlink_sys::Socket,
+    addresses: netlink_sys::Socket,
+    rules: Option<RulesWatcher>,
+    overlays: Vec<OverlayWatcher>,
+    /// The time until which host link notifications are not read.
+    debounce_until: Option<Instant>,
+    /// Whether the debounce delay has started for the pending link notifications.
+    debouncing: bool,
+    /// The time until which VXLAN misses are not read.
+    miss_backoff_until: Option<Instant>,
+    buffer: Vec<u8>,
+}
+
+impl Listener {
+    fn listen(mut self, waker: &OwnedFd) {
+        loop {
+            let ready = match self.wait(waker) {
+                Ok(ready) => ready,
+                Err(rustix::io::Errno::INTR) => continue,
+                Err(errno) => {
+                    tracing::error!(error = %io::Error::from(errno), "stopped watching for kernel network changes");
+                    return;
+                }
+            };
+            let (host, overlays) = ready.split_at((4 + usize::from(self.rules.is_some())).min(ready.len()));
+            if host.first() == Some(&true) && !self.run_commands(waker) {
+                return;
+            }
+            if host.get(1) == Some(&true) {
+                self.debounce_host_links();
+            }
+            if host.get(2) == Some(&true) {
+                self.read_sandboxes();
+            }
+            if host.get(3) == Some(&true) && self.addresses_have_changed() {
+                self.publish(&KernelEvent::AddressesChanged);
+            }
+            if host.get(4) == Some(&true) && self.rules.as_mut().is_some_and(|r| r.have_changed(&mut self.buffer)) {
+                self.publish(&KernelEvent::RulesChanged);
+            }
+            // A command may have changed the overlay list and invalidated the ready flags, so poll again first.
+            if host.first() != Some(&true) {
+                self.read_overlays(overlays);
+            }
+        }
+    }
+
+    /// Polls all descriptors and returns their ready flags in this order: the waker, the host sockets, and each
+    /// overlay's change and miss sockets.
+    fn wait(&mut self, waker: &OwnedFd) -> Result<Vec<bool>, rustix::io::Errno> {
+        let now = Instant::now();
+        for pause in [&mut self.debounce_until, &mut self.miss_backoff_until] {
+            *pause = pause.filter(|until| *until > now);
+        }
+        let unless = |pause: Option<Instant>| if pause.is_some() { PollFlags::empty() } else { PollFlags::IN };
+        let misses = unless(self.miss_backoff_until);
+        let rules_debounce = self.rules.as_mut().and_then(|rules| rules.debounce_until(now));
+        let mut ready = vec![
+            PollFd::from_borrowed_fd(waker.as_fd(), PollFlags::IN),
+            PollFd::new(&self.host_links, unless(self.debounce_until)),
+            PollFd::new(&self.sandboxes, PollFlags::IN),
+            PollFd::new(&self.addresses, PollFlags::IN),
+        ];
+        if let Some(rules) = &self.rules {
+            ready.push(PollFd::from_borrowed_fd(rules.descriptor(), unless(rules_debounce)));
+        }
+        for [changed, missed] in self.overlays.iter().map(OverlayWatcher::descriptors) {
+            ready.push(PollFd::from_borrowed_fd(changed, PollFlags::IN));
+            ready.push(PollFd::from_borrowed_fd(missed, misses));
+        }
+        let timeout =
+            self.debounce_until.into_iter().chain(self.miss_backoff_until).chain(rules_debounce).min().map(|until| {
+                let left = until.saturating_duration_since(now);
+                Timespec { tv_sec: left.as_secs() as i64, tv_nsec: i64::from(left.subsec_nanos()) }
+            });
+        poll(&mut ready, timeout.as_ref())?;
+        Ok(ready.iter().map(|entry| !entry.revents().is_empty()).collect())
+    }
+
+    /// Runs the queued commands. Returns `false` if the thread must exit.
+    fn run_commands(&mut self, waker: &OwnedFd) -> bool {
+        let _ = rustix::io::read(waker, &mut [0; 8]);
+        for command in mem::take(&mut *self.shared.commands.lock()) {
+            match command {
+                Command::WatchOverlay(overlay) => self.overlays.push(overlay),
+                Command::UnwatchOverlay(id) => self.overlays.retain(|overlay| *overlay.id() != id),
+                Command::Stop => return false,
+            }
+        }
+        true
+    }
+
+    fn read_overlays(&mut self, ready: &[bool]) {
+        let mut max_misses = 0;
+        for (overlay, ready) in self.overlays.iter_mut().zip(ready.chunks(2)) {
+            if ready.first() == Some(&true) {
+                overlay.read_changes(&mut self.buffer, &self.shared.publisher);
+            }
+            if ready.get(1) == Some(&true) {
+                max_misses = max_misses.max(overlay.read_misses(&mut self.buffer, &self.shared.publisher));
+            }
+        }
+        if max_misses >= MISS_STORM_THRESHOLD {
+            self.miss_backoff_until = Some(Instant::now() + MISS_BACKOFF);
+        }
+    }
+
+    fn publish(&self, event: &KernelEvent) {
+        self.shared.publisher.publish(event);
+    }
+
+    /// Starts the debounce delay, or reads the host link notifications if it has elapsed.
+    fn debounce_host_links(&mut self) {
+        self.debouncing = !self.debouncing;
+        match self.debouncing {
+            true => self.debounce_until = Some(Instant::now() + LINK_DEBOUNCE),
+            false => self.read_host_links(),
+        }
+    }
+
+    /// Drains the host link socket and publishes the events together, keeping only the latest change of each link.
+    fn read_host_links(&mut self) {
+        let mut events: Vec<KernelEvent> = Vec::new();
+        let mut changed: BTreeMap<u32, usize> = BTreeMap::new();
+        loop {
+            let received = receive(&self.host_links, &mut self.buffer);
+            let length = match received {
+                Received::Datagram { length, .. } => length,
+                Received::Ignored => continue,
+                Received::Empty => return self.shared.publisher.publish_all(&events),
+                Received::Overrun => {
+                    events.push(KernelEvent::Overrun);
+                    continue;
+                }
+            };
+            for message in Messages(&self.buffer[..length]) {
+                let kind = message.message_type();
+                let link = (matches!(kind, RTM_NEWLINK | RTM_DELLINK)).then(|| links::read(message.payload()));
+                let Some(link) = link.flatten() else { continue };
+                if kind == RTM_DELLINK {
+                    changed.remove(&link.index);
+                    events.push(KernelEvent::LinkGone { index: link.index, name: link.name });
+                    continue;
+                }
+                match changed.get(&link.index).and_then(|place| events.get_mut(*place)) {
+                    Some(KernelEvent::LinkChanged(earlier)) if earlier.name == link.name => *earlier = link,
+                    _ => {
+                        changed.insert(link.index, events.len());
+                        events.push(KernelEvent::LinkChanged(link));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Drains the address socket and returns whether an address with wider than link scope may have changed.
+    fn addresses_have_changed(&mut self) -> bool {
+        let mut changed = false;
+        loop {
+            let length = match receive(&self.addresses, &mut self.buffer) {
+                Received::Datagram { length, .. } => length,
+                Received::Ignored => continue,
+                Received::Empty => return changed,
+                Received::Overrun => {
+                    changed = true;
+                    continue;
+                }
+            };
+            // The fourth byte of `ifaddrmsg` is the scope. Ignore link-local addresses, which every link has.
+            let matters = |payload: &[u8]| payload.get(3).is_some_and(|scope| *scope < libc::RT_SCOPE_LINK);
+            let about_addresses = |kind: u16| matches!(kind, RTM_NEWADDR | RTM_DELADDR);
+            let mut messages = Messages(&self.buffer[..length]);
+            changed |= messages.any(|message| about_addresses(message.message_type()) && matters(message.payload()));
+        }
+    }
+
+    fn read_sandboxes(&mut self) {
+        loop {
+            let (length, nsid) = match receive(&self.sandboxes, &mut self.buffer) {
+                Received::Datagram { length, nsid } => (length, nsid),
+                Received::Ignored => continue,
+                Received::Empty => return,
+                Received::Overrun => {
+                    self.recover();
+                    continue;
+                }
+            };
+            for message in Messages(&self.buffer[..length]) {
+                match (message.message_type(), nsid) {
+                    // An nsid was removed from the host namespace, so its namespace was destroyed.
+                    (RTM_DELNSID, None) => {
+                        let nsid = read_nsid(RTM_DELNSID, message.payload());
+                        let ended = nsid.and_then(|nsid| self.shared.watched.lock().remove(nsid));
+                        ended.into_iter().for_each(|id| self.publish(&KernelEvent::NamespaceGone(id)));
+                    }
+                    (RTM_DELLINK, Some(nsid)) => {
+                        let Some(namespace) = self.shared.watched.lock().owner(nsid).cloned() else { continue };
+                        if let Some(link) = links::read(message.payload()) {
+                            self.publish(&KernelEvent::SandboxLinkGone { namespace, name: link.name });
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Recovers from lost notifications by reporting the sandboxes whose nsid no longer exists. Reused nsids are
+    /// detected when the engine handles the overrun and watches its sandboxes again.
+    fn recover(&self) {
+        match Socket::open().and_then(|mut socket| nsids(&mut socket)) {
+            Ok(nsids) => {
+                let ended = self.shared.watched.lock().retain(&nsids);
+                ended.into_iter().for_each(|id| self.publish(&KernelEvent::NamespaceGone(id)));
+            }
+            Err(error) => tracing::warn!(errno = error.errno, "failed to list network namespace IDs"),
+        }
+        self.publish(&KernelEvent::Overrun);
+    }
+}

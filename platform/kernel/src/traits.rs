@@ -1,0 +1,284 @@
+//! The interface between the engine and the kernel.
+
+use crate::{Error, Events, Netns, PortReservation, SandboxPath};
+use ipnet::IpNet;
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use plan::{Hardware, LinkInfo, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+/// A host route, used to find a parent's gateway and the prefixes in use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostRoute {
+    /// The route's destination, gateway, source and metric.
+    pub route: Route,
+    /// The index of the outgoing link.
+    pub link: u32,
+}
+
+/// An address of one of the host's links.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostAddress {
+    /// The link's index.
+    pub link: u32,
+    /// The address with its prefix length.
+    pub address: IpNet,
+    /// Whether the address has a finite lifetime, as with DHCP or SLAAC.
+    pub leased: bool,
+}
+
+/// The link that [`Kernel::apply`] created or modified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LinkRef {
+    /// The link's index in its namespace.
+    pub index: u32,
+    /// The link's name.
+    pub name: String,
+    /// The link's MAC address, if it has one.
+    pub mac: Option<MacAddr>,
+    /// The link's MTU in bytes.
+    pub mtu: u32,
+}
+
+impl From<&LinkInfo> for LinkRef {
+    fn from(link: &LinkInfo) -> Self {
+        Self { index: link.index, name: link.name.clone(), mac: link.mac, mtu: link.mtu }
+    }
+}
+
+/// A request to announce a new link's addresses to its LAN.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Announcement {
+    /// The sandbox that contains the link.
+    pub sandbox: SandboxPath,
+    /// The link's name in the sandbox.
+    pub link: String,
+    /// The link's index in the sandbox.
+    pub index: u32,
+    /// The link's MAC address.
+    pub mac: MacAddr,
+    /// The IP addresses to announce.
+    pub addresses: Vec<IpAddr>,
+    /// The number of rounds to send, at least 1.
+    pub count: u32,
+    /// The interval between rounds.
+    pub interval: Duration,
+}
+
+/// The interface through which the host sends probes or DHCP messages to a LAN.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LanInterface {
+    /// The host link connected to the LAN.
+    pub parent: LinkName,
+    /// Whether to use a temporary macvlan link, which also reaches local endpoints, instead of the parent itself.
+    pub use_macvlan: bool,
+    /// The temporary link's MAC address. A stable address occupies only one entry in the LAN's switches.
+    pub mac: MacAddr,
+}
+
+/// A socket that exchanges Ethernet frames with DHCP servers, using any source MAC address. Dropping it releases its
+/// temporary link.
+pub trait LanSocket: Send {
+    /// Sends a frame on a best-effort basis.
+    fn send(&self, frame: &[u8]);
+
+    /// Receives the next frame for a DHCP client: a broadcast, a frame to this socket's MAC address, or an incoming
+    /// frame to an endpoint. Returns `None` on timeout.
+    fn receive(&self, timeout: Duration) -> Result<Option<Vec<u8>>, Error>;
+}
+
+/// A device on a LAN that claims an IP address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AddressOwner {
+    /// The claimed IP address.
+    pub address: IpAddr,
+    /// The device's MAC address.
+    pub mac: MacAddr,
+    /// Whether the claim came in an ARP reply. Other frames may be unsolicited.
+    pub arp_reply: bool,
+}
+
+/// Detects which addresses are in use on a LAN. Dropping it releases its temporary link.
+pub trait LanProber: Send + Sync {
+    /// Sends a probe for `address` without waiting. Probes do not change any neighbor cache.
+    fn probe(&self, address: IpAddr);
+
+    /// Waits `time` for replies to arrive. The fake advances a virtual clock instead.
+    fn wait(&self, time: Duration);
+
+    /// Returns the claims in all ARP packets and neighbor advertisements received since the last call.
+    fn take_claims(&self) -> Vec<AddressOwner>;
+}
+
+/// The result of a route lookup on the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouteTo {
+    /// The index of the outgoing link.
+    pub link: u32,
+    /// The name of the outgoing link.
+    pub name: String,
+    /// The next hop, or `None` if the destination is on-link.
+    pub via: Option<IpAddr>,
+    /// The source address that the kernel would choose.
+    pub source: Option<IpAddr>,
+    /// The MTU in bytes: the route's `mtu` metric or learned path MTU, or else the link's MTU.
+    pub mtu: u32,
+    /// Whether the destination is one of the host's addresses.
+    pub is_local: bool,
+}
+
+/// The host's kernel settings that affect container networking.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HostSettings {
+    /// Whether IPv6 is available, meaning that it is disabled neither at boot nor for all links.
+    pub ipv6: bool,
+    /// The IPv4 neighbor table limit shared by all namespaces (net.ipv4.neigh.default.gc_thresh3), or `None` if it is
+    /// not visible in the host namespace.
+    pub neighbor_limit: Option<u32>,
+}
+
+/// The problems that prevent egress from a masqueraded bridge.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct EgressStatus {
+    /// Descriptions of the tables, accept rules and sysctls that [`Kernel::masquerade`] would restore.
+    pub missing: Vec<String>,
+    /// Descriptions of foreign rules that block egress and cannot be changed automatically, each with a hint.
+    pub blocked: Vec<String>,
+}
+
+/// Access to a real or fake kernel's links, addresses and routes.
+///
+/// Methods block and may be called concurrently.
+pub trait Kernel: Send + Sync {
+    /// Returns the boot ID (`/proc/sys/kernel/random/boot_id`).
+    fn boot_id(&self) -> &str;
+
+    /// Returns the ID of the namespace at `path`. Fails if the file is not a network namespace.
+    fn namespace(&self, path: &Path) -> Result<NamespaceId, Error>;
+
+    /// Returns whether a sandbox's path still refers to its namespace. Fails if that cannot be determined.
+    fn sandbox_exists(&self, sandbox: &SandboxPath) -> Result<bool, Error>;
+
+    /// Lists the namespaces that this or an earlier process has watched ([`Kernel::watch_sandbox`]) and that still have
+    /// a process or a mount, with one path for each. Scans all of `/proc`.
+    fn sandboxes(&self) -> Result<Vec<SandboxPath>, Error>;
+
+    /// Reads the host's kernel settings.
+    fn settings(&self) -> Result<HostSettings, Error>;
+
+    /// Looks up a host link by name in constant time.
+    fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error>;
+
+    /// Resolves an alternative name, which may exceed the usual length limit, to the host link's primary name.
+    fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error>;
+
+    /// Lists all host links.
+    fn host_links(&self) -> Result<Vec<LinkInfo>, Error>;
+
+    /// Lists the host's macvlan and ipvlan links whose parent has the index `link`.
+    fn host_uppers(&self, link: u32) -> Result<Vec<LinkInfo>, Error>;
+
+    /// Lists the addresses of the host link with index `link`, or of all links if `None`.
+    fn host_addresses(&self, link: Option<u32>) -> Result<Vec<HostAddress>, Error>;
+
+    /// Lists the IPv4 and IPv6 routes in the host's main table, optionally only those through `link`.
+    fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error>;
+
+    /// Reads a host link's hardware details from sysfs.
+    fn hardware(&self, name: &LinkName) -> Hardware;
+
+    /// Checks that the kernel supports a link kind by creating one in a temporary namespace. This may load a module.
+    fn supports(&self, kind: &str) -> Result<(), Error>;
+
+    /// Returns the links in `place` with their addresses, routes and bridge state. If `tags` is given, returns only
+    /// links that have one of them.
+    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error>;
+
+    /// Applies `ops` in order to the link with `tag`, and returns the link, or `None` if it was deleted.
+    ///
+    /// Stops at the first error, which identifies the operation and its index. Earlier operations are not rolled back.
+    ///
+    /// `DelLink` returns on the RTM_DELLINK notification instead of waiting 20 ms for the RCU grace period. A missing
+    /// link or namespace counts as deleted. If the namespace outlives its path, the link is still deleted by tag.
+    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error>;
+
+    /// Sends gratuitous ARP (RFC 5227 section 2.3) and unsolicited neighbor advertisements (RFC 9131) from the sandbox
+    /// in the background, on a best-effort basis.
+    fn announce(&self, announcement: Announcement);
+
+    /// Requests a [`NamespaceGone`](crate::KernelEvent::NamespaceGone) event when the sandbox is destroyed.
+    fn watch_sandbox(&self, sandbox: &SandboxPath) -> Result<(), Error>;
+
+    /// Subscribes to future events from the host and from watched namespaces. Each call creates an independent stream,
+    /// which reports lost events as an overrun.
+    fn events(&self) -> Result<Events, Error>;
+
+    /// Creates a network namespace and bind-mounts it on `path`, creating the file and its directory.
+    ///
+    /// The namespace has `lo` up and `rp_filter` off. `forwards` enables IPv4 and IPv6 forwarding. A namespace already
+    /// mounted on `path` is reused unchanged, and a plain file left from an earlier boot is replaced.
+    fn create_namespace(&self, path: &Path, forwards: bool) -> Result<NamespaceId, Error>;
+
+    /// Deletes a managed namespace's links, mount and file. Succeeds if `path` does not exist, and only unlinks a file
+    /// that is not a network namespace.
+    fn remove_namespace(&self, path: &Path) -> Result<(), Error>;
+
+    /// Lists the files in `directory` that are network namespace mounts, sorted. A missing directory counts as empty.
+    fn namespaces(&self, directory: &Path) -> Result<Vec<PathBuf>, Error>;
+
+    /// Returns the permanent neighbor and FDB entries of an overlay's VXLAN devices, except the default destination
+    /// (the all-zero MAC address, configured by `Vxlan::remote`).
+    fn peer_entries(&self, overlay: &SandboxPath) -> Result<BTreeSet<PeerEntry>, Error>;
+
+    /// Returns the time since a packet was last sent to each MAC address in an overlay's VXLAN FDBs. For an entry that
+    /// was never used, returns its age.
+    fn idle_peers(&self, overlay: &SandboxPath) -> Result<BTreeMap<MacAddr, Duration>, Error>;
+
+    /// Applies neighbor and FDB changes to an overlay in order. Continues after a failure, and returns the first error
+    /// with its index.
+    fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error>;
+
+    /// Requests events for an overlay's entry changes, deleted or degraded links, and misses, including those caused by
+    /// this process. Idempotent. The watch lasts until the namespace is removed.
+    fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error>;
+
+    /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
+    fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;
+
+    /// Returns whether `address` replies to any of several ICMP echo requests within `timeout`.
+    fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error>;
+
+    /// Opens a prober that detects addresses in use on a LAN.
+    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error>;
+
+    /// Opens a socket for DHCP on a LAN.
+    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error>;
+
+    /// Waits for the deletion of the temporary links that [`Kernel::probe_lan`] and [`Kernel::open_dhcp_socket`]
+    /// created on `parent`, because they conflict with ipvlan and passthru links. Drop the probers and sockets first.
+    fn await_temp_links(&self, parent: &LinkName);
+
+    /// Reserves a host port. Fails if another process has bound it.
+    fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation>;
+
+    /// Binds the DNS server's UDP and TCP sockets in the host or an overlay namespace. Do not pass a sandbox, because
+    /// the sockets would keep it alive.
+    fn listen(&self, place: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)>;
+
+    /// Configures egress NAT for `bridge`, replacing any earlier configuration. Idempotent.
+    ///
+    /// Masquerades traffic from the bridge's prefixes, admits replies and published ports, and blocks what `rules`
+    /// forbids. If IP forwarding is off, enables it for the bridge only. Adds accept rules to other firewalls, such as
+    /// Docker's or firewalld's, that would drop the traffic.
+    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error>;
+
+    /// Reports missing [`Kernel::masquerade`] configuration and foreign rules that block egress. Changes nothing.
+    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error>;
+
+    /// Reverts [`Kernel::masquerade`] for `bridge`. Idempotent. Forwarding stays on if other software has enabled it.
+    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error>;
+}

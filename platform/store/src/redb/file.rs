@@ -1,0 +1,264 @@
+//! Creates, opens and validates the store file.
+
+use std::any::Any;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+
+use ::redb::backends::{FileBackend, InMemoryBackend};
+use ::redb::{
+    Builder, Database, DatabaseError, Durability, Error as DbError, ReadableDatabase, StorageBackend, StorageError,
+    TableError, TableHandle,
+};
+
+use super::apply;
+use super::checkpoint::{self, LeasedKeys};
+use super::journal::{self, Journal};
+use crate::Error;
+
+/// Schema version of a store file that is complete without its journal.
+pub(super) const VERSION: u64 = 1;
+/// Schema version of a store file whose journal must be replayed. The table layout is the same as in version 1.
+pub(super) const JOURNALED: u64 = 2;
+/// Size of redb's page cache. The default of 1 GiB is far more than these small records need.
+const CACHE_BYTES: usize = 16 << 20;
+/// Suffix of a file that is still being created. The process ID is appended to it.
+const TEMP_SUFFIX: &str = ".new-";
+
+/// An initialized database with its current revision and its journal.
+pub(super) struct Opened {
+    pub(super) database: Database,
+    pub(super) revision: u64,
+    pub(super) journal: Journal,
+}
+
+/// Reopens the database after an I/O error. The argument is passed to [`checkpoint::load`].
+pub(super) type Opener = Box<dyn Fn(Durability) -> Result<Opened, Error> + Send>;
+
+pub(super) fn open(path: &Path) -> Result<Opened, Error> {
+    match fs::symlink_metadata(path) {
+        Ok(metadata) if metadata.is_file() && metadata.len() == 0 => reject_orphaned_journal(path, "empty")?,
+        Ok(_) => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            reject_orphaned_journal(path, "missing")?;
+            create(path)?;
+        }
+        Err(error) => return Err(open_error(path, &error)),
+    }
+    let opened = checkpoint::load_with_fallback(|durability| {
+        let database = database(path, existing(path)?)?;
+        prepare(&database, path)?;
+        restrict_permissions(path)?;
+        // Leases do not survive a restart.
+        checkpoint::load(database, path, LeasedKeys::Delete, durability)
+    })?;
+    remove_temp_files(path);
+    remove_temp_files(&checkpoint::journal_path(path)?);
+    Ok(opened)
+}
+
+/// Fails if a used journal exists for a missing or empty store file. The journal is always created after the store
+/// file, so the store must have been lost.
+fn reject_orphaned_journal(path: &Path, found: &'static str) -> Result<(), Error> {
+    let journal = checkpoint::with_journal_suffix(path);
+    match journal::has_records(&journal) {
+        true => Err(Error::Lost { path: path.to_owned(), found, journal }),
+        false => Ok(()),
+    }
+}
+
+/// Restricts the file to mode 0600. Call this only after verifying that the file is a store.
+fn restrict_permissions(path: &Path) -> Result<(), Error> {
+    let failed = |error: io::Error| open_error(path, &error);
+    if fs::metadata(path).map_err(failed)?.permissions().mode() & 0o077 != 0 {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Reopens the store within the same process, keeping leased keys.
+pub(super) fn reopen(path: &Path, durability: Durability) -> Result<Opened, Error> {
+    let database = database(path, existing(path)?)?;
+    prepare(&database, path)?;
+    checkpoint::load(database, path, LeasedKeys::Keep, durability)
+}
+
+pub(super) fn in_memory() -> Result<Opened, Error> {
+    let name = Path::new("in memory");
+    let database = database(name, InMemoryBackend::new())?;
+    let revision = prepare(&database, name)?;
+    Ok(Opened { database, revision, journal: Journal::none() })
+}
+
+/// Creates an empty store in a temporary file and hard-links it to `path`.
+///
+/// A crash therefore cannot leave an uninitialized file at `path`, and only one of two racing processes succeeds.
+fn create(path: &Path) -> Result<(), Error> {
+    let directory = directory(path);
+    let failed = |error: io::Error| match error.kind() {
+        ErrorKind::NotFound if !directory.exists() => {
+            let reason = format!("directory {} does not exist", directory.display());
+            Error::Open { path: path.to_owned(), reason }
+        }
+        _ => open_error(path, &error),
+    };
+    let temp_path = temp_path(path);
+    // Truncate any file left by an earlier process with the same PID.
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(true).mode(0o600);
+    let backend = FileBackend::new(options.open(&temp_path).map_err(failed)?);
+    let backend = backend.map_err(|error| database_error(path, error))?;
+    let created = database(path, backend).and_then(|database| prepare(&database, path));
+    let linked = created.and_then(|_| match fs::hard_link(&temp_path, path) {
+        // Another process won the race and may have removed our temporary file. Use its store.
+        Err(_) if fs::symlink_metadata(path).is_ok() => Ok(()),
+        other => other.map_err(failed),
+    });
+    // If this fails, the next startup removes the file.
+    let _ = fs::remove_file(&temp_path);
+    linked?;
+    // Sync the directory entry, or a power failure could lose the file along with its commits.
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)
+}
+
+/// Returns the temporary path under which this process creates `path`.
+pub(super) fn temp_path(path: &Path) -> PathBuf {
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(format!("{TEMP_SUFFIX}{}", std::process::id()));
+    temp_path.into()
+}
+
+/// Removes temporary files left by crashed processes. The caller must hold the store's lock, which guarantees that none
+/// of them can still become the store.
+fn remove_temp_files(path: &Path) {
+    let Some(name) = path.file_name() else { return };
+    let mut prefix = name.to_owned();
+    prefix.push(TEMP_SUFFIX);
+    for entry in fs::read_dir(directory(path)).into_iter().flatten().flatten() {
+        if entry.file_name().as_encoded_bytes().starts_with(prefix.as_encoded_bytes()) {
+            // A leftover file is harmless, and the next startup tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+pub(super) fn directory(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
+}
+
+fn existing(path: &Path) -> Result<FileBackend, Error> {
+    let file = OpenOptions::new().read(true).write(true).open(path);
+    let file = file.map_err(|error| open_error(path, &error))?;
+    let kind = file.metadata().map_err(|error| open_error(path, &error))?.file_type();
+    if !kind.is_file() {
+        return Err(Error::Open { path: path.to_owned(), reason: "not a regular file".to_owned() });
+    }
+    FileBackend::new(file).map_err(|error| database_error(path, error))
+}
+
+/// Opens redb on `backend` and verifies every page to detect corruption early. redb panics on some kinds of corruption,
+/// so a panic is also reported as [`Error::Corrupt`].
+pub(super) fn database(path: &Path, backend: impl StorageBackend) -> Result<Database, Error> {
+    let open = || {
+        let mut builder = Builder::new();
+        builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
+        builder.create_with_backend(backend)
+    };
+    match catch_unwind(AssertUnwindSafe(open)) {
+        Ok(opened) => opened.map_err(|error| database_error(path, error)),
+        Err(panic) => Err(Error::Corrupt { path: path.to_owned(), reason: panic_text(&*panic) }),
+    }
+}
+
+/// Validates the schema, or creates the tables if the database is empty. Returns the store's revision.
+pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
+    let foreign = |reason: String| Error::Foreign { path: path.to_owned(), reason };
+    match schema(database) {
+        Ok(Some(VERSION | JOURNALED)) => {}
+        Ok(Some(found)) if found > JOURNALED => {
+            return Err(Error::Schema { path: path.to_owned(), found, known: JOURNALED });
+        }
+        Ok(Some(found)) => return Err(foreign(format!("invalid schema version {found}"))),
+        Ok(None) => {
+            let stamp = |txn: &::redb::WriteTransaction| {
+                apply::drop_leased(txn)?;
+                txn.open_table(apply::META)?.insert(apply::SCHEMA, VERSION)?;
+                Ok(())
+            };
+            write(database, stamp).map_err(|error| db_error(path, error))?;
+        }
+        Err(DbError::TableTypeMismatch { table, .. } | DbError::TableIsMultimap(table)) => {
+            return Err(foreign(format!("database belongs to another application (found table {table})")));
+        }
+        Err(error) => return Err(db_error(path, error)),
+    }
+    let txn = database.begin_read().map_err(|error| db_error(path, error.into()))?;
+    apply::revision(&txn).map_err(|error| db_error(path, error))
+}
+
+/// Returns the schema version, or `None` if the database has no tables.
+fn schema(database: &Database) -> Result<Option<u64>, DbError> {
+    let txn = database.begin_read()?;
+    match txn.open_table(apply::META) {
+        // A `meta` table without a version belongs to another application. Report it as the invalid version 0.
+        Ok(meta) => Ok(Some(meta.get(apply::SCHEMA)?.map_or(0, |guard| guard.value()))),
+        Err(TableError::TableDoesNotExist(_)) => match txn.list_tables()?.next() {
+            None => Ok(None),
+            Some(table) => Err(DbError::TableIsMultimap(table.name().to_owned())),
+        },
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Runs `f` in a new write transaction and commits it durably.
+fn write<T>(
+    database: &Database,
+    f: impl FnOnce(&::redb::WriteTransaction) -> Result<T, DbError>,
+) -> Result<T, DbError> {
+    let txn = database.begin_write()?;
+    let result = f(&txn)?;
+    txn.commit()?;
+    Ok(result)
+}
+
+pub(super) fn open_error(path: &Path, error: &io::Error) -> Error {
+    Error::Open { path: path.to_owned(), reason: error.to_string() }
+}
+
+pub(super) fn db_error(path: &Path, error: DbError) -> Error {
+    match error {
+        DbError::Io(error) => open_error(path, &error),
+        DbError::Corrupted(reason) => Error::Corrupt { path: path.to_owned(), reason },
+        other => Error::Open { path: path.to_owned(), reason: other.to_string() },
+    }
+}
+
+fn database_error(path: &Path, error: DatabaseError) -> Error {
+    let path = path.to_owned();
+    match error {
+        DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => Error::Locked { path },
+        // redb returns `InvalidData` if the magic number is wrong.
+        DatabaseError::Storage(StorageError::Io(error)) if error.kind() == ErrorKind::InvalidData => {
+            Error::Foreign { path, reason: "not a Trunkline store".to_owned() }
+        }
+        // The file is shorter than the size in its header.
+        DatabaseError::Storage(StorageError::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
+            Error::Corrupt { path, reason: "unexpected end of file".to_owned() }
+        }
+        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => {
+            Error::Corrupt { path, reason: error.to_string() }
+        }
+        other => db_error(&path, other.into()),
+    }
+}
+
+fn panic_text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().cloned();
+    text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+        .unwrap_or_else(|| "redb failed to read the file".to_owned())
+}

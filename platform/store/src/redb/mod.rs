@@ -1,0 +1,234 @@
+//! The embedded single-host backend, built on redb.
+//!
+//! Reads use redb's read transactions. Writes are group-committed (`writer`) to a write-ahead log (`journal`) and later
+//! persisted in the redb file (`checkpoint`). Watches and leases are implemented in memory because redb has neither.
+//! Only one process can have the file open.
+
+mod apply;
+mod checkpoint;
+mod file;
+mod journal;
+mod placement;
+mod queue;
+mod recover;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use ::redb::{Database, ReadTransaction, ReadableDatabase};
+use parking_lot::{Mutex, RwLock};
+
+use crate::history::History;
+use crate::lease::Leases;
+use crate::{Capabilities, Commit, Entry, Error, Health, LeaseId, Pending, Store, Txn, Watch};
+use file::{Opened, Opener};
+#[cfg(feature = "fuzzing")]
+pub(crate) use journal::{fuzz_body, fuzz_records};
+use writer::{Job, Work, WriteQueue};
+
+/// An embedded store, backed by a file and its journal or by memory.
+///
+/// Dropping it commits pending transactions, takes a checkpoint and closes the file. Leases are not persisted: their
+/// keys are deleted the next time the file is opened.
+#[derive(Debug)]
+pub struct Redb {
+    shared: Arc<Shared>,
+    writes: Arc<WriteQueue>,
+    writer: Option<JoinHandle<()>>,
+}
+
+/// State shared between the writer and readers.
+struct Shared {
+    /// The file path or "in memory", for logs and errors.
+    name: String,
+    /// The open database, or the error that closed it. redb must be reopened after an I/O error.
+    database: RwLock<Result<Database, String>>,
+    history: Arc<History>,
+    leases: Leases,
+    counters: Counters,
+    /// The result of the last call to [`Store::health`].
+    health: Mutex<Health>,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    commits: AtomicU64,
+    transactions: AtomicU64,
+    largest: AtomicU64,
+}
+
+/// Commit statistics since the store was opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stats {
+    /// Number of durable writes, to the journal or the redb file, that contained transactions.
+    pub commits: u64,
+    /// Number of transactions that changed the store, including lease expirations.
+    pub transactions: u64,
+    /// The largest number of transactions in a single commit.
+    pub largest: u64,
+}
+
+impl Redb {
+    /// Opens the store at `path` and verifies the whole file. Creates the file with mode 0600 if it does not exist; the
+    /// directory must exist.
+    ///
+    /// A 1 MiB journal is kept at `PATH.journal`. It is needed to open the store after a crash, but not after a clean
+    /// shutdown. If there is no disk space for it, the store runs without one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Locked`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::Lost`], [`Error::Journal`],
+    /// [`Error::Schema`] or [`Error::Open`]. A file that is not a store is left unmodified.
+    pub fn open(path: impl AsRef<Path>) -> Result<Redb, Error> {
+        let path = path.as_ref();
+        // The working directory may change before the file is reopened.
+        let path = std::path::absolute(path)
+            .map_err(|error| Error::Open { path: path.to_owned(), reason: error.to_string() })?;
+        let opened = file::open(&path)?;
+        let name = path.display().to_string();
+        Redb::start(name, opened, Box::new(move |durability| file::reopen(&path, durability)))
+    }
+
+    /// Creates an empty in-memory store.
+    pub fn in_memory() -> Result<Redb, Error> {
+        let name = "in memory";
+        let opened = file::in_memory()?;
+        Redb::start(name.to_owned(), opened, Box::new(|_| Err(Error::Closed)))
+    }
+
+    /// Returns commit statistics since the store was opened.
+    pub fn stats(&self) -> Stats {
+        let counters = &self.shared.counters;
+        Stats {
+            commits: counters.commits.load(Ordering::Relaxed),
+            transactions: counters.transactions.load(Ordering::Relaxed),
+            largest: counters.largest.load(Ordering::Relaxed),
+        }
+    }
+
+    fn start(name: String, opened: Opened, reopen: Opener) -> Result<Redb, Error> {
+        let shared = Arc::new(Shared {
+            name: name.clone(),
+            database: RwLock::new(Ok(opened.database)),
+            history: Arc::new(History::new(opened.revision)),
+            leases: Leases::default(),
+            counters: Counters::default(),
+            health: Mutex::new(Health { reachable: true, since: Instant::now(), endpoint: name.clone(), error: None }),
+        });
+        let writes = Arc::new(WriteQueue::new(Arc::clone(&shared), opened.journal, reopen));
+        let thread = std::thread::Builder::new().name("store-writer".to_owned());
+        let worker = Arc::clone(&writes);
+        let writer = thread.spawn(move || worker.run()).map_err(|error| Error::Unavailable {
+            operation: "start writer thread for store",
+            object: name,
+            reason: error.to_string(),
+        })?;
+        Ok(Redb { shared, writes, writer: Some(writer) })
+    }
+
+    fn send(&self, work: Work) -> Pending {
+        let (responder, pending) = Pending::channel();
+        if !self.writes.queue.push(Job { work, responder: Some(responder) }) {
+            return Pending::ready(Err(Error::Closed));
+        }
+        let writes = Arc::clone(&self.writes);
+        pending.before_blocking(move || writes.try_commit_inline())
+    }
+
+    fn read<T>(
+        &self,
+        operation: &'static str,
+        object: &str,
+        f: impl FnOnce(&ReadTransaction) -> Result<T, ::redb::Error>,
+    ) -> Result<T, Error> {
+        let unavailable = |reason: String| Error::Unavailable { operation, object: object.to_owned(), reason };
+        let guard = self.shared.database.read();
+        let database = guard.as_ref().map_err(|reason| unavailable(reason.clone()))?;
+        let result = database.begin_read().map_err(::redb::Error::from).and_then(|txn| f(&txn));
+        result.map_err(|error| unavailable(error.to_string()))
+    }
+}
+
+impl Store for Redb {
+    fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
+        self.read("get", key, |txn| apply::get(txn, key))
+    }
+
+    fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error> {
+        self.read("list", prefix, |txn| apply::list(txn, prefix))
+    }
+
+    fn submit(&self, txn: Txn) -> Pending {
+        match txn.validate() {
+            Ok(()) => self.send(Work::Txn(txn)),
+            Err(error) => Pending::ready(Err(error)),
+        }
+    }
+
+    fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
+        let store_revision = || self.read("watch", prefix, apply::revision);
+        self.shared.history.subscribe(prefix, after, store_revision).map(Watch::new)
+    }
+
+    fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
+        let id = self.shared.leases.grant(ttl, Instant::now())?;
+        // Wake the writer, because this lease may expire before its current deadline.
+        self.writes.queue.nudge();
+        Ok(id)
+    }
+
+    fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
+        self.shared.leases.keep_alive(lease, Instant::now())
+    }
+
+    fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        self.shared.leases.end(lease)?;
+        self.send(Work::ExpireLease(lease)).wait().map(|Commit { .. }| ())
+    }
+
+    fn health(&self) -> Health {
+        let mut health = self.shared.health.lock();
+        let error = match self.shared.database.try_read() {
+            Some(database) => database.as_ref().err().cloned(),
+            // The write lock is held while reopening after an error, which can be slow.
+            None => Some("the store file is being reopened".to_owned()),
+        };
+        if health.reachable != error.is_none() {
+            health.since = Instant::now();
+        }
+        (health.reachable, health.error) = (error.is_none(), error);
+        health.clone()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { every_change: true, several_prefixes: true, min_ttl: Duration::from_millis(1) }
+    }
+}
+
+impl Drop for Redb {
+    fn drop(&mut self) {
+        self.writes.queue.close();
+        if let Some(writer) = self.writer.take() {
+            // If the writer panicked, there is nothing left to close.
+            let _ = writer.join();
+        }
+    }
+}
+
+impl std::fmt::Debug for WriteQueue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WriteQueue").finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests of `Redb::open` with missing, locked, foreign and corrupt files.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use ::redb::{Database, TableDefinition};
+
+use crate::redb::apply;
+use crate::redb::file::JOURNALED;
+use crate::{Error, Redb, Store, Txn};
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o7777
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn reopen_keeps_data_restores_mode_and_removes_temp_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    let store = Redb::open(&path).unwrap();
+    assert_eq!(mode(&path), 0o600);
+    let commit = store.commit(Txn::new().put("a", "1")).unwrap();
+    drop(store);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+    // Simulate a temporary file left by a crash during store creation.
+    fs::write(directory.path().join("store.redb.new-1"), "").unwrap();
+    let store = Redb::open(&path).unwrap();
+    assert_eq!(mode(&path), 0o600);
+    assert_eq!(store.get("a").unwrap().map(|entry| entry.revision), Some(commit.revision));
+    assert_eq!(names(directory.path()), ["store.redb", "store.redb.journal"]);
+}
+
+#[test]
+fn open_initializes_empty_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let store = Redb::open(file.path()).unwrap();
+    store.commit(Txn::new().put("a", "1")).unwrap();
+}
+
+#[test]
+fn open_fails_when_store_is_locked() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    let store = Redb::open(&path).unwrap();
+    let error = Redb::open(&path).unwrap_err();
+    assert_eq!(error, Error::Locked { path: path.clone() });
+    assert!(error.to_string().contains(&format!("{}: locked by another daemon", path.display())));
+    store.commit(Txn::new().put("a", "")).unwrap();
+    drop(store);
+    Redb::open(&path).unwrap();
+}
+
+#[test]
+fn open_fails_for_unusable_paths() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = |path: &Path| Redb::open(path).unwrap_err().to_string();
+    let missing = directory.path().join("no/where/store");
+    let parent = directory.path().join("no/where");
+    assert_eq!(
+        open(&missing),
+        format!("failed to open store {}: directory {} does not exist", missing.display(), parent.display())
+    );
+    assert!(open(directory.path()).starts_with(&format!("failed to open store {}: ", directory.path().display())));
+    // Not even root can create a file in /sys.
+    let rejected = Redb::open("/sys/store.redb").unwrap_err();
+    assert!(matches!(&rejected, Error::Open { .. }), "{rejected}");
+    assert!(rejected.to_string().starts_with("failed to open store /sys/store.redb: "), "{rejected}");
+    // Try a path whose parent is a regular file, then a device node.
+    let file = directory.path().join("file");
+    fs::write(&file, "").unwrap();
+    assert!(matches!(Redb::open(file.join("store")), Err(Error::Open { .. })));
+    assert!(open(Path::new("/dev/null")).ends_with("not a regular file"));
+}
+
+#[test]
+fn open_rejects_foreign_files_without_modifying_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("text");
+    for text in ["x", "a text\n", &"long ".repeat(10_000), &"\0".repeat(5000)] {
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+        let error = Redb::open(&path).unwrap_err();
+        assert!(matches!(error, Error::Foreign { .. }), "{error}");
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
+        assert_eq!(mode(&path), 0o644);
+    }
+    for (name, definition) in [("other", "theirs"), ("alike", "meta")] {
+        let path = directory.path().join(name);
+        let table: TableDefinition<'_, &str, &str> = TableDefinition::new(definition);
+        let database = Database::create(&path).unwrap();
+        let txn = database.begin_write().unwrap();
+        txn.open_table(table).unwrap().insert("k", "v").unwrap();
+        txn.commit().unwrap();
+        drop(database);
+        let error = Redb::open(&path).unwrap_err();
+        assert!(matches!(error, Error::Foreign { .. }), "{error}");
+        assert!(error.to_string().contains(&format!("(found table {definition})")), "{error}");
+    }
+}
+
+#[test]
+fn open_rejects_newer_schema() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    drop(Redb::open(&path).unwrap());
+    let database = Database::create(&path).unwrap();
+    let txn = database.begin_write().unwrap();
+    txn.open_table(apply::META).unwrap().insert(apply::SCHEMA, JOURNALED + 1).unwrap();
+    txn.commit().unwrap();
+    drop(database);
+    let error = Redb::open(&path).unwrap_err();
+    assert_eq!(error, Error::Schema { path: path.clone(), found: JOURNALED + 1, known: JOURNALED });
+}
+
+/// For any corruption, `open` must either return all entries or fail with an error that includes the path.
+#[test]
+fn open_never_returns_partial_data_from_corrupt_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    let store = Redb::open(&path).unwrap();
+    for i in 0..40 {
+        let txn = (0..30).fold(Txn::new(), |txn, k| txn.put(format!("n/{i}/{k}"), format!("{i}")));
+        store.commit(txn).unwrap();
+    }
+    let (entries, _) = store.list("").unwrap();
+    drop(store);
+    let intact = fs::read(&path).unwrap();
+    let mut corruptions: Vec<Vec<u8>> =
+        [1, 100, 400, 4096, intact.len() / 2, intact.len() - 1].map(|length| intact[..length].to_vec()).into();
+    let page = |at: usize, fill: u8| {
+        let mut damaged = intact.clone();
+        damaged[at..at + 512].fill(fill);
+        damaged
+    };
+    // Corrupt the header after the magic number, then individual pages. Sample the sparsely used tail.
+    corruptions.push(page(9, 0xff));
+    let pages = (0..intact.len()).step_by(4096).enumerate();
+    let chosen = pages.filter(|(n, _)| *n < 48 || n % 16 == 0);
+    corruptions.extend(chosen.map(|(_, at)| page(at + 64, 0x5a)));
+    let mut rejected = 0;
+    for damaged in corruptions {
+        fs::write(&path, damaged).unwrap();
+        match Redb::open(&path) {
+            // The corrupted page was unused.
+            Ok(store) => assert_eq!(store.list("").unwrap().0, entries),
+            Err(error) => {
+                rejected += 1;
+                assert!(
+                    error.to_string().starts_with(&format!("failed to open store {}: ", path.display())),
+                    "{error}"
+                );
+            }
+        }
+    }
+    assert!(rejected > 10, "{rejected}");
+}

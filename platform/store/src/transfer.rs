@@ -1,0 +1,370 @@
+//! Exports and imports store contents as JSON Lines.
+//!
+//! The first line is a header with the format version. Each following line is one entry:
+//!
+//! ```text
+//! {"trunkline_store":1}
+//! {"key":"network/n1/","value":{"name":"demonet"}}
+//! {"key":"x","base64":"/w=="}
+//! ```
+//!
+//! JSON values are embedded verbatim for readability, and other values are base64-encoded. Leased keys
+//! are omitted because the running processes that own them write them again.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, Write};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::{Change, Entry, Error, MAX_BYTES, MAX_OPERATIONS, Store, Txn};
+
+/// The version of the export format.
+pub const SCHEMA: u64 = 1;
+/// Maximum number of conflicting records listed in an error message.
+const MAX_LISTED_CONFLICTS: usize = 20;
+/// Maximum line length in bytes, enough for a key and the largest value in base64.
+const MAX_LINE_BYTES: u64 = 2 * MAX_BYTES as u64;
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Header {
+    trunkline_store: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line<'a> {
+    key: String,
+    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
+    value: Option<&'a RawValue>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+}
+
+/// A summary of the changes made by an import.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Imported {
+    /// Number of entries created or overwritten.
+    pub written: usize,
+    /// Number of entries that already had the imported value.
+    pub same: usize,
+    /// Number of entries deleted because they are not in the file.
+    pub removed: usize,
+    /// The store's revision after the last change, or 0 if nothing changed.
+    pub revision: u64,
+}
+
+/// Controls how an import treats existing entries.
+#[derive(Debug, Clone, Copy)]
+pub enum ImportMode {
+    /// Requires an empty store. Entries identical to the file's are allowed, so an interrupted import can be rerun.
+    Empty,
+    /// Overwrites the keys that are in the file and keeps all others.
+    Merge {
+        /// Returns a description of the key's owner if the key must not be overwritten with a different value, or
+        /// `None` if it may be.
+        owned: fn(&str) -> Option<String>,
+    },
+    /// Writes the file's entries and deletes selected keys that are not in the file.
+    Replace {
+        /// Returns whether to delete a key that is not in the file.
+        replaced: fn(&str) -> bool,
+    },
+}
+
+impl ImportMode {
+    /// Fails if the store's existing entries conflict with the import in this mode.
+    fn check(
+        self,
+        existing: &BTreeMap<String, (Vec<u8>, u64)>,
+        entries: &BTreeMap<String, Vec<u8>>,
+    ) -> Result<(), Error> {
+        let differs = |(key, (value, _)): &(&String, &(Vec<u8>, u64))| entries.get(*key) != Some(value);
+        match self {
+            Self::Replace { .. } => Ok(()),
+            Self::Empty => existing.iter().find(differs).map_or(Ok(()), |(key, _)| {
+                let reason =
+                    "the store already contains different data; hint: import into an empty store, or use --merge"
+                        .to_owned();
+                Err(Error::Invalid { object: key.clone(), reason })
+            }),
+            Self::Merge { owned } => {
+                let both = existing.iter().filter(|(key, _)| entries.contains_key(*key)).filter(differs);
+                let mut owned: Vec<String> = both.filter_map(|(key, _)| owned(key)).collect();
+                owned.sort();
+                owned.dedup();
+                if owned.is_empty() {
+                    return Ok(());
+                }
+                let more = owned.len().saturating_sub(MAX_LISTED_CONFLICTS);
+                owned.truncate(MAX_LISTED_CONFLICTS);
+                owned.extend((more > 0).then(|| format!("{more} more")));
+                let reason = "conflicting records already exist; hint: remove them from one of the stores first";
+                Err(Error::Invalid { object: owned.join(", "), reason: reason.to_owned() })
+            }
+        }
+    }
+}
+
+/// Writes a consistent snapshot of the entries under `prefix`. Returns the entry count and the snapshot's revision.
+///
+/// Keys for which `leased` returns `true` are skipped. The caller must identify them, because [`Store`] does not report
+/// which keys have a lease.
+pub fn export(
+    store: &dyn Store,
+    prefix: &str,
+    leased: impl Fn(&str) -> bool,
+    to: impl Write,
+) -> Result<(usize, u64), Error> {
+    let (entries, revision) = store.list(prefix)?;
+    let written = write(entries.into_iter().filter(|entry| !leased(&entry.key)), to)?;
+    Ok((written, revision))
+}
+
+/// Writes `entries` in the export format and returns how many were written.
+pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result<usize, Error> {
+    let failed = |reason: String| Error::Unavailable { operation: "write", object: "export".to_owned(), reason };
+    let header =
+        serde_json::to_string(&Header { trunkline_store: SCHEMA }).map_err(|error| failed(error.to_string()))?;
+    writeln!(to, "{header}").map_err(|error| failed(error.to_string()))?;
+    let mut written = 0;
+    for Entry { key, value, .. } in entries {
+        let json = std::str::from_utf8(&value).ok().filter(|text| !text.contains(['\n', '\r']));
+        // Embed only JSON that round-trips exactly: surrounding whitespace is lost, and `null` reads as absent.
+        let plain = |raw: &&RawValue, text: &str| raw.get() == text && text != "null";
+        let json = json.and_then(|text| serde_json::from_str::<&RawValue>(text).ok().filter(|raw| plain(raw, text)));
+        let base64 = if json.is_none() { Some(STANDARD.encode(&value)) } else { None };
+        let line = serde_json::to_string(&Line { key, value: json, base64 });
+        let line = line.map_err(|error| failed(error.to_string()))?;
+        writeln!(to, "{line}").map_err(|error| failed(error.to_string()))?;
+        written += 1;
+    }
+    to.flush().map_err(|error| failed(error.to_string()))?;
+    Ok(written)
+}
+
+/// Imports the output of [`export`].
+///
+/// Changes nothing if the file is invalid or conflicts with the store in mode `into`. Large imports use several
+/// transactions, each of which fails if its keys were modified concurrently.
+pub fn import(store: &dyn Store, into: ImportMode, from: impl BufRead) -> Result<Imported, Error> {
+    import_validated(store, into, from, |_, _| Ok(()))
+}
+
+/// Imports like [`import`], but changes nothing unless `validate` accepts every key and value.
+pub fn import_validated(
+    store: &dyn Store,
+    into: ImportMode,
+    from: impl BufRead,
+    validate: impl Fn(&str, &[u8]) -> Result<(), Error>,
+) -> Result<Imported, Error> {
+    let entries = read(from)?;
+    entries.iter().try_for_each(|(key, value)| validate(key, value))?;
+    let (existing, _) = store.list("")?;
+    let existing: BTreeMap<String, (Vec<u8>, u64)> =
+        existing.into_iter().map(|entry| (entry.key, (entry.value, entry.revision))).collect();
+    into.check(&existing, &entries)?;
+    let mut imported = Imported::default();
+    let mut changes = Vec::new();
+    if let ImportMode::Replace { replaced } = into {
+        let stale = existing.iter().filter(|(key, _)| replaced(key) && !entries.contains_key(*key));
+        changes.extend(stale.map(|(key, _)| (key.clone(), None)));
+        imported.removed = changes.len();
+    }
+    for (key, value) in entries {
+        match existing.get(&key) {
+            Some((found, _)) if *found == value => imported.same += 1,
+            _ => changes.push((key, Some(value))),
+        }
+    }
+    imported.written = changes.len() - imported.removed;
+    let (mut txn, mut bytes) = (Txn::new(), 0);
+    for (key, value) in changes {
+        let size = key.len() + value.as_ref().map_or(0, Vec::len);
+        if txn.conditions.len() + txn.changes.len() + 2 > MAX_OPERATIONS || bytes + size > MAX_BYTES {
+            imported.revision = store.commit(std::mem::take(&mut txn))?.revision;
+            bytes = 0;
+        }
+        txn = match existing.get(&key) {
+            Some((_, revision)) => txn.unchanged(key.as_str(), *revision),
+            None => txn.absent(key.as_str()),
+        };
+        txn = match value {
+            Some(value) => txn.put(key, value),
+            None => txn.delete(key),
+        };
+        bytes += size;
+    }
+    if !txn.changes.is_empty() {
+        imported.revision = store.commit(txn)?.revision;
+    }
+    Ok(imported)
+}
+
+/// Parses and validates an export file.
+fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+    let mut entries = BTreeMap::new();
+    let mut text = String::new();
+    for number in 1.. {
+        let invalid = |reason: String| Error::Invalid { object: format!("line {number}"), reason };
+        text.clear();
+        // Bound the line length so that arbitrary input cannot exhaust memory.
+        let length = std::io::Read::take(&mut from, MAX_LINE_BYTES).read_line(&mut text);
+        match length.map_err(|error| invalid(error.to_string()))? as u64 {
+            0 if number == 1 => return Err(invalid("input is empty, expected a store export header".to_owned())),
+            0 => break,
+            MAX_LINE_BYTES => return Err(invalid(format!("exceeds the limit of {MAX_LINE_BYTES} bytes"))),
+            _ => {}
+        }
+        if number == 1 {
+            let header: Header = serde_json::from_str(&text)
+                .map_err(|error| invalid(format!("invalid store export header: {}", sanitized_message(&error))))?;
+            if header.trunkline_store != SCHEMA {
+                let found = header.trunkline_store;
+                return Err(invalid(format!("unsupported export version {found} (expected {SCHEMA})")));
+            }
+            continue;
+        }
+        let line: Line<'_> = serde_json::from_str(&text).map_err(|error| invalid(sanitized_message(&error)))?;
+        let value = match (line.value, line.base64) {
+            (Some(json), None) => json.get().as_bytes().to_vec(),
+            (None, Some(text)) => STANDARD.decode(text).map_err(|error| invalid(error.to_string()))?,
+            _ => return Err(invalid("entry must have exactly one of the fields value and base64".to_owned())),
+        };
+        let change = Change::Put { key: line.key.clone(), value: value.clone(), lease: None };
+        Txn { conditions: Vec::new(), changes: vec![change] }.validate()?;
+        if entries.insert(line.key, value).is_some() {
+            return Err(invalid("duplicate key".to_owned()));
+        }
+    }
+    Ok(entries)
+}
+
+/// Formats a parse error with control characters replaced, because it can quote the input.
+fn sanitized_message(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Redb;
+
+    const MERGE: ImportMode = ImportMode::Merge { owned: |_| None };
+
+    fn filled() -> Redb {
+        let store = Redb::in_memory().unwrap();
+        for i in 0..100 {
+            store.commit(Txn::new().put(format!("network/{i}/"), format!(r#"{{"name": "n{i}"}}"#))).unwrap();
+        }
+        for (i, value) in [&b""[..], b"\xff\0", b" {}", b"1\n", b"null", b"\"\\u00fc\"", b"not json"].iter().enumerate()
+        {
+            store.commit(Txn::new().put(format!("odd/{i}"), *value)).unwrap();
+        }
+        store.commit(Txn::new().put("large", vec![b'x'; MAX_BYTES - 5])).unwrap();
+        store.commit(Txn::new().put("host/1", "leased")).unwrap();
+        store
+    }
+
+    fn exported(store: &Redb) -> Vec<u8> {
+        let mut file = Vec::new();
+        export(store, "", |key| key.starts_with("host/"), &mut file).unwrap();
+        file
+    }
+
+    fn contents(store: &Redb) -> Vec<(String, Vec<u8>)> {
+        store.list("").unwrap().0.into_iter().map(|entry| (entry.key, entry.value)).collect()
+    }
+
+    #[test]
+    fn export_and_import_round_trip() {
+        let from = filled();
+        let file = exported(&from);
+        assert!(file.starts_with(b"{\"trunkline_store\":1}\n"));
+        let to = Redb::in_memory().unwrap();
+        let imported = import(&to, ImportMode::Empty, &file[..]).unwrap();
+        assert_eq!((imported.written, imported.same), (108, 0));
+        let mut expected = contents(&from);
+        expected.retain(|(key, _)| key != "host/1");
+        assert_eq!(contents(&to), expected);
+        // Repeating the import changes nothing.
+        let (before, again) = (to.list("").unwrap(), import(&to, ImportMode::Empty, &file[..]).unwrap());
+        assert_eq!((again.written, again.same), (0, 108));
+        assert_eq!(to.list("").unwrap(), before);
+        // An interrupted import can be resumed.
+        to.commit(Txn::new().delete("odd/0").delete("large")).unwrap();
+        assert_eq!(import(&to, ImportMode::Empty, &file[..]).unwrap().written, 2);
+        assert_eq!(contents(&to), expected);
+    }
+
+    #[test]
+    fn import_into_nonempty_store_requires_merge() {
+        let file = exported(&filled());
+        for (key, value) in [("other", "x"), ("odd/4", "{}")] {
+            let to = Redb::in_memory().unwrap();
+            to.commit(Txn::new().put(key, value)).unwrap();
+            let error = import(&to, ImportMode::Empty, &file[..]).unwrap_err();
+            assert!(matches!(&error, Error::Invalid { object, .. } if object == key), "{error}");
+            assert_eq!(contents(&to).len(), 1);
+            let imported = import(&to, MERGE, &file[..]).unwrap();
+            assert_eq!(imported.written, 108);
+            assert_eq!(to.get("odd/4").unwrap().unwrap().value, b"null");
+            assert_eq!(contents(&to).len(), if key == "other" { 109 } else { 108 });
+        }
+    }
+
+    #[test]
+    fn merge_rejects_conflicting_owned_keys() {
+        let file = exported(&filled());
+        let to = Redb::in_memory().unwrap();
+        to.commit(Txn::new().put("network/7/", "another").put("other", "x")).unwrap();
+        let owned = |key: &str| key.strip_prefix("network/").map(|number| format!("network {number}"));
+        let error = import(&to, ImportMode::Merge { owned }, &file[..]).unwrap_err().to_string();
+        assert!(error.contains("network 7/") && error.contains("conflicting records"), "{error}");
+        assert_eq!(contents(&to).len(), 2);
+        to.commit(Txn::new().put("network/7/", r#"{"name": "n7"}"#)).unwrap();
+        assert_eq!(import(&to, ImportMode::Merge { owned }, &file[..]).unwrap().written, 107);
+    }
+
+    #[test]
+    fn replace_deletes_selected_keys_missing_from_file() {
+        let to = filled();
+        let file = exported(&to);
+        to.commit(Txn::new().delete("network/3/").put("network/4/", "later").put("network/x/", "new").put("own", "x"))
+            .unwrap();
+        let replaced = |key: &str| key.starts_with("network/");
+        let imported = import(&to, ImportMode::Replace { replaced }, &file[..]).unwrap();
+        assert_eq!((imported.written, imported.same, imported.removed), (2, 106, 1));
+        let mut expected = contents(&filled());
+        expected.push(("own".to_owned(), b"x".to_vec()));
+        expected.sort();
+        assert_eq!(contents(&to), expected);
+    }
+
+    #[test]
+    fn import_of_invalid_file_changes_nothing() {
+        let to = Redb::in_memory().unwrap();
+        let header = "{\"trunkline_store\":1}\n";
+        let good = "{\"key\":\"a\",\"value\":1}\n";
+        for (file, expected) in [
+            (String::new(), "line 1: input is empty"),
+            ("[]\n".to_owned(), "line 1: invalid store export header"),
+            ("{\"trunkline_store\":2}\n".to_owned(), "version 2"),
+            (format!("{header}{good}{good}"), "line 3: duplicate key"),
+            (format!("{header}{good}{{\"key\":\"b\"}}\n"), "line 3: entry must have"),
+            (format!("{header}{good}{{\"key\":\"b\",\"value\":"), "line 3: EOF"),
+            (format!("{header}{good}{{\"key\":\"/b\",\"value\":1}}\n"), "must not start"),
+            (format!("{header}{good}{{\"key\":\"b\",\"base64\":\"=\"}}\n"), "line 3: "),
+            (format!("{header}{}", "x".repeat(3 * MAX_BYTES)), "line 2: exceeds"),
+        ] {
+            let error = import(&to, MERGE, file.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+            assert!(contents(&to).is_empty());
+        }
+        assert_eq!(import(&to, ImportMode::Empty, header.as_bytes()).unwrap(), Imported::default());
+    }
+}

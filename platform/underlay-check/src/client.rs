@@ -1,0 +1,297 @@
+//! Client side of the connectivity test.
+
+use crate::packet::{self, TRANSFER_BYTES};
+use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, parse_hex, parse_results, random};
+use crate::tunnel::{self, OpenTunnel};
+use model::{FindingCode, Problem};
+use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
+use std::thread;
+use std::time::{Duration, Instant};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Read and write timeout for the TCP transfer.
+const IO_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Number of copies sent of each probe packet, to tolerate occasional loss.
+const PROBE_COPIES: usize = 3;
+
+/// Delay between sending probe packets and requesting the results.
+const PROBE_WAIT: Duration = Duration::from_millis(100);
+
+/// Size in bytes of a probe that fits any path, well below the IPv6 minimum MTU (RFC 8200 section 5).
+const SMALL_PROBE_BYTES: u16 = 576;
+
+/// Encapsulation overhead in bytes, excluding the outer IP header: UDP, VXLAN and inner Ethernet headers.
+const OVERHEAD: u16 = 8 + 8 + 14;
+
+/// Common path MTUs: Ethernet, PPPoE, GRE, VXLAN, WireGuard, IPsec, cloud networks and the IPv6 minimum.
+const COMMON_MTUS: [u16; 16] =
+    [8900, 8500, 4000, 2000, 1500, 1492, 1480, 1476, 1460, 1450, 1440, 1420, 1400, 1360, 1300, 1280];
+
+/// The remote host of a connectivity test.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    /// The peer's VXLAN tunnel endpoint address.
+    pub vtep: IpAddr,
+    /// The peer's gossip address.
+    pub gossip: SocketAddr,
+    /// The smaller of the two hosts' link MTUs, in bytes.
+    pub mtu: u32,
+    /// VXLAN UDP port to test.
+    pub port: u16,
+}
+
+/// The result of one connectivity check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outcome {
+    /// Name of the check: `gossip-tcp`, `gossip-udp`, `check_vxlan`, `path-mtu` or `check_transfer`.
+    pub check: &'static str,
+    /// A human-readable summary on success, or the cause and a hint on failure.
+    pub result: Result<String, Problem>,
+}
+
+/// Runs all connectivity checks from `local_vtep` to `peer` and returns one outcome per check.
+///
+/// `query` sends a gossip query to the peer and returns its response, or `None` on timeout. `open` creates the local
+/// end of the test tunnel.
+pub fn check_peer(
+    local_vtep: IpAddr,
+    peer: &Peer,
+    mut query: impl FnMut(&[u8]) -> Option<Vec<u8>>,
+    open: OpenTunnel<'_>,
+) -> Vec<Outcome> {
+    let mut outcomes = vec![Outcome { check: "gossip-tcp", result: check_gossip_tcp(peer) }];
+    let started = Instant::now();
+    let Some(challenge) = challenge(&mut query) else {
+        outcomes.push(Outcome { check: "gossip-udp", result: Err(no_gossip_response(peer)) });
+        let reason = skipped("the remote daemon is unreachable");
+        return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], &reason)].concat();
+    };
+    let elapsed = started.elapsed().as_millis();
+    outcomes.push(Outcome { check: "gossip-udp", result: Ok(format!("{} responded in {elapsed} ms", peer.gossip)) });
+    let nonce = match start_session(local_vtep, peer, challenge, &mut query) {
+        Ok(nonce) => nonce,
+        Err(reason) => return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], &reason)].concat(),
+    };
+    let (tested, path_mtu) = check_vxlan(local_vtep, peer, nonce, &mut query);
+    outcomes.extend(tested);
+    match path_mtu {
+        Some(size) => {
+            let result = check_transfer(local_vtep, peer, size, nonce, &mut query, open);
+            outcomes.push(Outcome { check: "transfer", result });
+        }
+        None => outcomes.extend(untested(&["transfer"], &skipped("the VXLAN test failed"))),
+    }
+    outcomes
+}
+
+/// Checks only whether VXLAN packets reach `peer.port`. Use it for additional ports after [`check_peer`] succeeds.
+pub fn check_port(local_vtep: IpAddr, peer: &Peer, mut query: impl FnMut(&[u8]) -> Option<Vec<u8>>) -> Outcome {
+    let challenge = challenge(&mut query).ok_or_else(|| no_gossip_response(peer));
+    let tested = challenge.and_then(|challenge| start_session(local_vtep, peer, challenge, &mut query));
+    let small = Peer { mtu: u32::from(SMALL_PROBE_BYTES), ..peer.clone() };
+    let all = tested.map(|nonce| check_vxlan(local_vtep, &small, nonce, &mut query).0);
+    match all.map(|outcomes| outcomes.into_iter().next()) {
+        Ok(Some(outcome)) => outcome,
+        Ok(None) => Outcome { check: "vxlan", result: Err(test_error("the test returned no result")) },
+        Err(problem) => {
+            let reason = format!("UDP port {}: {}", peer.port, problem.reason);
+            Outcome { check: "vxlan", result: Err(Problem { reason, ..problem }) }
+        }
+    }
+}
+
+fn no_gossip_response(peer: &Peer) -> Problem {
+    let (gossip, port) = (peer.gossip, peer.gossip.port());
+    let hint = format!("check that the remote daemon is running and UDP port {port} is open in both directions");
+    Problem::new(FindingCode::GossipUdpUnreachable, format!("no response from {gossip}; hint: {hint}"))
+}
+
+fn skipped(cause: &str) -> Problem {
+    Problem::new(FindingCode::PeerTestSkipped, format!("skipped: {cause}"))
+}
+
+fn test_error(message: impl ToString) -> Problem {
+    Problem::new(FindingCode::PeerTestError, message)
+}
+
+fn untested(checks: &[&'static str], reason: &Problem) -> Vec<Outcome> {
+    checks.iter().map(|check| Outcome { check, result: Err(reason.clone()) }).collect()
+}
+
+/// Requests the challenge that the responder requires to start a test.
+fn challenge(query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>) -> Option<u64> {
+    parse_hex(std::str::from_utf8(&query(Request::Challenge.to_string().as_bytes())?).ok()?)
+}
+
+/// Starts a test session on the peer and returns its nonce.
+fn start_session(
+    local_vtep: IpAddr,
+    peer: &Peer,
+    challenge: u64,
+    query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
+) -> Result<Nonce, Problem> {
+    let nonce = random().map_err(|error| test_error(format!("failed to generate a test ID: {error}")))?;
+    let request = Request::Start(Start { challenge, nonce, from: local_vtep, port: peer.port }).to_string();
+    match query(request.as_bytes()) {
+        Some(response) if response == READY => Ok(nonce),
+        Some(_) => Err(Problem::new(
+            FindingCode::PeerVersionMismatch,
+            "incompatible test protocol; hint: run the same version of Trunkline on both hosts",
+        )),
+        None => Err(Problem::new(
+            FindingCode::PeerBusy,
+            "skipped: the remote daemon may be busy with other tests; hint: try again shortly, or check its log",
+        )),
+    }
+}
+
+fn check_gossip_tcp(peer: &Peer) -> Result<String, Problem> {
+    match TcpStream::connect_timeout(&peer.gossip, CONNECT_TIMEOUT) {
+        Ok(_) => Ok(format!("{} accepts connections", peer.gossip)),
+        Err(error) => Err(Problem::new(
+            FindingCode::GossipTcpUnreachable,
+            format!(
+                "failed to connect to {}: {error}; hint: check that the remote daemon is running and TCP port {} is \
+                 open",
+                peer.gossip,
+                peer.gossip.port()
+            ),
+        )),
+    }
+}
+
+/// Runs the `check_vxlan` and `path-mtu` checks. Returns their outcomes and the size in bytes of the largest probe that
+/// arrived, if any.
+fn check_vxlan(
+    local_vtep: IpAddr,
+    peer: &Peer,
+    nonce: Nonce,
+    query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
+) -> (Vec<Outcome>, Option<u16>) {
+    let largest = u16::try_from(peer.mtu).unwrap_or(u16::MAX);
+    let mut arrived = |sizes: &[u16]| -> Result<Vec<u16>, Problem> {
+        send_probes(local_vtep, peer, nonce, sizes)?;
+        thread::sleep(PROBE_WAIT);
+        let request = Request::Results(nonce).to_string();
+        let received = query(request.as_bytes()).and_then(|response| parse_results(&response));
+        let received =
+            received.ok_or_else(|| test_error("the remote daemon returned no results; hint: check its log"))?;
+        Ok(received.into_iter().map(|ReceivedProbe { size }| size).collect())
+    };
+    let received = match arrived(&[SMALL_PROBE_BYTES, largest]) {
+        Ok(received) => received,
+        Err(reason) => return (untested(&["vxlan", "path-mtu"], &reason), None),
+    };
+    let Peer { vtep, port, .. } = peer;
+    if received.is_empty() {
+        let reason = format!(
+            "VXLAN packets do not reach {vtep} on UDP port {port}; hint: open the port on both hosts and on any \
+             firewall between them"
+        );
+        let closed = Outcome { check: "vxlan", result: Err(Problem::new(FindingCode::VxlanBlocked, reason)) };
+        let rest = untested(&["path-mtu"], &skipped("the VXLAN test failed"));
+        return ([vec![closed], rest].concat(), None);
+    }
+    let open = Outcome { check: "vxlan", result: Ok(format!("packets reach {vtep} on UDP port {port}")) };
+    let (path, path_mtu) = if received.contains(&largest) {
+        (Ok(format!("{largest}-byte packets arrive without fragmentation")), largest)
+    } else {
+        let below: Vec<u16> = COMMON_MTUS.into_iter().filter(|size| *size < largest).collect();
+        match arrived(&below).map(|received| received.into_iter().max().unwrap_or(SMALL_PROBE_BYTES)) {
+            Ok(path_mtu) => {
+                (Err(Problem::new(FindingCode::PathMtuTooSmall, mtu_error_message(*vtep, largest, path_mtu))), path_mtu)
+            }
+            Err(reason) => (Err(reason), SMALL_PROBE_BYTES),
+        }
+    };
+    (vec![open, Outcome { check: "path-mtu", result: path }], Some(path_mtu))
+}
+
+fn mtu_error_message(vtep: IpAddr, largest: u16, path_mtu: u16) -> String {
+    let overhead = OVERHEAD + if vtep.is_ipv4() { 20 } else { 40 };
+    format!(
+        "{largest}-byte packets do not reach {vtep}, but {path_mtu}-byte packets do; hint: raise the MTU between the \
+         hosts, or create overlays with -o mtu={}",
+        path_mtu.saturating_sub(overhead)
+    )
+}
+
+/// Sends probes of the given sizes with fragmentation disabled. Skips sizes above the local link MTU.
+fn send_probes(local_vtep: IpAddr, peer: &Peer, nonce: Nonce, sizes: &[u16]) -> Result<(), Problem> {
+    let failed = |error: io::Error| test_error(format!("failed to send from {local_vtep} to {}: {error}", peer.vtep));
+    let socket = UdpSocket::bind(SocketAddr::new(local_vtep, 0)).map_err(failed)?;
+    // `IP_PMTUDISC_PROBE` sets the DF bit and ignores the cached path MTU (ip(7)).
+    let set = match local_vtep {
+        IpAddr::V4(_) => sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE),
+        IpAddr::V6(_) => sockopt::set_ipv6_mtu_discover(&socket, Ipv6PathMtuDiscovery::PROBE),
+    };
+    set.map_err(|errno| failed(errno.into()))?;
+    for _ in 0..PROBE_COPIES {
+        for size in sizes {
+            let payload = packet::payload(nonce, peer.vtep, *size);
+            match socket.send_to(&payload, SocketAddr::new(peer.vtep, peer.port)) {
+                Ok(_) => {}
+                Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error()) => {}
+                // ICMP port unreachable for an earlier probe: it arrived, but the peer has no VXLAN device on that
+                // port.
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
+}
+
+/// Sends data over TCP through a VXLAN tunnel and verifies the echo. `path_mtu` is the measured MTU in bytes.
+fn check_transfer(
+    local_vtep: IpAddr,
+    peer: &Peer,
+    path_mtu: u16,
+    nonce: Nonce,
+    query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
+    open: OpenTunnel<'_>,
+) -> Result<String, Problem> {
+    let request = Request::Transfer(nonce).to_string();
+    query(request.as_bytes())
+        .filter(|response| response == READY)
+        .ok_or_else(|| test_error("the remote daemon failed to create a test tunnel; hint: check its log"))?;
+    let end = tunnel::end(nonce, true, local_vtep, peer.vtep, peer.port, path_mtu.into());
+    let tunnel = open(&end.ok_or_else(|| test_error("failed to choose a VNI for the test"))?).map_err(test_error)?;
+    let sent = packet::pattern(nonce, TRANSFER_BYTES);
+    let started = Instant::now();
+    let echoed = tunnel::in_namespace(&tunnel.namespace, || {
+        exchange(&mut TcpStream::connect_timeout(&tunnel::responder_address(), CONNECT_TIMEOUT)?, nonce, &sent)
+    });
+    let failure = match echoed {
+        Ok(echoed) if echoed == sent => {
+            let elapsed = started.elapsed().as_millis();
+            return Ok(format!("{} KB echoed intact over TCP in {elapsed} ms", TRANSFER_BYTES / 1024));
+        }
+        Ok(_) => "returned corrupted data".to_owned(),
+        Err(error) => format!("failed: {error}"),
+    };
+    let message = format!(
+        "TCP transfer over VXLAN to {} {failure}; hint: check that this host's firewall allows inbound {}/udp; if it \
+         does, NIC checksum offload may be corrupting VXLAN packets, so disable it on both hosts (`ethtool -K \
+         INTERFACE tx off`) or use a different port (-o vxlan_port=PORT)",
+        peer.vtep, peer.port
+    );
+    Err(Problem::new(FindingCode::VxlanTransferFailed, message))
+}
+
+fn exchange(stream: &mut TcpStream, nonce: Nonce, sent: &[u8]) -> io::Result<Vec<u8>> {
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
+    stream.write_all(&nonce.to_be_bytes())?;
+    stream.write_all(&u32::try_from(sent.len()).unwrap_or(0).to_be_bytes())?;
+    // This write cannot deadlock, because the responder reads the whole payload before echoing it.
+    stream.write_all(sent)?;
+    let mut echoed = vec![0; sent.len()];
+    stream.read_exact(&mut echoed)?;
+    Ok(echoed)
+}

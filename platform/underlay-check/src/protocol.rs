@@ -1,0 +1,129 @@
+//! Text-based control protocol between the client and the responder.
+
+use std::fmt;
+use std::net::IpAddr;
+
+/// Random ID that associates probes and requests with one test session.
+pub(crate) type Nonce = u64;
+
+/// Response indicating that the responder is ready for the next step.
+pub(crate) const READY: &[u8] = b"ready";
+
+/// A control request from the client to the responder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Request {
+    /// Requests the challenge needed to start a session.
+    Challenge,
+    /// Starts a session. The response is `ready`.
+    Start(Start),
+    /// Prepares the TCP transfer for the session with this nonce. The response is `ready`.
+    Transfer(u64),
+    /// Requests the sizes of the probes received in the session with this nonce.
+    Results(u64),
+}
+
+/// Parameters for starting a test session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Start {
+    /// The response to [`Request::Challenge`]. It is unique to the responder and rotates, which prevents replay.
+    pub challenge: u64,
+    /// Random session ID chosen by the client.
+    pub nonce: u64,
+    /// Source address of the probes.
+    pub from: IpAddr,
+    /// Destination UDP port of the probes.
+    pub port: u16,
+}
+
+/// A probe packet that reached the responder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReceivedProbe {
+    /// Packet size in bytes, including the outer IP header.
+    pub size: u16,
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Challenge => write!(f, "challenge"),
+            Self::Start(Start { challenge, nonce, from, port }) => {
+                write!(f, "begin {challenge:016x} {nonce:016x} {from} {port}")
+            }
+            Self::Transfer(nonce) => write!(f, "transfer {nonce:016x}"),
+            Self::Results(nonce) => write!(f, "seen {nonce:016x}"),
+        }
+    }
+}
+
+/// Returns a cryptographically random number.
+pub(crate) fn random() -> Result<u64, getrandom::Error> {
+    let mut bytes = [0; 8];
+    getrandom::fill(&mut bytes)?;
+    Ok(u64::from_be_bytes(bytes))
+}
+
+/// Parses a 16-digit hexadecimal number.
+pub(crate) fn parse_hex(text: &str) -> Option<u64> {
+    (text.len() == 16).then(|| Nonce::from_str_radix(text, 16).ok()).flatten()
+}
+
+/// Parses a [`Request`]. Returns `None` if the payload is malformed.
+pub fn parse_request(payload: &[u8]) -> Option<Request> {
+    let mut fields = std::str::from_utf8(payload).ok()?.split(' ');
+    let request = match fields.next()? {
+        "challenge" => Request::Challenge,
+        "begin" => Request::Start(Start {
+            challenge: parse_hex(fields.next()?)?,
+            nonce: parse_hex(fields.next()?)?,
+            from: fields.next()?.parse().ok()?,
+            port: fields.next()?.parse().ok()?,
+        }),
+        "transfer" => Request::Transfer(parse_hex(fields.next()?)?),
+        "seen" => Request::Results(parse_hex(fields.next()?)?),
+        _ => return None,
+    };
+    fields.next().is_none().then_some(request)
+}
+
+/// Encodes the sizes of the received probes, separated by spaces.
+pub(crate) fn encode_results(received: impl IntoIterator<Item = ReceivedProbe>) -> String {
+    received.into_iter().map(|s| s.size.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+/// Parses the response to [`Request::Results`]. Returns `None` if the payload is malformed.
+pub fn parse_results(payload: &[u8]) -> Option<Vec<ReceivedProbe>> {
+    let text = std::str::from_utf8(payload).ok()?;
+    text.split(' ')
+        .filter(|field| !field.is_empty())
+        .map(|field| field.parse().ok().map(|size| ReceivedProbe { size }))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn parsers_reject_malformed_messages() {
+        let missing_challenge = "begin 0000000000000001 10.0.0.1 4789";
+        for text in
+            ["", "begin", missing_challenge, "challenge 1", "seen 0", "seen 00000000000000001", "stop 0000000000000001"]
+        {
+            assert_eq!(parse_request(text.as_bytes()), None, "{text}");
+        }
+        assert_eq!(parse_request(b"seen 0000000000000001 more"), None);
+        assert_eq!(parse_results(b"1500 x"), None);
+        assert_eq!(parse_results(b""), Some(Vec::new()));
+    }
+
+    proptest! {
+        #[test]
+        fn control_messages_round_trip(challenge: u64, nonce: u64, from: IpAddr, port: u16, sizes: Vec<u16>) {
+            let request = Request::Start(Start { challenge, nonce, from, port });
+            prop_assert_eq!(parse_request(request.to_string().as_bytes()), Some(request));
+            let received: Vec<ReceivedProbe> = sizes.into_iter().map(|size| ReceivedProbe { size }).collect();
+            prop_assert_eq!(parse_results(encode_results(received.clone()).as_bytes()), Some(received));
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Server side of the connectivity test.
+
+use crate::packet::{self, TRANSFER_BYTES};
+use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, encode_results, parse_request, random};
+use crate::tunnel::{self, OpenTunnel, Tunnel};
+use parking_lot::Mutex;
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, connect, ipproto, recv, socket_with, sockopt};
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Lifetime of a test session. Its sockets are closed afterward, even if the client has not finished.
+const SESSION_LIFETIME: Duration = Duration::from_secs(20);
+
+/// Maximum number of concurrent sessions. Each tested host and port uses one.
+const MAX_SESSIONS: usize = 16;
+
+/// Number of tests after which the next challenge request generates a new challenge.
+const MAX_TESTS_PER_CHALLENGE: usize = 4096;
+
+/// Accept, read and write timeout for the TCP transfer.
+const IO_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Standard Ethernet MTU in bytes.
+const ETHERNET_MTU: u32 = 1500;
+
+/// Interval between polls of a session's non-blocking sockets.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Active sessions, shared with the threads that collect their probes.
+type Sessions = Arc<Mutex<Vec<Session>>>;
+
+#[derive(Debug)]
+struct Session {
+    request: Start,
+    /// Whether the transfer has been requested. Each session allows only one, to bound memory use.
+    transfer_started: bool,
+    received: BTreeSet<ReceivedProbe>,
+}
+
+/// A random challenge and the nonces already used with it, which together prevent replay.
+#[derive(Debug)]
+struct Challenge {
+    value: u64,
+    used_nonces: BTreeSet<Nonce>,
+}
+
+/// Serves connectivity tests started by other hosts.
+#[derive(Debug, Default)]
+pub struct Responder {
+    sessions: Sessions,
+    /// The current challenge and the previous one, which a client may have received just before rotation.
+    challenges: Mutex<VecDeque<Challenge>>,
+}
+
+impl Responder {
+    /// Handles a control query and returns the response payload. `open` creates the local end of the test tunnel.
+    ///
+    /// Returns `None` if the request is invalid or cannot be served, for example because too many tests are running.
+    pub fn handle_query(&self, local_vtep: IpAddr, payload: &[u8], open: OpenTunnel<'_>) -> Option<Vec<u8>> {
+        match parse_request(payload)? {
+            Request::Challenge => Some(format!("{:016x}", self.challenge()?).into_bytes()),
+            Request::Start(request) => ready(self.start_session(&request)),
+            Request::Transfer(nonce) => ready(self.transfer(local_vtep, nonce, open)),
+            Request::Results(nonce) => {
+                let sessions = self.sessions.lock();
+                let session = sessions.iter().find(|session| session.request.nonce == nonce)?;
+                Some(encode_results(session.received.iter().copied()).into_bytes())
+            }
+        }
+    }
+
+    /// Returns the current challenge, rotating it if it is used up. Returns `None` if random number generation fails.
+    fn challenge(&self) -> Option<u64> {
+        let mut challenges = self.challenges.lock();
+        if challenges.back().is_none_or(|current| current.used_nonces.len() >= MAX_TESTS_PER_CHALLENGE) {
+            challenges.push_back(Challenge { value: random().ok()?, used_nonces: BTreeSet::new() });
+            if challenges.len() > 2 {
+                challenges.pop_front();
+            }
+        }
+        challenges.back().map(|current| current.value)
+    }
+
+    /// Records the request's nonce. Returns `false` if the challenge is unknown or the nonce was already used.
+    fn claim_nonce(&self, request: &Start) -> bool {
+        let mut challenges = self.challenges.lock();
+        let matching = challenges.iter_mut().find(|challenge| challenge.value == request.challenge);
+        matching.is_some_and(|challenge| challenge.used_nonces.insert(request.nonce))
+    }
+
+    fn start_session(&self, request: &Start) -> io::Result<()> {
+        // The client retries if a response is lost, so a duplicate request must succeed.
+        if self.sessions.lock().iter().any(|session| session.request.nonce == request.nonce) {
+            return Ok(());
+        }
+        if self.sessions.lock().len() >= MAX_SESSIONS {
+            return Err(io::Error::other("too many concurrent tests"));
+        }
+        if !self.claim_nonce(request) {
+            return Err(io::Error::other("test request has expired or is for another host"));
+        }
+        let raw = open_raw_socket(request.from)?;
+        self.sessions.lock().push(Session {
+            request: request.clone(),
+            transfer_started: false,
+            received: BTreeSet::new(),
+        });
+        let (sessions, request) = (Arc::clone(&self.sessions), request.clone());
+        let started = thread::Builder::new().name("underlay-check".into()).spawn(move || {
+            collect_probes(&sessions, &request, &raw);
+            sessions.lock().retain(|session| session.request.nonce != request.nonce);
+        });
+        started.map(drop)
+    }
+
+    /// Creates the local end of the test tunnel and spawns a thread to echo one transfer.
+    fn transfer(&self, local_vtep: IpAddr, nonce: Nonce, open: OpenTunnel<'_>) -> io::Result<()> {
+        let request = {
+            let mut sessions = self.sessions.lock();
+            let session = sessions.iter_mut().find(|session| session.request.nonce == nonce);
+            let session = session.ok_or_else(|| io::Error::other("test not found"))?;
+            if std::mem::replace(&mut session.transfer_started, true) {
+                return Ok(());
+            }
+            session.request.clone()
+        };
+        // A fixed MTU is safe here, because the client's end limits packets in both directions to the measured path
+        // MTU.
+        let end = tunnel::end(nonce, false, local_vtep, request.from, request.port, ETHERNET_MTU)
+            .ok_or_else(|| io::Error::other("failed to choose a VNI for the test"))?;
+        let tunnel = open(&end).map_err(io::Error::other)?;
+        let listener = tunnel::in_namespace(&tunnel.namespace, || {
+            let listener = TcpListener::bind(tunnel::responder_address())?;
+            listener.set_nonblocking(true).map(|()| listener)
+        })?;
+        let started = thread::Builder::new()
+            .name("underlay-echo".into())
+            .spawn(move || serve_transfer(&tunnel, &listener, nonce));
+        started.map(drop)
+    }
+}
+
+fn ready(result: io::Result<()>) -> Option<Vec<u8>> {
+    result.inspect_err(|error| tracing::warn!(%error, "failed to start a connectivity test")).ok()?;
+    Some(READY.to_vec())
+}
+
+/// Echoes data on the first connection that arrives within [`IO_TIMEOUT`].
+fn serve_transfer(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
+    let deadline = Instant::now() + IO_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Ok((stream, _)) = listener.accept() {
+            echo(stream, nonce);
+            break;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    tracing::debug!(namespace = %tunnel.namespace.display(), "connectivity test finished");
+}
+
+/// Opens a raw socket that receives a copy of every UDP packet from `from` that passes the firewall.
+fn open_raw_socket(from: IpAddr) -> io::Result<OwnedFd> {
+    let family = if from.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+    let socket = socket_with(family, SocketType::RAW, flags, Some(ipproto::UDP))?;
+    connect(&socket, &SocketAddr::new(from, 0))?;
+    // The socket also receives the peer's regular overlay traffic, so enlarge the buffer (best effort).
+    let _ = sockopt::set_socket_recv_buffer_size(&socket, 1 << 20);
+    Ok(socket)
+}
+
+/// Records the sizes of arriving probes until the session expires.
+fn collect_probes(sessions: &Sessions, request: &Start, raw: &OwnedFd) {
+    let deadline = Instant::now() + SESSION_LIFETIME;
+    let mut buffer = vec![0; 65_536];
+    while Instant::now() < deadline {
+        while let Ok((_, length)) = recv(raw, &mut buffer[..], RecvFlags::empty()) {
+            let ipv4 = request.from.is_ipv4();
+            let size = packet::read(&buffer[..length.min(buffer.len())], ipv4, request.port, request.nonce);
+            if let Some(size) = size
+                && let Some(session) = sessions.lock().iter_mut().find(|session| session.request.nonce == request.nonce)
+            {
+                session.received.insert(ReceivedProbe { size });
+            }
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Reads a nonce, a length and a payload, then echoes the payload. Stops reading after [`SESSION_LIFETIME`].
+fn echo(mut stream: TcpStream, nonce: Nonce) {
+    let mut work = || -> io::Result<()> {
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
+        let (mut received_nonce, mut length) = ([0; 8], [0; 4]);
+        stream.read_exact(&mut received_nonce)?;
+        stream.read_exact(&mut length)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if received_nonce != nonce.to_be_bytes() || length > TRANSFER_BYTES {
+            return Ok(());
+        }
+        let mut bytes = vec![0; length];
+        let (deadline, mut filled) = (Instant::now() + SESSION_LIFETIME, 0);
+        while filled < length && Instant::now() < deadline {
+            match stream.read(&mut bytes[filled..])? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                more => filled += more,
+            }
+        }
+        stream.write_all(&bytes)
+    };
+    if let Err(error) = work() {
+        tracing::debug!(%error, "test transfer was interrupted");
+    }
+}

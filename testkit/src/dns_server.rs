@@ -1,0 +1,55 @@
+//! Runs the DNS server as a separate process, as its systemd unit does.
+
+use crate::{Error, Host, TestDaemon};
+use std::process::{Child, Stdio};
+use tempfile::TempDir;
+
+/// A `trunkline dns` process without capabilities. It is killed when dropped.
+pub struct DnsServer<'h> {
+    host: &'h Host,
+    args: Vec<String>,
+    process: Option<Child>,
+    _state: TempDir,
+}
+
+impl<'h> DnsServer<'h> {
+    /// Starts a DNS server that receives its records from `daemon`. `flags` are extra arguments.
+    pub fn start(daemon: &TestDaemon<'h>, flags: &[&str]) -> Result<Self, Error> {
+        let state = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
+        let (program, socket) = (daemon.program(), daemon.run_dir().join("names.sock"));
+        let [program, socket, directory] = [program, &socket, state.path()].map(|path| path.display().to_string());
+        let args = ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", &program, "dns", "--names-socket"];
+        let args = args.into_iter().chain([socket.as_str(), "--state-dir", &directory]).chain(flags.iter().copied());
+        let args = args.map(str::to_owned).collect();
+        let mut server = Self { host: daemon.host(), args, process: None, _state: state };
+        server.restart()?;
+        Ok(server)
+    }
+
+    /// Kills the server and starts it again with the same state directory.
+    pub fn restart(&mut self) -> Result<(), Error> {
+        self.kill();
+        let mut command = self.host.command("setpriv", &self.args);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        self.process = Some(self.host.spawn(command)?);
+        Ok(())
+    }
+
+    /// Returns the server's PID, or `None` if it is stopped.
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(Child::id)
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+impl Drop for DnsServer<'_> {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}

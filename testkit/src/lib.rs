@@ -1,0 +1,70 @@
+//! Test networks for integration tests, demos and benchmarks. Provides hosts, switches with
+//! VLANs, trunks, packet captures, and real instances of the daemon, etcd, Consul, DHCP servers and Docker.
+//!
+//! Everything runs in anonymous network namespaces, configured over rtnetlink. Only this process's file
+//! descriptors keep them alive. When the values are dropped or the process exits, the kernel removes
+//! the namespaces and their interfaces.
+//!
+//! ```no_run
+//! # use trunkline_testkit as testkit;
+//! # fn main() -> Result<(), testkit::Error> {
+//! use testkit::{Host, Port, Switch};
+//! let switch = Switch::new()?;
+//! let (host, server) = (Host::new("host")?, Host::new("server")?);
+//! let trunk = host.plug(&switch, "eth0", &Port::trunk([10, 20]).native(1))?;
+//! server.plug(&switch, "eth0", &Port::Access(10))?;
+//! server.add_address("eth0", "192.168.10.2/24")?;
+//! host.add_vlan("eth0", "eth0.10", 10)?;
+//! host.add_address("eth0.10", "192.168.10.1/24")?;
+//! let capture = switch.capture(&trunk)?;
+//! host.run("ping", ["-c", "1", "192.168.10.2"])?;
+//! capture.wait_for(|frame| frame.vlans() == [10])?;
+//! # Ok(()) }
+//! ```
+
+mod capture;
+mod command;
+mod daemon;
+mod dhcp;
+mod dns_server;
+mod dockerd;
+mod error;
+mod host;
+mod links;
+mod machine;
+mod mounts;
+mod namespace;
+mod netlink;
+mod ping;
+mod podman;
+mod privilege;
+mod reaper;
+mod server;
+mod service;
+mod supervisor;
+mod switch;
+mod wait;
+
+/// The environment variable that selects another Debian root file system to take Docker and Podman from.
+const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_ENGINES";
+
+pub use capture::Capture;
+pub use command::Output;
+pub use daemon::{TestDaemon, cni_program, program};
+pub use dhcp::DhcpServer;
+pub use dns_server::DnsServer;
+pub use dockerd::Dockerd;
+pub use error::Error;
+pub use host::Host;
+pub use machine::Machine;
+pub use namespace::Sandbox;
+pub use ping::Ping;
+pub use podman::Podman;
+pub use privilege::become_root_in_user_namespace;
+pub use server::{
+    Certificate, ConsulCluster, ConsulOptions, ConsulServer, EtcdCluster, EtcdOptions, EtcdServer, Server,
+    ServerLocation, StoreCluster, StoreServer, TestCa,
+};
+pub use service::Listener;
+pub use switch::{Port, Switch, SwitchPort};
+pub use wait::{until, wait_for};

@@ -1,0 +1,122 @@
+//! Supervises a process that signals readiness with sd_notify(3), and captures its log.
+
+use crate::{Error, Host};
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open},
+};
+use std::{
+    fs::{self, OpenOptions},
+    io,
+    os::unix::net::UnixDatagram,
+    path::{Path, PathBuf},
+    process::{Child, Command, ExitStatus, Stdio},
+};
+
+/// The number of log lines to include in an error.
+const LOG_TAIL_LINES: usize = 8;
+
+/// A restartable process on a test host that signals readiness with sd_notify(3).
+pub(crate) struct Supervisor<'h> {
+    host: &'h Host,
+    program: PathBuf,
+    /// The directory for the log file and the notification socket.
+    directory: PathBuf,
+    child: Option<Child>,
+}
+
+impl<'h> Supervisor<'h> {
+    /// Creates a handle without starting the process.
+    pub(crate) fn new(host: &'h Host, program: &Path, directory: &Path) -> Self {
+        Self { host, program: program.to_owned(), directory: directory.to_owned(), child: None }
+    }
+
+    pub(crate) fn host(&self) -> &'h Host {
+        self.host
+    }
+
+    pub(crate) fn program(&self) -> &Path {
+        &self.program
+    }
+
+    /// Replaces the binary for subsequent launches.
+    pub(crate) fn set_program(&mut self, program: &Path) {
+        program.clone_into(&mut self.program);
+    }
+
+    fn log_path(&self) -> PathBuf {
+        self.directory.join("log")
+    }
+
+    /// Spawns `command` and waits until it signals readiness. Fails if it exits first.
+    pub(crate) fn launch(&mut self, mut command: Command) -> Result<(), Error> {
+        let notify = self.directory.join("notify");
+        let _ = fs::remove_file(&notify);
+        let ready = UnixDatagram::bind(&notify).map_err(Error::io("bind the readiness notification socket"))?;
+        let log = OpenOptions::new().create(true).append(true).open(self.log_path());
+        let log = log.map_err(Error::io("open the daemon log"))?;
+        let errors = log.try_clone().map_err(Error::io("open the daemon log"))?;
+        command.env("NOTIFY_SOCKET", &notify).stdin(Stdio::null()).stdout(log).stderr(errors);
+        let process = Pid::from_child(self.child.insert(self.host.spawn(command)?));
+        if wait_until_ready(&ready, process)? {
+            return Ok(());
+        }
+        let status = self.reap()?;
+        Err(self.exit_error(status))
+    }
+
+    /// Sends `signal` and waits for the process to exit.
+    pub(crate) fn terminate(&mut self, signal: Signal) -> Result<ExitStatus, Error> {
+        if let Some(child) = &self.child {
+            // The child has not been reaped, so its PID cannot have been reused.
+            kill_process(Pid::from_child(child), signal).map_err(Error::io("stop the daemon"))?;
+        }
+        self.reap()
+    }
+
+    fn reap(&mut self) -> Result<ExitStatus, Error> {
+        let not_running = || io::Error::from_raw_os_error(libc::ESRCH);
+        let mut child = self.child.take().ok_or_else(not_running).map_err(Error::io("stop the daemon"))?;
+        child.wait().map_err(Error::io("wait for the daemon"))
+    }
+
+    /// Returns the PID, or `None` if the process is stopped.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.child.as_ref().map(Child::id)
+    }
+
+    /// Returns the log output so far.
+    pub(crate) fn log(&self) -> String {
+        fs::read(self.log_path()).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+    }
+
+    /// Builds an error from the exit status and the last log lines.
+    pub(crate) fn exit_error(&self, status: ExitStatus) -> Error {
+        let log = self.log();
+        let lines: Vec<_> = log.lines().rev().take(LOG_TAIL_LINES).collect();
+        let log = lines.into_iter().rev().collect::<Vec<_>>().join("; ");
+        Error::DaemonExited { program: self.program.clone(), host: self.host.name().to_owned(), status, log }
+    }
+}
+
+/// Waits for `READY=1`. Returns `false` if the process exits first.
+fn wait_until_ready(ready: &UnixDatagram, process: Pid) -> Result<bool, Error> {
+    let process = pidfd_open(process, PidfdFlags::empty()).map_err(Error::io("monitor the daemon"))?;
+    let mut message = [0; 4096];
+    loop {
+        let mut events = [PollFd::new(ready, PollFlags::IN), PollFd::new(&process, PollFlags::IN)];
+        match poll(&mut events, None) {
+            Err(rustix::io::Errno::INTR) => continue,
+            other => other.map_err(Error::io("wait for the daemon"))?,
+        };
+        // Check the socket first, because the process may have signaled readiness and then exited.
+        if !events[0].revents().is_empty() {
+            let length = ready.recv(&mut message).map_err(Error::io("wait for the daemon"))?;
+            if message[..length].split(|byte| *byte == b'\n').any(|line| line == b"READY=1") {
+                return Ok(true);
+            }
+        } else if !events[1].revents().is_empty() {
+            return Ok(false);
+        }
+    }
+}
