@@ -20,7 +20,7 @@ pub(crate) struct Args {
     /// Stop at this time: `now` or any format that `--since` accepts
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Filter the events (`--help` lists the keys)
+    /// Filter the events (see "Filter keys" in `--help`)
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Output format; both formats print one event per line

@@ -39,7 +39,7 @@ pub(crate) struct Listing {
     /// Print only IDs or names
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Filter the output (`--help` lists the keys)
+    /// Filter the output (see "Filter keys" in `--help`)
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<String>,
     /// Output format: `table`, `json` or a template

@@ -53,7 +53,8 @@ pub enum Error {
     },
     /// Another process has the store's file open.
     #[error(
-        "failed to open store {}: locked by another daemon; hint: stop that daemon, or connect to its socket",
+        "failed to open store {}: locked by another daemon; hint: stop it first, for example with \
+         `systemctl stop trunkline.service 'trunkline*.socket'`",
         .path.display()
     )]
     Locked {
@@ -62,7 +63,7 @@ pub enum Error {
     },
     /// The file is not a Trunkline store or journal.
     #[error(
-        "failed to open store {}: {reason}; hint: specify a different path; the file was not modified",
+        "failed to open store {}: {reason}; hint: check the path, or restore a backup; the file was not modified",
         .path.display()
     )]
     Foreign {

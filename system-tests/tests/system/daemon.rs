@@ -86,9 +86,9 @@ fn run_applies_network_and_process_options() {
         "/usr\n1\n",
         "nameserver 192.168.1.53\n",
         "link/ether 02:00:00:00:00:07",
-        "\neth0\neth1\nlo\n",
+        "/sys/class/net/eth0\n/sys/class/net/eth1\n",
     ] {
-        assert!(reported.contains(part) || part.starts_with("\neth0"), "{part:?} in:\n{output}");
+        assert!(reported.contains(part), "{part:?} in:\n{output}");
     }
     // The command inherits the caller's stdin and stdout.
     let mut child = start(&fixture, &["run", "-i", "--rm", "--net", "mcv", "--", "tr", "a-z", "A-Z"]);

@@ -42,7 +42,10 @@ fn several_subnets_reach_each_other() {
     cluster.ok(0, "run -d --net net --ip 10.12.0.9 --name c sleep 3600");
     pings(&cluster, 0, "a", "10.12.0.9");
     // The gateway has the same MAC address on every host, so it does not change when an endpoint moves.
-    let mac = |host: usize| cluster.inside(host, "net", "cat /sys/class/net/br0/address").stdout;
+    let mac = |host: usize| {
+        let bridge = cluster.inside(host, "net", "ip -brief link show br0").stdout;
+        bridge.split_whitespace().nth(2).unwrap().parse::<model::MacAddr>().unwrap()
+    };
     assert_eq!(mac(0), mac(1));
     cluster.ok(0, "exec a ping -c 1 -M do -s 1422 10.12.0.6");
     assert!(!cluster.cli(0, "exec a ping -c 1 -W 1 -M do -s 1423 10.12.0.6").success());

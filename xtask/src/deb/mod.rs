@@ -103,6 +103,7 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
         tree.copy(&unit, &format!("usr/lib/systemd/system/{}", name(&unit)), 0o644)?;
     }
     tree.copy_directory(&packaging.with_file_name("examples"), "usr/share/doc/trunkline/examples")?;
+    tree.copy_directory(&packaging.with_file_name("docs"), "usr/share/doc/trunkline/docs")?;
     tree.copy(&packaging.join("docker/move-network"), "usr/lib/trunkline/move-network", 0o755)?;
     tree.copy(&packaging.join("trunkline.toml"), "etc/trunkline/trunkline.toml", 0o644)?;
     tree.copy(&packaging.join("debian/copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;

@@ -219,7 +219,7 @@ pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
         runtimes: "Docker and Podman",
         values: "NAME",
         help: "Use an existing Trunkline network instead of creating one. With Docker, also pass `--ipam-driver \
-               trunkline --ipam-opt network=NAME`",
+               trunkline --ipam-opt network=NAME`, or `--ipam-driver null` if the network uses DHCP",
     },
     RuntimeOption {
         key: "mode",

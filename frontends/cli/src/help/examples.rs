@@ -129,18 +129,18 @@ trunkline endpoint ls --filter network=backend --filter host=host2",
         "store export",
         r"
 # Back up the store while the daemon is running
-trunkline store export backup.json",
+trunkline store export backup.jsonl",
     ),
     (
         "store import",
         r"
 # Restore the embedded store from a backup
 systemctl stop trunkline.service 'trunkline*.socket'
-trunkline store import --replace backup.json
+trunkline store import --replace backup.jsonl
 systemctl start trunkline
 
 # Add this host's networks to an existing cluster
-trunkline store import --merge --store etcd://192.168.1.5:2379 backup.json",
+trunkline store import --merge --store etcd://192.168.1.5:2379 backup.jsonl",
     ),
     (
         "events",

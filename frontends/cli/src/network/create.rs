@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Set a label on the network
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Set a network option (`--help` lists them)
+    /// Set a network option (see "Driver options" in `--help`)
     #[arg(short, long = "opt", value_name = "KEY=VALUE", value_parser = DriverOptionParser,
         hide_possible_values = true)]
     opt: Vec<String>,

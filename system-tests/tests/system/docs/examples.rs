@@ -70,9 +70,15 @@ fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
     copy(&host, "examples/config/containers.conf", "/etc/containers/containers.conf.d/plugins.conf");
     copy(&host, "examples/quadlet/lan.network", "/etc/containers/systemd/lan.network");
     copy(&host, "examples/quadlet/web.container", "/etc/containers/systemd/web.container");
-    host.ok("systemctl daemon-reload && systemctl start web");
+    // The router is unreachable at first, as it is after a power outage.
+    lan.router.run("ip", ["link", "set", "eth0", "down"]).unwrap();
+    host.ok("systemctl daemon-reload && systemctl start --no-block web");
+    testkit::until!(host.ok("systemctl show lan-network -P NRestarts") != "0");
+    lan.router.run("ip", ["link", "set", "eth0", "up"]).unwrap();
+    testkit::until!(host.ok("systemctl show web -P ActiveState") == "active");
     assert_serves_page(&lan.laptop, &host.ok("podman exec web hostname -i"));
     assert!(host.ok("trunkline endpoint ls").contains("02:00:00:00:00:90"));
+    assert_eq!(host.ok("systemctl stop web && systemctl show web -P ActiveState"), "inactive");
 }
 
 #[test]
