@@ -1,9 +1,8 @@
 //! What can go wrong, for one line to a user.
 
-mod code;
+pub(crate) mod code;
 
-pub use code::{ObjectKind, store_error_code};
-
+use code::{ObjectKind, ipam_error_code, kernel_error_code, model_error_code, plan_error_code, store_error_code};
 use model::ErrorCode;
 use std::path::PathBuf;
 
@@ -187,6 +186,34 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the stable code of this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Conflict(code, _) | Self::Invalid(code, _) => *code,
+            Self::Model(source) => model_error_code(source),
+            Self::Plan(source) => plan_error_code(source),
+            Self::Ipam { source, .. } => ipam_error_code(source),
+            Self::Kernel { source, .. } | Self::IsolatedNetwork { source, .. } => kernel_error_code(source),
+            Self::Store { source, .. } => store_error_code(source),
+            Self::Record { .. } => ErrorCode::InvalidRecord,
+            Self::Intents { .. } => ErrorCode::IoError,
+            Self::NotFound { object, .. } | Self::Misspelt { object, .. } => match object {
+                ObjectKind::Network => ErrorCode::NetworkNotFound,
+                ObjectKind::Endpoint => ErrorCode::EndpointNotFound,
+                ObjectKind::Sandbox => ErrorCode::SandboxNotFound,
+                ObjectKind::Process => ErrorCode::ProcessNotFound,
+                ObjectKind::Host => ErrorCode::HostNotFound,
+            },
+            Self::Away { .. } | Self::AwayAddress { .. } | Self::AwayHost { .. } => ErrorCode::StoreUnreachable,
+            Self::NoLease { .. } => ErrorCode::DhcpNoLease,
+            Self::Forbidden(_) => ErrorCode::PermissionDenied,
+            Self::Internal(_) => ErrorCode::Internal,
+            Self::HostNamespace { .. } => ErrorCode::HostNamespace,
+            Self::NoNamespace(_) => ErrorCode::NamespaceNotFound,
+            Self::DefinedOtherwise { .. } => ErrorCode::NetworkMismatch,
+        }
+    }
+
     /// What a front end is to make of it.
     pub fn kind(&self) -> Kind {
         match self {

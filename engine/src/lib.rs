@@ -1,49 +1,54 @@
-//! The engine owns every change: it decides what must be, writes it to the store, and makes the
-//! kernel follow.
+//! The engine decides the desired state of a host, writes it to the store and configures the kernel to match.
 //!
-//! One path for all: a plan (crate `plan`) minus what the kernel shows is a list of changes, and an
-//! attach, a restart, a repair and a parent's return all apply such a list. One way out for all, too:
-//! a detach, a failed attach and an operation that a crash cut short end in the same withdrawal.
+//! [`Engine`] is a thin API over `ops`, whose functions sequence the `registry` (in-memory state), the `records`
+//! (a single host's store or a cluster's) and the `managers` (one per feature). See `ARCHITECTURE.md`.
 
 #![forbid(unsafe_code)]
 #![warn(clippy::missing_errors_doc)]
 
+mod api;
 mod caller;
-mod cluster;
 mod config;
-mod docker;
-mod driver;
-mod endpoint;
-mod engine;
+mod context;
 mod error;
-mod integrity;
-mod network;
-mod parts;
+mod events;
+mod findings;
+mod gossip;
+mod host;
+mod intent;
+mod locks;
+mod managers;
+mod ops;
+mod persist;
 mod place;
+mod podman;
 mod records;
 mod reference;
-mod repair;
-mod sandbox;
+mod registry;
+mod schema;
 mod start;
-mod state;
 mod system;
 #[cfg(test)]
+mod test_context;
+#[cfg(test)]
 mod test_host;
-mod view;
+mod this_host;
+mod threads;
 
+pub use api::Engine;
 pub use caller::Caller;
-pub use parts::gossip::{Gossip, GossipKey, PEER_LOOKUP};
-
-pub use cluster::export::{is_in_use, is_shared_record, sole_owner};
 pub use config::{EngineConfig, HostConfig};
-pub use docker::endpoint::{EngineEndpoint, JoinedLink};
-pub use docker::network::EngineNetwork;
-pub use docker::pool::{Pool, PoolRequest};
-pub use driver::test_link::TestLink;
-pub use engine::Engine;
-pub use error::{Error, Kind, ObjectKind, store_error_code};
-pub use integrity::guard::validate_write;
-pub use parts::events::{Follower, KEPT as EVENTS_KEPT, News};
-pub use state::pools::PoolId;
-pub use view::metrics::{Counters, Gauges};
-pub use view::names::NameFollower;
+pub use error::code::{ObjectKind, store_error_code};
+pub use error::{Error, Kind};
+pub use events::{Follower, KEPT as EVENTS_KEPT, News};
+pub use gossip::{Gossip, GossipKey, PEER_LOOKUP};
+pub use host::test_link::TestLink;
+pub use managers::dns::names::NameFollower;
+pub use managers::overlay::Counters;
+pub use ops::docker::endpoint::{EngineEndpoint, JoinedLink};
+pub use ops::docker::network::EngineNetwork;
+pub use ops::docker::pool::{Pool, PoolRequest};
+pub use ops::integrity::guard::validate_write;
+pub use ops::metrics::Gauges;
+pub use registry::pools::PoolId;
+pub use schema::export::{is_in_use, is_shared_record, sole_owner};

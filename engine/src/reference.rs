@@ -7,7 +7,6 @@ use model::Name;
 
 /// As many digits as listings print of an identifier.
 const SHOWN: usize = 12;
-
 /// As many as it has.
 const WHOLE: usize = 64;
 

@@ -1,63 +1,171 @@
-//! The start of an engine: records are read, what a crash cut short is undone, the kernel follows, and threads begin.
+//! Builds, starts and stops the engine. This is where it becomes a single host or a cluster member.
 
-use crate::cluster::{copied_state, follow, hints, hosts};
-use crate::driver::{dhcp_renewal, lan_probe};
-use crate::integrity::{guard, scan};
-use crate::parts::this_host::{self, ThisHost};
-use crate::repair::watch;
-use crate::{Engine, EngineConfig, Error};
-use kernel::Kernel;
+use crate::Error;
+use crate::config::EngineConfig;
+use crate::context::Context;
+use crate::gossip::GossipSlot;
+use crate::host::addresses::look_at_own_addresses;
+use crate::intent::Intents;
+use crate::managers::Manager;
+use crate::managers::host_access::AddressLayout;
+use crate::managers::overlay::lazy::run_peer_lookups;
+use crate::managers::probe::addresses::probe_soon;
+use crate::managers::set::Managers;
+use crate::ops::cluster::liveness::detect_failures;
+use crate::ops::cluster::registration::keep_registered;
+use crate::ops::cluster::sync::{load_shared, watch_store};
+use crate::ops::integrity::guard;
+use crate::ops::integrity::scan::{quarantine_invalid, restore_host_id};
+use crate::ops::load::{load_links, load_standalone};
+use crate::ops::reconcile::recover::recover;
+use crate::ops::reconcile::repair::ready_networks;
+use crate::ops::reconcile::watch::watch_kernel;
+use crate::records::Records;
+use crate::records::cluster::reachability::Reachability;
+use crate::records::cluster::{ClusterRecords, clone_detection};
+use crate::records::local::LocalRecords;
+use crate::registry::Registry;
+use crate::registry::watch_scope::Subscription;
+use crate::this_host::{ThisHost, identity};
+use crate::threads::Threads;
+use kernel::{Events, Kernel};
+use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use store::Store;
 
-impl Engine {
-    /// Reads the store, settles what a crash cut short, makes the kernel follow, and begins to watch it.
-    /// Running traffic is not touched: what is as declared is left alone.
-    ///
-    /// # Errors
-    ///
-    /// The kernel or this host's own store cannot be read, or the state directory is a copy of another host's that
-    /// lives. A shared store that is away is no error.
-    pub fn open(config: EngineConfig, kernel: Arc<dyn Kernel>, local: Arc<dyn Store>) -> Result<Arc<Self>, Error> {
-        let host = kernel
-            .namespace(Path::new("/proc/thread-self/ns/net"))
-            .map_err(Error::kernel("inspect", "the host's namespace"))?;
-        // Before anything is looked at: what changes meanwhile is heard afterwards.
-        let heard = kernel.events().map_err(Error::kernel("watch", "host interfaces"))?;
-        scan::restore_host_id(local.as_ref())?;
-        if let Some(shared) = &config.shared {
-            copied_state::look(shared.as_ref(), local.as_ref(), &host, config.lease_ttl)?;
-        }
-        let me = this_host::identity(local.as_ref())?;
-        let audit_every = config.audit_every;
-        let this_host = ThisHost::new(me, host, &config);
-        let config = EngineConfig { shared: config.shared.map(guard::wrap), ..config };
-        let guarded = guard::wrap(Arc::clone(&local));
-        let engine = Arc::new(Self::new(config, this_host, kernel, guarded, local, heard.close_guard())?);
-        engine.look_at_own_addresses()?;
-        scan::quarantine(&engine)?;
-        engine.recover()?;
-        let networks: Vec<_> = {
-            let state = engine.state();
-            // Of the others it is not known who is on them.
-            let known = |n: &&model::Network| !state.sync.shared || state.sync.followed.covers_network(&n.id);
-            state.ready_networks().filter(known).cloned().collect()
-        };
-        networks.iter().for_each(|network| engine.probe_soon(network));
-        engine.threads.keep(vec![
-            watch::start(&engine, heard, audit_every)?,
-            lan_probe::start(&engine)?,
-            dhcp_renewal::start(&engine)?,
-        ]);
-        if engine.is_shared() {
-            engine.threads.keep(vec![
-                follow::start(&engine)?,
-                hosts::start(&engine)?,
-                hosts::start_failure_detector(&engine)?,
-            ]);
-            engine.threads.keep(hints::start(&engine)?);
-        }
-        Ok(engine)
+/// Number of threads that resolve overlay peers through gossip. Each lookup can block for a second.
+const LOOKUP_THREADS: usize = 4;
+
+/// A context that has loaded and started nothing yet.
+pub(crate) struct Wiring {
+    pub(crate) cx: Arc<Context>,
+    cluster: Option<Arc<ClusterRecords>>,
+    kernel_events: Events,
+}
+
+/// Starts an engine with the built-in managers and `extra`.
+pub(crate) fn start_engine(
+    config: &EngineConfig,
+    kernel: Arc<dyn Kernel>,
+    local: Arc<dyn Store>,
+    extra: Vec<Arc<dyn Manager>>,
+) -> Result<(Arc<Context>, Arc<Managers>), Error> {
+    let layout = if config.shared.is_some() { AddressLayout::PerHost } else { AddressLayout::InNetwork };
+    let managers = Arc::new(Managers::new(layout, extra));
+    let wiring = wire(config, kernel, local, managers.iter().filter_map(|manager| manager.subscription()).collect())?;
+    let cx = Arc::clone(&wiring.cx);
+    load_and_recover(&cx, &managers, wiring.cluster.as_deref())?;
+    spawn_threads(wiring, &managers, config.audit_every).inspect_err(|_| stop_engine(&cx, &managers))?;
+    Ok((cx, managers))
+}
+
+/// Stops all background threads and waits for them to exit.
+pub(crate) fn stop_engine(cx: &Context, managers: &Managers) {
+    cx.threads.stop();
+    managers.iter().for_each(|manager| manager.stop());
+    cx.records.close();
+    cx.events.close();
+    cx.changes.close();
+    cx.threads.join();
+}
+
+/// Determines this host's identity and builds the context.
+pub(crate) fn wire(
+    config: &EngineConfig,
+    kernel: Arc<dyn Kernel>,
+    raw_local: Arc<dyn Store>,
+    subscriptions: Vec<Subscription>,
+) -> Result<Wiring, Error> {
+    let namespace = kernel
+        .namespace(Path::new("/proc/thread-self/ns/net"))
+        .map_err(Error::kernel("inspect", "the host's namespace"))?;
+    // Subscribe before reading any interface, so that no change is missed.
+    let kernel_events = kernel.events().map_err(Error::kernel("watch", "host interfaces"))?;
+    restore_host_id(&*raw_local)?;
+    if let Some(shared) = &config.shared {
+        clone_detection::look(&**shared, &*raw_local, &namespace, config.lease_ttl)?;
     }
+    let this_host = Arc::new(ThisHost::new(identity(&*raw_local)?, namespace, config));
+    let local = guard::wrap(Arc::clone(&raw_local));
+    let (changes, locks, events) = (Arc::default(), Arc::default(), Arc::default());
+    let threads = Threads::new(kernel_events.close_guard());
+    let servers = config.store_servers.iter().map(|server| (server.ip(), "used by the shared store".to_owned()));
+    let services = config.services.iter().cloned().chain(servers).collect();
+    let registry = Arc::new(Mutex::new(Registry::new(&this_host, services, &changes)));
+    let cluster = config.shared.clone().map(|shared| {
+        Arc::new(ClusterRecords {
+            store: guard::wrap(shared),
+            local: Arc::clone(&local),
+            registry: Arc::clone(&registry),
+            this_host: Arc::clone(&this_host),
+            locks: Arc::clone(&locks),
+            events: Arc::clone(&events),
+            signal: Arc::clone(&threads.signal),
+            reachability: Reachability::new(),
+            subscriptions,
+        })
+    });
+    let store = Arc::clone(cluster.as_ref().map_or(&local, |cluster| &cluster.store));
+    let records: Arc<dyn Records> = match cluster.clone() {
+        Some(cluster) => cluster,
+        None => Arc::new(LocalRecords::new(Arc::clone(&local), Arc::clone(&registry), this_host.id.clone())),
+    };
+    let (intents, gossip) = (Intents::open(&config.run_dir)?, GossipSlot::default());
+    let cx = Context {
+        kernel,
+        store,
+        local,
+        raw_local,
+        records,
+        registry,
+        changes,
+        this_host,
+        locks,
+        events,
+        intents,
+        gossip,
+        threads,
+    };
+    Ok(Wiring { cx: Arc::new(cx), cluster, kernel_events })
+}
+
+/// Loads the registry and brings the kernel in line with it.
+fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterRecords>) -> Result<(), Error> {
+    look_at_own_addresses(cx)?;
+    quarantine_invalid(cx)?;
+    load_links(cx)?;
+    managers.iter().try_for_each(|manager| manager.load(cx))?;
+    match cluster {
+        Some(cluster) => load_shared(cx, managers, cluster)?,
+        None => load_standalone(cx, managers)?,
+    }
+    recover(cx, managers)?;
+    for network in ready_networks(cx) {
+        // On an unwatched network, the endpoints of other hosts would be mistaken for external devices.
+        if cluster.is_none() || cx.registry.lock().sync.followed().covers_network(&network.id) {
+            probe_soon(&managers.probe, cx, &network);
+        }
+    }
+    Ok(())
+}
+
+fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>, audit_interval: Duration) -> Result<(), Error> {
+    let Wiring { cx, cluster, kernel_events } = wiring;
+    let handles = (Arc::clone(&cx), Arc::clone(managers));
+    cx.threads.spawn("watch", move || {
+        let (cx, managers) = &handles;
+        watch_kernel(cx, managers, &kernel_events, audit_interval);
+    })?;
+    managers.iter().try_for_each(|manager| Arc::clone(manager).start(&cx))?;
+    let Some(cluster) = cluster else { return Ok(()) };
+    let spawn = |name, work: fn(&Context, &Managers, &ClusterRecords)| {
+        let (context, managers, cluster) = (Arc::clone(&cx), Arc::clone(managers), Arc::clone(&cluster));
+        cx.threads.spawn(name, move || work(&context, &managers, &cluster))
+    };
+    spawn("store-watch", watch_store)?;
+    spawn("lease", |cx, _, cluster| keep_registered(cx, cluster))?;
+    spawn("judge", detect_failures)?;
+    (0..LOOKUP_THREADS).try_for_each(|_| spawn("lookup", |cx, managers, _| run_peer_lookups(&managers.overlay, cx)))
 }

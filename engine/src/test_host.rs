@@ -1,7 +1,15 @@
 //! An engine on a host in memory, for tests of races between its threads: such a test calls the threads' steps itself,
 //! in the order that once failed.
 
-use crate::{Engine, EngineConfig, EngineEndpoint, EngineNetwork};
+use crate::api::Engine;
+use crate::config::EngineConfig;
+use crate::managers::Manager;
+use crate::ops::docker::endpoint::EngineEndpoint;
+use crate::ops::docker::network::EngineNetwork;
+use crate::ops::endpoint::detach::detach;
+use crate::schema::CLAIMS;
+use crate::start::start_engine;
+use crate::{Error, place};
 use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
 use model::Runtime::Docker;
@@ -12,6 +20,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
 use store::fake::FaultyStore;
+
+/// The keys of all claims.
+pub(crate) fn claims(store: &dyn Store) -> Result<Vec<String>, Error> {
+    let (entries, _) = store.list(CLAIMS).map_err(Error::store("list", CLAIMS))?;
+    Ok(entries.into_iter().map(|e| e.key).collect())
+}
 
 pub(crate) struct TestHost {
     pub(crate) engine: Arc<Engine>,
@@ -69,7 +83,7 @@ impl TestHost {
             ..NetworkSpec::default()
         };
         self.engine.create_network(&spec).unwrap();
-        self.engine.state().network(name).unwrap().clone()
+        self.engine.cx.registry.lock().network(name).unwrap().clone()
     }
 
     /// Attaches a new sandbox.
@@ -77,7 +91,7 @@ impl TestHost {
         let SandboxPath { path, .. } = self.kernel.add_namespace(&Path::new("/run/netns").join(sandbox));
         let request = ConnectRequest { target: Target::Path(path), endpoint: EndpointSpec::default(), define: None };
         let view = self.engine.connect(network.name.as_str(), &request).unwrap();
-        self.engine.state().endpoints.get(&view.id).unwrap().clone()
+        self.engine.cx.registry.lock().endpoints.get(&view.id).unwrap().clone()
     }
 
     /// An endpoint of Docker's on a network; Docker's name for it.
@@ -91,13 +105,13 @@ impl TestHost {
     }
 
     pub(crate) fn detach(&self, endpoint: &Endpoint) {
-        self.engine.detach(&endpoint.id).unwrap();
+        detach(&self.engine.cx, &self.engine.managers, &endpoint.id).unwrap();
     }
 
     /// What an endpoint's link has.
     pub(crate) fn addresses(&self, endpoint: &Endpoint) -> Vec<String> {
         let tag = plan::LinkTag::of(endpoint.id.as_str());
-        let seen = self.kernel.observe(&crate::place::place(&endpoint.attachment), Some(&[tag])).unwrap();
+        let seen = self.kernel.observe(&place::place(&endpoint.attachment), Some(&[tag])).unwrap();
         seen.iter().flat_map(|link| &link.addresses).map(ToString::to_string).collect()
     }
 
@@ -111,14 +125,26 @@ impl TestHost {
     pub(crate) fn namespaces(&self) -> usize {
         self.kernel.namespaces(&self.run_dir.path().join("netns")).unwrap().len()
     }
+
+    /// Restarts the engine with an additional manager.
+    pub(crate) fn add_manager(&mut self, manager: Arc<dyn Manager>) {
+        self.engine.stop();
+        let config = config(self.run_dir.path(), self.serves_docker);
+        let (cx, managers) = start_engine(&config, self.kernel.clone(), self.store.clone(), vec![manager]).unwrap();
+        self.engine = Arc::new(Engine { cx, managers });
+    }
 }
 
 fn open(run_dir: &Path, kernel: &Arc<FakeKernel>, store: &Arc<FaultyStore>, serves_docker: bool) -> Arc<Engine> {
+    Engine::open(config(run_dir, serves_docker), kernel.clone(), store.clone()).unwrap()
+}
+
+fn config(run_dir: &Path, serves_docker: bool) -> EngineConfig {
     let mut config = EngineConfig { serves_docker, ..EngineConfig::new(run_dir) };
     // Tests ask for audits themselves.
     config.audit_every = Duration::from_secs(3600);
     config.host.vtep = Some([192, 168, 56, 11].into());
-    Engine::open(config, Arc::clone(kernel) as Arc<dyn Kernel>, Arc::clone(store) as Arc<dyn Store>).unwrap()
+    config
 }
 
 impl Drop for TestHost {

@@ -225,7 +225,8 @@ impl<'h> TestDaemon<'h> {
         let failed = || Error::io("read the daemon intent log");
         let mut in_progress = 0;
         for file in fs::read_dir(self.run_dir().join("intents")).map_err(failed())? {
-            let text = fs::read(file.map_err(failed())?.path()).map_err(failed())?;
+            // The daemon may delete the file after it was listed.
+            let text = fs::read(file.map_err(failed())?.path()).unwrap_or_default();
             in_progress += usize::from(text.first().is_some_and(|first| *first != b'\n'));
         }
         Ok(in_progress)

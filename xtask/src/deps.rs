@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::cargo::{self, Dependency, Metadata, Package, Target};
 use crate::error::Error;
 
-mod modules;
+mod engine;
 #[cfg(test)]
 mod tests;
 
@@ -114,7 +114,7 @@ const PLUGIN_EXTERNAL: [&str; 7] =
 const SHIM_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
 
 /// The test-only crates allowed outside core. Tests may also use any normal dependency of the workspace.
-const TEST_EXTERNAL: [&str; 3] = ["proptest", "pulldown-cmark", "tempfile"];
+const TEST_EXTERNAL: [&str; 4] = ["proptest", "pulldown-cmark", "shlex", "tempfile"];
 
 /// The targets that may contain `unsafe`, for system calls or for entry points without libc or under libFuzzer.
 const UNSAFE: [(&str, &[&str]); 5] = [
@@ -130,11 +130,11 @@ pub(crate) fn run() -> Result<(), Error> {
     let metadata = cargo::metadata()?;
     let mut violations = layer_violations(&metadata);
     violations.extend(unsafe_code(&metadata, |path| fs::read_to_string(path).map_err(Error::file("read", path)))?);
-    violations.extend(modules::cycles(&metadata.workspace_root.join("engine/src"))?);
+    violations.extend(engine::check(&metadata.workspace_root.join("engine/src"))?);
     if !violations.is_empty() {
         return Err(Error::Rules { violations });
     }
-    eprintln!("deps: {} crates, no layering violations and no import cycles in the engine", metadata.packages.len());
+    eprintln!("deps: {} crates, no violations of the layering or the engine's structure", metadata.packages.len());
     Ok(())
 }
 

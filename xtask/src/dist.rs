@@ -1,30 +1,14 @@
 //! `cargo xtask dist`: builds the shipped binaries. They are linked statically, so they run on any distribution.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::error::Error;
 use crate::setup::packages;
 use crate::{cargo, process, progress};
 
-/// A shipped binary.
-pub(crate) struct Program {
-    pub(crate) name: &'static str,
-    package: &'static str,
-    profile: &'static str,
-    /// Whether to link without libc where that is supported, which halves the startup time.
-    freestanding: bool,
-}
-
-const CNI: Program =
-    Program { name: "trunkline-cni", package: "trunkline-cni-shim", profile: "plugin", freestanding: true };
-
-/// The daemon with its CLI, and the plugins that container runtimes execute for every call.
-pub(crate) const PROGRAMS: [Program; 3] = [
-    Program { name: "trunkline", package: "trunkline", profile: "dist", freestanding: false },
-    CNI,
-    Program { name: "trunkline-netavark", package: "trunkline-netavark", profile: "plugin", freestanding: false },
-];
+/// The shipped binaries: the daemon with its CLI, and the plugins for Podman and CNI.
+pub(crate) const BINARIES: [&str; 3] = ["trunkline", "trunkline-netavark", "trunkline-cni"];
 
 /// The option to reuse existing binaries.
 #[derive(clap::Args)]
@@ -46,12 +30,18 @@ impl Prebuilt {
 
 /// Builds all shipped binaries and returns the directory that contains them.
 pub(crate) fn build() -> Result<PathBuf, Error> {
-    let target = cargo::metadata()?.target_directory;
-    let directory = target.join("dist");
+    let directory = cargo::metadata()?.target_directory.join("dist");
     fs::create_dir_all(&directory).map_err(Error::file("create", &directory))?;
-    for program in &PROGRAMS {
-        let built = progress::phase(&format!("Building {}", program.name), || compile(program, &target))?;
-        let shipped = directory.join(program.name);
+    let packages = ["--package=trunkline", "--package=trunkline-netavark"];
+    let output = progress::phase("Building Trunkline", || compile("dist", &packages, true))?;
+    let cni = progress::phase("Building the CNI plugin", cni)?;
+    for name in BINARIES {
+        let built = if cni.ends_with(name) { cni.clone() } else { output.join(name) };
+        if !is_static(&fs::read(&built).map_err(Error::file("read", &built))?) {
+            let violation = format!("{} is not statically linked\nhint: unset RUSTFLAGS", built.display());
+            return Err(Error::Rules { violations: vec![violation] });
+        }
+        let shipped = directory.join(name);
         // A running binary cannot be overwritten (ETXTBSY), but it can be replaced.
         let _ = fs::remove_file(&shipped);
         fs::copy(&built, &shipped).map_err(Error::file("write", &shipped))?;
@@ -59,31 +49,25 @@ pub(crate) fn build() -> Result<PathBuf, Error> {
     Ok(directory)
 }
 
-/// Builds only the CNI plugin and returns its path.
+/// Builds the CNI plugin and returns its path. Where possible it has no libc, which halves its startup time.
 pub(crate) fn cni() -> Result<PathBuf, Error> {
-    compile(&CNI, &cargo::metadata()?.target_directory)
+    let freestanding = supports_freestanding(&cargo::rustc("host")?);
+    let mut arguments = vec!["--package=trunkline-cni-shim"];
+    arguments.extend(freestanding.then_some("--no-default-features"));
+    Ok(compile("plugin", &arguments, !freestanding)?.join("trunkline-cni"))
 }
 
-fn compile(program: &Program, target: &Path) -> Result<PathBuf, Error> {
+/// Runs `cargo build` and returns its output directory.
+fn compile(profile: &str, arguments: &[&str], static_libc: bool) -> Result<PathBuf, Error> {
     let triple = cargo::rustc("host")?;
     let mut command = cargo::command();
-    // An explicit target keeps the flags away from build scripts and macros. Building one package at a time keeps the
-    // daemon's features out of the plugins.
-    command.args(["build", "--locked", "--profile", program.profile, "--target", &triple]);
-    command.args(["--package", program.package, "--bin", program.name]);
-    if program.freestanding && supports_freestanding(&triple) {
-        command.arg("--no-default-features");
-    } else {
+    // An explicit target keeps the flags away from build scripts and macros.
+    command.args(["build", "--locked", "--bins", "--profile", profile, "--target", &triple]).args(arguments);
+    if static_libc {
         command.arg("--config").arg(format!("target.{triple}.rustflags=['-Ctarget-feature=+crt-static']"));
     }
     process::run(&mut command)?;
-    let built = target.join(&triple).join(program.profile).join(program.name);
-    let bytes = fs::read(&built).map_err(Error::file("read", &built))?;
-    if !is_static(&bytes) {
-        let violation = format!("{} is not statically linked\nhint: unset RUSTFLAGS", built.display());
-        return Err(Error::Rules { violations: vec![violation] });
-    }
-    Ok(built)
+    Ok(cargo::metadata()?.target_directory.join(triple).join(profile))
 }
 
 /// Returns whether the CNI plugin has an entry point without libc for this target.

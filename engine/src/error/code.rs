@@ -1,6 +1,5 @@
-//! Maps engine errors, and the errors they wrap, to stable codes.
+//! Maps the errors that engine errors wrap to stable codes.
 
-use super::Error;
 use model::ErrorCode;
 use std::fmt;
 
@@ -31,37 +30,7 @@ impl fmt::Display for ObjectKind {
     }
 }
 
-impl Error {
-    /// Returns the stable code of this error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            Self::Conflict(code, _) | Self::Invalid(code, _) => *code,
-            Self::Model(source) => model_error_code(source),
-            Self::Plan(source) => plan_error_code(source),
-            Self::Ipam { source, .. } => ipam_error_code(source),
-            Self::Kernel { source, .. } | Self::IsolatedNetwork { source, .. } => kernel_error_code(source),
-            Self::Store { source, .. } => store_error_code(source),
-            Self::Record { .. } => ErrorCode::InvalidRecord,
-            Self::Intents { .. } => ErrorCode::IoError,
-            Self::NotFound { object, .. } | Self::Misspelt { object, .. } => match object {
-                ObjectKind::Network => ErrorCode::NetworkNotFound,
-                ObjectKind::Endpoint => ErrorCode::EndpointNotFound,
-                ObjectKind::Sandbox => ErrorCode::SandboxNotFound,
-                ObjectKind::Process => ErrorCode::ProcessNotFound,
-                ObjectKind::Host => ErrorCode::HostNotFound,
-            },
-            Self::Away { .. } | Self::AwayAddress { .. } | Self::AwayHost { .. } => ErrorCode::StoreUnreachable,
-            Self::NoLease { .. } => ErrorCode::DhcpNoLease,
-            Self::Forbidden(_) => ErrorCode::PermissionDenied,
-            Self::Internal(_) => ErrorCode::Internal,
-            Self::HostNamespace { .. } => ErrorCode::HostNamespace,
-            Self::NoNamespace(_) => ErrorCode::NamespaceNotFound,
-            Self::DefinedOtherwise { .. } => ErrorCode::NetworkMismatch,
-        }
-    }
-}
-
-fn model_error_code(error: &model::Error) -> ErrorCode {
+pub(super) fn model_error_code(error: &model::Error) -> ErrorCode {
     use model::Error::*;
     match error {
         Name { .. } | LinkName { .. } | Mac { .. } | Id { .. } | Syntax { .. } | Driver { .. } => {
@@ -77,7 +46,7 @@ fn model_error_code(error: &model::Error) -> ErrorCode {
     }
 }
 
-fn plan_error_code(error: &plan::Error) -> ErrorCode {
+pub(super) fn plan_error_code(error: &plan::Error) -> ErrorCode {
     use plan::Error::*;
     match error {
         Model(source) => model_error_code(source),
@@ -88,7 +57,7 @@ fn plan_error_code(error: &plan::Error) -> ErrorCode {
     }
 }
 
-fn ipam_error_code(error: &ipam::Error) -> ErrorCode {
+pub(super) fn ipam_error_code(error: &ipam::Error) -> ErrorCode {
     use ipam::Error::*;
     match error {
         SubnetHostBits { .. }
@@ -111,7 +80,7 @@ fn ipam_error_code(error: &ipam::Error) -> ErrorCode {
     }
 }
 
-fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
+pub(super) fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
     use kernel::Error::*;
     match error {
         Step { error, .. } => kernel_error_code(error),

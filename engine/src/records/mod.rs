@@ -1,300 +1,205 @@
-//! Records in the store: keys, JSON, and the transactions that write them.
+//! The storage behavior that differs between a single host and a cluster.
 //!
-//! Shared by the hosts of one store: `network/<nid>/` and `endpoint/<nid>/<eid>/` as libnetwork lays them out;
-//! `network-name/<name>/`, `endpoint-name/<nid>/<name>/`, `claim/<subnet>/<address>/` and `vni/<vni>/` make names,
-//! addresses and VNIs unique by being created only if absent; `address-space/` changes with every network, so that two
-//! hosts can't take overlapping subnets at once; `shim/<nid>/<hid>/` has a host's own addresses on a network;
-//! `former/<nid>/<name>/` has what an endpoint had that left;
-//! `host/<hid>/` is held by a lease, `known-host/<hid>/` is not; `removed-host/<hid>/` tells a host that was removed
-//! that it has nothing any more, until it has heard it.
+//! Operations follow the same steps in both cases. The implementation of [`Records`] decides when a write counts:
 //!
-//! A host's own, in the store of its state directory: `parent/<link>/`, `sandbox/<sid>/` and what
-//! [`crate::cluster::outbox`] and [`crate::cluster::hosts`] keep there.
+//! | | An endpoint owns its addresses | A restart finds the endpoint |
+//! |---|---|---|
+//! | single host | immediately, because the registry decides | after the local commit |
+//! | cluster | after the shared store's commit | after the local copy's commit |
+//! | cluster during an outage | immediately, but only those that this host still holds | after the outbox's commit |
 
-pub(crate) mod believed;
-pub(crate) mod former;
-pub(crate) mod host_addresses;
+pub(crate) mod cluster;
+pub(crate) mod local;
 
-mod network;
-mod rewrite;
+use crate::registry::Registry;
+use crate::registry::outbox::OutboxEntry;
+use crate::registry::sticky::remember;
+use crate::schema::sticky;
+use crate::schema::sticky::Departure;
+use crate::system::now;
+use crate::{Error, schema};
+use model::view::StoreState;
+use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, Timestamp, Vni};
+use std::borrow::Cow;
+use std::time::Instant;
+use store::{Commit, Entry, Pending, Store, Txn};
 
-pub(crate) use network::network_json;
-pub(crate) use rewrite::rewritten;
+/// Detaches an endpoint whose lock the caller holds.
+pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;
 
-use crate::Error;
-use ipnet::IpNet;
-use model::{Endpoint, Host, HostId, Network, NetworkId, ProvisionedLink, Sandbox, Subnet, Timestamp, Vni};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use store::{Entry, LeaseId, Store, Txn};
+/// Reads and writes the records of networks and endpoints, on a single host or in a cluster.
+pub(crate) trait Records: Send + Sync {
+    /// Returns why the store is unreachable, or `None` if it is reachable.
+    fn outage(&self) -> Option<String>;
 
-pub(crate) const NETWORKS: &str = "network/";
-pub(crate) const ENDPOINTS: &str = "endpoint/";
-pub(crate) const CLAIMS: &str = "claim/";
-pub(crate) const VNIS: &str = "vni/";
-pub(crate) const HOSTS: &str = "host/";
-pub(crate) const KNOWN_HOSTS: &str = "known-host/";
-pub(crate) const REMOVED_HOSTS: &str = "removed-host/";
-pub(crate) const ADDRESS_SPACE: &str = "address-space/";
-/// The key that hosts sign their gossip with ([`crate::cluster::gossip_key`]).
-pub(crate) const GOSSIP_KEY: &str = "gossip-key/";
-/// The shims of [`crate::driver::host_access`].
-pub(crate) const SHIMS: &str = "shim/";
-pub(crate) const PARENTS: &str = "parent/";
-pub(crate) const HANDOFFS: &str = "handed/";
-pub(crate) const SANDBOXES: &str = "sandbox/";
+    /// Returns the store's reachability for `status`.
+    fn store_state(&self) -> StoreState;
 
-pub(crate) fn network_key(network: &NetworkId) -> String {
-    format!("{NETWORKS}{network}/")
+    /// Marks the store as unreachable if `error` means that it did not respond.
+    fn report_failure(&self, error: &store::Error);
+
+    /// Replaces an error caused by an outage with one that names `network` and suggests a retry.
+    fn map_store_error(&self, network: &str, error: Error) -> Error;
+
+    /// Waits for a store that has not responded since startup. Returns whether a retry can succeed.
+    fn await_first_contact(&self) -> bool;
+
+    /// Returns the key that another host wrote first, if that caused `error`.
+    fn contended_key<'a>(&self, error: &'a Error) -> Option<&'a str>;
+
+    /// Returns the latest revision received from the store's watch, or `None` if nothing is watched.
+    fn watched_revision(&self) -> Option<u64>;
+
+    /// Loads the remote endpoints and claims of `network` into the registry and keeps them current.
+    fn watch_network(&self, network: &Network) -> Result<(), Error>;
+
+    /// Reads the remote endpoints that the registry lacks because their network is not watched.
+    fn unwatched_endpoints(&self) -> Vec<Endpoint>;
+
+    /// Lists the records that other hosts can write. Returns an empty list during an outage.
+    fn untrusted_entries(&self) -> Result<Vec<Entry>, Error>;
+
+    /// Converts `entries` to the layout that a cluster can import.
+    fn prepare_export(&self, entries: &mut Vec<Entry>);
+
+    /// Returns whether this host should remove orphaned records in the current audit.
+    fn is_cleanup_leader(&self) -> bool;
+
+    /// Requests that this host's record be written again.
+    fn reregister(&self);
+
+    /// Wakes the callers that are waiting for the store, for shutdown.
+    fn close(&self);
+
+    /// Returns the `scope` that networks report in the API.
+    fn scope(&self) -> &'static str;
+
+    /// Returns the host to record as the creator of new subnets, if creators are recorded.
+    fn origin(&self) -> Option<&HostId>;
+
+    /// Returns the VNI at which the search for a free one starts.
+    fn first_vni(&self, network: &NetworkId) -> Vni;
+
+    /// Returns whether a network is vetted and its parent created on first use, because another host may define it.
+    fn provisions_on_first_use(&self) -> bool;
+
+    /// Starts writing a new network and its `parents`. `space` is the expected revision of `address-space/`.
+    fn submit_network(
+        &self,
+        network: &Network,
+        parents: &[ProvisionedLink],
+        space: Option<u64>,
+    ) -> Result<Pending, Error>;
+
+    /// Records that `network` was committed at `revision`, so that an older listing cannot remove it.
+    fn confirm_network(&self, network: &Network, revision: u64);
+
+    /// Stops other hosts from attaching to `network`. Fails if one already has an endpoint on it.
+    fn fence_network(&self, network: &Network) -> Result<(), Error>;
+
+    /// Starts deleting a network's record. Call [`Self::delete_local_records`] after removing its interfaces.
+    fn submit_network_removal(&self, network: &Network, parents: &[ProvisionedLink]) -> Pending;
+
+    /// Deletes the host-specific records that remain after a network's removal.
+    fn delete_local_records(&self, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error>;
+
+    /// Records that `network` was deleted at `revision`, so that a late watch event cannot restore it.
+    fn confirm_network_removal(&self, registry: &mut Registry, network: &NetworkId, revision: u64);
+
+    /// Publishes which networks this host's container runtimes use.
+    fn publish_holds(&self) -> Result<(), Error>;
+
+    /// Returns an error message if a container runtime on another host uses `network`.
+    fn remote_hold(&self, network: &Network) -> Result<Option<String>, Error>;
+
+    /// Returns `endpoint` as it is written to the store. A shared store never contains namespace paths.
+    fn stored_form<'a>(&self, endpoint: &'a Endpoint) -> Cow<'a, Endpoint>;
+
+    /// Starts writing a new endpoint and its claims. `revision` is the expected revision of the network's record.
+    fn submit_endpoint(&self, network: &Network, endpoint: &Endpoint, revision: Option<u64>) -> EndpointWrite;
+
+    /// Saves the fields of `endpoint` that [`Self::stored_form`] omits.
+    fn save_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error>;
+
+    /// Deletes the copy written by [`Self::save_local_copy`].
+    fn delete_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error>;
+
+    /// Removes an endpoint from the store and the registry. Its addresses stay allocated until `unlink` succeeds.
+    fn remove_endpoint(
+        &self,
+        removal: EndpointRemoval<'_>,
+        unlink: &dyn Fn() -> Result<(), Error>,
+    ) -> Result<(), Error>;
+
+    /// Saves `entry` and updates its copy in the registry.
+    fn update_outbox(&self, entry: &OutboxEntry) -> Result<(), Error>;
+
+    /// Writes the changes queued during an outage. Calls `detach` for endpoints whose addresses were reassigned.
+    fn flush_outbox(&self, detach: Detach<'_>);
 }
 
-pub(crate) fn network_name_key(network: &Network) -> String {
-    format!("network-name/{}/", network.name)
+/// The commits of a new endpoint that are in progress.
+#[derive(Default)]
+pub(crate) struct EndpointWrite {
+    /// The commit that decides who owns the addresses. The interface must not send before it succeeds.
+    pub(crate) claims: Option<Pending>,
+    /// The commit that lets a restarted daemon find the endpoint.
+    pub(crate) local: Option<Pending>,
 }
 
-pub(crate) fn endpoint_key(endpoint: &Endpoint) -> String {
-    format!("{ENDPOINTS}{}/{}/", endpoint.network, endpoint.id)
+/// An endpoint to remove, and what becomes of its addresses.
+pub(crate) struct EndpointRemoval<'a> {
+    pub(crate) network: &'a Network,
+    pub(crate) endpoint: &'a Endpoint,
+    /// The claim value and start time of the runtime's reservation, if the addresses return to it.
+    pub(crate) reservation: Option<(String, Timestamp)>,
+    /// Whether the endpoint's claims are known to have been committed.
+    pub(crate) claimed: bool,
+    /// The assignment to remember for a later endpoint with the same name.
+    pub(crate) departure: Option<Departure>,
 }
 
-pub(crate) fn endpoint_name_key(endpoint: &Endpoint) -> String {
-    format!("endpoint-name/{}/{}/", endpoint.network, endpoint.name)
-}
-
-pub(crate) fn vni_key(vni: Vni) -> String {
-    format!("{VNIS}{vni}/")
-}
-
-pub(crate) fn host_key(host: &HostId) -> String {
-    format!("{HOSTS}{host}/")
-}
-
-/// Where a host stands on record for as long as it may come back; no lease holds it.
-pub(crate) fn known_key(host: &HostId) -> String {
-    format!("{KNOWN_HOSTS}{host}/")
-}
-
-pub(crate) fn removed_key(host: &HostId) -> String {
-    format!("{REMOVED_HOSTS}{host}/")
-}
-
-/// That a host has honoured its removal, in its own store.
-pub(crate) fn honoured_key(removal: &Removal) -> String {
-    format!("honoured-removal/{}/", removal.nonce)
-}
-
-/// Word for a host that was removed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Removal {
-    /// Tells this removal from every other one.
-    pub(crate) nonce: String,
-    /// Who removed it.
-    pub(crate) by: String,
-    /// When, by that host's clock.
-    pub(crate) at: Timestamp,
-}
-
-fn parent_key(link: &ProvisionedLink) -> String {
-    format!("{PARENTS}{}/", link.name)
-}
-
-pub(crate) fn sandbox_key(sandbox: &Sandbox) -> String {
-    format!("{SANDBOXES}{}/", sandbox.id)
-}
-
-/// The claim of an address, below its subnet with `/` written as `_`; in other plans than the first followed by `@` and
-/// the plan's number.
-pub(crate) fn claim_key(network: &Network, address: IpAddr) -> String {
-    let Some(subnet) = network.subnet_of(address) else { return format!("{CLAIMS}/{address}/") };
-    format!("{}{address}/", claim_prefix(subnet.claim_prefix(address), subnet.plan.number))
-}
-
-/// What the claims of a network's addresses begin with.
-pub(crate) fn claim_prefixes(network: &Network) -> BTreeSet<String> {
-    let of = |subnet: &Subnet| {
-        let shared = subnet.plan.claims.iter().map(|claims| claims.under);
-        let plan = subnet.plan.number;
-        shared.chain([subnet.prefix]).map(|prefix| claim_prefix(prefix, plan)).collect::<Vec<_>>()
-    };
-    network.subnets.iter().flat_map(of).collect()
-}
-
-fn claim_prefix(prefix: IpNet, plan: u32) -> String {
-    let plan = Some(plan).filter(|n| *n > 0).map_or_else(String::new, |n| format!("@{n}"));
-    format!("{CLAIMS}{}_{}{plan}/", prefix.addr(), prefix.prefix_len())
-}
-
-/// The address that a claim's key names.
-pub(crate) fn parse_claim(key: &str) -> Option<IpAddr> {
-    let (subnet, address) = key.strip_prefix(CLAIMS)?.trim_end_matches('/').split_once('/')?;
-    let (prefix, _plan) = subnet.split_once('@').unwrap_or((subnet, ""));
-    prefix.replace('_', "/").parse::<ipnet::IpNet>().ok()?;
-    address.parse().ok()
-}
-
-/// A network that a claim may be of, with the address; all that it may be of share an address plan.
-pub(crate) fn claimed<'a>(key: &str, mut networks: impl Iterator<Item = &'a Network>) -> Option<(&'a Network, IpAddr)> {
-    let address = parse_claim(key)?;
-    networks.find(|n| n.subnet_of(address).is_some() && claim_key(n, address) == key).map(|n| (n, address))
-}
-
-/// Room for most records, in bytes.
-const RECORD: usize = 1024;
-
-pub(crate) fn json<T: Serialize>(record: &T) -> Vec<u8> {
-    let mut text = Vec::with_capacity(RECORD);
-    // Records are maps with text keys and have no custom serializers: this cannot fail.
-    match serde_json::to_writer(&mut text, record) {
-        Ok(()) => text,
-        Err(_) => Vec::new(),
-    }
-}
-
-/// Reads a record. Fields that this program does not know come from a later version, and are ignored; whoever writes
-/// the record back keeps them with [`rewritten`].
-pub(crate) fn read<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(value).map_err(|error| Error::record(key, &error.to_string()))
-}
-
-/// Writes a network with its claims. `space` is the revision of the address space that its subnets were chosen in;
-/// none where the address plan in memory is the only one.
-pub(crate) fn put_network(network: &Network, space: Option<Option<u64>>) -> Txn {
-    put_network_record(network, network_json(network), space)
-}
-
-/// The same with this record of it.
-pub(crate) fn put_network_record(network: &Network, record: Vec<u8>, space: Option<Option<u64>>) -> Txn {
-    let key = network_key(&network.id);
-    let mut txn = Txn::new()
-        .absent(key.clone())
-        .absent(network_name_key(network))
-        .put(key, record)
-        .put(network_name_key(network), network.id.as_str());
-    txn = match space {
-        None => txn,
-        Some(None) => txn.absent(ADDRESS_SPACE).put(ADDRESS_SPACE, network.id.as_str()),
-        Some(Some(revision)) => txn.unchanged(ADDRESS_SPACE, revision).put(ADDRESS_SPACE, network.id.as_str()),
-    };
-    if let Some(vni) = network.vni {
-        txn = txn.absent(vni_key(vni)).put(vni_key(vni), network.id.as_str());
-    }
-    for address in &network.host_access_addresses {
-        let key = claim_key(network, *address);
-        txn = txn.absent(key.clone()).put(key, format!("host {}", network.id));
-    }
-    txn
-}
-
-/// Marks a network, as it is stored, as being removed: endpoints that join it meanwhile conflict.
-pub(crate) fn mark_network(network: &Network, stored: &Entry) -> Txn {
-    let marked = Network { in_delete: true, ..network.clone() };
-    let txn = Txn::new().unchanged(stored.key.clone(), stored.revision);
-    txn.put(stored.key.clone(), rewritten(&stored.value, &marked))
-}
-
-/// Puts the record back that [`mark_network`] changed, at the revision of the mark.
-pub(crate) fn unmark_network(stored: &Entry, revision: u64) -> Txn {
-    Txn::new().unchanged(stored.key.clone(), revision).put(stored.key.clone(), stored.value.clone())
-}
-
-/// Removes a network with its claims: all of them if the network's record is there, otherwise nothing (a conflict),
-/// for then the claims and names are not its own.
-pub(crate) fn delete_network(network: &Network) -> Txn {
-    let key = network_key(&network.id);
-    let mut txn = Txn::new().exists(key.clone()).delete(key).delete(network_name_key(network));
-    if let Some(vni) = network.vni {
-        txn = txn.delete(vni_key(vni));
-    }
-    for address in &network.host_access_addresses {
-        txn = txn.delete(claim_key(network, *address));
-    }
-    txn
-}
-
-/// Adds the parents made for a network.
-pub(crate) fn put_parents(txn: Txn, made: &[ProvisionedLink]) -> Txn {
-    made.iter().fold(txn, |txn, link| txn.absent(parent_key(link)).put(parent_key(link), json(link)))
-}
-
-/// Removes parents that nothing needs any more.
-pub(crate) fn delete_parents(txn: Txn, unused: &[ProvisionedLink]) -> Txn {
-    unused.iter().fold(txn, |txn, link| txn.delete(parent_key(link)))
-}
-
-/// Writes an endpoint with its name and claims, if its network is there and, on a shared store, as it was seen.
-pub(crate) fn put_endpoint(network: &Network, endpoint: &Endpoint, seen: Option<u64>) -> Txn {
-    bind_endpoint(network, endpoint, seen, &BTreeMap::new())
-}
-
-/// The same for an endpoint some of whose claims stand alone: these, at these revisions, become its own.
-pub(crate) fn bind_endpoint(
-    network: &Network,
-    endpoint: &Endpoint,
-    seen: Option<u64>,
-    bound: &BTreeMap<String, u64>,
-) -> Txn {
-    let key = network_key(&network.id);
-    let txn = match seen {
-        Some(revision) => Txn::new().unchanged(key, revision),
-        None => Txn::new().exists(key),
-    };
-    let owner = || format!("endpoint {}", endpoint.id);
-    let (key, name_key) = (endpoint_key(endpoint), endpoint_name_key(endpoint));
-    let txn =
-        txn.absent(key.clone()).absent(name_key.clone()).put(key, json(endpoint)).put(name_key, endpoint.id.as_str());
-    endpoint.ep_iface.addresses().fold(txn, |txn, address| {
-        let key = claim_key(network, address.addr());
-        let txn = match bound.get(&key) {
-            Some(revision) => txn.unchanged(key.clone(), *revision),
-            None => txn.absent(key.clone()),
+impl EndpointRemoval<'_> {
+    fn txn(&self) -> Txn {
+        let txn = match &self.reservation {
+            Some((owner, _)) => schema::return_endpoint(self.network, self.endpoint, owner),
+            None => schema::delete_endpoint(self.network, self.endpoint),
         };
-        txn.put(key, owner())
-    })
+        sticky::add(txn, &self.network.id, self.departure.as_ref())
+    }
+
+    /// Updates the registry after the commit. `revision` is `None` if the record was already missing.
+    fn finish(self, registry: &mut Registry, revision: Option<u64>) {
+        match self.reservation.zip(revision) {
+            Some(((_, since), revision)) => registry.forget_returned(self.network, self.endpoint, revision, since),
+            None => registry.forget_endpoint(self.network, self.endpoint),
+        }
+        if let Some(departure) = self.departure.filter(|_| revision.is_some()) {
+            remember(registry, &self.network.id, departure);
+        }
+    }
 }
 
-/// Removes an endpoint with its name if its record is there; its claims stand alone then, with this value.
-pub(crate) fn return_endpoint(network: &Network, endpoint: &Endpoint, owner: &str) -> Txn {
-    let txn = unname_endpoint(endpoint);
-    endpoint.ep_iface.addresses().fold(txn, |txn, a| txn.put(claim_key(network, a.addr()), owner))
+/// Returns the reachability that the store's own client reports.
+fn store_health(store: &dyn Store) -> StoreState {
+    let health = store.health();
+    let since = timestamp_of(health.since);
+    if health.reachable {
+        return StoreState::Reachable { since };
+    }
+    let reason = health.error.unwrap_or_else(|| format!("no response from {}", health.endpoint));
+    StoreState::Unreachable { since, reason }
 }
 
-/// Removes an endpoint with its name and claims if its record is there; otherwise nothing (a conflict).
-pub(crate) fn delete_endpoint(network: &Network, endpoint: &Endpoint) -> Txn {
-    let txn = unname_endpoint(endpoint);
-    endpoint.ep_iface.addresses().fold(txn, |txn, a| txn.delete(claim_key(network, a.addr())))
+fn timestamp_of(instant: Instant) -> Timestamp {
+    Timestamp(now().0.saturating_sub(u64::try_from(instant.elapsed().as_millis()).unwrap_or(u64::MAX)))
 }
 
-fn unname_endpoint(endpoint: &Endpoint) -> Txn {
-    let key = endpoint_key(endpoint);
-    Txn::new().exists(key.clone()).delete(key).delete(endpoint_name_key(endpoint))
+/// The revision of the removal; a record that is not there (any more) counts as removed.
+pub(crate) fn removed_at(deleted: Result<Commit, store::Error>) -> Result<Option<u64>, store::Error> {
+    match deleted {
+        Ok(commit) => Ok(Some(commit.revision)),
+        Err(error) if error.is_conflict() => Ok(None),
+        Err(error) => Err(error),
+    }
 }
-
-/// Writes a host, held by its lease.
-pub(crate) fn put_host(host: &Host, lease: LeaseId) -> Txn {
-    Txn::new().put_leased(host_key(&host.id), json(host), lease)
-}
-
-/// Writes a new sandbox.
-pub(crate) fn put_sandbox(sandbox: &Sandbox) -> Txn {
-    Txn::new().put(sandbox_key(sandbox), json(sandbox))
-}
-
-/// Removes a sandbox.
-pub(crate) fn delete_sandbox(sandbox: &Sandbox) -> Txn {
-    Txn::new().delete(sandbox_key(sandbox))
-}
-
-/// Reads every record below a prefix.
-pub(crate) fn list<T: DeserializeOwned>(store: &dyn Store, prefix: &'static str) -> Result<Vec<T>, Error> {
-    let (entries, _) = store.list(prefix).map_err(Error::store("list", prefix))?;
-    entries.into_iter().map(|entry| read(&entry.key, &entry.value)).collect()
-}
-
-/// The keys of all claims.
-pub(crate) fn claims(store: &dyn Store) -> Result<Vec<String>, Error> {
-    let (entries, _) = store.list(CLAIMS).map_err(Error::store("list", CLAIMS))?;
-    Ok(entries.into_iter().map(|e| e.key).collect())
-}
-
-#[cfg(test)]
-pub(crate) mod tests;

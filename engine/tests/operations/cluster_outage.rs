@@ -448,7 +448,8 @@ fn network_creation_rolls_back_after_lost_response() {
         until("the creation is rolled back", || {
             a.intents() == 0 && cluster.server.keys().iter().all(|k| !k.starts_with("network"))
         });
-        b.engine().create_network(&spec("overlay", "n", NET, &[])).unwrap();
+        // Host b rejects the name until its watch has delivered the deletion.
+        until("the name is free", || b.engine().create_network(&spec("overlay", "n", NET, &[])).is_ok());
         cluster.await_network("n");
         b.attach("n", "d0").unwrap();
         a.attach("n", "c0").unwrap();

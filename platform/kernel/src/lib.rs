@@ -17,7 +17,6 @@ mod nat;
 mod place;
 mod ports;
 mod rtnl;
-mod rtnl_queue;
 mod stream;
 mod sysctl;
 mod traits;

@@ -16,7 +16,6 @@ use std::{
         unix::ffi::OsStringExt,
     },
     path::{Path, PathBuf},
-    sync::Arc,
 };
 
 /// NSFS_MAGIC of linux/magic.h.
@@ -152,13 +151,9 @@ impl Namespace {
 
     /// Moves the calling thread into this namespace until the guard is dropped.
     pub(crate) fn enter(&self) -> Result<NamespaceGuard, Error> {
-        self.enter_from(&Arc::new(Self::current()?))
-    }
-
-    /// Enters this namespace like [`Self::enter`], but returns to `home` instead of opening the current namespace.
-    pub(crate) fn enter_from(&self, home: &Arc<Self>) -> Result<NamespaceGuard, Error> {
+        let home = Self::current()?;
         self.enter_permanently()?;
-        Ok(NamespaceGuard { home: Arc::clone(home), thread: PhantomData })
+        Ok(NamespaceGuard { home, thread: PhantomData })
     }
 
     /// Moves the calling thread into this namespace permanently.
@@ -176,7 +171,7 @@ impl AsFd for Namespace {
 
 /// A guard that returns the thread to its original namespace when dropped. Not `Send`.
 pub(crate) struct NamespaceGuard {
-    home: Arc<Namespace>,
+    home: Namespace,
     thread: PhantomData<*const ()>,
 }
 

@@ -100,6 +100,9 @@ pub struct AddressOwner {
     pub mac: MacAddr,
     /// Whether the claim came in an ARP reply. Other frames may be unsolicited.
     pub arp_reply: bool,
+    /// Whether the frame was unicast to a MAC address other than the prober's. A parent interface also receives the
+    /// unicast frames that its macvlan interfaces send to each other (`macvlan_queue_xmit`).
+    pub for_other_host: bool,
 }
 
 /// Detects which addresses are in use on a LAN. Dropping it releases its temporary link.

@@ -117,3 +117,16 @@ fn conflicts_are_reported_when_carrier_returns() {
     testkit::until!(has_conflict("192.168.1.3"));
     assert_eq!(events().matches("address_conflict").count(), 3);
 }
+
+#[test]
+fn arp_between_local_endpoints_is_not_a_conflict() {
+    let (_switch, host, _neighbor) = lan();
+    let fixture = TestHost::start(&host);
+    fixture.create(NETWORK);
+    let (_first, second) = (attach(&fixture, 2, 2), attach(&fixture, 3, 3));
+    let resolve = "for i in $(seq 5000); do ip neighbor flush all; ping -qc 1 192.168.1.2 >/dev/null; done";
+    let mut traffic = second.spawn(second.command("sh", ["-c", resolve])).unwrap();
+    (0..10).for_each(|_| fixture.check());
+    traffic.kill().unwrap();
+    traffic.wait().unwrap();
+}

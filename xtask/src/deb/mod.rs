@@ -76,8 +76,7 @@ fn last_commit_time() -> String {
 fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> {
     let packaging = metadata.workspace_root.join("packaging");
     let mut main = PathBuf::new();
-    for program in &dist::PROGRAMS {
-        let name = program.name;
+    for name in dist::BINARIES {
         let source = programs.join(name);
         let target = if name == "trunkline" { "usr/bin" } else { "usr/lib/trunkline" };
         let placed = tree.copy(&source, &format!("{target}/{name}"), 0o755)?;

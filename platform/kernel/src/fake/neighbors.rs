@@ -56,7 +56,7 @@ impl FakeKernel {
 
     /// Adds a device that announces its address and replies to probes after `delay`, like a Wi-Fi station.
     pub fn add_slow_neighbor(&self, parent: &LinkName, address: IpAddr, mac: MacAddr, delay: Duration) {
-        let announcement = (Duration::ZERO, AddressOwner { address, mac, arp_reply: false });
+        let announcement = (Duration::ZERO, AddressOwner { address, mac, arp_reply: false, for_other_host: false });
         self.on_lan(parent, |lan| {
             lan.machines.insert((address, mac), delay);
             lan.inboxes.iter().filter_map(Weak::upgrade).for_each(|inbox| inbox.lock().push(announcement));
@@ -83,7 +83,10 @@ impl FakeKernel {
 impl LanProber for FakeProber {
     fn probe(&self, address: IpAddr) {
         for ((_, mac), delay) in self.lan.lock().machines.iter().filter(|((has, _), _)| *has == address) {
-            self.inbox.lock().push((*delay, AddressOwner { address, mac: *mac, arp_reply: address.is_ipv4() }));
+            self.inbox.lock().push((
+                *delay,
+                AddressOwner { address, mac: *mac, arp_reply: address.is_ipv4(), for_other_host: false },
+            ));
         }
     }
 

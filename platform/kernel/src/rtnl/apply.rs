@@ -1,7 +1,7 @@
-//! Applies a list of operations to one link through the RTNL queue.
+//! Applies a list of operations to one link.
 
-use super::{OpContext, Rtnl, editor::LinkEditor, observe, socket::Socket, unreachable};
-use crate::{Error, LinkRef, Netns, namespace::Namespace};
+use super::{Rtnl, editor::LinkEditor, observe, socket::Socket, unreachable};
+use crate::{Error, LinkRef, Netns};
 use ipnet::IpNet;
 use plan::{LinkTag, Op};
 use std::{
@@ -30,14 +30,11 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Res
         },
     };
     let in_sandbox = matches!(place, Netns::Sandbox(_));
-    let batch = |ops: &[Op]| {
-        let (context, namespace) = (Arc::clone(&rtnl.context), namespace.clone());
-        OpBatch { context, namespace, in_sandbox, tag, ops: ops.to_vec() }
-    };
+    let editor = || LinkEditor::new(&rtnl.context, namespace.as_deref(), in_sandbox, tag);
     let changes = match ops {
-        // Bypass the queue so that other requests do not wait for the deletion.
+        // A deletion waits for an RCU grace period, so it runs without the lock.
         [Op::DelLink, changes @ ..] => {
-            batch(&[Op::DelLink]).run(None).map_err(|failed| failed.at(0))?;
+            run(editor(), &[Op::DelLink], 0)?;
             changes
         }
         changes => changes,
@@ -45,9 +42,9 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Res
     if changes.is_empty() && !ops.is_empty() {
         return Ok(None);
     }
-    let changing = batch(changes);
-    let done = rtnl.queue.run(move |home| changing.run(home))?;
-    let BatchOutput { link, socket } = done.map_err(|failed| failed.at(ops.len() - changes.len()))?;
+    let guard = rtnl.link_changes.lock();
+    let (link, socket) = run(editor(), changes, ops.len() - changes.len())?;
+    drop(guard);
     let adds = changes.iter().any(|op| matches!(op, Op::AddLink(_)));
     if let (true, Netns::Sandbox(sandbox), Some(namespace)) = (adds, place, &namespace) {
         rtnl.watch_open(namespace, &sandbox.id);
@@ -63,53 +60,15 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Res
     Ok(link)
 }
 
-/// Operations on one link, owned so that they can run on the queue's thread.
-struct OpBatch {
-    context: Arc<OpContext>,
-    namespace: Option<Arc<Namespace>>,
-    in_sandbox: bool,
-    tag: LinkTag,
-    ops: Vec<Op>,
-}
-
-/// The result of a successful batch.
-struct BatchOutput {
-    link: Option<LinkRef>,
-    /// The socket in the link's namespace, returned so that closing it does not delay the queue.
-    socket: Option<Socket>,
-}
-
-/// A batch failure. `step` is the failed operation's index, or `None` if the final link lookup failed.
-struct BatchError {
-    step: Option<usize>,
-    error: Error,
-}
-
-impl BatchError {
-    /// Converts to an [`Error`], given the index of the batch's `first` operation in the caller's list.
-    fn at(self, first: usize) -> Error {
-        match self.step {
-            Some(step) => Error::Step { step: first + step, error: Box::new(self.error) },
-            None => self.error,
-        }
+/// Applies `ops`, and returns the link and a socket in its namespace. Errors count steps from `first_step`.
+fn run(mut editor: LinkEditor<'_>, ops: &[Op], first_step: usize) -> Result<(Option<LinkRef>, Option<Socket>), Error> {
+    for (step, op) in (first_step..).zip(ops) {
+        editor.apply_op(op).map_err(|error| Error::Step { step, error: Box::new(error) })?;
     }
-}
-
-impl OpBatch {
-    /// Applies the operations. `home` is the calling thread's namespace, if known.
-    fn run(self, home: Option<&Arc<Namespace>>) -> Result<BatchOutput, BatchError> {
-        let Self { context, namespace, in_sandbox, tag, ops } = &self;
-        let namespace = namespace.as_deref();
-        let mut editor = LinkEditor::new(context, home, namespace, *in_sandbox, *tag);
-        for (step, op) in ops.iter().enumerate() {
-            editor.apply_op(op).map_err(|error| BatchError { step: Some(step), error })?;
-        }
-        if ops.last() == Some(&Op::DelLink) {
-            return Ok(BatchOutput { link: None, socket: None });
-        }
-        let link = editor.target().map_err(|error| BatchError { step: None, error })?;
-        Ok(BatchOutput { link, socket: editor.into_socket() })
+    if ops.last() == Some(&Op::DelLink) {
+        return Ok((None, None));
     }
+    Ok((editor.target()?, editor.into_socket()))
 }
 
 /// Returns the IPv6 addresses that `ops` adds without duplicate address detection.

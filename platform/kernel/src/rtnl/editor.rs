@@ -14,7 +14,7 @@ use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
 use plan::{Link, LinkInfo, LinkKind, LinkNameSpec, LinkTag, Neighbour, ObservedKind, Op, VethPeer};
 use std::sync::{
-    Arc, Once,
+    Once,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -60,8 +60,6 @@ pub(super) struct LinkEditor<'a> {
     /// A socket in the link's namespace, opened on first use.
     socket: Option<Socket>,
     context: &'a OpContext,
-    /// The calling thread's original namespace, if known.
-    home: Option<&'a Arc<Namespace>>,
     /// The sandbox or overlay namespace, or `None` for the host.
     namespace: Option<&'a Namespace>,
     in_sandbox: bool,
@@ -73,12 +71,11 @@ pub(super) struct LinkEditor<'a> {
 impl<'a> LinkEditor<'a> {
     pub(super) fn new(
         context: &'a OpContext,
-        home: Option<&'a Arc<Namespace>>,
         namespace: Option<&'a Namespace>,
         in_sandbox: bool,
         tag: LinkTag,
     ) -> Self {
-        Self { context, home, namespace, in_sandbox, tag, guard: None, socket: None, link: None }
+        Self { context, namespace, in_sandbox, tag, guard: None, socket: None, link: None }
     }
 
     /// Returns the target link, or `None` if it does not exist.
@@ -426,10 +423,7 @@ impl<'a> LinkEditor<'a> {
     fn enter(&mut self) -> Result<(), Error> {
         if self.guard.is_none() {
             let namespace = self.namespace.unwrap_or(&self.context.host);
-            self.guard = Some(match self.home {
-                Some(home) => namespace.enter_from(home)?,
-                None => namespace.enter()?,
-            });
+            self.guard = Some(namespace.enter()?);
         }
         Ok(())
     }

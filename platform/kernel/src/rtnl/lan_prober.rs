@@ -3,6 +3,7 @@
 
 use super::lan_socket::PacketSockets;
 use crate::{AddressOwner, LanProber, LanSocket};
+use model::MacAddr;
 use packet::{Frame, Payload, Transport};
 use std::{net::IpAddr, time::Duration};
 
@@ -21,20 +22,27 @@ impl LanProber for PacketSockets {
 
     fn take_claims(&self) -> Vec<AddressOwner> {
         let frames = std::iter::from_fn(|| self.receive(Duration::ZERO).ok().flatten()).take(MAX_FRAMES);
-        frames.filter_map(|frame| owner(&Frame::parse(&frame)?)).filter(|owner| owner.mac != self.mac).collect()
+        frames
+            .filter_map(|frame| owner(&Frame::parse(&frame)?, self.mac))
+            .filter(|owner| owner.mac != self.mac)
+            .collect()
     }
 }
 
 /// Returns the address that the frame's sender claims. ARP probes, whose sender address is 0.0.0.0, claim none.
-fn owner(frame: &Frame) -> Option<AddressOwner> {
+fn owner(frame: &Frame, prober: MacAddr) -> Option<AddressOwner> {
+    let for_other_host = frame.destination != prober && !frame.destination.is_multicast();
     match &frame.payload {
-        Payload::Arp(arp) if !arp.sender.is_unspecified() => {
-            Some(AddressOwner { address: arp.sender.into(), mac: arp.sender_mac, arp_reply: !arp.request })
-        }
+        Payload::Arp(arp) if !arp.sender.is_unspecified() => Some(AddressOwner {
+            address: arp.sender.into(),
+            mac: arp.sender_mac,
+            arp_reply: !arp.request,
+            for_other_host,
+        }),
         Payload::Ip(datagram) => match datagram.transport {
             Transport::NeighbourAdvertisement { target, link_address, .. } => {
                 let mac = link_address.unwrap_or(frame.source);
-                Some(AddressOwner { address: target.into(), mac, arp_reply: false })
+                Some(AddressOwner { address: target.into(), mac, arp_reply: false, for_other_host })
             }
             _ => None,
         },

@@ -42,7 +42,6 @@ use crate::{
     LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, hardware,
     namespace::{self, Namespace},
     nat,
-    rtnl_queue::RtnlQueue,
     workers::Workers,
 };
 use announce::Announcer;
@@ -68,7 +67,8 @@ const MAX_CONCURRENT_DELETIONS: usize = 128;
 /// The kernel that this process runs on.
 pub struct Rtnl {
     context: Arc<OpContext>,
-    queue: RtnlQueue,
+    /// Serializes link changes. Threads would otherwise spin while they wait for the kernel's RTNL lock.
+    link_changes: Mutex<()>,
     overlays: OverlaySockets,
     announcer: Announcer,
     temp_links: Arc<temp_link::TempLinks>,
@@ -100,7 +100,7 @@ impl Rtnl {
         let boot = "/proc/sys/kernel/random/boot_id";
         let boot = std::fs::read_to_string(boot).map_err(|error| Error::io(format!("read {boot}"), &error))?;
         let host = Arc::new(Namespace::current()?);
-        let (queue, announcer) = (RtnlQueue::new(Arc::clone(&host)), Announcer::new(Arc::clone(&host)));
+        let (link_changes, announcer) = (Mutex::default(), Announcer::new(Arc::clone(&host)));
         let context = OpContext {
             boot: boot.trim().to_owned(),
             sockets: HostSockets::open(Arc::clone(&host))?,
@@ -110,7 +110,7 @@ impl Rtnl {
             host,
         };
         let (overlays, watcher) = (OverlaySockets::default(), Mutex::new(None));
-        Ok(Self { context: Arc::new(context), queue, overlays, announcer, temp_links: Arc::default(), watcher })
+        Ok(Self { context: Arc::new(context), link_changes, overlays, announcer, temp_links: Arc::default(), watcher })
     }
 
     /// Returns the watcher, starting it on first use.

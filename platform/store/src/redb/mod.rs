@@ -8,7 +8,6 @@ mod apply;
 mod checkpoint;
 mod file;
 mod journal;
-mod placement;
 mod queue;
 mod recover;
 #[cfg(test)]

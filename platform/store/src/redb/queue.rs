@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::placement::Placement;
 use super::writer::Job;
 
 /// Maximum number of jobs per commit, which bounds the latency of the first job in a burst.
@@ -21,7 +20,6 @@ pub(super) struct Queue {
     state: Mutex<State>,
     /// Wakes the writer thread, which is the only waiter.
     wake: Condvar,
-    pub(super) placement: Placement,
 }
 
 #[derive(Debug, Default)]
@@ -55,13 +53,7 @@ impl Queue {
         state.jobs.push_back(job);
         if state.wake_threshold.is_some_and(|count| state.jobs.len() >= count) {
             state.wake_threshold = None;
-            let alone = state.burst_size == 0;
             drop(state);
-            if alone {
-                self.placement.avoid_current_cpu()
-            } else {
-                self.placement.allow_all_cpus()
-            }
             self.wake.notify_one();
         }
         true

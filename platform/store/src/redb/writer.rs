@@ -75,7 +75,6 @@ impl WriteQueue {
 
     /// Runs the writer thread until the queue is closed and drained.
     pub(super) fn run(&self) {
-        self.queue.placement.register_writer();
         loop {
             let timeout = self.writer().sleep_timeout();
             let wakeup = self.queue.sleep(timeout);

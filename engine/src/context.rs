@@ -1,0 +1,36 @@
+//! The dependencies that operations and managers share.
+
+use crate::events::EventLog;
+use crate::gossip::GossipSlot;
+use crate::intent::Intents;
+use crate::locks::Locks;
+use crate::records::Records;
+use crate::registry::Registry;
+use crate::registry::change::ChangeFeed;
+use crate::this_host::ThisHost;
+use crate::threads::Threads;
+use kernel::Kernel;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use store::Store;
+
+/// Handles to the kernel, the stores and the registry. It has no methods, so that logic cannot accumulate here.
+pub(crate) struct Context {
+    pub(crate) kernel: Arc<dyn Kernel>,
+    /// The store of networks, endpoints and claims. On a single host, this is the same store as `local`.
+    pub(crate) store: Arc<dyn Store>,
+    /// The embedded store, for records that only this host reads.
+    pub(crate) local: Arc<dyn Store>,
+    /// The embedded store without validation, for finding the invalid records that `local` omits.
+    pub(crate) raw_local: Arc<dyn Store>,
+    pub(crate) records: Arc<dyn Records>,
+    /// The in-memory state. Never hold this lock across a call to the kernel or a store.
+    pub(crate) registry: Arc<Mutex<Registry>>,
+    pub(crate) changes: Arc<ChangeFeed>,
+    pub(crate) this_host: Arc<ThisHost>,
+    pub(crate) locks: Arc<Locks>,
+    pub(crate) events: Arc<EventLog>,
+    pub(crate) intents: Intents,
+    pub(crate) gossip: GossipSlot,
+    pub(crate) threads: Threads,
+}

@@ -1,0 +1,58 @@
+//! Builds the findings and hints that several modules report.
+
+use model::view::Finding;
+use model::{FindingCode, LinkName, Problem};
+
+/// Advice for problems that the periodic audit repairs.
+pub(crate) const AUTO_REPAIR_HINT: &str = "the daemon should repair this within a minute; if not, check its log";
+
+/// Adds the hint that `check` shows for resources that `gc` removes.
+pub(crate) fn with_gc_hint(finding: Finding) -> Finding {
+    Finding { hint: Some("run `trunkline gc` to clean up".into()), ..finding }
+}
+
+/// Describes drift on a managed host interface.
+pub(crate) fn changes_here(ops: &[plan::Op]) -> Problem {
+    Problem::new(FindingCode::HostInterfaceDrift, format!("{}; hint: {AUTO_REPAIR_HINT}", changes(ops)))
+}
+
+/// Describes drift on a container's interface, which the daemon repairs only if the interface is missing.
+pub(crate) fn changes_inside(ops: &[plan::Op]) -> Problem {
+    if ops.iter().any(|op| matches!(op, plan::Op::AddLink(_))) {
+        return Problem::new(FindingCode::InterfaceMissing, changes(ops));
+    }
+    let hint = "to undo changes made inside the container, disconnect and reconnect it";
+    Problem::new(FindingCode::InterfaceModified, format!("{}; hint: {hint}", changes(ops)))
+}
+
+pub(crate) fn changes(ops: &[plan::Op]) -> String {
+    let word = |op: &plan::Op| match op {
+        plan::Op::AddLink(_) => "interface is missing".to_owned(),
+        plan::Op::SetSysctl(s) => format!("{} is not {}", s.key, s.value),
+        plan::Op::SetMtu(mtu) => format!("MTU is not {mtu}"),
+        plan::Op::SetPort(port) => format!("interface is not correctly attached to bridge {}", port.bridge),
+        plan::Op::PutNeighbour(neighbour) => format!("neighbor entry {} is missing", neighbour.address),
+        plan::Op::DelNeighbour(neighbour) => format!("unexpected neighbor entry {}", neighbour.address),
+        plan::Op::SetAlias(_) => "interface alias is missing".into(),
+        plan::Op::SetUp { .. } => "interface is down or has no alias".into(),
+        plan::Op::AddAddress { address, .. } => format!("address {address} is missing"),
+        plan::Op::DelAddress(address) => format!("unexpected address {address}"),
+        plan::Op::AddRoute(route) => format!("route {} is missing", route.destination),
+        plan::Op::DelRoute(route) => format!("unexpected route {}", route.destination),
+        plan::Op::DelLink => "interface has the wrong type or settings".into(),
+    };
+    // A missing link lacks everything else too.
+    let told = ops.iter().position(|op| matches!(op, plan::Op::AddLink(_))).map_or(ops, |at| &ops[..=at]);
+    told.iter().map(word).collect::<Vec<_>>().join(", ")
+}
+
+/// Describes a parent interface that is administratively down.
+pub(crate) fn parent_down(parent: &LinkName) -> Problem {
+    let message = format!("parent interface {parent} is down; hint: run `ip link set {parent} up`");
+    Problem::new(FindingCode::ParentDown, message)
+}
+
+/// Wraps the error from a failed repair.
+pub(crate) fn repair_failed(error: impl ToString) -> Problem {
+    Problem::new(FindingCode::RepairFailed, error)
+}

@@ -1,0 +1,8 @@
+//! Stateless access to this host's addresses, interfaces and namespaces, shared by managers and operations.
+
+pub(crate) mod addresses;
+pub(crate) mod drift;
+pub(crate) mod lan;
+pub(crate) mod links;
+pub(crate) mod namespaces;
+pub(crate) mod test_link;

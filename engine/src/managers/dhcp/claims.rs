@@ -1,0 +1,24 @@
+//! Releases the claim on an address that an endpoint no longer leases.
+
+use crate::context::Context;
+use crate::{Error, schema};
+use model::{EndpointId, Network};
+use std::net::Ipv4Addr;
+use store::Txn;
+
+/// Releases the claim of an address that an endpoint had.
+pub(super) fn release_former(cx: &Context, network: &Network, id: &EndpointId, address: Ipv4Addr) -> Result<(), Error> {
+    let (key, failed) = (schema::claim_key(network, address.into()), || Error::store("release address", address));
+    let Some(claim) = cx.store.get(&key).map_err(failed())?.filter(|claim| claim.value == owner(id)) else {
+        return Ok(());
+    };
+    match cx.store.commit(Txn::new().unchanged(key.clone(), claim.revision).delete(key)) {
+        Err(error) if !error.is_conflict() => Err(failed()(error)),
+        _ => Ok(()),
+    }
+}
+
+/// The value of an endpoint's claims.
+pub(super) fn owner(id: &EndpointId) -> Vec<u8> {
+    format!("endpoint {id}").into_bytes()
+}

@@ -1,0 +1,97 @@
+//! Implements [`Manager`] for DHCP.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::Manager;
+use crate::managers::dhcp::acquire::release_lease;
+use crate::managers::dhcp::ipv6_autoconf::follow_advertisements;
+use crate::managers::dhcp::renewal::{load_leases, renew_leases};
+use crate::managers::dhcp::{DhcpManager, DynamicAddresses};
+use ipnet::IpNet;
+use model::view::{EndpointView, Finding, Health};
+use model::{Endpoint, Network};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+impl Manager for DhcpManager {
+    fn recover(&self, cx: &Context) -> Result<(), Error> {
+        load_leases(self, cx)
+    }
+
+    fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
+        let context = Arc::clone(cx);
+        cx.threads.spawn("dhcp", move || run_renewals(&self, &context))
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.endpoints.lock().remove(&endpoint.id);
+        release_lease(self, cx, network, &endpoint.id)
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        // Advertised addresses are read without the endpoint's lock, so an entry can outlive its teardown.
+        let registry = cx.registry.lock();
+        self.endpoints.lock().retain(|id, _| registry.endpoints.contains_key(id));
+    }
+
+    fn check_network(&self, _cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let finding = |e: &Endpoint| Some(self.lease(&e.id)?.trouble?.into_finding("endpoint", &e.name));
+        Ok(endpoints.iter().filter_map(finding).collect())
+    }
+
+    fn describe_endpoint(&self, view: &mut EndpointView) {
+        let endpoints = self.endpoints.lock();
+        let Some(DynamicAddresses { lease, lease6, advertised }) = endpoints.get(&view.id) else { return };
+        view.lease = lease.as_ref().map(|held| held.lease.clone());
+        view.lease6 = lease6.as_ref().map(|held| held.lease.clone());
+        let leased = view.lease6.iter().map(|lease| IpNet::from(IpAddr::V6(lease.address)));
+        view.advertised = advertised.iter().copied().chain(leased).collect();
+        if let (Health::Ready, Some(problem)) = (&view.health, lease.as_ref().and_then(|held| held.trouble.clone())) {
+            view.health = problem.into();
+        }
+    }
+}
+
+/// Renews leases as they become due, until shutdown.
+fn run_renewals(manager: &DhcpManager, cx: &Context) {
+    loop {
+        let wakes = cx.threads.signal.wakes();
+        let delay = renew_leases(manager, cx).min(follow_advertisements(manager, cx));
+        if !cx.threads.signal.wait(wakes, delay) {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::managers::dhcp::acquire::obtain_lease;
+    use crate::registry::request::EndpointRequest;
+    use crate::test_context::TestContext;
+    use dhcp::fake::Server;
+    use parking_lot::Mutex;
+
+    #[test]
+    fn lease_is_recovered_from_store_and_released_on_teardown() {
+        let fixture = TestContext::new();
+        let cx = &fixture.cx;
+        let server = Arc::new(Mutex::new(Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()])));
+        let responder = Arc::clone(&server);
+        fixture.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().respond(frame));
+        let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
+        let endpoint = fixture.endpoint(&network, 100);
+        let (manager, mut request) = (&DhcpManager::new(Arc::default()), EndpointRequest::default());
+        let lease = obtain_lease(manager, cx, "n", &endpoint.id, &mut request, &endpoint.attachment).unwrap();
+        assert_eq!(request.ip, Some([10, 9, 0, 100].into()));
+        fixture.register(&endpoint);
+
+        let restarted = DhcpManager::new(Arc::default());
+        restarted.recover(cx).unwrap();
+        assert_eq!(restarted.lease(&endpoint.id), lease);
+        fixture.unregister(&endpoint);
+        restarted.teardown(cx, &network, &endpoint).unwrap();
+        assert_eq!(restarted.lease(&endpoint.id), None);
+        assert!(server.lock().leases.is_empty());
+    }
+}

@@ -1,0 +1,38 @@
+//! The store keys of leases.
+
+use crate::managers::dhcp::lease::LeaseRecord;
+use crate::{Error, schema};
+use model::{EndpointId, Lease6, NetworkId};
+
+pub(super) const LEASES6: &str = "lease6/";
+/// The leases of this host's endpoints.
+pub(super) const LEASES: &str = "lease/";
+
+pub(super) fn lease6_key(network: &NetworkId, endpoint: &EndpointId) -> String {
+    format!("{LEASES6}{network}/{endpoint}/")
+}
+
+pub(super) fn lease_key(network: &NetworkId, endpoint: &EndpointId) -> String {
+    format!("{LEASES}{network}/{endpoint}/")
+}
+
+/// The endpoint that a lease's key names, with its network.
+pub(super) fn parse_lease_key(key: &str) -> Option<(NetworkId, EndpointId)> {
+    let (network, endpoint) = key.split_once('/')?.1.strip_suffix('/')?.split_once('/')?;
+    Some((network.parse().ok()?, endpoint.parse().ok()?))
+}
+
+/// Returns whether `key` is the key of a DHCP or DHCPv6 lease.
+pub(crate) fn is_lease_key(key: &str) -> bool {
+    key.starts_with(LEASES) || key.starts_with(LEASES6)
+}
+
+/// Validates a lease record. Accepts all other keys.
+pub(crate) fn validate_lease_record(key: &str, value: &[u8]) -> Result<(), Error> {
+    if key.starts_with(LEASES6) {
+        schema::read::<Lease6>(key, value)?;
+    } else if key.starts_with(LEASES) && !dhcp::is_host(schema::read::<LeaseRecord>(key, value)?.lease.address) {
+        return Err(Error::record(key, "the leased IP address is not a host address"));
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Obtains and renews DHCP and DHCPv6 leases for endpoints, and tracks their autoconfigured IPv6 addresses.
+
+pub(crate) mod acquire;
+mod claims;
+mod client;
+mod hooks;
+pub(crate) mod ipv6_autoconf;
+pub(crate) mod keys;
+pub(crate) mod lease;
+mod lease6;
+mod renewal;
+mod renumber;
+pub(crate) mod subnet;
+
+use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::lease6::HeldLease6;
+use crate::managers::probe::ProbeManager;
+use crate::registry::Registry;
+use ipnet::IpNet;
+use model::{Endpoint, EndpointId, Timestamp};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Owns the leases of local endpoints, which are stored under `lease/` and `lease6/`.
+pub(crate) struct DhcpManager {
+    probe: Arc<ProbeManager>,
+    endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
+}
+
+#[derive(Default)]
+struct DynamicAddresses {
+    lease: Option<HeldLease>,
+    lease6: Option<HeldLease6>,
+    /// The addresses from router advertisements, as last observed.
+    advertised: Vec<IpNet>,
+}
+
+impl DhcpManager {
+    pub(crate) fn new(probe: Arc<ProbeManager>) -> Self {
+        Self { probe, endpoints: Mutex::default() }
+    }
+
+    fn lease(&self, id: &EndpointId) -> Option<HeldLease> {
+        self.endpoints.lock().get(id)?.lease.clone()
+    }
+
+    fn set_lease(&self, id: &EndpointId, lease: HeldLease) {
+        self.endpoints.lock().entry(id.clone()).or_default().lease = Some(lease);
+    }
+
+    fn lease6(&self, id: &EndpointId) -> Option<HeldLease6> {
+        self.endpoints.lock().get(id)?.lease6.clone()
+    }
+
+    fn set_lease6(&self, id: &EndpointId, lease: HeldLease6) {
+        self.endpoints.lock().entry(id.clone()).or_default().lease6 = Some(lease);
+    }
+
+    fn set_advertised(&self, id: &EndpointId, addresses: Vec<IpNet>) {
+        self.endpoints.lock().entry(id.clone()).or_default().advertised = addresses;
+    }
+
+    /// Returns the registered endpoints that have an IPv4 lease.
+    fn leased<'a>(&self, registry: &'a Registry) -> Vec<(&'a Endpoint, HeldLease)> {
+        let endpoints = self.endpoints.lock();
+        endpoints.iter().filter_map(|(id, held)| Some((registry.endpoints.get(id)?, held.lease.clone()?))).collect()
+    }
+
+    /// Returns the time of the next DHCPv6 renewal.
+    fn next_lease6(&self) -> Option<Timestamp> {
+        self.endpoints.lock().values().filter_map(|held| Some(held.lease6.as_ref()?.next)).min()
+    }
+}

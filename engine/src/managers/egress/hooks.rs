@@ -1,0 +1,163 @@
+//! Implements [`Manager`] for egress.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::{changes_here, with_gc_hint};
+use crate::managers::egress::EgressManager;
+use crate::managers::egress::bridge::{
+    drop_idle_egress, gateway_drift, is_gateway_idle, reconcile_egress, repair_egress_bridge,
+};
+use crate::managers::egress::firewall::{check_way_out, rules_changed};
+use crate::managers::egress::link::repair_egress_link;
+use crate::managers::egress::published_ports::{hold_ports, lacks_ports};
+use crate::managers::egress::subnets::{choose_egress_prefixes, load_egress_prefixes};
+use crate::managers::{Manager, Repair};
+use crate::place::place;
+use crate::registry::Registry;
+use kernel::{KernelEvent, Netns};
+use model::view::{EndpointView, Finding};
+use model::{Attachment, Endpoint, FindingCode, Network};
+use std::collections::BTreeSet;
+
+impl Manager for EgressManager {
+    fn load(&self, cx: &Context) -> Result<(), Error> {
+        load_egress_prefixes(self, cx)
+    }
+
+    fn prepare(&self, cx: &Context, network: &Network, namespace: &Attachment) -> Result<(), Error> {
+        if provides_egress(network, namespace) { choose_egress_prefixes(self, cx) } else { Ok(()) }
+    }
+
+    fn reserve(&self, registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
+        let has_default_route = endpoint.routes.iter().flatten().any(|route| route.destination.prefix_len() == 0);
+        if provides_egress(network, &endpoint.attachment) && !has_default_route {
+            endpoint.egress = self.pool.lock().allocate(registry, network)?;
+        }
+        Ok(())
+    }
+
+    fn setup(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        hold_ports(self, cx, endpoint)
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.links.lock().remove(&endpoint.id);
+        if network.settings.driver.is_overlay() { drop_idle_egress(self, cx) } else { Ok(()) }
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        match event {
+            KernelEvent::AddressesChanged => {
+                repair_egress_bridge(self, cx);
+                // The rules depend on which interfaces have an address, because the host could forward from those.
+                rules_changed(self, cx);
+            }
+            KernelEvent::RulesChanged => rules_changed(self, cx),
+            KernelEvent::LinkChanged(link) if link.has_tag(plan::overlay::GATEWAY_TAG) && !link.up => {
+                repair_egress_bridge(self, cx)
+            }
+            KernelEvent::LinkChanged(link) if link.group != 0 && (!link.up || link.master.is_none()) => {
+                let registry = cx.registry.lock();
+                let owns_port = |e: &&Endpoint| !e.egress.is_empty() && link.has_tag(plan::overlay::egress_tag(e));
+                let owners =
+                    registry.endpoints.values().filter(owns_port).filter(|e| !registry.endpoints.is_changing(&e.id));
+                return owners.map(|endpoint| Repair::Endpoint(endpoint.id.clone())).collect();
+            }
+            KernelEvent::LinkGone { name, .. } if name == plan::overlay::GATEWAY_BRIDGE => {
+                reconcile_egress(self, cx);
+                let registry = cx.registry.lock();
+                let users = registry.endpoints.values().filter(|endpoint| !endpoint.egress.is_empty());
+                let networks: BTreeSet<_> = users.map(|endpoint| endpoint.network.clone()).collect();
+                return networks.into_iter().map(Repair::Network).collect();
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        reconcile_egress(self, cx);
+    }
+
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        // A port that another process holds must not prevent the repair of the interface.
+        let held = hold_ports(self, cx, endpoint);
+        repair_egress_link(self, cx, network, endpoint).and(held)
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let drift =
+            gateway_drift(self, cx)?.map(|(plan, ops)| changes_here(&ops).into_finding("link", &plan.link.alias));
+        let mut findings = Vec::from_iter(drift);
+        findings.extend(check_way_out(self, cx)?);
+        findings.extend(is_gateway_idle(cx)?.then(|| with_gc_hint(unused_egress_bridge())));
+        Ok(findings)
+    }
+
+    fn check_network(&self, _cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let finding = |endpoint: &Endpoint| {
+            let ports: Vec<String> = endpoint.published.iter().map(ToString::to_string).collect();
+            let problem = format!(
+                "a published port ({}) is in use by another process; hint: find the process with `ss -lntup` and stop \
+                 it, or publish a different port",
+                ports.join(", ")
+            );
+            Finding::new(FindingCode::PublishedPortInUse, "endpoint", &endpoint.name, problem)
+        };
+        Ok(endpoints.iter().filter(|endpoint| lacks_ports(self, endpoint)).map(finding).collect())
+    }
+
+    fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+        let is_idle = is_gateway_idle(cx)?;
+        if !dry_run {
+            if is_idle {
+                drop_idle_egress(self, cx)?;
+            }
+            repair_egress_bridge(self, cx);
+        }
+        Ok(Vec::from_iter(is_idle.then(unused_egress_bridge)))
+    }
+
+    fn describe_endpoint(&self, view: &mut EndpointView) {
+        if let (Some(egress), Some(link)) = (&mut view.egress, self.links.lock().get(&view.id)) {
+            (egress.link, egress.mac, egress.mtu) = (Some(link.name.clone()), link.mac, Some(link.mtu));
+        }
+    }
+}
+
+/// Returns whether an endpoint in `namespace` gets egress. A runtime that moves the interface itself provides its own.
+fn provides_egress(network: &Network, namespace: &Attachment) -> bool {
+    plan::overlay::has_egress(network) && place(namespace) != Netns::Host
+}
+
+fn unused_egress_bridge() -> Finding {
+    Finding::new(FindingCode::UnusedEgressBridge, "link", plan::overlay::GATEWAY_BRIDGE, "unused egress bridge")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_context::TestContext;
+
+    #[test]
+    fn bridge_exists_while_an_endpoint_uses_it() {
+        let (fixture, manager) = (TestContext::new(), EgressManager::default());
+        let cx = &fixture.cx;
+        let network = fixture.add_network("overlay", &[]);
+        let endpoints = [5, 6].map(|host| {
+            let mut endpoint = fixture.endpoint(&network, host);
+            manager.prepare(cx, &network, &endpoint.attachment).unwrap();
+            manager.reserve(&cx.registry.lock(), &network, &mut endpoint).unwrap();
+            fixture.register(&endpoint);
+            manager.reconcile_endpoint(cx, &network, &endpoint).unwrap();
+            endpoint
+        });
+        assert_ne!(endpoints[0].egress, endpoints[1].egress);
+        for endpoint in &endpoints {
+            assert_eq!(fixture.kernel.masquerades().len(), 1);
+            fixture.unregister(endpoint);
+            manager.teardown(cx, &network, endpoint).unwrap();
+        }
+        assert!(fixture.kernel.masquerades().is_empty());
+    }
+}

@@ -1,0 +1,40 @@
+//! Connects overlay endpoints to external networks through a NAT bridge, and publishes their ports.
+
+pub(crate) mod bridge;
+mod firewall;
+mod held_ports;
+mod hooks;
+pub(crate) mod link;
+mod pool;
+pub(crate) mod published_ports;
+pub(crate) mod subnets;
+
+use crate::managers::egress::held_ports::HeldPorts;
+use crate::managers::egress::pool::{EgressPool, FirewallState};
+use kernel::LinkRef;
+use model::EndpointId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+
+/// Owns the egress bridge, its subnets (stored under `gateway/`), its firewall rules and the published ports.
+#[derive(Default)]
+pub(crate) struct EgressManager {
+    pool: Mutex<EgressPool>,
+    /// The installed firewall rules. Taken before the registry lock.
+    firewall: Mutex<FirewallState>,
+    /// The egress interface of each endpoint, as last observed.
+    links: Mutex<BTreeMap<EndpointId, LinkRef>>,
+    held_ports: HeldPorts,
+}
+
+impl EgressManager {
+    /// Makes an endpoint's published ports available to other processes.
+    pub(crate) fn release_ports(&self, endpoint: &EndpointId) {
+        self.held_ports.release(endpoint);
+    }
+
+    /// Returns the endpoints that have a published port which another process is using.
+    pub(crate) fn endpoints_awaiting_ports(&self) -> Vec<EndpointId> {
+        self.held_ports.waiting()
+    }
+}

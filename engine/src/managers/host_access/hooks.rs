@@ -1,0 +1,130 @@
+//! Implements [`Manager`] for host access.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::changes_here;
+use crate::host::links::remove_host_link;
+use crate::managers::host_access::HostAccessManager;
+use crate::managers::host_access::addresses::{forget_shim, lock_shim};
+use crate::managers::host_access::link::{host_access_drift, refresh_shim, repair_host_access_links, shim_lost};
+use crate::managers::{Manager, Repair};
+use crate::registry::change::Change;
+use crate::registry::watch_scope::Subscription;
+use crate::schema::host_addresses;
+use kernel::KernelEvent;
+use model::view::{Finding, NetworkView};
+use model::{Endpoint, Network, NetworkId};
+use store::EventKind;
+
+impl Manager for HostAccessManager {
+    fn subscription(&self) -> Option<Subscription> {
+        Some(|host, network| network.filter(|n| n.settings.host_access).map(|n| host_addresses::key(&n.id, host)))
+    }
+
+    fn activate(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.host_access { refresh_shim(self, cx, network) } else { Ok(()) }
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.host_access { refresh_shim(self, cx, network) } else { Ok(()) }
+    }
+
+    fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if !network.settings.host_access {
+            return Ok(());
+        }
+        // The detach of the last endpoint may still be updating the interface.
+        let _guard = lock_shim(cx, &network.id);
+        // The network's creator chose the tag, so delete only an interface that this host is known to have created.
+        if self.addresses(network).is_empty() {
+            return Ok(());
+        }
+        remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))?;
+        forget_shim(self, cx, network)
+    }
+
+    fn on_changes(&self, cx: &Context, changes: &[Change]) {
+        let is_deleted = |network: &NetworkId| {
+            let key = host_addresses::key(network, &cx.this_host.id);
+            changes.iter().any(|change| match change {
+                Change::Record(event) => event.key == key && event.kind == EventKind::Delete,
+                Change::Resync(listing) => listing.is_missing(&key),
+                _ => false,
+            })
+        };
+        // Removing a network deletes the record on purpose.
+        let lost: Vec<_> = self
+            .records()
+            .into_keys()
+            .filter(|id| is_deleted(id) && cx.registry.lock().networks.is_ready(id))
+            .collect();
+        self.lost.lock().extend(lost);
+    }
+
+    fn after_sync(&self, cx: &Context) {
+        let lost = std::mem::take(&mut *self.lost.lock());
+        lost.iter().for_each(|network| shim_lost(self, cx, network));
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        if !matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. }) {
+            return Vec::new();
+        }
+        let is_affected = |network: &Network| match event {
+            KernelEvent::LinkChanged(link) => !link.up && link.has_tag(plan::host_access_tag(&network.id)),
+            KernelEvent::LinkGone { name, .. } => plan::host_access_name(network) == *name,
+            _ => false,
+        };
+        if cx.registry.lock().ready_networks().any(|network| network.settings.host_access && is_affected(network)) {
+            repair_host_access_links(self, cx);
+        }
+        Vec::new()
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        repair_host_access_links(self, cx);
+    }
+
+    fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
+        let lacks_record = self.needs_record(network) && !self.has_record(&network.id);
+        if lacks_record && !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
+            shim_lost(self, cx, &network.id);
+        }
+        Ok(())
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let drifted = host_access_drift(self, cx)?.into_iter();
+        Ok(drifted.map(|(_, drift)| changes_here(&drift.ops).into_finding("link", &drift.plan.link.alias)).collect())
+    }
+
+    fn describe_network(&self, network: &Network, view: &mut NetworkView) {
+        view.host_addresses = self.addresses(network);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::managers::host_access::AddressLayout;
+    use crate::test_context::TestContext;
+    use std::sync::Arc;
+    use store::Txn;
+
+    #[test]
+    fn deleted_record_is_restored_after_sync() {
+        let (fixture, manager) = (TestContext::new(), HostAccessManager::new(AddressLayout::PerHost, Arc::default()));
+        let cx = &fixture.cx;
+        let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("host_access", "true")]);
+        let endpoint = fixture.endpoint(&network, 50);
+        fixture.register(&endpoint);
+        manager.activate(cx, &network, &endpoint).unwrap();
+        assert_eq!((manager.addresses(&network).len(), manager.check(cx).unwrap()), (1, vec![]));
+
+        let key = manager.subscription().unwrap()(&cx.this_host.id, Some(&network)).unwrap();
+        let revision = cx.store.commit(Txn::new().delete(&key)).unwrap().revision;
+        manager.on_changes(cx, &[Change::Record(store::Event { key: key.clone(), kind: EventKind::Delete, revision })]);
+        manager.after_sync(cx);
+        assert!(cx.store.get(&key).unwrap().is_some());
+    }
+}

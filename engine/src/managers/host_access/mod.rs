@@ -1,0 +1,73 @@
+//! Gives the host its own interface and addresses on networks with `host_access`, so that it can reach containers.
+
+pub(crate) mod addresses;
+mod hooks;
+pub(crate) mod link;
+
+use crate::context::Context;
+use crate::managers::probe::ProbeManager;
+use model::{Network, NetworkId};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Where the host's addresses on a network are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AddressLayout {
+    /// In the network's record. They are allocated when the network is created.
+    InNetwork,
+    /// Under `shim/<nid>/<hid>/`. They are allocated with the host's first endpoint on the network.
+    PerHost,
+}
+
+/// Owns the host-access interfaces and their addresses.
+pub(crate) struct HostAccessManager {
+    layout: AddressLayout,
+    probe: Arc<ProbeManager>,
+    /// The addresses in this host's [`AddressLayout::PerHost`] records.
+    addresses: Mutex<BTreeMap<NetworkId, Vec<IpAddr>>>,
+    /// The networks whose record has disappeared from the store and must be written again.
+    lost: Mutex<BTreeSet<NetworkId>>,
+}
+
+impl HostAccessManager {
+    pub(crate) fn new(layout: AddressLayout, probe: Arc<ProbeManager>) -> Self {
+        Self { layout, probe, addresses: Mutex::default(), lost: Mutex::default() }
+    }
+
+    /// Returns the host's addresses on `network`.
+    pub(crate) fn addresses(&self, network: &Network) -> Vec<IpAddr> {
+        self.addresses.lock().get(&network.id).unwrap_or(&network.host_access_addresses).clone()
+    }
+
+    /// Returns the contents of this host's per-host records.
+    pub(crate) fn records(&self) -> BTreeMap<NetworkId, Vec<IpAddr>> {
+        self.addresses.lock().clone()
+    }
+
+    pub(crate) fn has_record(&self, network: &NetworkId) -> bool {
+        self.addresses.lock().contains_key(network)
+    }
+
+    /// Sets or clears the per-host addresses on `network`, which stays watched while it has any.
+    pub(crate) fn set_addresses(&self, cx: &Context, network: &NetworkId, addresses: Option<Vec<IpAddr>>) {
+        let mut registry = cx.registry.lock();
+        if let Some(addresses) = addresses {
+            registry.sync.pin(network);
+            self.addresses.lock().insert(network.clone(), addresses);
+        } else {
+            registry.sync.unpin(network);
+            self.addresses.lock().remove(network);
+        }
+    }
+
+    /// Returns whether the host's addresses must be allocated as part of creating `network`.
+    pub(crate) fn allocates_at_creation(&self, network: &Network) -> bool {
+        network.settings.host_access && self.layout == AddressLayout::InNetwork
+    }
+
+    fn needs_record(&self, network: &Network) -> bool {
+        network.settings.host_access && self.layout == AddressLayout::PerHost
+    }
+}

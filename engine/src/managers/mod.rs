@@ -1,0 +1,137 @@
+//! One module per feature, each with private state, and the [`Manager`] trait through which operations call them.
+//!
+//! A manager never calls an operation. It returns a [`Repair`], or calls a manager that it was constructed with.
+//! Unless a field says otherwise, a manager's mutexes are innermost: no other lock is taken while one is held.
+
+pub(crate) mod dhcp;
+pub(crate) mod dns;
+pub(crate) mod egress;
+pub(crate) mod host_access;
+pub(crate) mod overlay;
+pub(crate) mod probe;
+pub(crate) mod set;
+
+use crate::Error;
+use crate::context::Context;
+use crate::registry::Registry;
+use crate::registry::change::Change;
+use crate::registry::watch_scope::Subscription;
+use kernel::KernelEvent;
+use model::view::{EndpointView, Finding, NetworkView};
+use model::{Attachment, Endpoint, EndpointId, Network, NetworkId};
+use std::sync::Arc;
+
+/// An object that a manager asks the engine to reconcile.
+pub(crate) enum Repair {
+    Network(NetworkId),
+    Endpoint(EndpointId),
+}
+
+/// The hooks of a feature. Each does nothing by default.
+pub(crate) trait Manager: Send + Sync {
+    /// Returns the store prefixes whose changes this manager receives as [`Change::Record`].
+    fn subscription(&self) -> Option<Subscription> {
+        None
+    }
+
+    /// Reads this manager's own records at startup, before the registry is loaded.
+    fn load(&self, _cx: &Context) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Restores per-endpoint state at startup, after interrupted operations were rolled back.
+    fn recover(&self, _cx: &Context) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Starts background threads with `cx.threads`.
+    fn start(self: Arc<Self>, _cx: &Arc<Context>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Wakes the background threads so that they exit.
+    fn stop(&self) {}
+
+    /// Does the I/O that `reserve` depends on, before an endpoint is created in `namespace`.
+    fn prepare(&self, _cx: &Context, _network: &Network, _namespace: &Attachment) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Adds this manager's allocations to a new endpoint. Runs under the registry lock, so it must not do I/O.
+    fn reserve(&self, _registry: &Registry, _network: &Network, _endpoint: &mut Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Runs before the endpoint's interface exists, for every runtime. An error rejects the attach.
+    fn setup(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Runs once the endpoint's record is durable. An error rejects the attach.
+    fn activate(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Runs when the attach can no longer fail.
+    fn on_attached(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) {}
+
+    /// Undoes `setup` and `activate` after the endpoint has lost its interface and left the registry.
+    ///
+    /// Managers run in reverse order. This must be idempotent, and must succeed if `setup` never ran.
+    fn teardown(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Runs after a detach has completed.
+    fn on_detached(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) {}
+
+    /// Removes this manager's kernel objects for `network`, before its parent is removed. Must be idempotent.
+    fn remove_network(&self, _cx: &Context, _network: &Network) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Receives every registry change once, in order. Must not take object locks or access a store.
+    fn on_changes(&self, _cx: &Context, _changes: &[Change]) {}
+
+    /// Does the blocking work that [`Self::on_changes`] deferred. Runs after each batch from the shared store.
+    fn after_sync(&self, _cx: &Context) {}
+
+    /// Handles a kernel notification, and returns the objects that need a full reconciliation.
+    fn on_kernel_event(&self, _cx: &Context, _event: &KernelEvent) -> Vec<Repair> {
+        Vec::new()
+    }
+
+    /// Repairs host-wide state, at startup and in every audit. Failures are logged.
+    fn reconcile(&self, _cx: &Context) {}
+
+    /// Repairs a network, whose parent may be down or missing. An error marks the network as degraded.
+    fn reconcile_network(&self, _cx: &Context, _network: &Network, _parent_ready: bool) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Repairs an endpoint whose lock the caller holds. An error marks the endpoint as degraded.
+    fn reconcile_endpoint(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Reports host-wide problems without repairing them.
+    fn check(&self, _cx: &Context) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::new())
+    }
+
+    /// Reports the problems of a network and its ready local `endpoints` without repairing them.
+    fn check_network(&self, _cx: &Context, _network: &Network, _endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::new())
+    }
+
+    /// Reports unused resources, and removes them unless `dry_run` is set.
+    fn collect(&self, _cx: &Context, _dry_run: bool) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::new())
+    }
+
+    /// Fills in this manager's fields of a network's view. Runs under the registry lock.
+    fn describe_network(&self, _network: &Network, _view: &mut NetworkView) {}
+
+    /// Fills in this manager's fields of an endpoint's view. Runs under the registry lock.
+    fn describe_endpoint(&self, _view: &mut EndpointView) {}
+}

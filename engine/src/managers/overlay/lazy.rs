@@ -1,0 +1,130 @@
+//! Installs the entries of lazy overlays when the kernel reports a miss, and expires idle ones.
+
+use crate::context::Context;
+use crate::managers::overlay::gossip::{ask_gossip, gossip_is_asked};
+use crate::managers::overlay::peers::{is_lazy, network_of_namespace, overlay_namespace};
+use crate::managers::overlay::tables::{PeerTables, vxlan};
+use crate::managers::overlay::{OverlayManager, OverlayNamespace};
+use kernel::MissTarget;
+use model::{NamespaceId, Network, NetworkId};
+use plan::{PeerEntry, PeerOp};
+use std::net::IpAddr;
+
+/// Takes out of lazy overlays what the store does not have: the gossip alone told of it while that was away.
+pub(crate) fn forget_unfounded(manager: &OverlayManager, cx: &Context) {
+    let mut tables = manager.tables.lock();
+    for id in tables.lazy.networks() {
+        let known = vxlan().and_then(|link| tables.peers(&id).map(|t| t.entries(&link))).unwrap_or_default();
+        let ops = tables.lazy.retain(&id, |entry, _| known.contains(entry));
+        let Some(overlay_ns) = overlay_namespace(manager, &id).filter(|_| !ops.is_empty()) else { continue };
+        if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &ops) {
+            tracing::warn!(network = id.short(), %error, "failed to remove peer entries learned from gossip");
+        }
+    }
+}
+
+/// The kernel asks for an address or a MAC that it does not know.
+pub(super) fn resolve_miss(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId, target: &MissTarget) {
+    let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
+    let mut tables = manager.tables.lock();
+    if !is_lazy(&network) || tables.lazy.was_unanswered(&network.id, target) {
+        return;
+    }
+    manager.counters.lock().misses += 1;
+    let found = known_entries(&tables, &network, target);
+    if !found.is_empty() {
+        return program_resolved(cx, &mut tables, &network, &overlay_ns, &found);
+    }
+    match target {
+        MissTarget::Address(address) if gossip_is_asked(cx, &network, *address) => {
+            manager.peer_queries.ask((network.id, *address));
+        }
+        _ => note_unanswered(manager, &mut tables, &network.id, target),
+    }
+}
+
+/// Asks the gossip for a peer, and programs the answer.
+fn query_peer(manager: &OverlayManager, cx: &Context, (id, address): &(NetworkId, IpAddr)) {
+    let Some(network) = cx.registry.lock().networks.get(id).cloned() else { return };
+    let found = ask_gossip(manager, cx, &network, *address);
+    let Some(overlay_ns) = overlay_namespace(manager, id) else { return };
+    let mut tables = manager.tables.lock();
+    // The store may have come back meanwhile: it knows better.
+    let found = match known_entries(&tables, &network, &MissTarget::Address(*address)) {
+        known if known.is_empty() && cx.records.outage().is_some() => found,
+        known => known,
+    };
+    match found.is_empty() {
+        true => note_unanswered(manager, &mut tables, id, &MissTarget::Address(*address)),
+        false => program_resolved(cx, &mut tables, &network, &overlay_ns, &found),
+    }
+}
+
+fn program_resolved(
+    cx: &Context,
+    tables: &mut PeerTables,
+    network: &Network,
+    overlay_ns: &OverlayNamespace,
+    found: &[PeerEntry],
+) {
+    tables.lazy.add(&network.id, found);
+    let ops: Vec<PeerOp> = found.iter().rev().cloned().map(PeerOp::Put).collect();
+    if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &ops) {
+        tracing::warn!(network = %network.name, %error, "failed to add an on-demand peer entry");
+    }
+}
+
+/// The entries by which a peer is reached that has this address or MAC: its neighbours, then its forwarding.
+fn known_entries(tables: &PeerTables, network: &Network, target: &MissTarget) -> Vec<PeerEntry> {
+    let Some(link) = vxlan() else { return Vec::new() };
+    let Some(table) = tables.peers(&network.id) else { return Vec::new() };
+    match target {
+        MissTarget::Mac(mac) => table.fdb(&link, *mac).into_iter().collect(),
+        MissTarget::Address(address) => {
+            let neighbour = table.neighbour(&link, *address);
+            let mac = neighbour.as_ref().map(PeerEntry::mac);
+            neighbour.into_iter().chain(mac.and_then(|mac| table.fdb(&link, mac))).collect()
+        }
+    }
+}
+
+fn note_unanswered(manager: &OverlayManager, tables: &mut PeerTables, network: &NetworkId, target: &MissTarget) {
+    manager.counters.lock().misses_unanswered += 1;
+    tables.lazy.note_unanswered(network, target);
+}
+
+/// Takes away what a lazy overlay was asked for long ago and has sent nothing to since. Neighbours go by their MAC
+/// address: the kernel knows of forwarding entries alone when they were used.
+pub(super) fn age_peers(manager: &OverlayManager, cx: &Context) {
+    let mut tables = manager.tables.lock();
+    for id in tables.lazy.networks() {
+        let Some(overlay_ns) = overlay_namespace(manager, &id) else { continue };
+        if let Err(error) = age_peers_of(cx, &mut tables, &id, &overlay_ns) {
+            tracing::warn!(network = id.short(), %error, "failed to remove idle peer entries");
+        }
+    }
+}
+
+fn age_peers_of(
+    cx: &Context,
+    tables: &mut PeerTables,
+    network: &NetworkId,
+    overlay_ns: &OverlayNamespace,
+) -> Result<(), kernel::Error> {
+    let most = cx.this_host.idle_peers;
+    if !tables.lazy.has_older(network, most) {
+        return Ok(());
+    }
+    let idle = cx.kernel.idle_peers(&overlay_ns.namespace)?;
+    let is_idle = |mac| idle.get(&mac).is_none_or(|idle| *idle > most);
+    let ops = tables.lazy.retain(network, |entry, at| at.elapsed() <= most || !is_idle(entry.mac()));
+    if ops.is_empty() { Ok(()) } else { cx.kernel.program(&overlay_ns.namespace, &ops) }
+}
+
+/// Resolves queued misses through gossip, until shutdown.
+pub(crate) fn run_peer_lookups(manager: &OverlayManager, cx: &Context) {
+    while let Some(query) = manager.peer_queries.next() {
+        query_peer(manager, cx, &query);
+        manager.peer_queries.done(&query);
+    }
+}

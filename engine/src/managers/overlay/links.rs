@@ -1,0 +1,132 @@
+//! Creates, repairs and removes the interfaces of overlay endpoints.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::egress::link::repair_egress_link;
+use crate::managers::overlay::namespace::{
+    ensure_overlay_namespace, forget_lost_namespace, overlay_mtu, segment_plans,
+};
+use crate::managers::overlay::peers::overlay_namespace;
+use crate::managers::overlay::{OverlayManager, OverlayNamespace};
+use crate::place::place;
+use kernel::{LinkRef, Netns};
+use model::{Endpoint, Network};
+use plan::{LinkPlan, LinkTag, Op};
+use std::path::PathBuf;
+
+/// What endpoints' links on this host are attached to besides a parent: an overlay's namespace, made if need be.
+pub(crate) fn ensure_segment(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+) -> Result<Option<OverlayNamespace>, Error> {
+    network.settings.driver.is_overlay().then(|| ensure_overlay_namespace(manager, cx, network)).transpose()
+}
+
+/// The same as it is now.
+pub(crate) fn segment_of(manager: &OverlayManager, network: &Network) -> Option<OverlayNamespace> {
+    overlay_namespace(manager, &network.id).filter(|_| network.settings.driver.is_overlay())
+}
+
+/// The link that an endpoint must have. `segment`: the overlay's namespace at its other end; none: it has a parent.
+pub(crate) fn endpoint_plan(network: &Network, endpoint: &Endpoint, segment: Option<&OverlayNamespace>) -> LinkPlan {
+    match segment {
+        Some(overlay_ns) => {
+            let at = (overlay_ns.namespace.path.clone(), overlay_ns.namespace.id.clone());
+            plan::overlay::endpoint(network, endpoint, Some(&at), overlay_ns.mtu)
+        }
+        None => plan::endpoint(network, endpoint),
+    }
+}
+
+/// Removes an endpoint's port in the segment, if it has one.
+pub(crate) fn remove_port(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<(), kernel::Error> {
+    let Some(overlay_ns) = segment_of(manager, network) else { return Ok(()) };
+    // The port takes the other end along.
+    let tag = LinkTag::of(endpoint.id.as_str());
+    cx.kernel.apply(&Netns::Overlay(overlay_ns.namespace), tag, &[Op::DelLink]).map(drop)
+}
+
+/// The commands that make an overlay's namespace and an endpoint in it, for a look beforehand.
+pub(crate) fn sample_overlay(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    sandbox: &str,
+) -> Result<Vec<String>, Error> {
+    let overlay = plan::overlay::namespace_name(network).to_owned();
+    let mtu = overlay_mtu(manager, cx, network);
+    let show = |plan: &LinkPlan, place: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(place));
+    let mut commands =
+        vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
+    commands.extend(segment_plans(manager, cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
+    commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
+    let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
+    let overlay_ns = (PathBuf::from(&overlay), namespace);
+    commands.extend(show(&plan::overlay::endpoint(network, endpoint, Some(&overlay_ns), mtu), sandbox));
+    commands.extend(plan::overlay::port(network, endpoint, mtu).iter().flat_map(|plan| show(plan, &overlay)));
+    Ok(commands)
+}
+
+/// Makes an endpoint's links: the pair between its sandbox and the overlay, and the way out. The bare link comes
+/// first; `claimed` returns when the endpoint's claims are this host's.
+pub(crate) fn make_overlay_links(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    claimed: impl FnOnce() -> Result<(), Error>,
+) -> Result<Option<LinkRef>, Error> {
+    let failed = || Error::kernel("attach to network", &network.name);
+    let overlay_ns = ensure_overlay_namespace(manager, cx, network)?;
+    let plan = endpoint_plan(network, endpoint, Some(&overlay_ns));
+    let ops = plan::delta(&plan, None);
+    let bare = ops.iter().take_while(|op| !matches!(op, Op::AddAddress { .. } | Op::SetUp { .. })).count();
+    let (bare, rest) = ops.split_at(bare);
+    let here = place(&endpoint.attachment);
+    if let Err(error) = cx.kernel.apply(&here, plan.link.tag, bare) {
+        forget_lost_namespace(manager, cx, network, &overlay_ns);
+        return Err(failed()(error));
+    }
+    claimed()?;
+    if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
+        let ops = plan::delta(&port, None);
+        cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
+    }
+    let link = cx.kernel.apply(&here, plan.link.tag, rest).map_err(failed())?;
+    repair_egress_link(&manager.egress, cx, network, endpoint)?;
+    Ok(link)
+}
+
+/// Takes an endpoint's links away.
+pub(crate) fn remove_overlay_links(cx: &Context, endpoint: &Endpoint) -> Result<(), kernel::Error> {
+    let here = place(&endpoint.attachment);
+    if !endpoint.egress.is_empty() {
+        cx.kernel.apply(&here, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
+    }
+    cx.kernel.apply(&here, plan::LinkTag::of(endpoint.id.as_str()), &[Op::DelLink]).map(drop)
+}
+
+/// An endpoint's port on the bridge, as it must be.
+pub(super) fn repair_port(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<(), Error> {
+    let Some(overlay_ns) = overlay_namespace(manager, &network.id) else { return Ok(()) };
+    let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
+    let failed = || Error::kernel("repair the bridge port of endpoint", &endpoint.name);
+    let seen = cx.kernel.observe(&overlay_ns.place(), Some(&[port.link.tag])).map_err(failed())?;
+    let ops = plan::delta(&port, seen.first());
+    if !ops.is_empty() && !seen.is_empty() {
+        cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! Lists the peers of an overlay for the API.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay::peers::{is_lazy, overlay_namespace};
+use model::view::PeerView;
+use model::{ErrorCode, MacAddr, Network};
+use plan::PeerEntry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// What the kernel has, by key.
+struct Seen {
+    neighbours: BTreeMap<IpAddr, MacAddr>,
+    fdb: BTreeMap<MacAddr, IpAddr>,
+}
+
+fn index(entries: Option<&BTreeSet<PeerEntry>>) -> Seen {
+    let mut seen = Seen { neighbours: BTreeMap::new(), fdb: BTreeMap::new() };
+    for entry in entries.into_iter().flatten() {
+        match entry {
+            PeerEntry::Neighbour { address, mac, .. } => drop(seen.neighbours.insert(*address, *mac)),
+            PeerEntry::Fdb { mac, vtep, .. } => drop(seen.fdb.insert(*mac, *vtep)),
+        }
+    }
+    seen
+}
+
+fn peer_views(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    entries: Option<&BTreeSet<PeerEntry>>,
+) -> Vec<PeerView> {
+    let mut seen = index(entries);
+    let expects = entries.is_some() && !is_lazy(network);
+    let tables = manager.tables.lock();
+    let registry = cx.registry.lock();
+    let mut views = Vec::new();
+    for (id, peer) in tables.peers(&network.id).into_iter().flat_map(plan::PeerTable::iter) {
+        let endpoint = registry.remote.get(id);
+        let host = endpoint.and_then(|e| registry.hosts().get(&e.host)).map(|h| h.host.name.clone());
+        let fdb = seen.fdb.remove(&peer.mac);
+        for address in &peer.addresses {
+            let neighbour = seen.neighbours.remove(address);
+            let drift = match (neighbour, fdb) {
+                (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
+                (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
+                (_, Some(vtep)) if vtep != peer.vtep => Some("wrong VTEP in the FDB".to_owned()),
+                _ => None,
+            };
+            views.push(PeerView {
+                endpoint: endpoint.map(|e| e.name.to_string()),
+                host: host.clone(),
+                address: Some(*address),
+                mac: peer.mac,
+                vtep: Some(peer.vtep),
+                neighbour,
+                fdb,
+                drift,
+            });
+        }
+    }
+    drop(registry);
+    let unknown = || Some("stale kernel entry".to_owned());
+    for (address, mac) in seen.neighbours {
+        let fdb = seen.fdb.remove(&mac);
+        let (endpoint, host, vtep) = (None, None, None);
+        let address = Some(address);
+        views.push(PeerView { endpoint, host, address, mac, vtep, neighbour: Some(mac), fdb, drift: unknown() });
+    }
+    for (mac, vtep) in seen.fdb {
+        let (endpoint, host, address) = (None, None, None);
+        views.push(PeerView {
+            endpoint,
+            host,
+            address,
+            mac,
+            vtep: None,
+            neighbour: None,
+            fdb: Some(vtep),
+            drift: unknown(),
+        });
+    }
+    views.sort_by_key(|view| (view.address, view.mac));
+    views
+}
+
+/// Compares the desired peers of an overlay with the kernel's entries.
+pub(crate) fn list_peers(manager: &OverlayManager, cx: &Context, reference: &str) -> Result<Vec<PeerView>, Error> {
+    let network = cx.registry.lock().network(reference)?.clone();
+    if !network.settings.driver.is_overlay() {
+        return Err(Error::Invalid(
+            ErrorCode::Unsupported,
+            format!(
+                "network {} uses the {} driver, but only overlay networks have peers",
+                network.name,
+                network.settings.driver.kind()
+            ),
+        ));
+    }
+    let seen = match overlay_namespace(manager, &network.id) {
+        Some(overlay_ns) => {
+            let failed = Error::kernel("read the peers of overlay", &network.name);
+            Some(cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?)
+        }
+        None => None,
+    };
+    Ok(peer_views(manager, cx, &network, seen.as_ref()))
+}

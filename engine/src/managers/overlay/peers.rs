@@ -1,0 +1,208 @@
+//! The peers of overlays in the kernel's tables: before any traffic (eager), or when the kernel asks (lazy).
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
+use crate::managers::overlay::{OverlayManager, OverlayNamespace};
+use crate::registry::Registry;
+use crate::registry::change::Change;
+use model::{Driver, Endpoint, NamespaceId, Network, NetworkId, PeersMode};
+use plan::{Peer, PeerEntry, PeerKey, PeerOp};
+use std::collections::BTreeSet;
+
+/// An overlay's namespace, if it stands.
+pub(super) fn overlay_namespace(manager: &OverlayManager, network: &NetworkId) -> Option<OverlayNamespace> {
+    manager.namespaces.lock().get(network).cloned()
+}
+
+/// Whether peers of this network are programmed only when they are asked for.
+pub(super) fn is_lazy(network: &Network) -> bool {
+    matches!(network.settings.driver, Driver::Overlay { peers: PeersMode::Lazy, .. })
+}
+
+/// Carries changes of an overlay's tables out, if it has a namespace here. The caller decided on them while it had
+/// the right to the tables.
+fn program_peers(manager: &OverlayManager, cx: &Context, tables: &mut PeerTables, network: &NetworkId, ops: &[PeerOp]) {
+    let (overlay_ns, lazy) = {
+        let registry = cx.registry.lock();
+        let Some(overlay_ns) = manager.namespaces.lock().get(network).cloned() else { return };
+        (overlay_ns, registry.networks.get(network).is_some_and(is_lazy))
+    };
+    let chosen = if lazy { tables.lazy.update(network, ops) } else { ops.to_vec() };
+    if chosen.is_empty() {
+        return;
+    }
+    manager.counters.lock().peer_changes += chosen.len() as u64;
+    if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &chosen) {
+        // The audit compares everything; this is not a reason to stop here.
+        tracing::warn!(network = network.short(), %error, "failed to update peer entries");
+    }
+}
+
+/// The entries that an overlay must have now.
+fn desired_peers(tables: &PeerTables, network: &Network) -> BTreeSet<PeerEntry> {
+    let Some(link) = vxlan().filter(|_| network.settings.driver.has_stored_peers()) else {
+        return BTreeSet::new();
+    };
+    if is_lazy(network) {
+        return tables.lazy.of(&network.id);
+    }
+    tables.peers(&network.id).map(|t| t.entries(&link)).unwrap_or_default()
+}
+
+/// What differs between an overlay's tables and its peers.
+pub(super) fn peer_drift(
+    cx: &Context,
+    tables: &PeerTables,
+    network: &Network,
+    overlay_ns: &OverlayNamespace,
+) -> Result<Vec<PeerOp>, Error> {
+    if !network.settings.driver.has_stored_peers() {
+        return Ok(Vec::new());
+    }
+    let failed = Error::kernel("read the peers of overlay", &network.name);
+    let seen = cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?;
+    Ok(plan::peer_delta(&desired_peers(tables, network), &seen))
+}
+
+/// Compares an overlay's tables with its peers and mends them.
+pub(super) fn sync_peers(
+    manager: &OverlayManager,
+    cx: &Context,
+    tables: &PeerTables,
+    network: &Network,
+    overlay_ns: &OverlayNamespace,
+) -> Result<(), Error> {
+    let ops = peer_drift(cx, tables, network, overlay_ns)?;
+    if ops.is_empty() {
+        return Ok(());
+    }
+    manager.counters.lock().peer_changes += ops.len() as u64;
+    let failed = Error::kernel("program the peers of overlay", &network.name);
+    cx.kernel.program(&overlay_ns.namespace, &ops).map_err(failed)
+}
+
+pub(super) fn network_of_namespace(
+    manager: &OverlayManager,
+    cx: &Context,
+    namespace: &NamespaceId,
+) -> Option<(Network, OverlayNamespace)> {
+    let registry = cx.registry.lock();
+    let namespaces = manager.namespaces.lock();
+    let (id, overlay_ns) = namespaces.iter().find(|(_, overlay_ns)| overlay_ns.namespace.id == *namespace)?;
+    Some((registry.networks.get(id)?.clone(), overlay_ns.clone()))
+}
+
+/// Somebody took entries away or changed them: what must be there comes back.
+pub(super) fn peer_entries_changed(
+    manager: &OverlayManager,
+    cx: &Context,
+    namespace: &NamespaceId,
+    keys: &[PeerKey],
+    seen: Option<&PeerEntry>,
+) {
+    let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
+    if !network.settings.driver.has_stored_peers() {
+        return;
+    }
+    let tables = manager.tables.lock();
+    let ops: Vec<PeerOp> = keys
+        .iter()
+        .filter_map(|key| match (desired_peer(&tables, &network, key), seen) {
+            (Some(entry), seen) if Some(&entry) != seen => Some(PeerOp::Put(entry)),
+            (Some(_), _) | (None, None) => None,
+            // Nobody's: what is not in the store does not belong here.
+            (None, Some(stray)) => Some(PeerOp::Delete(stray.clone())),
+        })
+        .collect();
+    if ops.is_empty() {
+        return;
+    }
+    match cx.kernel.program(&overlay_ns.namespace, &ops) {
+        Ok(()) => {
+            manager.counters.lock().peer_repairs += ops.len() as u64;
+            tracing::info!(
+                network = %network.name, entries = ops.len(),
+                "repaired externally modified peer entries"
+            );
+        }
+        Err(error) => tracing::warn!(network = %network.name, %error, "failed to repair peer entries"),
+    }
+}
+
+/// What must stand at this key.
+fn desired_peer(tables: &PeerTables, network: &Network, key: &PeerKey) -> Option<PeerEntry> {
+    if is_lazy(network) {
+        return tables.lazy.entry(&network.id, key);
+    }
+    tables.peers(&network.id)?.entry(key)
+}
+
+/// After lost notifications: an overlay's tables are compared as a whole.
+pub(super) fn overlay_overrun(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId) {
+    let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
+    if let Err(error) = sync_peers(manager, cx, &manager.tables.lock(), &network, &overlay_ns) {
+        tracing::warn!(network = %network.name, %error, "failed to resynchronize peer entries");
+    }
+}
+
+/// Lets `update` submit peers, then programs the resulting changes into the kernel.
+pub(crate) fn update_peers(manager: &OverlayManager, cx: &Context, update: impl FnOnce(&mut PeerTables, &Registry)) {
+    let mut tables = manager.tables.lock();
+    update(&mut tables, &cx.registry.lock());
+    for (network, ops) in tables.take_pending() {
+        program_peers(manager, cx, &mut tables, &network, &ops);
+    }
+}
+
+/// Updates the desired peers for one registry change.
+pub(super) fn apply_peer_change(
+    manager: &OverlayManager,
+    tables: &mut PeerTables,
+    registry: &Registry,
+    change: &Change,
+) {
+    match change {
+        Change::RemoteEndpoint { network, id, revision } => {
+            match registry.remote.get(id).filter(|e| e.network == *network) {
+                Some(endpoint) => submit_stored_peer(manager, tables, registry, endpoint, *revision),
+                None => tables.submit(PeerSource::Store, network, id, None),
+            }
+        }
+        Change::Host(host) => {
+            for endpoint in registry.remote.of(host) {
+                // The peers of a recovered host get revision 0, so they lose to any that took their addresses.
+                let revision = tables.peer(&endpoint.network, &endpoint.id).map_or(0, |peer| peer.revision);
+                submit_stored_peer(manager, tables, registry, &endpoint, revision);
+            }
+        }
+        Change::NetworkRemoved(network) => tables.remove_network(network),
+        Change::Resync(_) => {
+            tables.retract(PeerSource::Gossip);
+            tables.gossiped.clear();
+        }
+        Change::LocalEndpoint(_) | Change::Record(_) => {}
+    }
+}
+
+/// Submits the peer for a remote endpoint, or removes it if the endpoint's host has failed.
+fn submit_stored_peer(
+    manager: &OverlayManager,
+    tables: &mut PeerTables,
+    registry: &Registry,
+    endpoint: &Endpoint,
+    revision: u64,
+) {
+    let Some(network) = registry.networks.get(&endpoint.network).filter(|n| n.settings.driver.has_stored_peers())
+    else {
+        return;
+    };
+    if registry.hosts().get(&endpoint.host).is_some_and(|host| host.withdrawn) {
+        return tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
+    }
+    let vtep = registry.vtep_of(endpoint).and_then(|vtep| manager.underlay.peer_address(network, vtep));
+    let Some((mac, vtep)) = endpoint.ep_iface.mac.zip(vtep) else { return };
+    let addresses =
+        endpoint.ep_iface.addresses().map(|a| a.addr()).filter(|a| network.subnet_of(*a).is_some()).collect();
+    tables.submit(PeerSource::Store, &network.id, &endpoint.id, Some(Peer { addresses, mac, vtep, revision }));
+}

@@ -1,0 +1,49 @@
+//! The network that carries VXLAN packets between hosts.
+
+use crate::context::Context;
+use crate::host::addresses::{USUAL_MTU, underlay_mtu};
+use crate::schema::validate;
+use model::{Driver, Network, Resolution};
+use std::net::IpAddr;
+
+/// Provides the addresses and the MTU of an overlay's tunnels.
+pub(crate) trait Underlay: Send + Sync {
+    /// Returns the source address of the network's tunnels, or `None` to let the kernel choose.
+    fn local_address(&self, cx: &Context, network: &Network) -> Option<IpAddr>;
+
+    /// Returns the MTU in bytes that is left for the network's endpoints after encapsulation.
+    fn payload_mtu(&self, cx: &Context, network: &Network) -> u32;
+
+    /// Returns the tunnel destination for the host that advertises `vtep`, or `None` if there is no usable one.
+    fn peer_address(&self, network: &Network, vtep: IpAddr) -> Option<IpAddr>;
+}
+
+/// Sends unencrypted VXLAN packets directly between the hosts' advertised addresses.
+pub(crate) struct PlainUnderlay;
+
+impl Underlay for PlainUnderlay {
+    fn local_address(&self, cx: &Context, network: &Network) -> Option<IpAddr> {
+        cx.this_host.vtep().filter(|vtep| fixed_remote(network).is_none_or(|remote| remote.is_ipv6() == vtep.is_ipv6()))
+    }
+
+    fn payload_mtu(&self, cx: &Context, network: &Network) -> u32 {
+        let remote = fixed_remote(network).or(cx.this_host.vtep());
+        let mtu = match remote.filter(|_| !network.settings.driver.has_stored_peers()) {
+            Some(remote) => cx.kernel.route_to(remote).ok().flatten().map_or(USUAL_MTU, |route| route.mtu),
+            None => underlay_mtu(cx),
+        };
+        mtu.saturating_sub(plan::overlay::overhead(remote.is_some_and(|address| address.is_ipv6())))
+    }
+
+    fn peer_address(&self, _network: &Network, vtep: IpAddr) -> Option<IpAddr> {
+        validate::is_host_address(vtep).then_some(vtep)
+    }
+}
+
+/// Returns the remote or multicast address of an overlay that sends all traffic to one destination.
+fn fixed_remote(network: &Network) -> Option<IpAddr> {
+    match network.settings.driver {
+        Driver::Overlay { resolution: Resolution::Remote(address) | Resolution::Group(address), .. } => Some(address),
+        _ => None,
+    }
+}

@@ -1,0 +1,53 @@
+//! Implements [`Manager`] for address probing.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::Manager;
+use crate::managers::probe::ProbeManager;
+use crate::managers::probe::addresses::probe_soon;
+use crate::managers::probe::background::run_probes;
+use crate::managers::probe::conflicts::{conflicts, wrong_gateway};
+use model::view::Finding;
+use model::{Endpoint, Network};
+use std::sync::Arc;
+
+impl Manager for ProbeManager {
+    fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
+        let context = Arc::clone(cx);
+        cx.threads.spawn("probe", move || run_probes(&self, &context))
+    }
+
+    fn stop(&self) {
+        self.lans.stop();
+    }
+
+    fn on_attached(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) {
+        probe_soon(self, cx, network);
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        Ok(conflicts(self, cx, network, endpoints).into_iter().chain(wrong_gateway(cx, network)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::managers::probe::addresses::refuse_taken;
+    use crate::test_context::TestContext;
+    use model::{ErrorCode, FindingCode};
+    use std::net::IpAddr;
+
+    #[test]
+    fn address_of_another_device_is_rejected_and_reported() {
+        let (fixture, manager) = (TestContext::new(), &ProbeManager::default());
+        let cx = &fixture.cx;
+        let network = fixture.add_network("macvlan", &[("parent", "eth0")]);
+        let taken = IpAddr::from([10, 9, 0, 5]);
+        fixture.kernel.add_neighbor(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
+        refuse_taken(manager, cx, &network, &[[10, 9, 0, 6].into()]).unwrap();
+        assert_eq!(refuse_taken(manager, cx, &network, &[taken]).unwrap_err().code(), ErrorCode::AddressInUse);
+        let findings = manager.check_network(cx, &network, &[fixture.endpoint(&network, 5)]).unwrap();
+        assert_eq!(findings[0].code, FindingCode::AddressConflict);
+    }
+}

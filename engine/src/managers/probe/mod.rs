@@ -1,0 +1,25 @@
+//! Detects IP address conflicts with other devices on a LAN (RFC 5227).
+
+pub(crate) mod addresses;
+pub(crate) mod background;
+mod conflicts;
+mod hooks;
+mod lan;
+pub(crate) mod listen;
+mod listeners;
+
+use crate::managers::probe::lan::Lan;
+use crate::managers::probe::listeners::Lans;
+
+/// Owns the listeners on parent interfaces and their probe results.
+#[derive(Default)]
+pub(crate) struct ProbeManager {
+    lans: Lans,
+}
+
+impl ProbeManager {
+    /// Closes the listeners that match `filter`, discarding their results. Returns whether any matched.
+    pub(crate) fn close_listeners(&self, filter: impl Fn(&Lan) -> bool) -> bool {
+        self.lans.close(filter)
+    }
+}

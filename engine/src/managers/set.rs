@@ -1,0 +1,96 @@
+//! The managers of an engine, in the order in which their hooks run.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::Manager;
+use crate::managers::dhcp::DhcpManager;
+use crate::managers::dhcp::keys::validate_lease_record;
+use crate::managers::dns::DnsManager;
+use crate::managers::egress::EgressManager;
+use crate::managers::egress::subnets::validate_prefixes;
+use crate::managers::host_access::{AddressLayout, HostAccessManager};
+use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay::underlay::PlainUnderlay;
+use crate::managers::probe::ProbeManager;
+use model::view::Finding;
+use model::{Endpoint, Network};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// All managers. The named fields serve the calls that only one feature answers, such as obtaining a DHCP lease.
+pub(crate) struct Managers {
+    pub(crate) dhcp: Arc<DhcpManager>,
+    pub(crate) probe: Arc<ProbeManager>,
+    pub(crate) dns: Arc<DnsManager>,
+    pub(crate) host_access: Arc<HostAccessManager>,
+    pub(crate) egress: Arc<EgressManager>,
+    pub(crate) overlay: Arc<OverlayManager>,
+    ordered: Vec<Arc<dyn Manager>>,
+    /// Held while changes are delivered, to keep them in order. Taken before the managers' locks and the registry.
+    delivery: Mutex<()>,
+}
+
+impl Managers {
+    /// Creates the built-in managers, followed by `extra`.
+    pub(crate) fn new(layout: AddressLayout, extra: Vec<Arc<dyn Manager>>) -> Self {
+        let probe = Arc::new(ProbeManager::default());
+        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe)));
+        let dns = Arc::new(DnsManager::default());
+        let host_access = Arc::new(HostAccessManager::new(layout, Arc::clone(&probe)));
+        let egress = Arc::new(EgressManager::default());
+        let overlay = Arc::new(OverlayManager::new(Box::new(PlainUnderlay), Arc::clone(&egress)));
+        // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.
+        let mut ordered: Vec<Arc<dyn Manager>> =
+            vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone(), overlay.clone()];
+        ordered.extend(extra);
+        Self { dhcp, probe, dns, host_access, egress, overlay, ordered, delivery: Mutex::default() }
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<dyn Manager>> {
+        self.ordered.iter()
+    }
+
+    /// Calls `hook` on every manager, even after a failure, and returns the first error.
+    pub(crate) fn run_all(&self, hook: impl Fn(&dyn Manager) -> Result<(), Error>) -> Result<(), Error> {
+        let mut result = Ok(());
+        for manager in &self.ordered {
+            result = result.and(hook(&**manager));
+        }
+        result
+    }
+
+    /// Concatenates the findings that `hook` returns for each manager.
+    pub(crate) fn findings(
+        &self,
+        hook: impl Fn(&dyn Manager) -> Result<Vec<Finding>, Error>,
+    ) -> Result<Vec<Finding>, Error> {
+        let mut findings = Vec::new();
+        for manager in &self.ordered {
+            findings.extend(hook(&**manager)?);
+        }
+        Ok(findings)
+    }
+
+    /// Runs [`Manager::teardown`] in reverse order, stopping at the first error.
+    pub(crate) fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.iter().rev().try_for_each(|manager| manager.teardown(cx, network, endpoint))
+    }
+
+    /// Delivers all published changes to the managers. The caller must not hold the registry lock.
+    pub(crate) fn deliver_changes(&self, cx: &Context) {
+        let _delivery = self.delivery.lock();
+        // Taking the registry lock keeps the changes of one update in one batch.
+        let registry = cx.registry.lock();
+        let changes = cx.changes.take_undelivered();
+        drop(registry);
+        if !changes.is_empty() {
+            self.iter().for_each(|manager| manager.on_changes(cx, &changes));
+        }
+    }
+}
+
+/// Validates a record that belongs to a manager. Accepts keys that no manager owns.
+pub(crate) fn validate_manager_record(key: &str, value: &[u8]) -> Result<(), Error> {
+    validate_lease_record(key, value)?;
+    validate_prefixes(key, value)
+}

@@ -1,0 +1,144 @@
+//! The attach stage that changes the store and the kernel, and its rollback.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::links::{announce, watch_sandbox_of};
+use crate::intent::{Intent, Subject};
+use crate::managers::probe::addresses::{probe_last, refuse_answered};
+use crate::managers::set::Managers;
+use crate::ops::attach::reserve::{Allocation, Reservation};
+use crate::ops::attach::{HandoffRequest, Workload};
+use crate::ops::endpoint::links::{make_endpoint_links, remove_endpoint_links};
+use crate::ops::endpoint::teardown::withdraw_unclaimed;
+use crate::persist::{forget_handoff, set_handoff, write_bound_endpoint};
+use crate::records::EndpointWrite;
+use crate::registry::phase::Phase;
+use crate::system::now;
+use kernel::LinkRef;
+use model::{Handoff, Stage};
+use std::time::Duration;
+use store::Pending;
+
+/// Runs the managers, writes the endpoint's record and returns its new interface. A handoff has no interface yet.
+pub(super) fn commit_reservation(
+    cx: &Context,
+    managers: &Managers,
+    workload: &Workload,
+    reservation: &Reservation<'_>,
+) -> Result<Option<LinkRef>, Error> {
+    let Reservation { network, endpoint, revision, allocation } = reservation;
+    // This precedes all other changes, so that they can be found after a crash.
+    match &workload.handoff {
+        Some(handoff) => record_handoff(cx, handoff, reservation)?,
+        None => cx.intents.write(&Intent::endpoint(network, endpoint))?,
+    }
+    managers.iter().try_for_each(|manager| manager.setup(cx, network, endpoint))?;
+    let mut write = EndpointWrite::default();
+    if let Some(entry) = allocation.outbox_entry(endpoint) {
+        cx.records.update_outbox(&entry)?;
+    } else if workload.handoff.is_some() {
+        let bound = allocation.bound.iter().map(|(key, reserved)| (key.clone(), reserved.revision)).collect();
+        write_bound_endpoint(cx, network, endpoint, *revision, &bound)?;
+    } else {
+        write = cx.records.submit_endpoint(network, endpoint, *revision);
+    }
+    let link =
+        if workload.handoff.is_some() { None } else { create_link_and_record(cx, managers, reservation, write)? };
+    managers.iter().try_for_each(|manager| manager.activate(cx, network, endpoint))?;
+    cx.intents.settle(Subject::Endpoint(endpoint.id.clone()))?;
+    Ok(link)
+}
+
+/// Saves the first stage of a handoff, which takes the place of an intent.
+fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservation<'_>) -> Result<(), Error> {
+    let Allocation { bound, reused, .. } = &reservation.allocation;
+    set_handoff(
+        cx,
+        Handoff {
+            endpoint: reservation.endpoint.id.clone(),
+            network: request.network.clone(),
+            stage: Stage::Reserved,
+            sandbox: None,
+            attachment: None,
+            leased: !bound.is_empty() || reused.as_ref().is_some_and(|(entry, _)| entry.lent.is_some()),
+            since: now(),
+        },
+    )
+}
+
+/// Creates the interface while `write` is in progress, and waits for both.
+fn create_link_and_record(
+    cx: &Context,
+    managers: &Managers,
+    reservation: &Reservation<'_>,
+    write: EndpointWrite,
+) -> Result<Option<LinkRef>, Error> {
+    let Reservation { network, endpoint, allocation, .. } = reservation;
+    let EndpointWrite { mut claims, local } = write;
+    let failed = || Error::store("record endpoint", &endpoint.name);
+    let local_is_copy = claims.is_some();
+    let mut await_claims = || {
+        let Some(pending) = claims.take() else { return Ok(()) };
+        let commit = pending.wait().inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
+        cx.registry.lock().endpoints.set_written(&endpoint.id, commit.revision);
+        Ok(())
+    };
+    // Replies arrive while the interface is created. A probe may precede the claims, because it has no source address.
+    let created = probe_last(&managers.probe, cx, network, &allocation.chosen).and_then(|probe| {
+        // The claims are awaited just before the interface can send, so a host that loses them has sent nothing.
+        Ok((make_endpoint_links(cx, managers, network, endpoint, allocation.link_attempts, &mut await_claims)?, probe))
+    });
+    if let Ok((Some(_), _)) = &created {
+        watch_sandbox_of(cx, endpoint);
+    }
+    // Both commits must finish before the attach is acknowledged or rolled back.
+    let (claimed, saved) = (await_claims(), local.map(Pending::wait).transpose());
+    let (link, probe) = created?;
+    claimed?;
+    if let Some(commit) = saved.map_err(failed())?.filter(|_| !local_is_copy) {
+        cx.registry.lock().endpoints.set_written(&endpoint.id, commit.revision);
+    }
+    // Check for replies first, because the announcement would take the address from its owner.
+    if let Some(probe) = probe {
+        refuse_answered(cx, network, &probe, endpoint.ep_iface.mac, Duration::ZERO)?;
+    }
+    Ok(link.inspect(|link| announce(cx, network, endpoint, link)))
+}
+
+/// Undoes a failed commit. If this fails too, the intent remains and the audit retries.
+pub(super) fn roll_back(cx: &Context, managers: &Managers, reservation: &Reservation<'_>) -> Result<(), Error> {
+    let Reservation { network, endpoint, allocation, .. } = reservation;
+    let Some((entry, _)) = &allocation.reused else { return withdraw_unclaimed(cx, managers, network, endpoint) };
+    remove_endpoint_links(cx, managers, network, endpoint)?;
+    cx.records.update_outbox(entry)?;
+    cx.registry.lock().forget_link(endpoint);
+    managers.teardown(cx, network, endpoint)?;
+    cx.intents.settle(Subject::Endpoint(endpoint.id.clone()))
+}
+
+/// Undoes a failed commit of a handoff, and returns the runtime's reserved addresses to it.
+pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: &Reservation<'_>) -> Result<(), Error> {
+    let Reservation { network, endpoint, allocation, .. } = reservation;
+    let mut registry = cx.registry.lock();
+    if registry.endpoints.written(&endpoint.id).is_some() {
+        drop(registry);
+        // Without an intent, the endpoint must become ready so that the audit can remove it as abandoned.
+        cx.intents
+            .write(&Intent::endpoint(network, endpoint))
+            .inspect_err(|_| cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready))?;
+        return withdraw_unclaimed(cx, managers, network, endpoint);
+    }
+    registry.forget_link(endpoint);
+    allocation.release(&mut registry, network, endpoint);
+    drop(registry);
+    let unrecorded = match &allocation.reused {
+        Some((entry, _)) => cx.records.update_outbox(entry),
+        None => cx.records.delete_local_copy(endpoint).map_err(Error::store("delete endpoint", &endpoint.name)),
+    };
+    // There is no intent to retry from, so every step runs even if an earlier one fails.
+    let mut result = unrecorded.and_then(|()| forget_handoff(cx, &endpoint.id));
+    for manager in managers.iter().rev() {
+        result = result.and(manager.teardown(cx, network, endpoint));
+    }
+    result
+}

@@ -1,0 +1,41 @@
+//! The attach pipeline that Docker, Podman, CNI and `trunkline run` share. Start with [`pipeline`].
+
+mod commit;
+pub(crate) mod pipeline;
+mod prepare;
+mod reserve;
+mod retry;
+#[cfg(test)]
+mod tests;
+
+use crate::Error;
+use crate::registry::request::EndpointRequest;
+use model::request::EndpointSpec;
+use model::{Attachment, EndpointInterface, Name};
+
+/// A container to attach, described independently of the runtime's protocol.
+pub(crate) struct Workload {
+    /// The container's runtime, ID, name and aliases, and the addresses, routes and ports that it requests.
+    pub(crate) request: EndpointRequest,
+    /// The namespace in which the interface is created. For a handoff, this is the host's.
+    pub(crate) namespace: Attachment,
+    /// Set if the runtime moves and configures the interface itself, as Docker does.
+    pub(crate) handoff: Option<HandoffRequest>,
+}
+
+/// The parameters of an endpoint whose interface is created later, when the runtime asks for it.
+pub(crate) struct HandoffRequest {
+    /// The runtime's ID of the network.
+    pub(crate) network: String,
+    /// The endpoint's generated name. Unlike a requested name, it is not sent to a DHCP server.
+    pub(crate) name: Name,
+    /// The addresses that the runtime's IPAM driver has already assigned, if any. The MAC address is unused.
+    pub(crate) assigned: EndpointInterface,
+}
+
+impl Workload {
+    /// Describes a container whose interface the engine creates and configures in `namespace`.
+    pub(crate) fn direct(spec: &EndpointSpec, namespace: Attachment) -> Result<Self, Error> {
+        Ok(Self { request: EndpointRequest::read(spec)?, namespace, handoff: None })
+    }
+}

@@ -1,0 +1,144 @@
+//! Runs the stages of an attach in order: prepare, acquire addresses, reserve, commit and publish.
+
+use crate::Error;
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::events::Notice;
+use crate::managers::dhcp::acquire::{hold_lease, return_lease};
+use crate::managers::probe::addresses::free_abandoned;
+use crate::managers::set::Managers;
+use crate::ops::attach::Workload;
+use crate::ops::attach::commit::{commit_reservation, roll_back, roll_back_handoff};
+use crate::ops::attach::prepare::{acquire_addresses, prepare};
+use crate::ops::attach::reserve::{Reservation, reserve};
+use crate::ops::attach::retry::{Failed, Retry, classify_failure};
+use crate::ops::endpoint::permission::check_named;
+use crate::ops::endpoint::target::locate;
+use crate::ops::network::define::ensure_network;
+use crate::ops::view::objects::endpoint_view;
+use crate::registry::phase::Phase;
+use crate::registry::runtime_networks;
+use crate::system::entropy;
+use kernel::LinkRef;
+use model::request::ConnectRequest;
+use model::view::EndpointView;
+use model::{EndpointId, Runtime};
+use std::time::Duration;
+
+/// The last rank tried for a default route in a sandbox where somebody else has some.
+const LAST_RANK: u32 = 8;
+/// How often an attach that lost a race on a shared store is tried, and the pause before the next try.
+const TRIES: u32 = 32;
+const RACE: Duration = Duration::from_millis(5);
+
+/// Attaches a namespace to a network.
+pub(crate) fn connect_for(
+    cx: &Context,
+    managers: &Managers,
+    caller: Caller,
+    network: &str,
+    request: &ConnectRequest,
+) -> Result<EndpointView, Error> {
+    if request.define.is_none() {
+        // Before the target: who mixes them up is told of the network, which comes first.
+        cx.registry.lock().network(network)?;
+    }
+    let attachment = locate(cx, &request.target)?;
+    check_named(cx, caller, &attachment)?;
+    if let Some(definition) = &request.define {
+        let mut definition = definition.clone();
+        if request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni) {
+            definition.labels.insert(runtime_networks::label(Runtime::Cni), definition.name.clone());
+        }
+        ensure_network(cx, managers, network, &definition)?;
+    }
+    attach(cx, managers, network, &Workload::direct(&request.endpoint, attachment)?)
+}
+
+/// Attaches `workload` to `network`, and returns the endpoint's addresses, routes and DNS settings.
+pub(crate) fn attach(
+    cx: &Context,
+    managers: &Managers,
+    network: &str,
+    workload: &Workload,
+) -> Result<EndpointView, Error> {
+    let (mut priority, mut retries) = (0, 0);
+    loop {
+        let Failed { error, retry } = match try_attach(cx, managers, network, workload, priority) {
+            Ok(view) => return Ok(view),
+            Err(failed) => failed,
+        };
+        match retry {
+            Retry::Rank(next) if next <= LAST_RANK => {
+                priority = next;
+                continue;
+            }
+            Retry::Race if retries < TRIES => std::thread::sleep(RACE * (retries + 1).min(10)),
+            Retry::Taken if retries < TRIES => {}
+            _ if retries == 0 && matches!(error, Error::AwayAddress { .. }) && cx.records.await_first_contact() => {}
+            _ if retries == 0 && error.is_network_full() => free_abandoned(&managers.probe, cx, network),
+            _ => return Err(cx.records.map_store_error(network, error)),
+        }
+        retries += 1;
+    }
+}
+
+/// Runs every stage once. `priority` is the lowest route priority to try.
+fn try_attach(
+    cx: &Context,
+    managers: &Managers,
+    reference: &str,
+    workload: &Workload,
+    priority: u32,
+) -> Result<EndpointView, Failed> {
+    let network = prepare(cx, managers, reference, workload)?;
+    let id = EndpointId::from_entropy(entropy()?);
+    let _guard = cx.locks.endpoint(&id);
+    let (request, lease) = acquire_addresses(cx, managers, &network, &id, workload)?;
+    let reservation = reserve(cx, managers, &network.id, &id, workload, request, priority)
+        .inspect_err(|_| return_lease(&managers.dhcp, cx, &network, &id))?;
+    if let Some(lease) = lease {
+        hold_lease(&managers.dhcp, cx, &id, lease);
+    }
+    let error = match commit_reservation(cx, managers, workload, &reservation) {
+        Ok(link) => return Ok(publish(cx, managers, workload, &reservation, link)?),
+        Err(error) => error,
+    };
+    let rollback = match workload.handoff {
+        Some(_) => roll_back_handoff(cx, managers, &reservation),
+        None => roll_back(cx, managers, &reservation),
+    };
+    if let Err(error) = &rollback {
+        tracing::error!(endpoint = %reservation.endpoint.name, %error, "failed to roll back an incomplete attach");
+    }
+    // The addresses of a handoff are the runtime's choice, so a retry cannot replace them.
+    if rollback.is_err() || workload.handoff.is_some() {
+        return Err(error.into());
+    }
+    Err(classify_failure(cx, &workload.request, &reservation, error))
+}
+
+/// Marks the endpoint as ready and notifies managers and event subscribers.
+fn publish(
+    cx: &Context,
+    managers: &Managers,
+    workload: &Workload,
+    reservation: &Reservation<'_>,
+    link: Option<LinkRef>,
+) -> Result<EndpointView, Error> {
+    let Reservation { network, endpoint, .. } = reservation;
+    let mut registry = cx.registry.lock();
+    let is_stored = registry.endpoints.written(&endpoint.id).is_some() || registry.outbox.is_queued(&endpoint.id);
+    debug_assert!(is_stored, "endpoint {:?} would be acknowledged without a record", endpoint.id);
+    registry.endpoints.enter(&endpoint.id, Phase::Ready);
+    if let Some(link) = link {
+        registry.endpoints.set_link(&endpoint.id, link);
+    }
+    drop(registry);
+    managers.iter().for_each(|manager| manager.on_attached(cx, network, endpoint));
+    let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.to_string()).collect();
+    let attributes = [("network", network.name.to_string()), ("addresses", addresses.join(" "))];
+    let kind = if workload.handoff.is_some() { Notice::EndpointReserve } else { Notice::EndpointConnect };
+    cx.events.emit(kind, endpoint.id.as_str(), endpoint.name.as_str(), &attributes);
+    endpoint_view(cx, managers, &endpoint.id)
+}

@@ -1,0 +1,173 @@
+//! The attach stage that reserves a name, a MAC address and IP addresses in one step, under the registry lock.
+
+use crate::context::Context;
+use crate::locks::LockGuard;
+use crate::managers::set::Managers;
+use crate::ops::attach::Workload;
+use crate::ops::endpoint::offline_ipam::entry_with;
+use crate::registry::Registry;
+use crate::registry::allocate::{claim, free_route_priority, take_given};
+use crate::registry::outbox::OutboxEntry;
+use crate::registry::phase::Phase;
+use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
+use crate::registry::reserved_addresses::ReservedAddress;
+use crate::registry::reuse::reuse_addresses;
+use crate::registry::sticky::ask_for_former;
+use crate::system::entropy;
+use crate::{Error, schema};
+use ipnet::IpNet;
+use model::{Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Name, Network, NetworkId};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// How often a link is tried whose address another one has, which may be of a namespace that is closing.
+const PATIENCE: u32 = 100;
+/// The same for an address that nobody asked for: the next one will do.
+const SHORT_PATIENCE: u32 = 10;
+
+/// An endpoint that exists in the registry, but not yet in the store or the kernel.
+pub(super) struct Reservation<'a> {
+    pub(super) network: Network,
+    pub(super) endpoint: Endpoint,
+    /// The revision that the network's record must still have when the endpoint is committed.
+    pub(super) revision: Option<u64>,
+    pub(super) allocation: Allocation<'a>,
+}
+
+/// Where a new endpoint's addresses came from.
+#[derive(Default)]
+pub(super) struct Allocation<'a> {
+    /// The addresses that the engine chose, and can replace after a conflict.
+    pub(super) chosen: Vec<IpAddr>,
+    /// The runtime's reservations that the endpoint takes over, by claim key.
+    pub(super) bound: BTreeMap<String, ReservedAddress>,
+    /// The outbox entry whose addresses the endpoint reuses during an outage, and the entry's lock.
+    pub(super) reused: Option<(OutboxEntry, LockGuard<'a>)>,
+    /// How many times to try creating the interface while the kernel reports that its address is in use.
+    pub(super) link_attempts: u32,
+    /// Whether the user requested a specific IP address.
+    is_static: bool,
+}
+
+/// Validates `request`, allocates its addresses and adds the endpoint to the registry.
+pub(super) fn reserve<'a>(
+    cx: &'a Context,
+    managers: &Managers,
+    network: &NetworkId,
+    id: &EndpointId,
+    workload: &Workload,
+    mut request: EndpointRequest,
+    priority: u32,
+) -> Result<Reservation<'a>, Error> {
+    let random = entropy()?;
+    let mut registry = cx.registry.lock();
+    let network = registry.network(network.as_str())?.clone();
+    let name = match &workload.handoff {
+        Some(handoff) => handoff.name.clone(),
+        None => endpoint_name(&registry, &request, &workload.namespace, id)?,
+    };
+    check_request(&registry, &network, &name, &request, &workload.namespace)?;
+    let (ep_iface, allocation) = match &workload.handoff {
+        Some(handoff) => allocate_for_handoff(cx, &mut registry, &network, &handoff.assigned, &request, random)?,
+        None => allocate(cx, &mut registry, &network, &name, &mut request, random)?,
+    };
+    request.aliases.extend(allocation.bound.values().find_map(|reserved| reserved.called.clone()));
+    let mut endpoint =
+        request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
+    endpoint.fixed = allocation.is_static;
+    if let Err(error) = managers.iter().try_for_each(|manager| manager.reserve(&registry, &network, &mut endpoint)) {
+        allocation.release(&mut registry, &network, &endpoint);
+        return Err(error);
+    }
+    if workload.handoff.is_none() && plan::needs_route_priority(&network, &endpoint) {
+        endpoint.route_priority = free_route_priority(&registry, &endpoint, priority);
+    }
+    if let Some(entry) = allocation.outbox_entry(&endpoint) {
+        registry.outbox.put(entry);
+    }
+    registry.add_endpoint(&endpoint, Phase::Creating);
+    Ok(Reservation { revision: registry.networks.revision(&network.id), network, endpoint, allocation })
+}
+
+impl Allocation<'_> {
+    /// Returns the outbox entry that records `endpoint` as the new user of reused addresses.
+    pub(super) fn outbox_entry(&self, endpoint: &Endpoint) -> Option<OutboxEntry> {
+        let (entry, _) = self.reused.as_ref()?;
+        Some(OutboxEntry { successor: Some(endpoint.clone()), lent: None, ..entry.clone() })
+    }
+
+    /// Returns the addresses of an unrecorded endpoint to their source. Reused ones stay with the outbox.
+    pub(super) fn release(&self, registry: &mut Registry, network: &Network, endpoint: &Endpoint) {
+        for address in endpoint.ep_iface.addresses().filter(|_| self.reused.is_none()) {
+            let key = schema::claim_key(network, address.addr());
+            match self.bound.get(&key) {
+                Some(reserved) => registry.addresses.reserve(key, reserved.clone()),
+                None => registry.release_claim(&network.id, address.addr(), endpoint.fixed),
+            }
+        }
+    }
+}
+
+/// Allocates the requested, previous or next free addresses. During an outage, it can only reuse released ones.
+fn allocate<'a>(
+    cx: &'a Context,
+    registry: &mut Registry,
+    network: &Network,
+    name: &Name,
+    request: &mut EndpointRequest,
+    random: [u8; 6],
+) -> Result<(EndpointInterface, Allocation<'a>), Error> {
+    let requested = request.addresses();
+    let link_attempts = if requested.is_empty() && request.mac.is_none() { SHORT_PATIENCE } else { PATIENCE };
+    let mut allocation = Allocation {
+        link_attempts,
+        is_static: !requested.is_empty() && !network.settings.dhcp,
+        ..Allocation::default()
+    };
+    if let Some(reason) = cx.records.outage() {
+        let (interface, entry, guard) = reuse_addresses(registry, &cx.locks, network, request, name)
+            .ok_or_else(|| Error::AwayAddress { network: network.name.to_string(), reason })?;
+        allocation.reused = Some((entry, guard));
+        return Ok((interface, allocation));
+    }
+    if ask_for_former(registry, network, name, request) {
+        // The container's previous namespace may still hold the addresses.
+        allocation.link_attempts = PATIENCE;
+    }
+    let interface = claim(registry, network, request, random)?;
+    allocation.chosen = interface.addresses().map(|a| a.addr()).filter(|a| !requested.contains(a)).collect();
+    Ok((interface, allocation))
+}
+
+/// Takes over the addresses that the runtime has `assigned`, or allocates some if there are none.
+fn allocate_for_handoff<'a>(
+    cx: &'a Context,
+    registry: &mut Registry,
+    network: &Network,
+    assigned: &EndpointInterface,
+    request: &EndpointRequest,
+    random: [u8; 6],
+) -> Result<(EndpointInterface, Allocation<'a>), Error> {
+    let addresses: Vec<IpNet> = assigned.addresses().collect();
+    let leased = request.ip.and_then(|ip| IpNet::new(ip.into(), request.prefix?).ok());
+    let reused =
+        entry_with(registry, &cx.locks, network, if addresses.is_empty() { leased.as_slice() } else { &addresses });
+    let bound = match (&reused, cx.records.outage()) {
+        (Some(_), _) => BTreeMap::new(),
+        (None, Some(reason)) => return Err(Error::AwayAddress { network: network.name.to_string(), reason }),
+        (None, None) => take_given(registry, network, &addresses)?,
+    };
+    let interface = match &reused {
+        _ if !addresses.is_empty() => {
+            let derived =
+                assigned.addr.filter(|_| network.settings.mac == MacPolicy::Ipv4).map(|a| MacAddr::from_ipv4(a.addr()));
+            let mac = request.mac.or(derived).unwrap_or_else(|| MacAddr::from_entropy(random));
+            EndpointInterface { mac: network.settings.driver.traits().has_own_mac.then_some(mac), ..assigned.clone() }
+        }
+        Some((entry, _)) => EndpointInterface { mac: request.mac, ..entry.departed.ep_iface.clone() },
+        None => claim(registry, network, request, random)?,
+    };
+    let is_static = bound.values().any(|reserved| reserved.fixed)
+        || reused.as_ref().is_some_and(|(entry, _)| entry.is_lent_by_name());
+    Ok((interface, Allocation { bound, reused, is_static, ..Allocation::default() }))
+}

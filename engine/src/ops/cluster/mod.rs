@@ -1,0 +1,8 @@
+//! The background work of a cluster member: watching the store, registering this host and checking the others.
+
+pub(crate) mod eviction;
+pub(crate) mod liveness;
+pub(crate) mod migration;
+pub(crate) mod registration;
+mod resync;
+pub(crate) mod sync;

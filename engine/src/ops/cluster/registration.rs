@@ -1,0 +1,83 @@
+//! Keeps this host registered in the shared store under a lease.
+
+use crate::context::Context;
+use crate::host::addresses::{local_host_record, underlay_mtu};
+use crate::managers::set::Managers;
+use crate::ops::reconcile::repair::reconcile_all;
+use crate::records::cluster::ClusterRecords;
+use crate::schema;
+use crate::this_host::HostAddress;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+use store::LeaseId;
+
+pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
+    let signal = &cx.threads.signal;
+    let mut lease: Option<LeaseId> = None;
+    let (mut next, mut told) = (Instant::now(), false);
+    loop {
+        let wakes = signal.wakes();
+        if cx.threads.is_stopping() {
+            return;
+        }
+        if cluster.reachability.take_unregistered() {
+            (lease, next) = (None, Instant::now());
+        }
+        if Instant::now() >= next {
+            let kept = match lease {
+                Some(lease) if is_underlay_changed(cx) => put_this_host(cx, lease).map(|()| lease),
+                Some(lease) => cx.store.keep_alive(lease).map(|()| lease),
+                None => register(cx),
+            };
+            next = Instant::now() + cx.this_host.lease_ttl / 3;
+            if let Err(error) = &kept {
+                cx.records.report_failure(error);
+                if !std::mem::replace(&mut told, true) {
+                    tracing::warn!(%error, "failed to register this host in the store; will retry");
+                }
+                next = Instant::now() + (cx.this_host.lease_ttl / 6).min(Duration::from_millis(500));
+            }
+            told &= kept.is_err();
+            lease = match kept {
+                Ok(lease) => Some(lease),
+                // The lease may live on while the store is away.
+                Err(store::Error::NoLease { .. }) => {
+                    // Nor may the store be the one that it was in.
+                    cluster.reachability.look_again();
+                    None
+                }
+                Err(_) => lease,
+            };
+        }
+
+        signal.wait(wakes, next.saturating_duration_since(Instant::now()));
+    }
+}
+
+fn register(cx: &Context) -> Result<LeaseId, store::Error> {
+    let lease = cx.store.grant(cx.this_host.lease_ttl)?;
+    put_this_host(cx, lease).map(|()| lease)
+}
+
+/// Writes this host's record, which the lease holds; its renewal comes next.
+fn put_this_host(cx: &Context, lease: LeaseId) -> Result<(), store::Error> {
+    let host = local_host_record(cx);
+    cx.store.commit(schema::put_host(&host, lease).put(schema::known_key(&host.id), schema::json(&host)))?;
+    tracing::info!(host = %host.name, vtep = %host.vtep, mtu = host.underlay_mtu, "host registered");
+    Ok(())
+}
+
+/// This host has another address on the underlay, such as after a DHCP renewal: the others are told, and its
+/// overlays send from there.
+pub(crate) fn set_address(cx: &Context, managers: &Managers, vtep: IpAddr, gossip: Option<SocketAddr>) {
+    let old = cx.this_host.move_to(HostAddress { vtep: Some(vtep), gossip });
+    tracing::warn!(old = old.vtep.map(tracing::field::display), new = %vtep, "underlay address changed");
+    cx.records.reregister();
+    reconcile_all(cx, managers);
+}
+
+/// Whether this host's underlay has changed since it was registered.
+fn is_underlay_changed(cx: &Context) -> bool {
+    let registered = cx.registry.lock().hosts().get(&cx.this_host.id).map(|h| h.host.underlay_mtu);
+    registered.is_some_and(|mtu| mtu != underlay_mtu(cx))
+}

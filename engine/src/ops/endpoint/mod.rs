@@ -1,0 +1,11 @@
+//! Finds, detaches and tears down endpoints, and manages their interfaces.
+
+pub(crate) mod detach;
+pub(crate) mod links;
+pub(crate) mod offline_ipam;
+pub(crate) mod outbox;
+pub(crate) mod permission;
+pub(crate) mod reservations;
+pub(crate) mod sticky;
+pub(crate) mod target;
+pub(crate) mod teardown;

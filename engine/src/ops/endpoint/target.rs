@@ -1,0 +1,149 @@
+//! Finding the namespace that a request means.
+
+use crate::context::Context;
+use crate::registry::in_use;
+use crate::{Error, ObjectKind, reference};
+use model::request::Target;
+use model::{Attachment, Endpoint, EndpointId, ErrorCode, Sandbox, SandboxProcess};
+use std::io;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// ESRCH.
+const NO_PROCESS: i32 = 3;
+
+/// The namespace behind a target, with its identity. Never the host's own.
+pub(crate) fn locate(cx: &Context, target: &Target) -> Result<Attachment, Error> {
+    let attachment = match target {
+        Target::Sandbox(reference) => {
+            let sandbox = cx.registry.lock().sandbox(reference)?.clone();
+            let found = locate_registered(cx, &sandbox)?;
+            if found.namespace != sandbox.namespace {
+                return Err(Error::Conflict(
+                    ErrorCode::SandboxNotRunning,
+                    format!("sandbox {} is not running", sandbox.name),
+                ));
+            }
+            Attachment { sandbox: Some(sandbox.id), ..found }
+        }
+        Target::Pid(pid) => locate_process(cx, *pid)?,
+        Target::Path(path) => locate_path(cx, path)?,
+        Target::Owner(owner) => {
+            let registry = cx.registry.lock();
+            let found = registry.endpoints.values().find(|e| e.owner.as_ref() == Some(owner));
+            let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
+            found.map(|e| e.attachment.clone()).ok_or_else(missing)?
+        }
+    };
+    if attachment.namespace == cx.this_host.namespace {
+        return Err(Error::HostNamespace { path: attachment.path });
+    }
+    Ok(attachment)
+}
+
+fn locate_path(cx: &Context, path: &Path) -> Result<Attachment, Error> {
+    if !path.is_absolute() {
+        return Err(Error::Invalid(
+            ErrorCode::InvalidArgument,
+            format!("namespace path {} must be absolute", path.display()),
+        ));
+    }
+    let namespace = cx.kernel.namespace(path).map_err(|e| Error::NoNamespace(Box::new(e)))?;
+    Ok(Attachment { path: path.to_owned(), namespace, process: None, sandbox: None })
+}
+
+/// The process that was registered: another one that has its pid by now does not count.
+pub(crate) fn locate_registered(cx: &Context, sandbox: &Sandbox) -> Result<Attachment, Error> {
+    let found = locate_process(cx, sandbox.process.pid)?;
+    if found.process != Some(sandbox.process) {
+        return Err(Error::Conflict(ErrorCode::SandboxNotRunning, format!("sandbox {} is not running", sandbox.name)));
+    }
+    Ok(found)
+}
+
+pub(crate) fn locate_process(cx: &Context, pid: u32) -> Result<Attachment, Error> {
+    let gone = || Error::NotFound {
+        object: ObjectKind::Process,
+        name: pid.to_string(),
+        hint: "; hint: check that it is still running",
+    };
+    let failed =
+        |error: std::io::Error| Error::Invalid(ErrorCode::IoError, format!("failed to inspect process {pid}: {error}"));
+    let started = start_time(pid).map_err(failed)?.ok_or_else(gone)?;
+    let path = PathBuf::from(format!("/proc/{pid}/ns/net"));
+    let namespace = cx.kernel.namespace(&path).map_err(|error| match start_time(pid) {
+        Ok(now) if now == Some(started) => Error::Invalid(ErrorCode::NamespaceNotFound, error.to_string()),
+        // A zombie still has a directory, but no namespaces.
+        Ok(_) => gone(),
+        Err(error) => failed(error),
+    })?;
+    Ok(Attachment { path, namespace, process: Some(SandboxProcess { pid, started }), sandbox: None })
+}
+
+pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Result<EndpointId, Error> {
+    let not_found = |name: String| Error::NotFound {
+        object: ObjectKind::Endpoint,
+        name,
+        hint: "; hint: list endpoints with `trunkline endpoint ls`",
+    };
+    if let Target::Sandbox(reference) = target {
+        let known = cx.registry.lock().network(network)?.clone();
+        // Whoever asks for what is on another host is told so.
+        cx.records.watch_network(&known)?;
+        let registry = cx.registry.lock();
+        let network = registry.network(network)?;
+        let sandbox = registry.sandbox(reference).ok().map(|s| s.id.clone());
+        let matches = |e: &&Endpoint| {
+            e.name.as_str() == reference
+                || reference::is_id(reference, e.id.as_str())
+                || (sandbox.is_some() && e.attachment.sandbox == sandbox)
+        };
+        let found = registry.endpoints.on(&network.id).into_iter().find(matches);
+        let elsewhere = || registry.remote.on(&network.id).into_iter().find(matches);
+        if found.is_none()
+            && let Some(reason) = elsewhere().and_then(|e| in_use::of(&registry, network, &[e]))
+        {
+            return Err(Error::Conflict(ErrorCode::EndpointRemote, reason));
+        }
+        return found
+            .map(|e| e.id.clone())
+            .ok_or_else(|| not_found(format!("{reference} on network {}", network.name)));
+    }
+    if let Target::Owner(owner) = target {
+        let registry = cx.registry.lock();
+        let network = registry.network(network)?;
+        let found = registry.endpoints.on(&network.id).into_iter().find(|e| e.owner.as_ref() == Some(owner));
+        return found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {owner} on network {}", network.name)));
+    }
+    let namespace = match target {
+        // The namespace may be gone: then its path names it still.
+        Target::Path(path) => locate(cx, target).map(|a| a.namespace).or_else(|error| {
+            let registry = cx.registry.lock();
+            let known = registry.endpoints.values().find(|e| e.attachment.path == *path);
+            known.map(|e| e.attachment.namespace.clone()).ok_or(error)
+        })?,
+        _ => locate(cx, target)?.namespace,
+    };
+    let registry = cx.registry.lock();
+    let network = registry.network(network)?;
+    let found = registry.endpoints.on(&network.id).into_iter().find(|e| e.attachment.namespace == namespace);
+    found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {namespace} on network {}", network.name)))
+}
+
+/// When a process started, in clock ticks since boot: field 22 of `/proc/PID/stat`, counted after the
+/// command's closing parenthesis, for the command itself may have blanks and parentheses (proc(5)).
+/// None: it is gone, or a zombie. An error if that can't be told.
+pub(super) fn start_time(pid: u32) -> io::Result<Option<u64>> {
+    let stat = match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
+        // ESRCH: it ended while it was read.
+        Err(error) if error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(NO_PROCESS) => {
+            return Ok(None);
+        }
+        stat => stat?,
+    };
+    let mut fields = stat.rsplit_once(')').map(|(_, fields)| fields).unwrap_or_default().split_ascii_whitespace();
+    if fields.next().is_none_or(|registry| matches!(registry, "Z" | "X" | "x")) {
+        return Ok(None);
+    }
+    Ok(fields.nth(18).and_then(|field| field.parse().ok()))
+}

@@ -1,0 +1,15 @@
+//! Exports the records that can be moved to another store.
+
+use crate::Error;
+use crate::context::Context;
+use crate::schema::export::is_shared_record;
+use std::io::Write;
+
+/// Writes the records that hosts share ([`store::transfer::export`]); how many.
+pub(crate) fn export(cx: &Context, to: impl Write) -> Result<usize, Error> {
+    let failed = || Error::store("export", "the store");
+    let (mut entries, _) = cx.store.list("").map_err(failed())?;
+    entries.retain(|entry| is_shared_record(&entry.key));
+    cx.records.prepare_export(&mut entries);
+    store::transfer::write(entries.into_iter(), to).map_err(failed())
+}

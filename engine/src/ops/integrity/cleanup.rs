@@ -1,0 +1,172 @@
+//! Repairs or removes invalid records. Runs only on the operator's request, never in the periodic audit.
+
+use crate::context::Context;
+use crate::managers::dhcp::keys::is_lease_key;
+use crate::managers::set::Managers;
+use crate::ops::integrity::scan;
+use crate::ops::integrity::scan::{InvalidRecord, scan_all, scan_embedded};
+use crate::ops::integrity::validate::{kind, subject};
+use crate::ops::orphans::refresh_unknown_links;
+use crate::records::cluster::outbox;
+use crate::schema::keys::network_id;
+use crate::schema::{VIEW, host_addresses, validate};
+use crate::{Error, schema};
+use kernel::Netns;
+use model::view::Finding;
+use model::{Endpoint, EndpointId, Network};
+use plan::{LinkTag, Op};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use store::{Change, Entry, Store, Txn};
+
+const IN_USE: &str = ": kept because containers may depend on it; hint: stop them, then run `trunkline gc` again";
+const HOST_DOWN: &str = ": kept because it may belong to an unreachable host; hint: start or remove that host first";
+const NEWER: &str = ": kept because a newer version wrote it; hint: upgrade Trunkline on this host";
+
+/// Rewrites each invalid record whose correct value is known, and removes the others unless they are in use.
+pub(crate) fn collect_invalid(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
+    let invalid = scan_all(cx)?;
+    // Without the shared store there is no telling what is in use.
+    if invalid.is_empty() || cx.records.outage().is_some() || cx.registry.lock().sync.first_pending() {
+        return Ok(Vec::new());
+    }
+    refresh_unknown_links(cx);
+    let mut entries = scan::entries(cx.store.as_ref())?;
+    let known = known_values(cx, managers, &cx.records.untrusted_entries()?);
+    let mut done = Vec::new();
+    // Keys are sorted, so endpoints are removed before their network.
+    for record in invalid {
+        let Entry { key, revision, .. } = &record.entry;
+        let store = if record.shared { cx.store.as_ref() } else { cx.local.as_ref() };
+        let in_main_store = std::ptr::addr_eq(store, cx.store.as_ref());
+        let txn = Txn::new().unchanged(key.clone(), *revision);
+        let (txn, outcome) = if is_newer(&record.entry) {
+            (None, NEWER)
+        } else if let Some(value) = known.get(key).filter(|_| in_main_store) {
+            (Some(txn.put(key.clone(), value.clone())), ": repaired")
+        } else if let Some(reason) = reason_to_keep(cx, &record, &entries) {
+            (None, reason)
+        } else {
+            if in_main_store {
+                entries.retain(|entry| entry.key != *key);
+                if !dry_run {
+                    remove_dependents(cx, &record, &entries)?;
+                }
+            }
+            (Some(txn.delete(key.clone())), ": removed")
+        };
+        if let Some(txn) = txn.filter(|_| !dry_run) {
+            commit(store, txn)?;
+        }
+        done.push(record.finding(outcome));
+    }
+    scan_embedded(cx)?;
+    Ok(done)
+}
+
+/// Commits a conditional change. A conflict means that the record was already replaced or removed.
+fn commit(store: &dyn Store, txn: Txn) -> Result<(), Error> {
+    match store.commit(txn) {
+        Err(error) if !error.is_conflict() => Err(Error::store("clean up", "an invalid record")(error)),
+        _ => Ok(()),
+    }
+}
+
+fn is_newer(entry: &Entry) -> bool {
+    let supported = match kind(&entry.key) {
+        schema::NETWORKS => Network::SCHEMA,
+        schema::ENDPOINTS => Endpoint::SCHEMA,
+        _ => return false,
+    };
+    let is_unsupported = |feature: &Value| feature.as_str().is_some_and(|name| !Network::SUPPORTED.contains(&name));
+    serde_json::from_slice::<Value>(&entry.value).is_ok_and(|record| {
+        record.get("schema").and_then(Value::as_u64).is_some_and(|schema| schema > supported.into())
+            || record.get("requires").and_then(Value::as_array).is_some_and(|all| all.iter().any(is_unsupported))
+    })
+}
+
+/// Rebuilds the records of loaded networks and their endpoints, including names and claims.
+fn known_values(cx: &Context, managers: &Managers, entries: &[Entry]) -> BTreeMap<String, Vec<u8>> {
+    let stored = entries.iter().filter(|entry| kind(&entry.key) == schema::ENDPOINTS);
+    let stored: Vec<_> = stored.filter_map(|entry| validate::endpoint(&entry.key, &entry.value).ok()).collect();
+    let (registry, host) = (cx.registry.lock(), &cx.this_host.id);
+    let mut txns: Vec<_> = registry.ready_networks().map(|network| schema::put_network(network, None)).collect();
+    for endpoint in stored.iter().chain(registry.remote.values()).chain(registry.endpoints.values()) {
+        let network = registry.networks.get(&endpoint.network);
+        txns.extend(network.map(|network| schema::put_endpoint(network, &cx.records.stored_form(endpoint), None)));
+    }
+    let mut values = BTreeMap::new();
+    for change in txns.into_iter().flat_map(|txn| txn.changes) {
+        if let Change::Put { key, value, .. } = change {
+            values.insert(key, value);
+        }
+    }
+    for (id, addresses) in &managers.host_access.records() {
+        let Some(network) = registry.networks.get(id) else { continue };
+        values.insert(host_addresses::key(id, host), host_addresses::record(addresses));
+        for address in addresses {
+            values.insert(schema::claim_key(network, *address), host_addresses::owner(id, host).into_bytes());
+        }
+    }
+    values
+}
+
+fn reason_to_keep(cx: &Context, record: &InvalidRecord, entries: &[Entry]) -> Option<&'static str> {
+    let key = record.entry.key.trim_start_matches(VIEW);
+    let (registry, subject) = (cx.registry.lock(), subject(key));
+    let unknown = registry.unknown_links.links();
+    let in_use = match kind(key) {
+        schema::NETWORKS => {
+            let endpoints = format!("{}{subject}/", schema::ENDPOINTS);
+            entries.iter().any(|entry| entry.key.starts_with(&endpoints))
+        }
+        schema::PARENTS => registry.networks.values().any(|network| {
+            network.parent.as_ref().is_some_and(|parent| parent.as_str() == subject)
+                && !registry.endpoints.on(&network.id).is_empty()
+        }),
+        // The key does not name the endpoint that took over the IP addresses.
+        outbox::PREFIX => !unknown.is_empty(),
+        _ => subject.parse::<EndpointId>().is_ok_and(|id| {
+            registry.endpoints.contains_key(&id) || unknown.iter().any(|link| link.tag == LinkTag::of(id.as_str()))
+        }),
+    };
+    // A running host writes its own records again when they are deleted. An unreachable one cannot.
+    let owner_may_be_down = record.shared
+        && matches!(kind(key), schema::ENDPOINTS | schema::SHIMS)
+        && registry.hosts().values().any(|host| host.missing_since.is_some() && host.host.id != cx.this_host.id);
+    in_use.then_some(IN_USE).or(owner_may_be_down.then_some(HOST_DOWN))
+}
+
+/// Removes the names, claims, leases and host interface of a network or endpoint whose record is being removed.
+fn remove_dependents(cx: &Context, record: &InvalidRecord, entries: &[Entry]) -> Result<(), Error> {
+    let key = record.entry.key.as_str();
+    let id = subject(key);
+    // A stray key can end in the ID of an object that has a valid record elsewhere.
+    let is_object = |key: &str| matches!(kind(key), schema::NETWORKS | schema::ENDPOINTS) && subject(key) == id;
+    if !is_object(key) || entries.iter().any(|entry| is_object(&entry.key)) {
+        return Ok(());
+    }
+    for entry in entries {
+        let is_dependent = match kind(&entry.key) {
+            // Left for a later audit, so that the owner has time to write its record again.
+            schema::CLAIMS if record.shared => false,
+            schema::CLAIMS | schema::VNIS | "network-name/" | "endpoint-name/" => {
+                String::from_utf8_lossy(&entry.value).rsplit(' ').next() == Some(id)
+            }
+            schema::SHIMS => entry.key.split('/').nth(1) == Some(id),
+            key if is_lease_key(key) => subject(&entry.key) == id,
+            _ => false,
+        };
+        if is_dependent {
+            let txn = Txn::new().unchanged(entry.key.clone(), entry.revision).delete(entry.key.clone());
+            commit(cx.store.as_ref(), txn)?;
+            cx.registry.lock().addresses.forget_others_claim(&entry.key);
+        }
+    }
+    // A key in a shared store is untrusted, and must not select a host interface for deletion.
+    if let Some(network) = network_id(key).filter(|_| !record.shared) {
+        let removed = cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network), &[Op::DelLink]);
+        removed.map_err(Error::kernel("remove the host interface of network", network.short()))?;
+    }
+    Ok(())
+}

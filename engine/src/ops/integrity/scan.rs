@@ -1,0 +1,86 @@
+//! Finds invalid records, at startup and for `check`.
+
+use crate::context::Context;
+use crate::ops::integrity::validate::validate_record;
+use crate::registry::quarantine::reason;
+use crate::schema::VIEW;
+use crate::this_host::ID;
+use crate::{Error, schema};
+use model::view::Finding;
+use model::{Attachment, Endpoint, FindingCode, HostId};
+use store::{Entry, Store, Txn};
+
+/// A record that failed validation or loading.
+pub(super) struct InvalidRecord {
+    pub(super) entry: Entry,
+    /// Whether it is in the shared store rather than the embedded one.
+    pub(super) shared: bool,
+    reason: String,
+}
+
+impl InvalidRecord {
+    /// Describes the record, followed by `suffix`.
+    pub(super) fn finding(&self, suffix: &str) -> Finding {
+        let message = format!("invalid record ({}){suffix}", model::split_hint(&self.reason).0);
+        Finding::new(FindingCode::InvalidRecord, "record", self.entry.key.escape_debug(), message)
+    }
+}
+
+/// Lists all entries of a store.
+pub(super) fn entries(store: &dyn Store) -> Result<Vec<Entry>, Error> {
+    Ok(store.list("").map_err(Error::store("list", "records"))?.0)
+}
+
+fn problem(entry: &Entry) -> Option<String> {
+    validate_record(&entry.key, &entry.value).err().as_ref().map(reason)
+}
+
+/// Finds the invalid records in the embedded store and updates the quarantine.
+pub(super) fn scan_embedded(cx: &Context) -> Result<Vec<InvalidRecord>, Error> {
+    let invalid = |entry: Entry| {
+        let reason = problem(&entry).or_else(|| cx.registry.lock().quarantine.rejection(&entry.key))?;
+        Some(InvalidRecord { entry, shared: false, reason })
+    };
+    let found: Vec<_> = entries(cx.raw_local.as_ref())?.into_iter().filter_map(invalid).collect();
+    cx.registry.lock().quarantine.update(found.iter().map(|record| record.entry.key.clone()).collect());
+    Ok(found)
+}
+
+/// Finds the invalid records in the embedded store and, if it is reachable, the shared store.
+pub(super) fn scan_all(cx: &Context) -> Result<Vec<InvalidRecord>, Error> {
+    let mut found = scan_embedded(cx)?;
+
+    let invalid = |entry| Some(InvalidRecord { reason: problem(&entry)?, entry, shared: true });
+    found.extend(cx.records.untrusted_entries()?.into_iter().filter_map(invalid));
+    Ok(found)
+}
+
+/// Logs and quarantines the invalid records in the embedded store. Must run before anything is loaded.
+pub(crate) fn quarantine_invalid(cx: &Context) -> Result<(), Error> {
+    for InvalidRecord { entry, reason, .. } in scan_embedded(cx)? {
+        tracing::error!(key = ?entry.key, reason, "found invalid record; hint: run `trunkline check`");
+    }
+    Ok(())
+}
+
+/// Reports all invalid records.
+pub(crate) fn invalid_record_findings(cx: &Context) -> Result<Vec<Finding>, Error> {
+    Ok(scan_all(cx)?.iter().map(|record| record.finding("; hint: run `trunkline gc` to repair or remove it")).collect())
+}
+
+/// Restores an invalid host ID from this host's endpoints. Without endpoints, deletes it so that a new one is made.
+pub(crate) fn restore_host_id(local: &dyn Store) -> Result<(), Error> {
+    let stored = local.get(ID).map_err(Error::store("read", ID))?;
+    if stored.is_none_or(|entry| String::from_utf8_lossy(&entry.value).parse::<HostId>().is_ok()) {
+        return Ok(());
+    }
+    let host = entries(local)?
+        .iter()
+        .filter(|entry| entry.key.trim_start_matches(VIEW).starts_with(schema::ENDPOINTS))
+        .filter_map(|entry| schema::read::<Endpoint>(&entry.key, &entry.value).ok())
+        .find(|endpoint| endpoint.attachment != Attachment::remote())
+        .map(|endpoint| endpoint.host);
+    tracing::error!(restored = host.is_some(), "replacing invalid host ID");
+    let txn = host.map_or_else(|| Txn::new().delete(ID), |host| Txn::new().put(ID, host.as_str()));
+    local.commit(txn).map(drop).map_err(Error::store("replace", ID))
+}

@@ -1,0 +1,60 @@
+//! Defines what a valid record is, for writing, importing and loading alike.
+
+use crate::gossip::read_key;
+use crate::managers::set::validate_manager_record;
+use crate::ops::docker::network;
+use crate::records::cluster::outbox;
+use crate::registry::outbox::OutboxEntry;
+use crate::registry::pools::PendingPool;
+use crate::registry::runtime_networks::Binding;
+use crate::registry::{network_record, reserved_addresses};
+use crate::schema::{VIEW, host_addresses, read, sticky, validate};
+use crate::{Error, schema};
+use model::{EndpointId, Handoff, NetworkId, ProvisionedLink, Sandbox};
+
+/// Returns the first segment of a key, including its slash.
+pub(super) fn kind(key: &str) -> &str {
+    key.split_inclusive('/').next().unwrap_or_default()
+}
+
+/// Returns the last segment of a key, which is the ID or name of the object.
+pub(super) fn subject(key: &str) -> &str {
+    key.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
+}
+
+/// Checks one record in isolation. Unknown kinds of record pass, because a newer version may have written them.
+///
+/// # Errors
+/// The record cannot be parsed, does not match its key, or has impossible values.
+pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
+    let require = |holds: bool, reason| if holds { Ok(()) } else { Err(Error::record(key, reason)) };
+    let matches_key = |id: &str| require(id == subject(key), "the record does not match its key");
+    let text = || String::from_utf8_lossy(value);
+    match kind(key) {
+        schema::NETWORKS => network_record::validate(key, value),
+        schema::ENDPOINTS => validate::endpoint(key, value).map(drop),
+        schema::HOSTS | schema::KNOWN_HOSTS => validate::host(key, value).map(drop),
+        schema::REMOVED_HOSTS => validate::removal(key, value).map(drop),
+        schema::SHIMS => host_addresses::addresses(key, value).map(drop),
+        schema::GOSSIP_KEY => require(read_key(value).is_some(), "expected 64 hexadecimal digits"),
+        schema::VNIS | "network-name/" => require(text().parse::<NetworkId>().is_ok(), "expected a network ID"),
+        "endpoint-name/" => require(text().parse::<EndpointId>().is_ok(), "expected an endpoint ID"),
+        schema::CLAIMS => {
+            let owned = matches!(text().split_once(' '), Some(("endpoint" | "host" | "shim", _)));
+            require(owned || reserved_addresses::read_owner(value).is_some(), "expected the owner of an IP address")
+        }
+        schema::PARENTS => matches_key(read::<ProvisionedLink>(key, value)?.name.as_str()),
+        schema::SANDBOXES => matches_key(read::<Sandbox>(key, value)?.id.as_str()),
+        sticky::FORMER => sticky::read(key, value).map(drop),
+        schema::HANDOFFS => matches_key(read::<Handoff>(key, value)?.endpoint.as_str()),
+        network::PREFIX | schema::NETWORK_HOLDS => read::<Binding>(key, value).map(drop),
+        schema::PENDING_POOLS => read::<PendingPool>(key, value).map(drop),
+        outbox::PREFIX => matches_key(read::<OutboxEntry>(key, value)?.departed.id.as_str()),
+
+        VIEW => key
+            .strip_prefix(VIEW)
+            .filter(|cached| matches!(kind(cached), schema::NETWORKS | schema::ENDPOINTS | schema::SHIMS))
+            .map_or(Ok(()), |cached| validate_record(cached, value)),
+        _ => validate_manager_record(key, value),
+    }
+}

@@ -1,0 +1,16 @@
+//! The engine's operations: functions that sequence the registry, the records, the kernel and the managers.
+
+pub(crate) mod attach;
+pub(crate) mod cluster;
+pub(crate) mod docker;
+pub(crate) mod endpoint;
+pub(crate) mod export;
+pub(crate) mod integrity;
+pub(crate) mod load;
+pub(crate) mod metrics;
+pub(crate) mod network;
+mod orphans;
+pub(crate) mod reconcile;
+pub(crate) mod sandbox;
+pub(crate) mod status;
+pub(crate) mod view;

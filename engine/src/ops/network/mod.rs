@@ -1,0 +1,10 @@
+//! Making and removing networks.
+
+pub(crate) mod create;
+pub(crate) mod define;
+mod draft;
+pub(crate) mod first_use;
+pub(crate) mod inspect;
+pub(crate) mod parent;
+pub(crate) mod remove;
+pub(crate) mod teardown;

@@ -1,0 +1,116 @@
+//! Reports the differences between the records and the kernel, for `trunkline check`.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::{changes_here, changes_inside, with_gc_hint};
+use crate::host::drift::host_drift;
+use crate::managers::dns::check::check_names;
+use crate::managers::set::Managers;
+use crate::ops::docker::link::check_handoff;
+use crate::ops::docker::network::check_plugin;
+use crate::ops::integrity::scan::invalid_record_findings;
+use crate::ops::orphans;
+use crate::ops::orphans::{check_left_links, check_unknown_links};
+use crate::ops::reconcile::claims::{check_claims, check_orphans};
+use crate::ops::reconcile::intents::{interrupted_operation, stale_intents};
+use crate::ops::reconcile::repair::{endpoint_drift, parent_plans, ready_networks, standing_trouble};
+use crate::ops::view::hosts::check_hosts;
+use crate::persist::handoff_stage;
+use model::FindingCode;
+use model::view::Finding;
+use std::collections::BTreeSet;
+
+/// What differs between the store, the address plan and the kernel. Changes nothing.
+pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    let found = check_all(cx, managers);
+    let Err(Error::Store { source, .. }) = &found else { return found };
+    cx.records.report_failure(source);
+    // It went away just now: the second look tells so, with all that is found without it.
+    if cx.records.outage().is_some() { check_all(cx, managers) } else { found }
+}
+
+fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    let mut found = check_host(cx, managers)?;
+    found.extend(invalid_record_findings(cx)?);
+    found.extend(check_orphans(cx)?);
+    found.extend(check_names(&managers.dns, cx)?);
+    Ok(found)
+}
+
+/// The same as far as it is about this host: what it costs does not grow with the cluster.
+pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    let (networks, mut found) = (ready_networks(cx), Vec::new());
+    // A parent that is down is told once, with its networks and what helps.
+    let mut told = BTreeSet::new();
+    for network in &networks {
+        if let Some(reason) = standing_trouble(cx, network) {
+            found.push(reason.into_finding("network", &network.name));
+            told.extend(network.parent.as_ref().map(|parent| format!("trunkline parent {parent}")));
+        }
+    }
+    for (_, drift) in
+        host_drift(cx, parent_plans(cx))?.into_iter().filter(|(_, drift)| !told.contains(&drift.plan.link.alias))
+    {
+        found.push(changes_here(&drift.ops).into_finding("link", &drift.plan.link.alias));
+    }
+    for network in networks {
+        let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+        found.extend(managers.findings(|manager| manager.check_network(cx, &network, &endpoints))?);
+        for endpoint in endpoints {
+            if let Some(stage) = handoff_stage(cx, &endpoint.id) {
+                found.extend(check_handoff(cx, &network, &endpoint, stage));
+                continue;
+            }
+
+            match endpoint_drift(cx, managers, &network, &endpoint, plan::delta) {
+                Ok(None) => {}
+                Ok(Some(drift)) => found.push(changes_inside(&drift.ops).into_finding("endpoint", &endpoint.name)),
+                Err(error) => {
+                    found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
+                }
+            }
+        }
+    }
+    found.extend(check_plugin(cx));
+    found.extend(check_hosts(cx));
+    found.extend(managers.findings(|manager| manager.check(cx))?);
+    found.extend(check_claims(cx, managers)?);
+    found.extend(unknown_links(cx)?);
+    found.extend(check_unknown_links(cx));
+    found.extend(check_left_links(cx)?);
+    found.extend(stale_intents(cx)?.iter().map(interrupted_operation).map(with_gc_hint));
+    Ok(found)
+}
+
+/// Links of the host that say they are ours but that no record knows. Told, never touched: an alias can
+/// be forged.
+fn unknown_links(cx: &Context) -> Result<Vec<Finding>, Error> {
+    let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
+    let registry = cx.registry.lock();
+    let mut tags: BTreeSet<u32> = registry.parents().values().map(|p| p.group).collect();
+    tags.extend(registry.networks.values().map(|n| plan::host_access_tag(&n.id).0));
+    tags.insert(plan::overlay::GATEWAY_TAG.0);
+    tags.extend(registry.endpoints.values().map(|e| plan::overlay::egress_tag(e).0));
+    // Those that wait for their engine.
+    tags.extend(registry.runtimes.handoffs().keys().map(|id| plan::LinkTag::of(id.as_str()).0));
+    tags.extend(registry.unknown_links.links().iter().map(|link| link.tag.0));
+    let ours = |l: &&plan::LinkInfo| {
+        let marked = l.alias.as_deref().is_some_and(|a| a.starts_with("trunkline "));
+        marked && !orphans::is_left(l)
+    };
+    let unknown = links.iter().filter(ours).filter(|l| !tags.contains(&l.group));
+    Ok(unknown
+        .map(|l| {
+            Finding::new(
+                FindingCode::UnknownHostInterface,
+                "link",
+                &l.name,
+                format!(
+                    "interface is labeled as managed by Trunkline but is not in the store; hint: if it is unused, \
+                     run `ip link del {}`",
+                    l.name
+                ),
+            )
+        })
+        .collect())
+}

@@ -1,0 +1,166 @@
+//! Finds missing and orphaned claims and endpoint records.
+
+use crate::context::Context;
+use crate::findings::with_gc_hint;
+use crate::managers::set::Managers;
+use crate::ops::endpoint::sticky::forget_stray_former;
+use crate::ops::integrity::validate::validate_record;
+use crate::registry::reserved_addresses;
+use crate::schema::host_addresses;
+use crate::{Error, schema};
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+use std::collections::{BTreeMap, BTreeSet};
+use store::{Entry, Txn};
+
+/// A record of the shared store that nobody stands for.
+pub(crate) struct Orphan {
+    pub(crate) found: Finding,
+    pub(crate) remove: Txn,
+}
+
+/// Whose addresses on this host lack their claim.
+pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    if let Some(reason) = cx.records.outage() {
+        return Ok(vec![Finding::new(
+            FindingCode::StoreUnreachable,
+            "store",
+            &cx.this_host.store_name,
+            format!("store is unreachable, so IP allocations were not verified: {reason}"),
+        )]);
+    }
+    // First what is known, then what is stored: what is attached in between is not known, and missed by nobody.
+    let known = own_claims(cx, managers);
+    let prefixes: BTreeSet<String> = {
+        let registry = cx.registry.lock();
+        let used =
+            |n: &&Network| !registry.endpoints.on(&n.id).is_empty() || !managers.host_access.addresses(n).is_empty();
+        registry.ready_networks().filter(used).flat_map(schema::claim_prefixes).collect()
+    };
+    let mut stored = BTreeSet::new();
+    for prefix in prefixes {
+        let (claims, _) = cx.store.list(&prefix).map_err(Error::store("list", "IP allocations"))?;
+        stored.extend(claims.into_iter().map(|claim| claim.key));
+    }
+    let now = own_claims(cx, managers);
+    let missing = known.iter().filter(|(key, owner)| !stored.contains(*key) && now.get(*key) == Some(owner));
+    let found = |(key, _)| {
+        Finding::new(
+            FindingCode::AllocationMissing,
+            "claim",
+            key,
+            "IP address is in use but not allocated in the store",
+        )
+    };
+    Ok(missing.map(found).collect())
+}
+
+/// Claims and records in the store that nobody stands for, whichever host wrote them.
+pub(super) fn check_orphans(cx: &Context) -> Result<Vec<Finding>, Error> {
+    if cx.records.outage().is_some() {
+        return Ok(Vec::new());
+    }
+    let (entries, _) = cx.store.list("").map_err(Error::store("list", "IP allocations"))?;
+    Ok(orphans(cx, &entries)?.into_iter().map(|orphan| with_gc_hint(orphan.found)).collect())
+}
+
+/// The claims of this host's endpoints and networks that stand, with their owners.
+fn own_claims(cx: &Context, managers: &Managers) -> BTreeMap<String, String> {
+    let registry = cx.registry.lock();
+    let mut all = BTreeMap::new();
+    for network in registry.ready_networks() {
+        let shim = managers.host_access.addresses(network);
+        all.extend(shim.iter().map(|a| (schema::claim_key(network, *a), network.id.to_string())));
+    }
+    for endpoint in registry.endpoints.values() {
+        let Some(network) = registry.networks.get(&endpoint.network) else { continue };
+        if !registry.endpoints.is_changing(&endpoint.id) && !registry.outbox.is_queued(&endpoint.id) {
+            let claims = endpoint.ep_iface.addresses().map(|a| schema::claim_key(network, a.addr()));
+            all.extend(claims.map(|key| (key, endpoint.id.to_string())));
+        }
+    }
+    all
+}
+
+/// Of everything in the store, at one moment: claims without the record of their owner, and this host's records
+/// without their endpoints.
+fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
+    let below = |prefix: &'static str| entries.iter().filter(move |e| e.key.starts_with(prefix));
+    let last = |key: &str| key.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
+    let owners: BTreeSet<String> = below(schema::ENDPOINTS)
+        .map(|e| format!("endpoint {}", last(&e.key)))
+        .chain(below(schema::NETWORKS).map(|e| format!("host {}", last(&e.key))))
+        .chain(
+            below(schema::SHIMS)
+                .filter_map(|e| host_addresses::parse_key(&e.key))
+                .map(|(n, host)| host_addresses::owner(&n, &host)),
+        )
+        .collect();
+    let mut found = Vec::new();
+    let hosts: BTreeSet<&str> =
+        below(schema::KNOWN_HOSTS).filter_map(|e| e.key.trim_end_matches('/').rsplit('/').next()).collect();
+    // One that stands alone is its host's to release, as long as that may come back.
+    let alone = |claim: &Entry| {
+        reserved_addresses::read_owner(&claim.value).is_some_and(|(host, _)| match host == cx.this_host.id {
+            true => cx.registry.lock().addresses.reserved().contains_key(&claim.key),
+            false => hosts.contains(host.as_str()),
+        })
+    };
+    let owned = |claim: &Entry| owners.contains(&*String::from_utf8_lossy(&claim.value)) || alone(claim);
+    // An invalid record may belong to a running container. `integrity::cleanup` handles those.
+    let is_valid = |entry: &Entry| validate_record(&entry.key, &entry.value).is_ok();
+    for claim in below(schema::CLAIMS).filter(|e| !owned(e) && is_valid(e)) {
+        found.push(Orphan {
+            found: Finding::new(FindingCode::OrphanedAllocation, "claim", &claim.key, "IP allocation has no owner"),
+            remove: Txn::new().unchanged(claim.key.clone(), claim.revision).delete(claim.key.clone()),
+        });
+    }
+    for entry in below(schema::ENDPOINTS) {
+        let Ok(endpoint) = schema::read::<Endpoint>(&entry.key, &entry.value) else { continue };
+        let network = {
+            let registry = cx.registry.lock();
+            let known = registry.outbox.has_departed(&endpoint.id) || registry.endpoints.contains_key(&endpoint.id);
+            let running = endpoint.ep_iface.addresses().any(|a| registry.unknown_links.use_address(a.addr()));
+            let known = known || running || registry.quarantine.contains(&entry.key);
+            registry.networks.get(&endpoint.network).filter(|_| !known && endpoint.host == cx.this_host.id).cloned()
+        };
+        let Some(network) = network.filter(|_| is_valid(entry)) else { continue };
+        // It may have been detached since the list.
+        if cx.store.get(&entry.key).map_err(Error::store("read", &entry.key))?.is_some() {
+            found.push(Orphan {
+                found: Finding::new(
+                    FindingCode::OrphanedRecord,
+                    "endpoint",
+                    &endpoint.name,
+                    "endpoint is in the store but does not exist on this host",
+                ),
+                remove: schema::delete_endpoint(&network, &endpoint),
+            });
+        }
+    }
+    Ok(found)
+}
+
+/// Releases what nobody stands for.
+pub(super) fn collect_orphans(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+    if cx.records.outage().is_some() || cx.registry.lock().sync.first_pending() {
+        return Ok(Vec::new());
+    }
+    let (entries, _) = cx.store.list("").map_err(Error::store("list", "IP allocations"))?;
+    if !dry_run {
+        forget_stray_former(cx, &entries)?;
+    }
+    let mut done = Vec::new();
+    for orphan in orphans(cx, &entries)? {
+        if !dry_run {
+            match cx.store.commit(orphan.remove) {
+                Err(error) if !error.is_conflict() => {
+                    return Err(Error::store("release", &orphan.found.name)(error));
+                }
+                _ => {}
+            }
+        }
+        done.push(orphan.found);
+    }
+    Ok(done)
+}

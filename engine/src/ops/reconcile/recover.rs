@@ -1,0 +1,70 @@
+//! The start: reading the records, settling what a crash cut short, and making the kernel follow.
+
+use crate::context::Context;
+use crate::host::test_link::remove_test_links;
+use crate::managers::set::Managers;
+use crate::ops::docker::pending_pools::load_pools;
+use crate::ops::orphans::find_unknown_links;
+use crate::ops::reconcile::audit::collect_parents;
+use crate::ops::reconcile::intents::{intent_kind, intent_name, roll_back_intent};
+use crate::ops::reconcile::repair::reconcile_all;
+use crate::ops::sandbox::check_sandbox;
+use crate::{Error, place};
+use model::Sandbox;
+
+pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
+    let registry = cx.registry.lock();
+    tracing::info!(
+        networks = registry.networks.len(),
+        endpoints = registry.endpoints.len(),
+        "loaded state from the store"
+    );
+    drop(registry);
+    for intent in cx.intents.intents()? {
+        tracing::warn!(
+            object = intent_kind(&intent),
+            name = intent_name(&intent),
+            "cleaning up an interrupted operation"
+        );
+        if let Err(error) = roll_back_intent(cx, managers, &intent) {
+            // The intent stays: the next audit tries again.
+            tracing::error!(%error, "failed to clean up an interrupted operation; will retry");
+        }
+    }
+    managers.iter().try_for_each(|manager| manager.recover(cx))?;
+    // Not before: a network whose making was cut short has given its pools back.
+    load_pools(cx)?;
+    if let Err(error) = collect_parents(cx, false) {
+        tracing::error!(%error, "failed to remove unused parent interfaces; will retry");
+    }
+    remove_test_links(cx);
+    find_sandboxes(cx, managers);
+    find_unknown_links(cx)?;
+    reconcile_all(cx, managers);
+    watch_sandboxes(cx);
+    Ok(())
+}
+
+/// Which of the sandboxes that ran when the daemon was last here still run.
+fn find_sandboxes(cx: &Context, managers: &Managers) {
+    let running: Vec<Sandbox> = cx.registry.lock().sandboxes.running().cloned().collect();
+    for sandbox in running {
+        if let Err(error) = check_sandbox(cx, managers, &sandbox) {
+            tracing::error!(sandbox = %sandbox.name, %error, "failed to record the sandbox's exit; will retry");
+        }
+    }
+}
+
+pub(crate) fn watch_sandboxes(cx: &Context) {
+    let places: std::collections::BTreeSet<_> =
+        cx.registry.lock().endpoints.values().map(|e| place::place(&e.attachment)).collect();
+    for place in places {
+        let kernel::Netns::Sandbox(sandbox) = place else { continue };
+        if let Err(error) = cx.kernel.watch_sandbox(&sandbox) {
+            tracing::warn!(
+                path = %sandbox.path.display(), %error,
+                "failed to watch the network namespace; falling back to periodic checks"
+            );
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! What the engine shows.
+
+use crate::context::Context;
+use crate::host::links::waiting_name;
+use crate::managers::dhcp::ipv6_autoconf::look_at_advertised;
+use crate::managers::overlay::limits::mtu_warnings;
+use crate::managers::set::Managers;
+use crate::place::place;
+use crate::registry::Registry;
+use crate::registry::in_use::host_name;
+use crate::{Error, ObjectKind};
+use kernel::LinkRef;
+use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, SubnetUse};
+use model::{Endpoint, EndpointId, EndpointRoute, Network, Problem, Sandbox, Stage};
+use plan::LinkTag;
+
+/// An engine renames a link after it has moved it, of which nobody tells: those that still have their first name
+/// are looked at before they are shown.
+fn learn_link_names(cx: &Context) {
+    let unnamed: Vec<Endpoint> = {
+        let registry = cx.registry.lock();
+        let live = registry.runtimes.handoffs().values().filter(|h| h.stage == Stage::Live);
+        let first = |id: &&EndpointId| registry.endpoints.link(id).is_some_and(|link| link.name == waiting_name(id));
+        live.map(|h| &h.endpoint).filter(first).filter_map(|id| registry.endpoints.get(id).cloned()).collect()
+    };
+    for endpoint in unnamed {
+        let tag = LinkTag::of(endpoint.id.as_str());
+        // What can't be looked at now keeps its name till the next audit.
+        for link in cx.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).unwrap_or_default() {
+            cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
+        }
+    }
+}
+
+/// All networks, by name.
+pub(crate) fn list_networks(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
+    let elsewhere = cx.records.unwatched_endpoints();
+    learn_link_names(cx);
+    let registry = cx.registry.lock();
+    registry.networks.ready_by_name().map(|n| whole_view(cx, managers, &registry, n, &elsewhere)).collect()
+}
+
+/// A network by its name or identifier.
+pub(crate) fn get_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
+    look_at_advertised(&managers.dhcp, cx);
+    let elsewhere = cx.records.unwatched_endpoints();
+    learn_link_names(cx);
+    let registry = cx.registry.lock();
+    Ok(whole_view(cx, managers, &registry, registry.network(reference)?, &elsewhere))
+}
+
+fn whole_view(
+    cx: &Context,
+    managers: &Managers,
+    registry: &Registry,
+    network: &Network,
+    elsewhere: &[Endpoint],
+) -> NetworkView {
+    let mut view = network_view(cx, managers, registry, network);
+    for other in elsewhere.iter().filter(|e| e.network == network.id) {
+        add_unfollowed(managers, &mut view, registry, other);
+    }
+    view
+}
+
+/// A network, with the endpoints of other hosts if this one follows them.
+pub(crate) fn network_view(cx: &Context, managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
+    let overlay = network.settings.driver.is_overlay();
+    let mut view = base_network_view(managers, registry, network);
+    view.scope = cx.records.scope().into();
+    view.vtep = cx.this_host.vtep().filter(|_| overlay);
+    view.warnings = mtu_warnings(registry, &cx.this_host.id, network);
+    managers.iter().for_each(|manager| manager.describe_network(network, &mut view));
+    view.endpoints
+        .extend(registry.remote.on(&network.id).into_iter().filter_map(|e| build_endpoint_view(managers, registry, e)));
+    view
+}
+
+/// All endpoints, of every host that shares the store, the oldest first.
+pub(crate) fn list_endpoints(cx: &Context, managers: &Managers) -> Vec<EndpointView> {
+    look_at_advertised(&managers.dhcp, cx);
+    let elsewhere = cx.records.unwatched_endpoints();
+    learn_link_names(cx);
+    let registry = cx.registry.lock();
+    let mut all: Vec<&Endpoint> = registry.endpoints.values().chain(registry.remote.values()).collect();
+    // Its network may be followed since.
+    all.extend(elsewhere.iter().filter(|e| registry.remote.get(&e.id).is_none()));
+    all.retain(|e| !registry.endpoints.is_changing(&e.id));
+    all.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
+    all.into_iter().filter_map(|e| build_endpoint_view(managers, &registry, e)).collect()
+}
+
+pub(crate) fn endpoint_view(cx: &Context, managers: &Managers, id: &EndpointId) -> Result<EndpointView, Error> {
+    let registry = cx.registry.lock();
+    let found = registry.endpoints.get(id).and_then(|e| build_endpoint_view(managers, &registry, e));
+    found.ok_or_else(|| Error::NotFound { object: ObjectKind::Endpoint, name: id.short().into(), hint: "" })
+}
+
+/// All sandboxes, the oldest first.
+pub(crate) fn list_sandboxes(cx: &Context, managers: &Managers) -> Vec<SandboxView> {
+    let registry = cx.registry.lock();
+    let mut all: Vec<&Sandbox> = registry.sandboxes.ready().collect();
+    all.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
+    all.into_iter().map(|s| sandbox_view(cx, managers, &registry, s)).collect()
+}
+
+/// A sandbox by its name or identifier.
+pub(crate) fn get_sandbox(cx: &Context, managers: &Managers, reference: &str) -> Result<SandboxView, Error> {
+    let registry = cx.registry.lock();
+    Ok(sandbox_view(cx, managers, &registry, registry.sandbox(reference)?))
+}
+
+fn sandbox_view(cx: &Context, managers: &Managers, registry: &Registry, sandbox: &Sandbox) -> SandboxView {
+    let endpoints = registry.endpoints.of_sandbox(&sandbox.id);
+    SandboxView {
+        id: sandbox.id.clone(),
+        name: sandbox.name.to_string(),
+        uid: sandbox.uid,
+        pid: sandbox.process.pid,
+        pid_started: sandbox.process.started,
+        namespace: sandbox.namespace.clone(),
+        command: sandbox.command.clone(),
+        log: sandbox.log.clone(),
+        exit_file: cx.intents.exit_file(&sandbox.id),
+        status: sandbox.status.clone(),
+        endpoints: endpoints.into_iter().filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
+        created: sandbox.created,
+    }
+}
+
+fn health(fault: Option<&Problem>) -> Health {
+    fault.cloned().map_or(Health::Ready, Health::from)
+}
+
+fn base_network_view(managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
+    let usage = |subnet: &model::Subnet| {
+        let counts = registry.addresses.plan().counts(&network.name, &subnet.prefix).ok();
+        SubnetUse {
+            subnet: subnet.clone(),
+            ips_in_use: counts.as_ref().map_or(0, |c| c.in_use),
+            dynamic_ips_available: counts.as_ref().map_or(0, |c| c.dynamic_available),
+        }
+    };
+    let endpoints = registry.endpoints.on(&network.id);
+    let settled = endpoints.into_iter().filter(|e| !registry.endpoints.is_changing(&e.id));
+    NetworkView {
+        id: network.id.clone(),
+        name: network.name.to_string(),
+        driver: network.settings.driver.kind(),
+        scope: "local".into(),
+        parent: network.parent.as_ref().map(ToString::to_string).unwrap_or_default(),
+        vni: network.vni,
+        vtep: None,
+        netns: None,
+        warnings: Vec::new(),
+        peers: registry.remote.on(&network.id).len(),
+        parent_provisioned: network.parent.as_ref().is_some_and(|parent| registry.parents().contains_key(parent)),
+        settings: network.settings.clone(),
+        subnets: network.subnets.iter().map(usage).collect(),
+        ipv6: network.ipv6(),
+        internal: network.settings.internal || network.has_own_dummy(),
+        labels: network.labels.clone(),
+        options: model::option::from_stored(&network.options),
+        host_addresses: Vec::new(),
+        name_servers: plan::dns::servers(network),
+        endpoints: settled.filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
+        health: health(registry.networks.fault(&network.id)),
+        created: network.created,
+    }
+}
+
+/// Adds an endpoint of another host to the view of a network that this host does not follow.
+fn add_unfollowed(managers: &Managers, view: &mut NetworkView, registry: &Registry, other: &Endpoint) {
+    if registry.remote.get(&other.id).is_some() {
+        return;
+    }
+    view.peers += 1;
+    for address in other.ep_iface.addresses() {
+        if let Some(subnet) = view.subnets.iter_mut().find(|used| used.subnet.prefix.contains(&address.addr())) {
+            let is_dynamic = subnet.subnet.range.is_none_or(|range| range.contains(&address.addr()));
+            subnet.ips_in_use += 1;
+            subnet.dynamic_ips_available = subnet.dynamic_ips_available.saturating_sub(u128::from(is_dynamic));
+        }
+    }
+    view.endpoints.extend(build_endpoint_view(managers, registry, other));
+}
+
+fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endpoint) -> Option<EndpointView> {
+    let network = registry.networks.get(&endpoint.network)?;
+    let sandbox = endpoint.attachment.sandbox.as_ref().and_then(|s| registry.sandboxes.get(s));
+    let link = registry.endpoints.link(&endpoint.id);
+    let mut view = EndpointView {
+        id: endpoint.id.clone(),
+        name: endpoint.name.to_string(),
+        aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
+        network_id: network.id.clone(),
+        network: network.name.to_string(),
+        addresses: endpoint.ep_iface.addresses().collect(),
+        mac: endpoint.ep_iface.mac,
+        host: endpoint.host.clone(),
+        host_name: host_name(registry, &endpoint.host),
+        locator: registry.vtep_of(endpoint),
+        path: endpoint.attachment.path.clone(),
+        namespace: endpoint.attachment.namespace.clone(),
+        sandbox: sandbox.map(|s| s.name.to_string()),
+        owner: endpoint.owner.clone(),
+        gateways: endpoint.ep_iface.addresses().filter_map(|a| network.subnet_of(a.addr())?.gateway).collect(),
+        routes: routes(network, endpoint),
+        name_servers: plan::dns::servers(network),
+        link: link.map(|l| l.name.clone()),
+        link_mac: link.and_then(|l| l.mac),
+        mtu: link.map(|l| l.mtu),
+        published: endpoint.published.clone(),
+        egress: way_out(network, endpoint),
+        lease: None,
+        advertised: Vec::new(),
+        lease6: None,
+        health: health(registry.endpoints.fault(&endpoint.id)),
+        created: endpoint.created,
+    };
+    managers.iter().for_each(|manager| manager.describe_endpoint(&mut view));
+    Some(view)
+}
+
+/// What its link is to have, whatever the host: an overlay's way out is another link's.
+fn routes(network: &Network, endpoint: &Endpoint) -> Vec<EndpointRoute> {
+    plan::routes(network, endpoint).into_iter().map(route).collect()
+}
+
+fn route(planned: plan::Route) -> EndpointRoute {
+    EndpointRoute { destination: planned.destination, gateway: planned.via, metric: planned.metric }
+}
+
+fn way_out(network: &Network, endpoint: &Endpoint) -> Option<EgressView> {
+    if endpoint.egress.is_empty() {
+        return None;
+    }
+
+    let plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
+    Some(EgressView {
+        link: None,
+        mac: None,
+        mtu: None,
+        addresses: plan.addresses,
+        routes: plan.routes.into_iter().map(route).collect(),
+    })
+}

@@ -1,0 +1,81 @@
+//! The host's links as parents.
+
+use crate::Error;
+use crate::context::Context;
+use model::LinkName;
+use model::view::ParentView;
+use plan::parent::Tenant;
+use plan::{LinkInfo, ObservedKind, parent};
+
+/// The host's links that could be parents, by name.
+pub(crate) fn list_parents(cx: &Context) -> Result<Vec<ParentView>, Error> {
+    let failed = || Error::kernel("list", "host interfaces");
+    let links = cx.kernel.host_links().map_err(failed())?;
+    let addresses = cx.kernel.host_addresses(None).map_err(failed())?;
+    let routes = cx.kernel.host_routes(None).map_err(failed())?;
+    let candidates = links.iter().filter(|l| is_candidate(l));
+    let mut views: Vec<ParentView> = candidates
+        .map(|link| {
+            let mine = addresses.iter().filter(|seen| seen.link == link.index);
+            let default = routes.iter().filter(|r| r.link == link.index && r.route.destination.prefix_len() == 0);
+            let mut view = parent_view(cx, link, &links);
+            view.subnets = mine.map(|seen| seen.address.trunc()).filter(|p| !plan::is_link_local(p)).collect();
+            view.subnets.dedup();
+            view.gateways = default.filter_map(|r| r.route.via).collect();
+            view
+        })
+        .collect();
+    views.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(views)
+}
+
+fn parent_view(cx: &Context, link: &LinkInfo, links: &[LinkInfo]) -> ParentView {
+    let name = link.name.parse::<LinkName>().ok();
+    let card = parent::underlying_nic(link, links).name.parse();
+    let hardware = card.map(|card| cx.kernel.hardware(&card)).unwrap_or_default();
+    let registry = cx.registry.lock();
+    let mut tenants: Vec<Tenant> = registry
+        .ready_networks()
+        .filter(|n| n.parent.as_ref().is_some_and(|p| p.as_str() == link.name))
+        .map(|n| Tenant { network: n.name.to_string(), driver: n.settings.driver })
+        .collect();
+    tenants.sort_by(|a, b| a.network.cmp(&b.network));
+    let mut warnings = parent::caveats(link, &tenants, links, &hardware);
+    if let Some(master) = links.iter().find(|l| Some(l.index) == link.master) {
+        warnings.insert(
+            0,
+            format!("interface is a port of {}; hint: use {} as the parent instead", master.name, master.name),
+        );
+    }
+    ParentView {
+        name: link.name.clone(),
+        kind: kind_word(&link.kind),
+        provisioned: name.is_some_and(|n| registry.parents().contains_key(&n)),
+        up: link.up,
+        carrier: link.carrier,
+        mtu: link.mtu,
+        subnets: Vec::new(),
+        gateways: Vec::new(),
+        networks: tenants.into_iter().map(|tenant| tenant.network).collect(),
+        warnings,
+    }
+}
+
+fn is_candidate(link: &LinkInfo) -> bool {
+    !matches!(link.kind, ObservedKind::Loopback | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))
+}
+
+fn kind_word(kind: &ObservedKind) -> String {
+    match kind {
+        ObservedKind::Physical => "physical".into(),
+        ObservedKind::Loopback => "loopback".into(),
+        ObservedKind::Macvlan(_) => "macvlan".into(),
+        ObservedKind::Ipvlan(..) => "ipvlan".into(),
+        ObservedKind::Vlan(tag) => format!("vlan {}", tag.id),
+        ObservedKind::Dummy => "dummy".into(),
+        ObservedKind::Bridge => "bridge".into(),
+        ObservedKind::Vxlan(_) => "vxlan".into(),
+        ObservedKind::Veth => "veth".into(),
+        ObservedKind::Other(kind) => kind.clone(),
+    }
+}

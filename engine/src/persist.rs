@@ -1,0 +1,108 @@
+//! Writes endpoint records and handoff stages, and updates the registry to match.
+
+use crate::context::Context;
+use crate::schema::access::{commit_to, merged_record};
+use crate::schema::rewrite::rewritten;
+use crate::system::now;
+use crate::{Error, schema};
+use model::{Endpoint, EndpointId, ErrorCode, Handoff, Network, Stage};
+use std::collections::BTreeMap;
+use store::Txn;
+
+/// Where they are kept.
+const PREFIX: &str = schema::HANDOFFS;
+
+/// Writes the record of an endpoint whose claims an engine had asked for, with their keys and revisions.
+pub(crate) fn write_bound_endpoint(
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    seen: Option<u64>,
+    bound: &BTreeMap<String, u64>,
+) -> Result<(), Error> {
+    let failed = || Error::store("record endpoint", &endpoint.name);
+    cx.records.save_local_copy(endpoint).map_err(failed())?;
+
+    let txn = schema::bind_endpoint(network, &cx.records.stored_form(endpoint), seen, bound);
+    let committed = cx.store.commit(txn);
+    let revision = match committed.inspect_err(|error| cx.records.report_failure(error)) {
+        Ok(commit) => commit.revision,
+        // The answer was lost: reading tells.
+        Err(error) if error.may_have_applied() => {
+            let found = cx.store.get(&schema::endpoint_key(endpoint)).map_err(failed())?;
+            found.ok_or_else(|| failed()(error))?.revision
+        }
+        Err(error) => return Err(failed()(error)),
+    };
+    cx.registry.lock().endpoints.set_written(&endpoint.id, revision);
+    Ok(())
+}
+
+/// Writes the record of an endpoint that has changed, in one transaction with what `beside` adds. The caller has
+/// the endpoint's lock.
+pub(crate) fn rewrite_endpoint(
+    cx: &Context,
+    endpoint: &Endpoint,
+    beside: impl FnOnce(Txn) -> Txn,
+) -> Result<(), Error> {
+    let failed = || Error::store("update endpoint", &endpoint.name);
+    let key = schema::endpoint_key(endpoint);
+    let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
+    let stored = stored.ok_or_else(|| {
+        Error::Conflict(ErrorCode::EndpointNotFound, format!("endpoint {} not found in the store", endpoint.name))
+    })?;
+    let record = rewritten(&stored.value, cx.records.stored_form(endpoint).as_ref());
+    let txn = beside(Txn::new().unchanged(key.clone(), stored.revision).put(key, record));
+    let revision =
+        cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?.revision;
+    cx.records.save_local_copy(endpoint).map_err(failed())?;
+    let mut registry = cx.registry.lock();
+    registry.endpoints.change(endpoint);
+    registry.endpoints.set_written(&endpoint.id, revision);
+    Ok(())
+}
+
+fn key(endpoint: &EndpointId) -> String {
+    format!("{PREFIX}{endpoint}/")
+}
+
+/// An endpoint that an engine has, with its network and how far it is.
+pub(crate) fn find_handoff(cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint, Handoff)> {
+    let registry = cx.registry.lock();
+    let (endpoint, handoff) = (registry.endpoints.get(id)?, registry.runtimes.handoffs().get(id)?);
+    Some((registry.networks.get(&endpoint.network)?.clone(), endpoint.clone(), handoff.clone()))
+}
+
+/// How far an engine is with an endpoint; none: the endpoint is ours alone.
+pub(crate) fn handoff_stage(cx: &Context, id: &EndpointId) -> Option<Stage> {
+    cx.registry.lock().runtimes.handoffs().get(id).map(|h| h.stage)
+}
+
+/// Notes how far an endpoint is, durably first.
+pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
+    let since = match handoff_stage(cx, &handoff.endpoint) {
+        Some(stage) if stage == handoff.stage => handoff.since,
+        _ => now(),
+    };
+    let handoff = Handoff { since, ..handoff };
+    let key = key(&handoff.endpoint);
+    let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, &handoff));
+    commit_to(&*cx.local, "save the setup stage of endpoint", handoff.endpoint.short(), txn)?;
+    cx.registry.lock().runtimes.put_handoff(handoff);
+    Ok(())
+}
+
+/// Forgets how far an endpoint is that is gone.
+pub(crate) fn forget_handoff(cx: &Context, id: &EndpointId) -> Result<(), Error> {
+    if cx.registry.lock().runtimes.handoffs().contains_key(id) {
+        commit_to(&*cx.local, "delete the setup stage of endpoint", id.short(), Txn::new().delete(key(id)))?;
+        cx.registry.lock().runtimes.remove_handoff(id);
+    }
+    Ok(())
+}
+
+pub(crate) fn load_handoff(cx: &Context) -> Result<(), Error> {
+    let all: Vec<Handoff> = schema::list(cx.local.as_ref(), PREFIX)?;
+    all.into_iter().for_each(|handoff| cx.registry.lock().runtimes.put_handoff(handoff));
+    Ok(())
+}

@@ -1,0 +1,212 @@
+//! Implements [`Records`] for a cluster.
+
+use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::fence::close_network;
+use crate::records::cluster::holds::{held_elsewhere, sync_holds};
+use crate::records::cluster::local_copies::{forget_own, keep_own, stored_endpoint};
+use crate::records::cluster::outage::{map_store_error, store_failed, store_outage};
+use crate::records::cluster::outbox::{flush, queue_departure, update};
+use crate::records::cluster::reachability::Reach;
+use crate::records::cluster::snapshot::keep_network;
+use crate::records::cluster::watch::{follow_network, unfollowed_endpoints};
+use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, removed_at, store_health, timestamp_of};
+use crate::registry::Registry;
+use crate::registry::hosts::HostState;
+use crate::registry::outbox::{Lent, OutboxEntry};
+use crate::schema::access::commit_to;
+use crate::schema::origin::{forget_made_here, note_made_here};
+use crate::{Error, schema};
+use model::view::StoreState;
+use model::{Endpoint, HostId, Network, NetworkId, ProvisionedLink, Vni};
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+use store::{Entry, Pending, Txn};
+
+impl Records for ClusterRecords {
+    fn outage(&self) -> Option<String> {
+        store_outage(self)
+    }
+
+    fn store_state(&self) -> StoreState {
+        match self.reachability.reach() {
+            Reach::Away { since, reason, .. } => StoreState::Unreachable { since: timestamp_of(since), reason },
+            Reach::Reachable { .. } => store_health(&*self.store),
+        }
+    }
+
+    fn report_failure(&self, error: &store::Error) {
+        store_failed(self, error);
+    }
+
+    fn map_store_error(&self, network: &str, error: Error) -> Error {
+        map_store_error(self, network, error)
+    }
+
+    fn await_first_contact(&self) -> bool {
+        self.reachability.await_first_answer(self.this_host.late_store)
+    }
+
+    fn contended_key<'a>(&self, error: &'a Error) -> Option<&'a str> {
+        error.conflicting_key()
+    }
+
+    fn watched_revision(&self) -> Option<u64> {
+        Some(self.registry.lock().sync.seen())
+    }
+
+    fn watch_network(&self, network: &Network) -> Result<(), Error> {
+        follow_network(self, network)
+    }
+
+    fn unwatched_endpoints(&self) -> Vec<Endpoint> {
+        unfollowed_endpoints(self)
+    }
+
+    fn untrusted_entries(&self) -> Result<Vec<Entry>, Error> {
+        if self.outage().is_some() {
+            return Ok(Vec::new());
+        }
+        Ok(self.store.list("").map_err(Error::store("list", "records"))?.0)
+    }
+
+    fn prepare_export(&self, _entries: &mut Vec<Entry>) {}
+
+    fn is_cleanup_leader(&self) -> bool {
+        let is_higher = |host: &HostState| host.missing_since.is_some() || host.host.id >= self.this_host.id;
+        let is_lowest = self.registry.lock().hosts().values().all(is_higher);
+        self.reachability.note_tidied() || is_lowest
+    }
+
+    fn reregister(&self) {
+        self.reachability.unregistered.store(true, Ordering::SeqCst);
+        self.signal.wake();
+    }
+
+    fn close(&self) {
+        self.reachability.close();
+    }
+
+    fn scope(&self) -> &'static str {
+        "global"
+    }
+
+    fn origin(&self) -> Option<&HostId> {
+        Some(&self.this_host.id)
+    }
+
+    fn first_vni(&self, _network: &NetworkId) -> Vni {
+        Vni::FIRST
+    }
+
+    fn provisions_on_first_use(&self) -> bool {
+        true
+    }
+
+    fn submit_network(
+        &self,
+        network: &Network,
+        parents: &[ProvisionedLink],
+        space: Option<u64>,
+    ) -> Result<Pending, Error> {
+        let local = schema::put_parents(note_made_here(Txn::new(), network), parents);
+        if !local.changes.is_empty() {
+            commit_to(&*self.local, "record network", &network.name, local)?;
+        }
+        Ok(self.store.submit(schema::put_network(network, Some(space))))
+    }
+
+    fn confirm_network(&self, network: &Network, revision: u64) {
+        keep_network(self, network);
+        let mut registry = self.registry.lock();
+        let known = registry.networks.revision(&network.id).unwrap_or_default();
+        registry.networks.set_revision(&network.id, revision.max(known));
+    }
+
+    fn fence_network(&self, network: &Network) -> Result<(), Error> {
+        close_network(self, network)
+    }
+
+    fn submit_network_removal(&self, network: &Network, _parents: &[ProvisionedLink]) -> Pending {
+        self.store.submit(schema::delete_network(network))
+    }
+
+    fn delete_local_records(&self, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error> {
+        let txn = schema::delete_parents(forget_made_here(Txn::new(), network), parents);
+        if txn.changes.is_empty() {
+            return Ok(());
+        }
+        commit_to(&*self.local, "delete the local records of network", &network.name, txn)
+    }
+
+    fn confirm_network_removal(&self, registry: &mut Registry, network: &NetworkId, revision: u64) {
+        registry.sync.add_tombstone(network, revision);
+    }
+
+    fn publish_holds(&self) -> Result<(), Error> {
+        sync_holds(self)
+    }
+
+    fn remote_hold(&self, network: &Network) -> Result<Option<String>, Error> {
+        held_elsewhere(self, network)
+    }
+
+    fn stored_form<'a>(&self, endpoint: &'a Endpoint) -> Cow<'a, Endpoint> {
+        stored_endpoint(endpoint)
+    }
+
+    fn submit_endpoint(&self, network: &Network, endpoint: &Endpoint, revision: Option<u64>) -> EndpointWrite {
+        let local = keep_own(self, endpoint);
+        let claims = self.store.submit(schema::put_endpoint(network, &stored_endpoint(endpoint), revision));
+        EndpointWrite { claims: Some(claims), local: Some(local) }
+    }
+
+    fn save_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error> {
+        keep_own(self, endpoint).wait().map(drop)
+    }
+
+    fn delete_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error> {
+        forget_own(self, endpoint).wait().map(drop)
+    }
+
+    fn remove_endpoint(
+        &self,
+        removal: EndpointRemoval<'_>,
+        unlink: &dyn Fn() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        unlink()?;
+        release_endpoint(self, removal)
+    }
+
+    fn update_outbox(&self, entry: &OutboxEntry) -> Result<(), Error> {
+        update(self, entry)
+    }
+
+    fn flush_outbox(&self, detach: Detach<'_>) {
+        flush(self, detach);
+    }
+}
+
+/// Deletes an endpoint's records, or queues the deletion if the store is unreachable.
+fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> Result<(), Error> {
+    let EndpointRemoval { network, endpoint, mut claimed, .. } = removal;
+    // An endpoint that is still in the outbox must also be removed through the outbox.
+    let is_direct = store_outage(cluster).is_none() && !cluster.registry.lock().outbox.is_queued(&endpoint.id);
+    let local = forget_own(cluster, endpoint);
+    let removed = is_direct.then(|| removed_at(cluster.store.commit(removal.txn())));
+    local.wait().map_err(Error::store("delete endpoint", &endpoint.name))?;
+    match removed {
+        Some(Ok(revision)) => {
+            removal.finish(&mut cluster.registry.lock(), revision);
+            return Ok(());
+        }
+        Some(Err(error)) => {
+            store_failed(cluster, &error);
+            // If the commit may have succeeded, another host may own the addresses by now.
+            claimed &= !error.may_have_applied();
+        }
+        None => {}
+    }
+    let addresses = endpoint.ep_iface.addresses().map(|address| address.addr());
+    let reservation = removal.reservation.map(|(_, since)| Lent::new(addresses.collect(), since));
+    queue_departure(cluster, network, endpoint, claimed, reservation)
+}

@@ -1,0 +1,40 @@
+//! Stops other hosts from attaching to a network that is being removed.
+
+use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::outage::{map_store_error, store_failed, store_outage};
+use crate::registry::{in_use, network_record};
+use crate::schema::rewrite::rewritten;
+use crate::{Error, schema};
+use model::{ErrorCode, Network};
+
+/// On a shared store: keeps others from joining the network, and makes sure that nobody has.
+pub(super) fn close_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
+    if let Some(reason) = store_outage(cluster) {
+        return Err(Error::Away { network: network.name.to_string(), reason });
+    }
+    let failed = || {
+        let failed = Error::store("remove network", &network.name);
+        |error| {
+            store_failed(cluster, &error);
+            map_store_error(cluster, network.name.as_str(), failed(error))
+        }
+    };
+    let key = schema::network_key(&network.id);
+    let Some(mut entry) = cluster.store.get(&key).map_err(failed())? else { return Ok(()) };
+    if network_record::validate(&key, &entry.value).is_err() {
+        // An invalid record could not be written back if the removal is refused.
+        entry.value = rewritten(&entry.value, network);
+    }
+    let marked = cluster.store.commit(schema::mark_network(network, &entry)).map_err(failed())?;
+    let joined = cluster.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id)).map_err(failed())?.0;
+    if joined.is_empty() {
+        return Ok(());
+    }
+    cluster.store.commit(schema::unmark_network(&entry, marked.revision)).map_err(failed())?;
+    let there: Vec<model::Endpoint> =
+        joined.iter().filter_map(|entry| schema::read(&entry.key, &entry.value).ok()).collect();
+    let registry = cluster.registry.lock();
+    let reason = in_use::of(&registry, network, &there.iter().collect::<Vec<_>>());
+    let unreadable = || format!("network {} has active endpoints ({})", network.name, joined.len());
+    Err(Error::Conflict(ErrorCode::NetworkInUse, reason.unwrap_or_else(unreadable)))
+}

@@ -1,0 +1,41 @@
+//! Records in a store that several hosts share: its reachability, the outbox and the cached snapshot.
+
+mod backend;
+pub(crate) mod clone_detection;
+mod fence;
+pub(crate) mod gossip_key;
+mod holds;
+pub(crate) mod local_copies;
+pub(crate) mod locators;
+mod outage;
+pub(crate) mod outbox;
+pub(crate) mod reachability;
+pub(crate) mod restore;
+pub(crate) mod snapshot;
+pub(crate) mod watch;
+
+use crate::events::EventLog;
+use crate::locks::Locks;
+use crate::records::cluster::reachability::Reachability;
+use crate::registry::Registry;
+use crate::registry::watch_scope::Subscription;
+use crate::this_host::ThisHost;
+use crate::threads::Signal;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use store::Store;
+
+/// The records of a cluster member. `backend.rs` implements `Records` with the other modules in this folder.
+pub(crate) struct ClusterRecords {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) local: Arc<dyn Store>,
+    pub(crate) registry: Arc<Mutex<Registry>>,
+    pub(crate) this_host: Arc<ThisHost>,
+    pub(crate) locks: Arc<Locks>,
+    pub(crate) events: Arc<EventLog>,
+    /// Wakes the thread that keeps this host registered.
+    pub(crate) signal: Arc<Signal>,
+    pub(crate) reachability: Reachability,
+    /// The store prefixes that managers want watched.
+    pub(crate) subscriptions: Vec<Subscription>,
+}

@@ -1,0 +1,106 @@
+//! Pools of the address plan: those of networks, and those that an engine asked for and that no network has yet.
+
+use crate::Error;
+use crate::schema::PENDING_POOLS;
+use ipam::PoolSpec;
+use ipnet::{IpNet, Ipv6Net};
+use model::{AddressRange, ErrorCode, Name, NameKind, Network, Subnet, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+use std::str::FromStr;
+
+impl PoolId {
+    pub(crate) fn key(&self) -> String {
+        format!("{PENDING_POOLS}{}/", self.to_string().replace('/', "_"))
+    }
+
+    /// What holds it in the address plan while it has no network.
+    pub(crate) fn holder(&self) -> Result<Name, Error> {
+        let text: String = self.to_string().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
+        Ok(Name::new(NameKind::Network, &format!("engine-pool-{text}"))?)
+    }
+}
+
+/// A pool: a subnet, and where in it dynamic addresses come from. As text `10.1.0.0/24` or `10.1.0.0/24,10.1.0.128/25`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct PoolId {
+    /// The subnet.
+    pub subnet: IpNet,
+    /// The range; none: all of it.
+    pub range: Option<AddressRange>,
+}
+
+impl fmt::Display for PoolId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.subnet)?;
+        self.range.map_or(Ok(()), |range| write!(f, ",{range}"))
+    }
+}
+
+impl FromStr for PoolId {
+    type Err = Error;
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let wrong = || {
+            Error::Invalid(
+                ErrorCode::InvalidSubnet,
+                format!("invalid pool {text:?}: expected a subnet such as 10.1.0.0/24"),
+            )
+        };
+        let (subnet, range) = text.split_once(',').map_or((text, None), |(subnet, range)| (subnet, Some(range)));
+        let range = range.map(str::parse).transpose()?;
+        let subnet: IpNet = subnet.parse().map_err(|_| wrong())?;
+        if subnet == subnet.trunc() { Ok(Self { subnet, range }) } else { Err(wrong()) }
+    }
+}
+
+impl TryFrom<String> for PoolId {
+    type Error = Error;
+    fn try_from(text: String) -> Result<Self, Error> {
+        text.parse()
+    }
+}
+
+impl From<PoolId> for String {
+    fn from(id: PoolId) -> Self {
+        id.to_string()
+    }
+}
+
+/// A pool without a network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PendingPool {
+    pub(crate) id: PoolId,
+    pub(crate) taken: BTreeSet<IpAddr>,
+    pub(crate) since: Timestamp,
+}
+
+/// Pools without a network, by their identifiers.
+pub(crate) type PendingPools = BTreeMap<String, PendingPool>;
+
+/// A network's subnets as the address plans take them.
+pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
+    let driver = network.settings.driver;
+    // Where nobody named the LAN's router, its address is guessed, and kept from endpoints that ask for none.
+    let has_router = !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy();
+    let is_excluded = |name: &String| name.starts_with(Subnet::EXCLUDED);
+    let pool = |s: &Subnet| PoolSpec {
+        plan: s.plan.number,
+        subnet: s.prefix,
+        range: s.range,
+        gateway: s.gateway,
+        presumed_router: s.presumed_router().filter(|_| has_router && s.gateway.is_none()),
+        excluded: s.aux.iter().filter(|(name, _)| is_excluded(name)).map(|(_, address)| *address).collect(),
+        aux: s.aux.iter().filter(|(name, _)| !is_excluded(name)).map(|(name, a)| (name.clone(), *a)).collect(),
+    };
+    network.subnets.iter().map(pool).collect()
+}
+
+/// A /48 of fd00::/8 with forty random bits (RFC 4193 section 3.2).
+pub(crate) fn ula_prefix(random: [u8; 5]) -> Ipv6Net {
+    let [a, b, c, d, e] = random.map(u16::from);
+    let address = Ipv6Addr::new(0xfd00 | a, b << 8 | c, d << 8 | e, 0, 0, 0, 0, 0);
+    Ipv6Net::new_assert(address, 48)
+}

@@ -1,0 +1,76 @@
+//! The endpoints of the other hosts of a shared store.
+
+use crate::registry::change::{Change, ChangeFeed};
+use model::{Endpoint, EndpointId, HostId, NetworkId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Them by their identifiers, and by network.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RemoteEndpoints {
+    all: BTreeMap<EndpointId, Endpoint>,
+    by_network: BTreeMap<NetworkId, BTreeSet<EndpointId>>,
+    changes: Arc<ChangeFeed>,
+}
+
+impl RemoteEndpoints {
+    /// No endpoints yet, and the log that will have their changes.
+    pub(crate) fn new(changes: Arc<ChangeFeed>) -> Self {
+        Self { changes, ..Self::default() }
+    }
+
+    /// Adds one, or changes it.
+    pub(crate) fn put(&mut self, endpoint: &Endpoint, revision: u64) {
+        self.by_network.entry(endpoint.network.clone()).or_default().insert(endpoint.id.clone());
+        self.all.insert(endpoint.id.clone(), endpoint.clone());
+        self.publish(endpoint, revision);
+    }
+
+    pub(crate) fn remove(&mut self, id: &EndpointId) -> Option<Endpoint> {
+        let endpoint = self.all.remove(id)?;
+        self.publish(&endpoint, 0);
+        if let Some(set) = self.by_network.get_mut(&endpoint.network) {
+            set.remove(id);
+        }
+        Some(endpoint)
+    }
+
+    /// Forgets those of a network.
+    pub(crate) fn forget_network(&mut self, network: &NetworkId) {
+        for id in self.by_network.remove(network).into_iter().flatten() {
+            self.remove(&id);
+        }
+    }
+
+    pub(crate) fn get(&self, id: &EndpointId) -> Option<&Endpoint> {
+        self.all.get(id)
+    }
+
+    pub(crate) fn contains_key(&self, id: &EndpointId) -> bool {
+        self.all.contains_key(id)
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Endpoint> {
+        self.all.values()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Those on a network.
+    pub(crate) fn on(&self, network: &NetworkId) -> Vec<&Endpoint> {
+        let ids = self.by_network.get(network).into_iter().flatten();
+        ids.filter_map(|id| self.all.get(id)).collect()
+    }
+
+    /// Those of a host.
+    pub(crate) fn of(&self, host: &HostId) -> Vec<Endpoint> {
+        self.all.values().filter(|endpoint| endpoint.host == *host).cloned().collect()
+    }
+
+    fn publish(&self, endpoint: &Endpoint, revision: u64) {
+        let (network, id) = (endpoint.network.clone(), endpoint.id.clone());
+        self.changes.publish(Change::RemoteEndpoint { network, id, revision });
+    }
+}

@@ -1,0 +1,52 @@
+//! The processes of `trunkline run` on this host, each with how far it is.
+
+use crate::registry::phase::Phase;
+use model::{Sandbox, SandboxId, SandboxStatus};
+use std::collections::BTreeMap;
+
+/// The sandboxes by their identifiers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Sandboxes(BTreeMap<SandboxId, (Sandbox, Phase)>);
+
+impl Sandboxes {
+    pub(crate) fn insert(&mut self, sandbox: Sandbox, phase: Phase) {
+        self.0.insert(sandbox.id.clone(), (sandbox, phase));
+    }
+
+    pub(crate) fn remove(&mut self, id: &SandboxId) {
+        self.0.remove(id);
+    }
+
+    pub(crate) fn get(&self, id: &SandboxId) -> Option<&Sandbox> {
+        self.0.get(id).map(|(sandbox, _)| sandbox)
+    }
+
+    /// All, ready or not.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Sandbox> {
+        self.0.values().map(|(sandbox, _)| sandbox)
+    }
+
+    /// Those that were acknowledged.
+    pub(crate) fn ready(&self) -> impl Iterator<Item = &Sandbox> {
+        self.0.values().filter(|(_, phase)| *phase == Phase::Ready).map(|(sandbox, _)| sandbox)
+    }
+
+    /// Those whose command runs, as far as is known.
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Sandbox> {
+        self.values().filter(|sandbox| sandbox.status == SandboxStatus::Running)
+    }
+
+    /// Moves a sandbox on to its next phase.
+    pub(crate) fn enter(&mut self, id: &SandboxId, next: Phase) {
+        if let Some((sandbox, phase)) = self.0.get_mut(id) {
+            phase.enter(next, &sandbox.name);
+        }
+    }
+
+    /// Notes how a command is.
+    pub(crate) fn set_status(&mut self, id: &SandboxId, status: SandboxStatus) {
+        if let Some((sandbox, _)) = self.0.get_mut(id) {
+            sandbox.status = status;
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Typed reads and writes that work on any store.
+
+use crate::schema::rewrite::rewritten;
+use crate::schema::validate;
+use crate::{Error, schema};
+use model::{Endpoint, Network};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use store::{Store, Txn};
+
+/// Commits `txn`. The error reads "failed to `operation` `object`".
+pub(crate) fn commit_to(
+    store: &dyn Store,
+    operation: &'static str,
+    object: impl ToString,
+    txn: Txn,
+) -> Result<(), Error> {
+    store.commit(txn).map(drop).map_err(Error::store(operation, object))
+}
+
+/// Serializes `record`, preserving the unknown fields of the value currently stored at `key`.
+pub(crate) fn merged_record<T: Serialize + DeserializeOwned>(store: &dyn Store, key: &str, record: &T) -> Vec<u8> {
+    match store.get(key) {
+        Ok(Some(stored)) => rewritten(&stored.value, record),
+        _ => schema::json(record),
+    }
+}
+
+/// Lists the stored networks, skipping invalid records.
+pub(crate) fn stored_networks(store: &dyn Store) -> Result<Vec<Network>, Error> {
+    let (entries, _) = store.list(schema::NETWORKS).map_err(Error::store("list", schema::NETWORKS))?;
+    Ok(entries.iter().filter_map(|entry| validate::network(&entry.key, &entry.value).ok()).collect())
+}
+
+/// Lists the stored endpoints, skipping invalid records.
+pub(crate) fn stored_endpoints(store: &dyn Store) -> Result<Vec<Endpoint>, Error> {
+    let (entries, _) = store.list(schema::ENDPOINTS).map_err(Error::store("list", schema::ENDPOINTS))?;
+    Ok(entries.iter().filter_map(|entry| validate::endpoint(&entry.key, &entry.value).ok()).collect())
+}

@@ -1,0 +1,76 @@
+//! Changing a stored record without losing what a later version wrote into it.
+
+use crate::schema::json;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// The stored record with the content of `record`. Fields that `T` does not have stay as they are stored, at every
+/// depth: during a rolling upgrade a host of an earlier version changes records of a later one.
+pub(crate) fn rewritten<T: Serialize + DeserializeOwned>(stored: &[u8], record: &T) -> Vec<u8> {
+    let known = serde_json::from_slice::<T>(stored).and_then(|stored| serde_json::to_value(&stored));
+    let new = serde_json::to_value(record);
+    let (Ok(mut fields), Ok(known), Ok(new)) = (serde_json::from_slice::<Value>(stored), known, new) else {
+        // What is stored is no such record.
+        return json(record);
+    };
+    update(&mut fields, &known, new);
+    json(&fields)
+}
+
+/// Makes `stored` what `new` says, but for what is not in `known`, which is as much of it as this program reads.
+fn update(stored: &mut Value, known: &Value, new: Value) {
+    match (stored, known, new) {
+        (Value::Object(stored), Value::Object(known), Value::Object(new)) => {
+            stored.retain(|name, _| new.contains_key(name) || !known.contains_key(name));
+            for (name, value) in new {
+                match (stored.get_mut(&name), known.get(&name)) {
+                    (Some(stored), Some(known)) => update(stored, known, value),
+                    _ => drop(stored.insert(name, value)),
+                }
+            }
+        }
+        // The elements of lists have no identity but their place: lists of one length are taken for the same.
+        (Value::Array(stored), Value::Array(known), Value::Array(new))
+            if stored.len() == new.len() && known.len() == new.len() =>
+        {
+            stored.iter_mut().zip(known).zip(new).for_each(|((stored, known), new)| update(stored, known, new));
+        }
+        (stored, _, new) => *stored = new,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde::Deserialize;
+    use serde_json::json;
+
+    #[derive(Serialize, Deserialize)]
+    struct Record {
+        name: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        mtu: Option<u32>,
+        parts: Vec<Part>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Part {
+        size: u32,
+    }
+
+    fn changed(stored: &Value, record: &Record) -> Value {
+        serde_json::from_slice(&rewritten(&serde_json::to_vec(stored).unwrap(), record)).unwrap()
+    }
+
+    #[test]
+    fn fields_of_a_later_version_stay_and_known_ones_are_as_written() {
+        let stored = json!({"name": "a", "mtu": 1400, "colour": "blue", "parts": [{"size": 1, "weight": 5}]});
+        let record = Record { name: "b".into(), mtu: None, parts: vec![Part { size: 2 }] };
+        let expected = json!({"name": "b", "colour": "blue", "parts": [{"size": 2, "weight": 5}]});
+        assert_eq!(changed(&stored, &record), expected);
+        let record = Record { name: "b".into(), mtu: Some(9000), parts: Vec::new() };
+        assert_eq!(changed(&stored, &record), json!({"name": "b", "mtu": 9000, "colour": "blue", "parts": []}));
+        assert_eq!(changed(&json!("no record"), &record), json!({"name": "b", "mtu": 9000, "parts": []}));
+    }
+}
