@@ -4,13 +4,13 @@ use crate::Error;
 use crate::caller::Caller;
 use crate::config::EngineConfig;
 use crate::context::Context;
-use crate::events::Follower;
+use crate::events::EventSubscriber;
 use crate::gossip::{Gossip, GossipKey};
-use crate::host::addresses::may_be_anothers;
+use crate::host::addresses::is_valid_peer_address;
 use crate::host::test_link::{TestLink, open_test_link};
-use crate::managers::dns::names::{NameFollower, list_names, name_listeners};
+use crate::managers::dns::names::{DnsSubscriber, dns_listeners, list_names};
 use crate::managers::overlay::Counters;
-use crate::managers::overlay::gossip::{answer_peer_lookup, heard_event};
+use crate::managers::overlay::gossip::{answer_peer_lookup, handle_gossip_event};
 use crate::managers::overlay::limits::vxlan_ports;
 use crate::managers::overlay::peer_view::list_peers;
 use crate::managers::set::Managers;
@@ -18,10 +18,10 @@ use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, remove_host};
 use crate::ops::cluster::registration::set_address;
 use crate::ops::docker::endpoint::{
-    EngineEndpoint, JoinedLink, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint,
+    JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint,
 };
 use crate::ops::docker::names::{endpoints_of, name_endpoint};
-use crate::ops::docker::network::{EngineNetwork, bind_network, unbind_network};
+use crate::ops::docker::network::{RuntimeNetwork, bind_network, unbind_network};
 use crate::ops::docker::pool::{
     Pool, PoolRequest, name_address, release_address, release_pool, request_address, request_pool,
 };
@@ -82,439 +82,477 @@ impl Engine {
     }
 
     /// Subscribes to the names and addresses of endpoints: first a snapshot, then every change.
-    pub fn follow_names(&self) -> NameFollower {
-        NameFollower::new(&self.managers.dns, &self.cx)
+    pub fn subscribe_names(&self) -> DnsSubscriber {
+        DnsSubscriber::new(&self.managers.dns, &self.cx)
     }
 
-    /// The events kept that happened at `since` or later.
+    /// Returns the buffered events that occurred at or after `since`.
     pub fn events_since(&self, since: Timestamp) -> Vec<Arc<Event>> {
         self.cx.events.since(since)
     }
 
-    /// How many events there were since the start, by object and action.
+    /// Returns the number of events since startup, keyed by object type and action.
     pub fn event_counts(&self) -> BTreeMap<(&'static str, &'static str), u64> {
         self.cx.events.counts()
     }
 
-    /// The events kept that happened at `since` or later, none of them without it, and those from now on, until the
-    /// engine stops.
-    pub fn follow_events(&self, since: Option<Timestamp>) -> (Vec<Arc<Event>>, Follower) {
-        self.cx.events.follow(since)
+    /// Subscribes to events until the engine stops. If `since` is set, also returns the buffered events from that time
+    /// on.
+    pub fn subscribe_events(&self, since: Option<Timestamp>) -> (Vec<Arc<Event>>, EventSubscriber) {
+        self.cx.events.subscribe(since)
     }
 
-    /// The key that hosts of the shared store sign their gossip with. None: the store could not be asked yet.
+    /// Returns the key that signs the cluster's gossip, or `None` if it has not been read from the shared store yet.
     pub fn gossip_key(&self) -> Option<GossipKey> {
         self.cx.registry.lock().sync.gossip_key()
     }
 
-    /// This host's address on the underlay.
+    /// Returns this host's underlay address, or `None` if it is not configured.
     pub fn vtep(&self) -> Option<IpAddr> {
         self.cx.this_host.vtep()
     }
 
-    /// An overlay's peers beside what the kernel has, with what differs marked.
+    /// Lists an overlay's peers and marks those that differ from the kernel's tables.
     ///
     /// # Errors
-    /// There is no such network, or the kernel's tables cannot be read.
+    ///
+    /// Fails if the network does not exist or the kernel's tables cannot be read.
     pub fn peers(&self, reference: &str) -> Result<Vec<PeerView>, Error> {
         self.managers.deliver_changes(&self.cx);
         list_peers(&self.managers.overlay, &self.cx, reference)
     }
 
-    /// Joins the engine to the gossip; once.
+    /// Sets the gossip transport. Later calls log an error and have no effect.
     pub fn attach_gossip(&self, gossip: Box<dyn Gossip>) {
         self.cx.gossip.set(gossip);
     }
 
-    /// What happened since the start.
+    /// Returns the overlay counters accumulated since startup.
     pub fn counters(&self) -> Counters {
         self.managers.overlay.counters()
     }
 
-    /// The revision of the shared store up to which this host has seen everything; none: there is no such store.
-    pub fn seen_revision(&self) -> Option<u64> {
+    /// Returns the latest revision of the shared store that this host has applied, or `None` on a standalone host.
+    pub fn watched_revision(&self) -> Option<u64> {
         self.cx.records.watched_revision()
     }
 
-    /// Whether the store answers.
+    /// Returns whether the store is reachable.
     pub fn store_state(&self) -> StoreState {
         self.cx.records.store_state()
     }
 
-    /// The run directory. Below it `trunkline run` keeps the output of detached commands.
+    /// Returns the runtime directory, under which `trunkline run` stores the output of detached commands.
     pub fn run_dir(&self) -> &std::path::Path {
         self.cx.intents.path()
     }
 
-    /// Whether another host may have this address: not this one, whose services it would be led to.
-    pub fn may_be_anothers(&self, address: IpAddr) -> bool {
-        may_be_anothers(&self.cx, address)
+    /// Returns whether `address` is valid for a remote host. Local addresses are not, because traffic for that host
+    /// would reach this host's services.
+    pub fn is_valid_peer_address(&self, address: IpAddr) -> bool {
+        is_valid_peer_address(&self.cx, address)
     }
 
-    /// Makes this host's end of a link to another one.
+    /// Creates the local end of a temporary tunnel for testing connectivity to another host.
     ///
     /// # Errors
-    /// [`Error::Kernel`]: the kernel refuses it, because another product has the UDP port, say.
+    ///
+    /// Returns [`Error::Kernel`] if the tunnel cannot be created, for example because its UDP port is in use.
     pub fn open_test_link(&self, end: &TestEnd) -> Result<TestLink, Error> {
         open_test_link(&self.cx, end)
     }
 
-    /// Writes the records that hosts share ([`store::transfer::export`]); how many.
+    /// Writes all shared records in the format of [`store::transfer::export`] and returns their count.
     ///
     /// # Errors
-    /// The store cannot be read, or `to` cannot be written to.
+    ///
+    /// Fails if reading the store or writing to `to` fails.
     pub fn export(&self, to: impl Write) -> Result<usize, Error> {
         export(&self.cx, to)
     }
 
-    /// What there is now.
+    /// Returns the current object counts for metrics.
     pub fn gauges(&self) -> Gauges {
         gauges(&self.cx, &self.managers)
     }
 
-    /// Makes a network, and the parent that it asks for.
+    /// Creates a network and, if necessary, its parent interface.
     ///
     /// # Errors
-    /// The specification is wrong, its name or subnet is taken, the parent cannot carry it, or the kernel or the store
-    /// refuses. Nothing is left of the network then.
+    ///
+    /// Fails if `spec` is invalid, the name or a subnet is in use, the parent is unsuitable, or a kernel or store
+    /// operation fails. Partial changes are rolled back.
     pub fn create_network(&self, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
         create_network(&self.cx, &self.managers, spec)
     }
 
-    /// What `create_network` would do.
+    /// Reports what [`Engine::create_network`] would do, without changing anything.
     ///
     /// # Errors
-    /// As those of [`Engine::create_network`], as far as they can be foreseen.
+    ///
+    /// Returns the errors of [`Engine::create_network`] that can be detected in advance.
     pub fn plan_network(&self, spec: &NetworkSpec) -> Result<DryRun, Error> {
         plan_network(&self.cx, &self.managers, spec)
     }
 
-    /// Removes a network that has no endpoints, and the parents that nothing else needs. One that an engine's network
-    /// stands on is the engine's to remove.
+    /// Removes a network and any managed parent interfaces that become unused.
     ///
     /// # Errors
-    /// There is no such network, it has endpoints, an engine's network stands on it, or the store is away.
+    ///
+    /// Fails if the network does not exist, has endpoints or backs a container runtime's network, or if the store is
+    /// unreachable.
     pub fn remove_network(&self, reference: &str) -> Result<NetworkView, Error> {
         remove_network(&self.cx, &self.managers, reference)
     }
 
-    /// The same, whatever stands on it.
+    /// Removes a network even if it backs a container runtime's network.
     ///
     /// # Errors
-    /// The same, but for engines' networks.
+    ///
+    /// Fails if the network does not exist or has endpoints, or if the store is unreachable.
     pub fn force_remove_network(&self, reference: &str) -> Result<NetworkView, Error> {
         force_remove_network(&self.cx, &self.managers, reference)
     }
 
-    /// Removes every network that has no endpoints, but those that an engine's networks stand on: its stopped
-    /// containers want them back.
+    /// Removes all networks without endpoints. Networks that back a container runtime's network are kept, because
+    /// stopped containers may need them.
     ///
     /// # Errors
-    /// The store is away. What keeps a single network from being removed is in the answer.
+    ///
+    /// Fails if the store is unreachable. Failures to remove individual networks are reported in the result.
     pub fn prune_networks(&self) -> Result<Pruned, Error> {
         prune_networks(&self.cx, &self.managers)
     }
 
-    /// Versions, counts, missing kernel modules, and what is not as declared.
+    /// Returns the daemon's version, object counts, kernel module availability and current problems.
     pub fn status(&self) -> Status {
         status(&self.cx, &self.managers)
     }
 
-    /// Attaches a namespace to a network, for root.
+    /// Attaches a namespace to a network on behalf of root.
     ///
     /// # Errors
-    /// Those of [`Engine::connect_for`].
+    ///
+    /// See [`Engine::connect_for`].
     pub fn connect(&self, network: &str, request: &ConnectRequest) -> Result<EndpointView, Error> {
         self.connect_for(Caller::ROOT, network, request)
     }
 
-    /// Attaches a namespace to a network.
+    /// Attaches a namespace to a network on behalf of `caller`.
     ///
     /// # Errors
-    /// There is no such network or namespace, the caller may not name it, what is asked for is taken, or the kernel or
-    /// the store refuses. Nothing is left of the endpoint then.
+    ///
+    /// Fails if the network or namespace does not exist, the caller lacks permission, a requested name or address is in
+    /// use, or a kernel or store operation fails. Partial changes are rolled back.
     pub fn connect_for(&self, caller: Caller, network: &str, request: &ConnectRequest) -> Result<EndpointView, Error> {
         connect_for(&self.cx, &self.managers, caller, network, request)
     }
 
-    /// Detaches a namespace from a network, for root.
+    /// Detaches a namespace from a network on behalf of root.
     ///
     /// # Errors
-    /// Those of [`Engine::disconnect_for`].
+    ///
+    /// See [`Engine::disconnect_for`].
     pub fn disconnect(&self, network: &str, target: &Target) -> Result<EndpointView, Error> {
         self.disconnect_for(Caller::ROOT, network, target)
     }
 
-    /// Detaches a namespace from a network.
+    /// Detaches a namespace from a network on behalf of `caller`.
     ///
     /// # Errors
-    /// There is no such endpoint, the caller may not name it, or its link cannot be removed: it is still there then,
-    /// and the next audit tries again.
+    ///
+    /// Fails if the endpoint does not exist, the caller lacks permission, or the interface cannot be removed. In the
+    /// last case, the next audit retries the removal.
     pub fn disconnect_for(&self, caller: Caller, network: &str, target: &Target) -> Result<EndpointView, Error> {
         disconnect_for(&self.cx, &self.managers, caller, network, target)
     }
 
-    /// Knows a process by name and attaches it; on an error nothing is kept.
+    /// Registers a running process as a named sandbox and attaches it to the requested networks.
     ///
     /// # Errors
-    /// The name is taken, the process is not the caller's or has ended, or this host's own store cannot be written.
+    ///
+    /// Fails if the name is in use, the process has exited or belongs to another user, an attach fails, or the embedded
+    /// store cannot be written. Partial changes are rolled back.
     pub fn create_sandbox(&self, caller: Caller, request: &SandboxRequest) -> Result<SandboxView, Error> {
         create_sandbox(&self.cx, &self.managers, caller, request)
     }
 
-    /// Notes that a sandbox's command ended, and takes its endpoints away.
+    /// Records that a sandbox's command exited and detaches its endpoints.
     ///
     /// # Errors
-    /// There is no such sandbox, it is another user's, or this host's own store cannot be written.
+    ///
+    /// Fails if the sandbox does not exist or belongs to another user, or if the embedded store cannot be written.
     pub fn sandbox_exited(&self, caller: Caller, reference: &str, report: &ExitReport) -> Result<SandboxView, Error> {
         sandbox_exited(&self.cx, &self.managers, caller, reference, report)
     }
 
-    /// Forgets a sandbox whose command has ended.
+    /// Removes a sandbox whose command has exited.
     ///
     /// # Errors
-    /// There is no such sandbox, it is another user's, it runs, or an endpoint of its cannot be removed.
+    ///
+    /// Fails if the sandbox does not exist, belongs to another user or is still running, or if one of its endpoints
+    /// cannot be removed.
     pub fn remove_sandbox(&self, caller: Caller, reference: &str) -> Result<SandboxView, Error> {
         remove_sandbox(&self.cx, &self.managers, caller, reference)
     }
 
-    /// The endpoints that an engine has here, by the engine's own identifiers.
-    pub fn endpoints_of(&self, engine: Runtime) -> Vec<String> {
-        endpoints_of(&self.cx, engine)
+    /// Returns the IDs that a container runtime assigned to its endpoints on this host.
+    pub fn endpoints_of(&self, runtime: Runtime) -> Vec<String> {
+        endpoints_of(&self.cx, runtime)
     }
 
-    /// Has an engine's endpoint answer to these names, and no others; those that no endpoint can have are left out. One
-    /// that is not known is gone.
+    /// Replaces the DNS names of a container runtime's endpoint. Ignores invalid names and unknown endpoints.
     ///
     /// # Errors
-    /// The store is away, or does not know the endpoint yet: to be tried again.
-    pub fn name_endpoint(&self, engine: Runtime, endpoint: &str, names: &[String]) -> Result<(), Error> {
-        name_endpoint(&self.cx, engine, endpoint, names)
+    ///
+    /// Fails if the store is unreachable or does not contain the endpoint yet. The caller should retry.
+    pub fn name_endpoint(&self, runtime: Runtime, endpoint: &str, names: &[String]) -> Result<(), Error> {
+        name_endpoint(&self.cx, runtime, endpoint, names)
     }
 
-    /// Has an engine's network stand for one of ours, which is made unless it is to exist.
+    /// Maps a container runtime's network to a Trunkline network, which is created unless the request names an existing
+    /// one.
     ///
     /// # Errors
-    /// The network that is to exist does not, or is another one than is asked for; else those of
-    /// [`Engine::create_network`].
-    pub fn bind_network(&self, engine: Runtime, asked: &EngineNetwork) -> Result<NetworkCreated, Error> {
-        bind_network(&self.cx, &self.managers, engine, asked)
+    ///
+    /// Fails if the named network is missing or does not match the request. See also [`Engine::create_network`].
+    pub fn bind_network(&self, runtime: Runtime, request: &RuntimeNetwork) -> Result<NetworkCreated, Error> {
+        bind_network(&self.cx, &self.managers, runtime, request)
     }
 
-    /// An engine removes a network. What was made for it goes; one that is not known was gone before.
+    /// Removes the mapping of a container runtime's network, and the Trunkline network if it was created for that
+    /// mapping. Ignores unknown IDs.
     ///
     /// # Errors
-    /// It has endpoints, or a store cannot be written.
-    pub fn unbind_network(&self, engine: Runtime, id: &str) -> Result<(), Error> {
-        unbind_network(&self.cx, &self.managers, engine, id)
+    ///
+    /// Fails if the network has endpoints or a store cannot be written.
+    pub fn unbind_network(&self, runtime: Runtime, id: &str) -> Result<(), Error> {
+        unbind_network(&self.cx, &self.managers, runtime, id)
     }
 
-    /// A pool for a network to come, or of one that exists.
+    /// Reserves an address pool for a new network, or returns the pool of an existing network.
     ///
     /// # Errors
-    /// The subnet overlaps another network's, or none is free.
+    ///
+    /// Fails if the subnet overlaps another network or no subnet is free.
     pub fn request_pool(&self, request: &PoolRequest) -> Result<Pool, Error> {
         request_pool(&self.cx, request)
     }
 
-    /// Gives a pool back. One that is a network's goes with the network.
+    /// Releases an address pool. A pool that belongs to a network remains until the network is removed.
     ///
     /// # Errors
-    /// This host's own store cannot be written.
+    ///
+    /// Fails if the embedded store cannot be written.
     pub fn release_pool(&self, id: &PoolId) -> Result<(), Error> {
         release_pool(&self.cx, id)
     }
 
-    /// An address of a pool, with the subnet's prefix length: this one, or any; for a gateway, or for an endpoint.
+    /// Allocates `address`, or any free address if `None`, for a gateway or an endpoint. The result has the prefix
+    /// length of the pool's subnet.
     ///
     /// # Errors
-    /// There is no such pool, the address is taken, or none is free.
+    ///
+    /// Fails if the pool does not exist or is exhausted, or if the address is in use.
     pub fn request_address(
         &self,
-        engine: Runtime,
+        runtime: Runtime,
         id: &PoolId,
         address: Option<IpAddr>,
         gateway: bool,
     ) -> Result<IpNet, Error> {
-        request_address(&self.cx, &self.managers, engine, id, address, gateway)
+        request_address(&self.cx, &self.managers, runtime, id, address, gateway)
     }
 
-    /// Notes what the container is called that an address was asked for: its endpoint comes without a name. What is no
-    /// name is passed over, and so is one for an address that is not waiting for its endpoint.
+    /// Associates a container name with a reserved address, because the later endpoint request carries no name. Ignores
+    /// invalid names and addresses that are not reserved.
     pub fn name_address(&self, id: &PoolId, address: IpAddr, name: &str) {
         name_address(&self.cx, id, address, name)
     }
 
-    /// Gives an address back.
+    /// Releases an address to its pool.
     ///
     /// # Errors
-    /// A store cannot be written: the address is still taken.
+    ///
+    /// Fails if a store cannot be written, in which case the address stays allocated.
     pub fn release_address(&self, id: &PoolId, address: IpAddr) -> Result<(), Error> {
         release_address(&self.cx, id, address)
     }
 
-    /// Makes the record of an engine's endpoint on a network of the engine's; what it has.
+    /// Records an endpoint for a container runtime and returns its IP and MAC addresses.
     ///
     /// # Errors
-    /// No network stands for the engine's, the addresses or the MAC are taken, or the store is away and this host holds
-    /// none.
+    ///
+    /// Fails if the runtime's network is not bound, an IP or MAC address is in use, or the store is unreachable and
+    /// this host has no address to reuse.
     pub fn create_endpoint(
         &self,
-        engine: Runtime,
+        runtime: Runtime,
         network: &str,
         endpoint: &str,
-        wish: &EngineEndpoint,
+        request: &RuntimeEndpoint,
     ) -> Result<EndpointInterface, Error> {
-        create_endpoint(&self.cx, &self.managers, engine, network, endpoint, wish)
+        create_endpoint(&self.cx, &self.managers, runtime, network, endpoint, request)
     }
 
-    /// Makes an endpoint's link, for the engine to move it into the namespace of this file.
+    /// Creates an endpoint's interface, which the container runtime then moves into the namespace at `sandbox`.
     ///
     /// # Errors
-    /// There is no such endpoint, or the kernel refuses its link: then it is as it was.
-    pub fn join_endpoint(&self, engine: Runtime, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
-        join_endpoint(&self.cx, &self.managers, engine, endpoint, sandbox)
+    ///
+    /// Fails if the endpoint does not exist or the interface cannot be created. The endpoint is left unchanged.
+    pub fn join_endpoint(&self, runtime: Runtime, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
+        join_endpoint(&self.cx, &self.managers, runtime, endpoint, sandbox)
     }
 
-    /// The engine is about to bring an endpoint's link back. One that is not known was gone before.
+    /// Records that the container runtime is about to move an endpoint's interface back to the host. Ignores unknown
+    /// endpoints.
     ///
     /// # Errors
-    /// This host's own store cannot be written.
-    pub fn leave_endpoint(&self, engine: Runtime, endpoint: &str) -> Result<(), Error> {
-        leave_endpoint(&self.cx, engine, endpoint)
+    ///
+    /// Fails if the embedded store cannot be written.
+    pub fn leave_endpoint(&self, runtime: Runtime, endpoint: &str) -> Result<(), Error> {
+        leave_endpoint(&self.cx, runtime, endpoint)
     }
 
-    /// Takes an engine's endpoint away, wherever its link is. One that is not known was gone before.
+    /// Deletes a container runtime's endpoint and its interface. Ignores unknown endpoints.
     ///
     /// # Errors
-    /// The link cannot be removed, or the record of it: the endpoint is still there.
-    pub fn delete_endpoint(&self, engine: Runtime, endpoint: &str) -> Result<(), Error> {
-        delete_endpoint(&self.cx, &self.managers, engine, endpoint)
+    ///
+    /// Fails if the interface or the record cannot be removed, in which case the endpoint remains.
+    pub fn delete_endpoint(&self, runtime: Runtime, endpoint: &str) -> Result<(), Error> {
+        delete_endpoint(&self.cx, &self.managers, runtime, endpoint)
     }
 
-    /// Takes away what nobody owns any more: endpoints of sandboxes that are gone, and what unfinished
-    /// operations left. Also repairs or removes invalid records. With `dry_run` only tells.
+    /// Removes orphaned resources, rolls back interrupted operations, and repairs or removes invalid records. With
+    /// `dry_run`, only reports what it would do.
     ///
     /// # Errors
-    /// Something cannot be removed; the rest is.
+    ///
+    /// Fails if a resource cannot be inspected or removed. Other resources may already have been removed.
     pub fn gc(&self, dry_run: bool) -> Result<Vec<Finding>, Error> {
         gc(&self.cx, &self.managers, dry_run)
     }
 
-    /// What differs between the store, the address plan and the kernel. Changes nothing.
+    /// Reports inconsistencies between the store, IPAM and the kernel without repairing them.
     ///
     /// # Errors
-    /// The kernel or a store cannot be read.
+    ///
+    /// Fails if the kernel or a store cannot be read.
     pub fn check(&self) -> Result<Vec<Finding>, Error> {
         check(&self.cx, &self.managers)
     }
 
-    /// Compares a network, and one endpoint of it if asked for, with the kernel.
+    /// Compares a network, and optionally one of its endpoints, with the kernel and returns the differences.
     ///
     /// # Errors
-    /// There is no such network or endpoint, or the kernel cannot be read. What differs is in the answer.
+    ///
+    /// Fails if the network or endpoint does not exist, or if the kernel cannot be read.
     pub fn check_network(&self, reference: &str, request: &CheckRequest) -> Result<NetworkCheck, Error> {
         check_network(&self.cx, &self.managers, reference, request)
     }
 
-    /// Detaches the endpoints of an engine on a network of this host that it does not name. One that can't be
-    /// detached keeps none of the others; what went, and what is still to go with the reason.
+    /// Detaches a container runtime's local endpoints on a network, except for those in `request.keep`.
     ///
     /// # Errors
-    /// There is no such network. What could not be detached is in the answer.
+    ///
+    /// Fails if the network does not exist. Failures to detach individual endpoints are reported in the result.
     pub fn collect_endpoints(&self, reference: &str, request: &CollectRequest) -> Result<Collected, Error> {
         collect_endpoints(&self.cx, &self.managers, reference, request)
     }
 
-    /// The hosts that share the store, by name.
+    /// Lists the hosts of the cluster, sorted by name.
     pub fn hosts(&self) -> Vec<HostView> {
         list_hosts(&self.cx)
     }
 
-    /// All networks, by name.
+    /// Lists all networks, sorted by name.
     pub fn networks(&self) -> Vec<NetworkView> {
         list_networks(&self.cx, &self.managers)
     }
 
-    /// A network by its name or identifier.
+    /// Looks up a network by name, full ID or 12-digit short ID.
     ///
     /// # Errors
-    /// No network has this name or identifier, or the first digits are those of several.
+    ///
+    /// Fails if no network matches.
     pub fn network(&self, reference: &str) -> Result<NetworkView, Error> {
         get_network(&self.cx, &self.managers, reference)
     }
 
-    /// All endpoints, of every host that shares the store, the oldest first.
+    /// Lists the endpoints of all hosts, oldest first.
     pub fn endpoints(&self) -> Vec<EndpointView> {
         list_endpoints(&self.cx, &self.managers)
     }
 
-    /// All sandboxes, the oldest first.
+    /// Lists all sandboxes, oldest first.
     pub fn sandboxes(&self) -> Vec<SandboxView> {
         list_sandboxes(&self.cx, &self.managers)
     }
 
-    /// A sandbox by its name or identifier.
+    /// Looks up a sandbox by name, full ID or 12-digit short ID.
     ///
     /// # Errors
-    /// No sandbox has this name or identifier, or the first digits are those of several.
+    ///
+    /// Fails if no sandbox matches.
     pub fn sandbox(&self, reference: &str) -> Result<SandboxView, Error> {
         get_sandbox(&self.cx, &self.managers, reference)
     }
 
-    /// The host's links that could be parents, by name.
+    /// Lists the host interfaces that can serve as parents, sorted by name.
     ///
     /// # Errors
-    /// The kernel's links cannot be listed.
+    ///
+    /// Fails if the host's interfaces, addresses or routes cannot be read.
     pub fn parents(&self) -> Result<Vec<ParentView>, Error> {
         list_parents(&self.cx)
     }
 
-    /// Releases everything that a host which will not come back holds: endpoints, addresses, its record.
+    /// Removes a failed host from the cluster and releases its endpoints and addresses.
     ///
     /// # Errors
-    /// No host has this name, it is this one, it still lives, or the store is away.
+    ///
+    /// Fails if the host does not exist, is the local host or may still be running, or if the store is unreachable.
     pub fn remove_host(&self, reference: &str) -> Result<HostView, Error> {
         remove_host(&self.cx, reference)
     }
 
-    /// The same of a host that may be there still, without its daemon.
+    /// Removes a host whose daemon is down, even if its containers may still be running.
     ///
     /// # Errors
-    /// The same, but for one that lives.
+    ///
+    /// Fails if the host does not exist, is the local host or has a running daemon, or if the store is unreachable.
     pub fn force_remove_host(&self, reference: &str) -> Result<HostView, Error> {
         force_remove_host(&self.cx, reference)
     }
 
-    /// This host has another address on the underlay, such as after a DHCP renewal: the others are told, and its
-    /// overlays send from there.
+    /// Changes this host's underlay address, for example after a DHCP renewal. Publishes the address to the cluster and
+    /// updates the local overlays.
     pub fn set_address(&self, vtep: IpAddr, gossip: Option<SocketAddr>) {
         set_address(&self.cx, &self.managers, vtep, gossip)
     }
 
-    /// The names of all endpoints, on every host, for whoever resolves them.
+    /// Lists the DNS names of the endpoints of all hosts.
     pub fn names(&self) -> Vec<NameView> {
         list_names(&self.cx)
     }
 
-    /// Where the endpoints of this host's networks ask for names, each with the namespace that it is in.
-    pub fn name_listeners(&self) -> Vec<(DnsListener, Netns)> {
-        name_listeners(&self.cx)
+    /// Returns the addresses that the DNS server must listen on, each with its network namespace.
+    pub fn dns_listeners(&self) -> Vec<(DnsListener, Netns)> {
+        dns_listeners(&self.cx)
     }
 
-    /// A signed user event of another member. While the store answers, its watch tells the same and more; only while
-    /// it is away are the tables changed by it.
-    pub fn heard_event(&self, name: &str, payload: &[u8]) {
-        heard_event(&self.managers.overlay, &self.cx, name, payload)
+    /// Handles an authenticated gossip event from another host. The event updates the peer tables only during a store
+    /// outage, because the store's watch otherwise delivers the same change.
+    pub fn handle_gossip_event(&self, name: &str, payload: &[u8]) {
+        handle_gossip_event(&self.managers.overlay, &self.cx, name, payload)
     }
 
-    /// The answer to another member's `peerlookup`; none: this host does not know.
+    /// Builds the response to a `peerlookup` query. Returns `None` if this host does not know the address.
     pub fn answer_peer_lookup(&self, payload: &[u8]) -> Option<Vec<u8>> {
         answer_peer_lookup(&self.cx, payload)
     }
 
-    /// The UDP ports of the overlays that hosts of this store share, the lowest first; if there are none, the usual
-    /// one.
+    /// Returns the UDP ports of all overlays in ascending order, or the default VXLAN port if there are no overlays.
     pub fn vxlan_ports(&self) -> Vec<u16> {
         vxlan_ports(&self.cx)
     }

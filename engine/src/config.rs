@@ -1,4 +1,4 @@
-//! How an engine is set up.
+//! Engine configuration.
 
 use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
@@ -7,44 +7,44 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
 
-/// How an engine is set up.
+/// The settings passed to [`Engine::open`](crate::Engine::open).
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// For intents and exit codes; on a tmpfs, for both end with the boot.
+    /// Directory for intent files and exit codes. It should be on a tmpfs, because neither is valid after a reboot.
     pub run_dir: PathBuf,
-    /// What the store is, for `status`.
+    /// Human-readable name of the store, shown by `trunkline status`.
     pub store_name: String,
-    /// The servers of that store: no container reaches them over the egress bridge.
+    /// Addresses of the shared store's servers. Containers are blocked from reaching them through the egress bridge.
     pub store_servers: Vec<SocketAddr>,
-    /// Where the range of the egress bridge is to come from; none: what is free of the usual pools.
+    /// The pool from which the egress bridge's subnet is allocated. If `None`, the default pools are used.
     pub egress_pool: Option<IpNet>,
-    /// Subnets that networks with `host_access` may have here though this host has no address there and another one
-    /// made them.
+    /// Subnets in which networks created by other hosts may enable `host_access`, even though this host has no address
+    /// in them.
     pub host_access: Vec<IpNet>,
-    /// The store that this host shares with others; none: all is in its own.
+    /// The cluster's shared store, or `None` on a standalone host.
     pub shared: Option<Arc<dyn Store>>,
-    /// This host as the others know it.
+    /// The name and addresses that this host advertises to the cluster.
     pub host: HostConfig,
-    /// Addresses of services that this host needs, with what they are: no endpoint is given one unasked.
+    /// Addresses and descriptions of services that this host depends on. They are excluded from dynamic allocation.
     pub services: Vec<(IpAddr, String)>,
-    /// Whether Docker can ask this daemon, as its plugin.
+    /// Whether the daemon serves the Docker plugin API.
     pub serves_docker: bool,
-    /// How long the others wait for a sign of life of this host.
+    /// Time after which this host's registration in the shared store expires unless it is renewed.
     pub lease_ttl: Duration,
-    /// How long a peer of a lazy overlay stays without having been asked for or sent to.
-    pub idle_peers: Duration,
-    /// How long what a container engine asked for waits for its next step: an address for its endpoint, an endpoint for
-    /// its sandbox. Docker needs milliseconds.
-    pub engine_grace: Duration,
-    /// How long after the start an attach waits for a shared store that has not answered yet: after a boot that may be
-    /// the last to come, and engines start their containers but once.
-    pub late_store: Duration,
-    /// How often everything is compared with the kernel, besides what its notifications tell.
-    pub audit_every: Duration,
+    /// Time after which an unused peer is removed from an overlay that resolves peers on demand.
+    pub peer_idle_timeout: Duration,
+    /// Time that a container runtime has to use a reserved address or to join a new endpoint. Docker normally takes
+    /// milliseconds.
+    pub runtime_grace_period: Duration,
+    /// How long after startup an attach waits for the first response from the shared store. After a reboot the store
+    /// may come up last, and container runtimes do not retry a failed start.
+    pub store_startup_timeout: Duration,
+    /// Interval between full comparisons of the records with the kernel, which supplement kernel notifications.
+    pub audit_interval: Duration,
 }
 
 impl EngineConfig {
-    /// The usual intervals, and this run directory.
+    /// Creates a standalone configuration with default settings and the given runtime directory.
     pub fn new(run_dir: impl Into<PathBuf>) -> Self {
         Self {
             run_dir: run_dir.into(),
@@ -57,22 +57,22 @@ impl EngineConfig {
             services: Vec::new(),
             serves_docker: true,
             lease_ttl: Duration::from_secs(15),
-            idle_peers: Duration::from_secs(300),
-            engine_grace: Duration::from_secs(60),
-            late_store: Duration::from_secs(20),
-            audit_every: Duration::from_secs(60),
+            peer_idle_timeout: Duration::from_secs(300),
+            runtime_grace_period: Duration::from_secs(60),
+            store_startup_timeout: Duration::from_secs(20),
+            audit_interval: Duration::from_secs(60),
         }
     }
 }
 
-/// This host, as the others are to know it.
+/// The name and addresses that a host advertises to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostConfig {
-    /// Its name, as a rule the hostname.
+    /// The host's name in the cluster, usually its hostname.
     pub name: String,
-    /// The address that the others send VXLAN packets to; none: the source address of the way to the store, or of the
-    /// default route.
+    /// The address to which other hosts send VXLAN packets, if known. The daemon defaults to the source address of the
+    /// route to the store, or of the default route.
     pub vtep: Option<IpAddr>,
-    /// Where its gossip listens.
+    /// The address on which this host listens for gossip.
     pub gossip: Option<SocketAddr>,
 }

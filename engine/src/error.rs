@@ -1,4 +1,4 @@
-//! What can go wrong, for one line to a user.
+//! The engine's error type. Each error displays as a single user-facing line.
 
 pub(crate) mod code;
 
@@ -6,158 +6,159 @@ use code::{ObjectKind, ipam_error_code, kernel_error_code, model_error_code, pla
 use model::ErrorCode;
 use std::path::PathBuf;
 
-/// What a front end is to make of an error.
+/// The category of an error, which frontends map to their own status codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The request is wrong in itself.
+    /// The request is invalid regardless of the current state.
     Invalid,
-    /// Something that it names is not there.
+    /// The request refers to an object that does not exist.
     NotFound,
-    /// It does not go with what is there.
+    /// The request conflicts with the current state.
     Conflict,
-    /// It is not the caller's to ask.
+    /// The caller lacks permission.
     Forbidden,
-    /// The store or the kernel can't do it now.
+    /// The store, the kernel or a DHCP server cannot currently serve the request.
     Unavailable,
-    /// A fault of this host or of Trunkline.
+    /// An unexpected failure on this host, or a bug in Trunkline.
     Internal,
 }
 
-/// A request that failed. Nothing was changed, or what was begun is undone; where even that failed,
-/// the intent stays and is settled by the next audit, `gc` or start.
+/// The error returned by engine operations.
+///
+/// A failed operation rolls back its changes. If the rollback also fails, the next audit, `gc` or startup retries it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request itself.
+    /// A value in the request failed validation.
     #[error(transparent)]
     Model(Box<model::Error>),
-    /// A network that the drivers refuse.
+    /// The network driver rejected the configuration.
     #[error(transparent)]
     Plan(Box<plan::Error>),
-    /// Addresses.
+    /// An IP address or subnet could not be allocated or released.
     #[error("{context}: {source}")]
     Ipam {
         /// The network, pool or operation that the error is about.
         context: String,
-        /// The address plan's reason.
+        /// The underlying IPAM error.
         #[source]
         source: Box<ipam::Error>,
     },
-    /// The kernel.
+    /// A kernel operation failed.
     #[error("failed to {operation} {object}: {source}")]
     Kernel {
-        /// What was wanted.
+        /// The action that failed, such as "remove interface".
         operation: &'static str,
-        /// Of what.
+        /// The name of the affected object.
         object: String,
-        /// The kernel's reason.
+        /// The underlying kernel error.
         #[source]
         source: Box<kernel::Error>,
     },
-    /// The store.
+    /// A store operation failed.
     #[error("failed to {operation} {object}: {source}")]
     Store {
-        /// What was wanted.
+        /// The action that failed, such as "update endpoint".
         operation: &'static str,
-        /// Of what.
+        /// The name of the affected object.
         object: String,
-        /// The store's reason.
+        /// The underlying store error.
         #[source]
         source: Box<store::Error>,
     },
-    /// A record in the store that this program can't read.
+    /// A stored record cannot be parsed or is invalid.
     #[error("invalid record {key} in the store: {reason}")]
     Record {
-        /// Its key.
+        /// The record's key, with control characters escaped.
         key: String,
-        /// Why not.
+        /// The reason that the record is invalid.
         reason: String,
     },
-    /// A file of the run directory.
+    /// A file operation in the runtime directory failed.
     #[error("failed to {operation} {}: {reason}", path.display())]
     Intents {
-        /// What was tried.
+        /// The action that failed, such as "create".
         operation: &'static str,
-        /// The file.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The system's reason.
+        /// The I/O error message.
         reason: String,
     },
-    /// No such object.
+    /// The requested object does not exist.
     #[error("{object} {name} not found{hint}")]
     NotFound {
-        /// network, endpoint, sandbox, process.
+        /// The type of the missing object.
         object: ObjectKind,
-        /// As asked for.
+        /// The name or ID in the request.
         name: String,
-        /// Where to look, if that helps.
+        /// A suffix for the message that starts with "; hint:", or an empty string.
         hint: &'static str,
     },
-    /// No such object, and one whose name is much like it.
+    /// The requested object does not exist, but one with a similar name does.
     #[error("{object} {name} not found; hint: did you mean {nearest}?")]
-    Misspelt {
-        /// network, sandbox, host.
+    Misspelled {
+        /// The type of the missing object.
         object: ObjectKind,
-        /// As asked for.
+        /// The name or ID in the request.
         name: String,
-        /// The name that is there.
+        /// The most similar existing name.
         nearest: String,
     },
-    /// The shared store is away, and the network cannot be made, changed or removed without it.
+    /// A network cannot be created, changed or removed because the shared store is unreachable.
     #[error("network {network}: the store is unreachable: {reason}; hint: try again when the store is available")]
-    Away {
-        /// The network.
+    StoreUnreachable {
+        /// The network name.
         network: String,
         /// The store's last error.
         reason: String,
     },
-    /// The shared store is away, and this host holds no address of its own to give.
+    /// The shared store is unreachable, and this host has no released address to reuse.
     #[error(
         "network {network}: the store is unreachable and this host has no released IP address to reuse: {reason}; \
          hint: try again when the store is available"
     )]
-    AwayAddress {
-        /// The network.
+    NoOfflineAddress {
+        /// The network name.
         network: String,
         /// The store's last error.
         reason: String,
     },
-    /// The shared store is away, and only it can release what a host held.
+    /// A host cannot be removed because the shared store is unreachable.
     #[error(
         "failed to remove host {host}: the store is unreachable: {reason}; hint: try again when the store is available"
     )]
-    AwayHost {
-        /// The host.
+    HostRemovalOffline {
+        /// The name of the host to remove.
         host: String,
         /// The store's last error.
         reason: String,
     },
-    /// No address came from a DHCP server.
+    /// No lease was obtained from a DHCP server.
     #[error("network {network}: {reason}")]
     NoLease {
-        /// The network.
+        /// The network name.
         network: String,
-        /// Why not.
+        /// The reason that the DHCP exchange failed.
         reason: String,
     },
-    /// It does not go with what is there.
+    /// The request conflicts with the current state.
     #[error("{1}")]
     Conflict(ErrorCode, String),
-    /// It names what belongs to another user.
+    /// The request refers to an object that belongs to another user.
     #[error("{0}")]
     Forbidden(String),
-    /// The request is wrong in itself.
+    /// The request is invalid regardless of the current state.
     #[error("{1}")]
     Invalid(ErrorCode, String),
-    /// What this host could not do, or a fault of Trunkline's own.
+    /// An unexpected failure on this host, or a bug in Trunkline.
     #[error("{0}")]
     Internal(String),
-    /// What is to be attached is the host's own namespace.
+    /// The target of an attach is the host's own network namespace.
     #[error("{} is the host's network namespace; hint: specify a process or path in another one", path.display())]
     HostNamespace {
-        /// As given.
+        /// The namespace path in the request.
         path: PathBuf,
     },
-    /// There is no network namespace where a request says.
+    /// The path in the request is not a network namespace.
     #[error(transparent)]
     NoNamespace(Box<kernel::Error>),
     /// A network has no parent interface, and the dummy interface that replaces it could not be created.
@@ -172,15 +173,15 @@ pub enum Error {
         #[source]
         source: Box<kernel::Error>,
     },
-    /// A network is there, and not as a request defines it.
+    /// A network with the requested name exists but has different settings.
     #[error(
         "network {network} already exists with different settings: {difference}; hint: match the existing settings, \
          choose another name, or run `trunkline network rm {network}`"
     )]
-    DefinedOtherwise {
-        /// The network.
+    NetworkMismatch {
+        /// The network name.
         network: String,
-        /// The first that differs.
+        /// A description of the first setting that differs.
         difference: String,
     },
 }
@@ -197,42 +198,46 @@ impl Error {
             Self::Store { source, .. } => store_error_code(source),
             Self::Record { .. } => ErrorCode::InvalidRecord,
             Self::Intents { .. } => ErrorCode::IoError,
-            Self::NotFound { object, .. } | Self::Misspelt { object, .. } => match object {
+            Self::NotFound { object, .. } | Self::Misspelled { object, .. } => match object {
                 ObjectKind::Network => ErrorCode::NetworkNotFound,
                 ObjectKind::Endpoint => ErrorCode::EndpointNotFound,
                 ObjectKind::Sandbox => ErrorCode::SandboxNotFound,
                 ObjectKind::Process => ErrorCode::ProcessNotFound,
                 ObjectKind::Host => ErrorCode::HostNotFound,
             },
-            Self::Away { .. } | Self::AwayAddress { .. } | Self::AwayHost { .. } => ErrorCode::StoreUnreachable,
+            Self::StoreUnreachable { .. } | Self::NoOfflineAddress { .. } | Self::HostRemovalOffline { .. } => {
+                ErrorCode::StoreUnreachable
+            }
             Self::NoLease { .. } => ErrorCode::DhcpNoLease,
             Self::Forbidden(_) => ErrorCode::PermissionDenied,
             Self::Internal(_) => ErrorCode::Internal,
             Self::HostNamespace { .. } => ErrorCode::HostNamespace,
             Self::NoNamespace(_) => ErrorCode::NamespaceNotFound,
-            Self::DefinedOtherwise { .. } => ErrorCode::NetworkMismatch,
+            Self::NetworkMismatch { .. } => ErrorCode::NetworkMismatch,
         }
     }
 
-    /// What a front end is to make of it.
+    /// Returns the category of this error.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Model(_) | Self::Invalid(..) => Kind::Invalid,
             Self::HostNamespace { .. } | Self::NoNamespace(_) => Kind::Invalid,
-            Self::Conflict(..) | Self::DefinedOtherwise { .. } => Kind::Conflict,
-            Self::Plan(refused) if matches!(**refused, plan::Error::ParentTaken { .. }) => Kind::Conflict,
+            Self::Conflict(..) | Self::NetworkMismatch { .. } => Kind::Conflict,
+            Self::Plan(source) if matches!(**source, plan::Error::ParentTaken { .. }) => Kind::Conflict,
             Self::Plan(_) => Kind::Invalid,
             Self::Ipam { source, .. } => match **source {
                 ipam::Error::InUse { .. } | ipam::Error::Overlap { .. } => Kind::Conflict,
                 ipam::Error::Exhausted { .. } | ipam::Error::DefaultsExhausted => Kind::Conflict,
                 _ => Kind::Invalid,
             },
-            Self::Away { .. } | Self::AwayAddress { .. } | Self::AwayHost { .. } => Kind::Unavailable,
+            Self::StoreUnreachable { .. } | Self::NoOfflineAddress { .. } | Self::HostRemovalOffline { .. } => {
+                Kind::Unavailable
+            }
             Self::Kernel { .. } | Self::IsolatedNetwork { .. } | Self::NoLease { .. } => Kind::Unavailable,
             Self::Store { source, .. } if source.is_conflict() => Kind::Conflict,
             Self::Store { .. } => Kind::Unavailable,
             Self::Record { .. } | Self::Intents { .. } | Self::Internal(_) => Kind::Internal,
-            Self::NotFound { .. } | Self::Misspelt { .. } => Kind::NotFound,
+            Self::NotFound { .. } | Self::Misspelled { .. } => Kind::NotFound,
             Self::Forbidden(_) => Kind::Forbidden,
         }
     }
@@ -242,7 +247,7 @@ impl Error {
         matches!(self, Self::Ipam { source, .. } if matches!(**source, ipam::Error::Exhausted { .. }))
     }
 
-    /// The key whose condition did not hold in the store, if that was the reason.
+    /// Returns the key whose precondition failed, or `None` if this is not a transaction conflict.
     pub(crate) fn conflicting_key(&self) -> Option<&str> {
         match self {
             Self::Store { source, .. } => match source.as_ref() {
@@ -253,7 +258,7 @@ impl Error {
         }
     }
 
-    /// The revision of the key that was there against the condition.
+    /// Returns the current revision of the key that caused a transaction conflict, if that key exists.
     pub(crate) fn conflicting_revision(&self) -> Option<u64> {
         match self {
             Self::Store { source, .. } => match source.as_ref() {
@@ -264,14 +269,14 @@ impl Error {
         }
     }
 
-    /// A record that can't be read. Whoever can write to the store chose the key, and what the reason quotes: control
-    /// characters would be obeyed by a terminal, and begin lines of their own in a log.
+    /// Creates an invalid-record error. Both arguments can contain untrusted store data, so control characters are
+    /// escaped to prevent terminal and log injection.
     pub(crate) fn record(key: &str, reason: &str) -> Self {
-        let plain = |text: &str| -> String {
+        let escape = |text: &str| -> String {
             let escaped = |c: char| if c.is_control() { c.escape_default().collect() } else { c.to_string() };
             text.chars().map(escaped).collect()
         };
-        Self::Record { key: plain(key), reason: plain(reason) }
+        Self::Record { key: escape(key), reason: escape(reason) }
     }
 
     pub(crate) fn kernel(operation: &'static str, object: impl ToString) -> impl FnOnce(kernel::Error) -> Self {

@@ -1,4 +1,4 @@
-//! What happened, for `trunkline events`.
+//! The in-memory event log behind `trunkline events`.
 
 use crate::system::now;
 use model::Timestamp;
@@ -8,24 +8,25 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many past events are kept, which is also how far behind a follower may be: three each (network, sandbox,
-/// endpoint) of the thousand calls that the daemon serves at once, and some. They take about 2 MiB.
-pub const KEPT: usize = 4096;
+/// Number of events that the log buffers, and therefore the maximum lag of a subscriber.
+///
+/// This covers three events (network, sandbox, endpoint) for each of 1,000 concurrent requests, in about 2 MiB.
+pub const EVENT_LOG_CAPACITY: usize = 4096;
 
-/// Every event that there is.
+/// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Notice {
+pub(crate) enum EventKind {
     EndpointReserve,
     EndpointConnect,
     EndpointDisconnect,
-    /// Its DHCP server gave it another address.
+    /// The DHCP server assigned the endpoint a different address.
     EndpointRenumber,
-    /// Somebody else on the LAN has its address, too.
+    /// Another device on the LAN uses the endpoint's address.
     EndpointConflict,
     EndpointRepaired,
     EndpointDegraded,
     EndpointReady,
-    /// Written again to a store that had lost it, as are networks.
+    /// The endpoint's record was rewritten after the store lost it.
     EndpointAssert,
     HostRegister,
     HostUnknown,
@@ -33,7 +34,7 @@ pub(crate) enum Notice {
     HostReleased,
     HostRemove,
     NetworkCreate,
-    /// It stands for a network of an engine.
+    /// The network was mapped to a container runtime's network.
     NetworkBind,
     NetworkDegraded,
     NetworkReady,
@@ -46,9 +47,9 @@ pub(crate) enum Notice {
     StoreReachable,
 }
 
-impl Notice {
-    /// The object and the action, as `trunkline events` and the metrics name them.
-    pub(crate) fn words(self) -> (&'static str, &'static str) {
+impl EventKind {
+    /// Returns the object type and action shown in `trunkline events` and in metrics.
+    pub(crate) fn labels(self) -> (&'static str, &'static str) {
         match self {
             Self::EndpointReserve => ("endpoint", "reserve"),
             Self::EndpointConnect => ("endpoint", "connect"),
@@ -78,8 +79,8 @@ impl Notice {
         }
     }
 
-    /// Whether somebody must do something about it.
-    pub(crate) fn is_trouble(self) -> bool {
+    /// Returns whether the event needs an operator's attention.
+    pub(crate) fn is_warning(self) -> bool {
         matches!(
             self,
             Self::EndpointConflict
@@ -91,47 +92,49 @@ impl Notice {
     }
 }
 
-/// The last events, and who follows them.
+/// A ring buffer of recent events that subscribers read from.
 #[derive(Debug, Default)]
 pub(crate) struct EventLog(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     inner: Mutex<Inner>,
-    news: Condvar,
+    changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    counts: BTreeMap<Notice, u64>,
+    counts: BTreeMap<EventKind, u64>,
     past: VecDeque<Arc<Event>>,
-    /// How many there were, with those that are not kept any more.
-    told: u64,
-    /// Followers asleep.
+    /// Total number of events published, including those evicted from the buffer.
+    published: u64,
+    /// Number of subscribers blocked waiting for an event.
     waiting: usize,
     closed: bool,
 }
 
-/// Events as they happen. It has no queue of its own, only a place in the log: however slow it is, nobody waits for
-/// it, and it costs nothing. Who falls so far behind that the log does not keep the next one any more is told.
+/// A cursor into the event log.
+///
+/// Subscribers have no queue, so a slow one neither blocks the engine nor uses more memory. One that falls too far
+/// behind receives [`RecvResult::Lagged`].
 #[derive(Debug)]
-pub struct Follower {
+pub struct EventSubscriber {
     log: Arc<Shared>,
-    /// How many events there were before the next one.
+    /// Zero-based sequence number of the next event to return.
     next: u64,
 }
 
-/// What a [`Follower`] hears.
+/// The result of [`EventSubscriber::next`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum News {
+pub enum RecvResult {
     /// The next event.
     Event(Arc<Event>),
-    /// None happened so long.
-    Nothing,
-    /// It fell more than [`KEPT`] events behind, and the next one is lost.
-    Behind,
+    /// No event occurred before the timeout.
+    Timeout,
+    /// The subscriber fell more than [`EVENT_LOG_CAPACITY`] events behind and missed events.
+    Lagged,
     /// The engine stopped.
-    End,
+    Closed,
 }
 
 impl Inner {
@@ -141,51 +144,51 @@ impl Inner {
 }
 
 impl EventLog {
-    /// Adds an event of this kind and wakes up the followers.
-    pub(crate) fn push(&self, kind: Notice, event: Event) {
+    /// Appends an event and wakes the subscribers.
+    pub(crate) fn push(&self, kind: EventKind, event: Event) {
         let mut inner = self.0.inner.lock();
         *inner.counts.entry(kind).or_default() += 1;
-        if inner.past.len() == KEPT {
+        if inner.past.len() == EVENT_LOG_CAPACITY {
             inner.past.pop_front();
         }
         inner.past.push_back(Arc::new(event));
-        inner.told += 1;
+        inner.published += 1;
         if inner.waiting > 0 {
-            self.0.news.notify_all();
+            self.0.changed.notify_all();
         }
     }
 
-    /// How many there were, by object and action.
+    /// Returns the number of events since startup, keyed by object type and action.
     pub(crate) fn counts(&self) -> BTreeMap<(&'static str, &'static str), u64> {
-        self.0.inner.lock().counts.iter().map(|(kind, count)| (kind.words(), *count)).collect()
+        self.0.inner.lock().counts.iter().map(|(kind, count)| (kind.labels(), *count)).collect()
     }
 
-    /// The events kept that happened at `since` or later.
+    /// Returns the buffered events that occurred at or after `since`.
     pub(crate) fn since(&self, since: Timestamp) -> Vec<Arc<Event>> {
         self.0.inner.lock().since(since)
     }
 
-    /// The events kept that happened at `since` or later, none of them without it, and those that follow.
-    pub(crate) fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<Event>>, Follower) {
+    /// Subscribes to future events. If `since` is set, also returns the buffered events from that time on.
+    pub(crate) fn subscribe(&self, since: Option<Timestamp>) -> (Vec<Arc<Event>>, EventSubscriber) {
         let inner = self.0.inner.lock();
         let past = since.map(|since| inner.since(since)).unwrap_or_default();
-        (past, Follower { log: Arc::clone(&self.0), next: inner.told })
+        (past, EventSubscriber { log: Arc::clone(&self.0), next: inner.published })
     }
 
-    /// No more will happen.
+    /// Ends all subscriptions. Subscribers can still read the buffered events.
     pub(crate) fn close(&self) {
         self.0.inner.lock().closed = true;
-        self.0.news.notify_all();
+        self.0.changed.notify_all();
     }
 
     /// Logs an event and publishes it to subscribers.
-    pub(crate) fn emit(&self, kind: Notice, id: &str, name: &str, attributes: &[(&str, String)]) {
-        let (object, action) = kind.words();
+    pub(crate) fn emit(&self, kind: EventKind, id: &str, name: &str, attributes: &[(&str, String)]) {
+        let (object, action) = kind.labels();
         let attributes: BTreeMap<_, _> = attributes.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect();
         let short = id.get(..12).unwrap_or(id);
         // Quoting escapes control characters in the values.
         let details = || attributes.iter().map(|(key, value)| format!(" {key}={value:?}")).collect::<String>();
-        match kind.is_trouble() {
+        match kind.is_warning() {
             true => tracing::warn!(object, action, id = short, name, "event{}", details()),
             false => tracing::info!(object, action, id = short, name, "event{}", details()),
         }
@@ -194,25 +197,25 @@ impl EventLog {
     }
 }
 
-impl Follower {
-    /// The next event, which is waited for.
-    pub fn next(&mut self, patience: Duration) -> News {
+impl EventSubscriber {
+    /// Waits up to `timeout` for the next event.
+    pub fn next(&mut self, timeout: Duration) -> RecvResult {
         let mut inner = self.log.inner.lock();
-        if self.next == inner.told && !inner.closed {
+        if self.next == inner.published && !inner.closed {
             inner.waiting += 1;
-            let quiet = |inner: &mut Inner| inner.told == self.next && !inner.closed;
-            self.log.news.wait_while_for(&mut inner, quiet, patience);
+            let quiet = |inner: &mut Inner| inner.published == self.next && !inner.closed;
+            self.log.changed.wait_while_for(&mut inner, quiet, timeout);
             inner.waiting -= 1;
         }
-        let oldest = inner.told - inner.past.len() as u64;
-        let Some(place) = self.next.checked_sub(oldest) else { return News::Behind };
-        match inner.past.get(place as usize) {
+        let oldest = inner.published - inner.past.len() as u64;
+        let Some(index) = self.next.checked_sub(oldest) else { return RecvResult::Lagged };
+        match inner.past.get(index as usize) {
             Some(event) => {
                 self.next += 1;
-                News::Event(Arc::clone(event))
+                RecvResult::Event(Arc::clone(event))
             }
-            None if inner.closed => News::End,
-            None => News::Nothing,
+            None if inner.closed => RecvResult::Closed,
+            None => RecvResult::Timeout,
         }
     }
 }
@@ -230,68 +233,68 @@ mod tests {
             name: n.to_string(),
             attributes: BTreeMap::new(),
         };
-        log.push(Notice::NetworkCreate, event);
+        log.push(EventKind::NetworkCreate, event);
     }
 
-    /// The times of all that is there for it, and what it hears then.
-    fn heard(follower: &mut Follower) -> (Vec<u64>, News) {
+    /// Reads all pending events. Returns their timestamps and the first result that was not an event.
+    fn drain(subscriber: &mut EventSubscriber) -> (Vec<u64>, RecvResult) {
         let mut times = Vec::new();
         loop {
-            match follower.next(Duration::ZERO) {
-                News::Event(event) => times.push(event.time.0),
+            match subscriber.next(Duration::ZERO) {
+                RecvResult::Event(event) => times.push(event.time.0),
                 other => return (times, other),
             }
         }
     }
 
     #[test]
-    fn the_past_and_what_follows_meet() {
+    fn subscription_continues_after_history_without_gap() {
         let log = EventLog::default();
         (0..3).for_each(|n| push(&log, n));
-        let (past, mut follower) = log.follow(Some(Timestamp(1)));
-        let (none, mut later) = log.follow(None);
+        let (past, mut subscriber) = log.subscribe(Some(Timestamp(1)));
+        let (none, mut later) = log.subscribe(None);
         assert_eq!(past.iter().map(|e| e.time.0).collect::<Vec<_>>(), [1, 2]);
         assert!(none.is_empty());
         (3..5).for_each(|n| push(&log, n));
-        assert_eq!(heard(&mut follower), (vec![3, 4], News::Nothing));
+        assert_eq!(drain(&mut subscriber), (vec![3, 4], RecvResult::Timeout));
         push(&log, 5);
         log.close();
-        assert_eq!(heard(&mut follower), (vec![5], News::End));
-        assert_eq!(heard(&mut later), (vec![3, 4, 5], News::End));
+        assert_eq!(drain(&mut subscriber), (vec![5], RecvResult::Closed));
+        assert_eq!(drain(&mut later), (vec![3, 4, 5], RecvResult::Closed));
         assert_eq!(log.counts(), [(("network", "create"), 6)].into());
     }
 
     #[test]
-    fn a_follower_may_be_as_far_behind_as_is_kept_and_no_further() {
+    fn subscriber_misses_events_only_beyond_log_capacity() {
         let log = EventLog::default();
-        let kept = KEPT as u64;
-        let (mut quick, mut slow, mut slower) = (log.follow(None).1, log.follow(None).1, log.follow(None).1);
-        assert_eq!(slower.next(Duration::ZERO), News::Nothing);
-        let mut seen = Vec::new();
-        for n in 0..3 * kept {
+        let capacity = EVENT_LOG_CAPACITY as u64;
+        let (mut quick, mut slow, mut slower) = (log.subscribe(None).1, log.subscribe(None).1, log.subscribe(None).1);
+        assert_eq!(slower.next(Duration::ZERO), RecvResult::Timeout);
+        let mut received = Vec::new();
+        for n in 0..3 * capacity {
             push(&log, n);
-            seen.extend(heard(&mut quick).0);
-            if n == kept - 1 {
-                assert_eq!(heard(&mut slow), ((0..kept).collect(), News::Nothing));
+            received.extend(drain(&mut quick).0);
+            if n == capacity - 1 {
+                assert_eq!(drain(&mut slow), ((0..capacity).collect(), RecvResult::Timeout));
             }
         }
-        assert_eq!(seen, (0..3 * kept).collect::<Vec<_>>(), "one that reads misses nothing for those that don't");
-        assert_eq!(heard(&mut slow), (vec![], News::Behind));
-        assert_eq!(heard(&mut slower), (vec![], News::Behind));
-        assert_eq!(log.since(Timestamp(0)).len(), KEPT);
-        // Nothing of it is anywhere else.
+        assert_eq!(received, (0..3 * capacity).collect::<Vec<_>>(), "slow subscribers must not affect a fast one");
+        assert_eq!(drain(&mut slow), (vec![], RecvResult::Lagged));
+        assert_eq!(drain(&mut slower), (vec![], RecvResult::Lagged));
+        assert_eq!(log.since(Timestamp(0)).len(), EVENT_LOG_CAPACITY);
+        // Lagging subscribers must not keep an evicted event alive.
         let weak = Arc::downgrade(&log.since(Timestamp(0))[0]);
-        push(&log, 3 * kept);
+        push(&log, 3 * capacity);
         assert!(weak.upgrade().is_none());
     }
 
     #[test]
-    fn who_waits_is_woken_up() {
+    fn blocked_subscriber_wakes_on_event_and_on_close() {
         let log = EventLog::default();
-        let (_, mut follower) = log.follow(None);
+        let (_, mut subscriber) = log.subscribe(None);
         let waiting = std::thread::spawn(move || {
-            let first = follower.next(Duration::from_secs(3600));
-            (first, follower.next(Duration::from_secs(3600)))
+            let first = subscriber.next(Duration::from_secs(3600));
+            (first, subscriber.next(Duration::from_secs(3600)))
         });
         let asleep = || log.0.inner.lock().waiting == 1;
         while !asleep() {
@@ -303,7 +306,7 @@ mod tests {
         }
         log.close();
         let (first, then) = waiting.join().unwrap();
-        assert!(matches!(first, News::Event(event) if event.time == Timestamp(7)));
-        assert_eq!(then, News::End);
+        assert!(matches!(first, RecvResult::Event(event) if event.time == Timestamp(7)));
+        assert_eq!(then, RecvResult::Closed);
     }
 }

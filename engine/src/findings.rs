@@ -12,12 +12,12 @@ pub(crate) fn with_gc_hint(finding: Finding) -> Finding {
 }
 
 /// Describes drift on a managed host interface.
-pub(crate) fn changes_here(ops: &[plan::Op]) -> Problem {
+pub(crate) fn host_drift_problem(ops: &[plan::Op]) -> Problem {
     Problem::new(FindingCode::HostInterfaceDrift, format!("{}; hint: {AUTO_REPAIR_HINT}", changes(ops)))
 }
 
 /// Describes drift on a container's interface, which the daemon repairs only if the interface is missing.
-pub(crate) fn changes_inside(ops: &[plan::Op]) -> Problem {
+pub(crate) fn container_drift_problem(ops: &[plan::Op]) -> Problem {
     if ops.iter().any(|op| matches!(op, plan::Op::AddLink(_))) {
         return Problem::new(FindingCode::InterfaceMissing, changes(ops));
     }
@@ -25,8 +25,9 @@ pub(crate) fn changes_inside(ops: &[plan::Op]) -> Problem {
     Problem::new(FindingCode::InterfaceModified, format!("{}; hint: {hint}", changes(ops)))
 }
 
+/// Describes the drift that `ops` would repair, as a comma-separated list.
 pub(crate) fn changes(ops: &[plan::Op]) -> String {
-    let word = |op: &plan::Op| match op {
+    let describe = |op: &plan::Op| match op {
         plan::Op::AddLink(_) => "interface is missing".to_owned(),
         plan::Op::SetSysctl(s) => format!("{} is not {}", s.key, s.value),
         plan::Op::SetMtu(mtu) => format!("MTU is not {mtu}"),
@@ -42,8 +43,8 @@ pub(crate) fn changes(ops: &[plan::Op]) -> String {
         plan::Op::DelLink => "interface has the wrong type or settings".into(),
     };
     // A missing link lacks everything else too.
-    let told = ops.iter().position(|op| matches!(op, plan::Op::AddLink(_))).map_or(ops, |at| &ops[..=at]);
-    told.iter().map(word).collect::<Vec<_>>().join(", ")
+    let reported = ops.iter().position(|op| matches!(op, plan::Op::AddLink(_))).map_or(ops, |at| &ops[..=at]);
+    reported.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes a parent interface that is administratively down.

@@ -1,13 +1,13 @@
-//! What the engine says over the gossip, and what it makes of what it hears there: hints. The words are those of
-//! libnetwork's overlay (drivers/overlay/ov_serf.go), so that a `serf agent` of anybody's can listen and ask.
+//! The gossip messages that announce and locate overlay endpoints.
 //!
-//! A user event `jl <vtep> <network> <endpoint>` with the payload `join|leave <ip> <mask> <mac>`; a query
-//! `peerlookup` with the payload `<network> <ip>`, answered with `<mac> <mask> <vtep>`.
+//! The format follows libnetwork (drivers/overlay/ov_serf.go), so a stock `serf agent` can observe and query it:
 //!
-//! Anybody can send such messages, so what comes in here is signed ([`Gossip`]). A signed event can still be sent a
-//! second time by somebody who recorded it. Its second line says how old it is, `<revision> <number>`: how much of the
-//! store its host had seen, which settles who has an address as it does for records, and a number that grows from
-//! event to event of one host. No clocks of two hosts are compared.
+//! - The user event `jl <vtep> <network> <endpoint>` has the payload `join|leave <ip> <mask> <mac>`.
+//! - The query `peerlookup` has the payload `<network> <ip>` and the response `<mac> <mask> <vtep>`.
+//!
+//! The [`Gossip`] transport verifies signatures, but a signed event can still be replayed. Each event therefore has a
+//! second line, `<revision> <number>`. The sender's store revision decides between competing owners of an address, and
+//! the sequence number orders the events of one sender. Clocks of different hosts are never compared.
 
 use crate::system::now;
 use model::{Endpoint, EndpointId, MacAddr, NetworkId};
@@ -16,23 +16,23 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The name of the query for an address's vtep.
+/// Name of the gossip query that resolves an overlay address to its VTEP.
 pub const PEER_LOOKUP: &str = "peerlookup";
 
-/// The cluster's gossip, as far as the engine needs it: what it brings was signed by a host that has the store's key.
-/// Calls return at once but [`Gossip::query`].
+/// The gossip transport. Implementations deliver only messages signed with the cluster's key. Only [`Gossip::query`]
+/// may block.
 pub trait Gossip: Send + Sync + std::fmt::Debug {
-    /// Tells all members.
+    /// Broadcasts an event to all members.
     fn user_event(&self, name: &str, payload: &[u8]);
 
-    /// Whether the host of this name is a member that counts as alive.
+    /// Returns whether the named host is a live member.
     fn is_alive(&self, host: &str) -> bool;
 
-    /// Asks all members; the first answer, if there is one in this time.
+    /// Queries all members and returns the first response, or `None` on timeout.
     fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>>;
 }
 
-/// The gossip, once it is there, and the number of the last event that was told by it.
+/// Holds the gossip transport, which is attached after startup, and the sequence number of the last event sent.
 #[derive(Debug, Default)]
 pub(crate) struct GossipSlot {
     gossip: OnceLock<Box<dyn Gossip>>,
@@ -48,15 +48,15 @@ impl GossipSlot {
         self.gossip.get().is_some()
     }
 
-    /// Takes the gossip; once.
+    /// Sets the transport. Later calls log an error and have no effect.
     pub(crate) fn set(&self, gossip: Box<dyn Gossip>) {
         if self.gossip.set(gossip).is_err() {
             tracing::error!("gossip is already initialized");
         }
     }
 
-    /// The next event's number: greater than all before, also than those of before a restart, unless this host's own
-    /// clock went back.
+    /// Returns the next event sequence number. It is based on the clock, so it also increases across restarts unless
+    /// the clock is set back.
     pub(crate) fn next_number(&self) -> u64 {
         let now = now().0;
         let last = self.last.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(now.max(last + 1)));
@@ -64,17 +64,18 @@ impl GossipSlot {
     }
 }
 
-/// A join or leave that was heard.
+/// An endpoint join or leave event received through gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Hint {
+pub(crate) struct PeerEvent {
     pub(crate) network: NetworkId,
     pub(crate) endpoint: EndpointId,
     pub(crate) joins: bool,
     pub(crate) address: IpAddr,
     pub(crate) mac: MacAddr,
     pub(crate) vtep: IpAddr,
-    /// The store's revision that its host had seen.
+    /// The latest store revision that the sender had applied.
     pub(crate) revision: u64,
+    /// The sender's sequence number for this event.
     pub(crate) number: u64,
 }
 
@@ -82,15 +83,15 @@ pub(crate) fn event_name(vtep: IpAddr, endpoint: &Endpoint) -> String {
     format!("jl {vtep} {} {}", endpoint.network, endpoint.id)
 }
 
-/// Reads an event; none: it is somebody else's.
-pub(crate) fn read_hint(name: &str, payload: &[u8]) -> Option<Hint> {
-    let mut words = name.split(' ');
+/// Parses a join or leave event. Returns `None` if the event is malformed or of another type.
+pub(crate) fn parse_peer_event(name: &str, payload: &[u8]) -> Option<PeerEvent> {
+    let mut fields = name.split(' ');
     let payload = std::str::from_utf8(payload).ok()?;
     let mut parts = payload.split_ascii_whitespace();
-    if words.next()? != "jl" {
+    if fields.next()? != "jl" {
         return None;
     }
-    let (vtep, network, endpoint) = (words.next()?, words.next()?, words.next()?);
+    let (vtep, network, endpoint) = (fields.next()?, fields.next()?, fields.next()?);
     let joins = match parts.next()? {
         "join" => true,
         "leave" => false,
@@ -98,7 +99,7 @@ pub(crate) fn read_hint(name: &str, payload: &[u8]) -> Option<Hint> {
     };
     let (address, _mask, mac) = (parts.next()?, parts.next()?, parts.next()?);
     let (revision, number) = (parts.next()?, parts.next()?);
-    Some(Hint {
+    Some(PeerEvent {
         network: network.parse().ok()?,
         endpoint: endpoint.parse().ok()?,
         joins,
@@ -110,7 +111,7 @@ pub(crate) fn read_hint(name: &str, payload: &[u8]) -> Option<Hint> {
     })
 }
 
-/// A key of 32 bytes, which stands in the store as 64 hexadecimal digits.
+/// The key that signs gossip messages. It is stored as 64 hexadecimal digits.
 pub type GossipKey = [u8; 32];
 
 pub(crate) fn read_key(value: &[u8]) -> Option<GossipKey> {
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_64_digits() {
+    fn gossip_key_requires_64_hex_digits() {
         assert_eq!(read_key("0f".repeat(32).as_bytes()), Some([15; 32]));
         assert_eq!(read_key(format!("{}\n", "0F".repeat(32)).as_bytes()), Some([15; 32]));
         for wrong in ["", "0f", &"0g".repeat(32), &"+1".repeat(32), &"0f".repeat(33), &"é".repeat(32)] {

@@ -1,9 +1,9 @@
-//! Intents: what is about to be done in the kernel, on a tmpfs, so that a crash between the kernel and
-//! the store leaves nothing behind. An intent is written before the first kernel message and removed
-//! before the answer; one that is found later belongs to an operation that nobody was told of, and
-//! what it names is taken away.
+//! Intent files, which allow an operation to be rolled back after a crash.
 //!
-//! Besides, the exit codes of sandboxes whose command ended while the daemon was away.
+//! An operation writes its intent to a tmpfs before it changes the kernel, and removes it before it responds. A
+//! leftover intent therefore belongs to an unacknowledged operation, and recovery removes the resources that it lists.
+//!
+//! The runtime directory also holds the exit codes of sandboxes that exited while the daemon was down.
 
 use crate::system::entropy;
 use crate::{Error, schema};
@@ -18,38 +18,29 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Below the run directory: what detached commands print, written by `trunkline run`.
-const LOGS: &str = "log";
-/// Commands with their arguments, and what they print, are for root alone, whatever the mask.
-const PRIVATE: u32 = 0o700;
+/// Subdirectory of the runtime directory where `trunkline run` writes the output of detached commands.
+const LOG_DIR: &str = "log";
+/// Directory mode that keeps command lines and output readable only by root, regardless of the umask.
+const PRIVATE_MODE: u32 = 0o700;
 
-/// An operation under way. Each names, in full, what it may leave behind.
+/// An operation in progress, with the full records of everything that it could leave behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "object", rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "those that own what they name are few: they were read from files")]
+#[expect(clippy::large_enum_variant, reason = "few intents exist at a time")]
 pub(crate) enum Intent<'a> {
-    /// A network is made or removed, and these parents with it.
+    /// A network is being created or removed, together with its parent interfaces.
     Network {
-        /// The network.
         network: Cow<'a, Network>,
-        /// The parents, the lowest first.
+        /// The managed parent interfaces, lowest in the stack first.
         parents: Cow<'a, [ProvisionedLink]>,
     },
-    /// An endpoint is attached or detached.
-    Endpoint {
-        /// Its network.
-        network: Cow<'a, Network>,
-        /// The endpoint.
-        endpoint: Cow<'a, Endpoint>,
-    },
-    /// A sandbox is made, with its endpoints.
-    Sandbox {
-        /// The sandbox.
-        sandbox: Cow<'a, Sandbox>,
-    },
+    /// An endpoint is being attached or detached.
+    Endpoint { network: Cow<'a, Network>, endpoint: Cow<'a, Endpoint> },
+    /// A sandbox and its endpoints are being created.
+    Sandbox { sandbox: Cow<'a, Sandbox> },
 }
 
-/// What an intent is about: there is one at a time for each.
+/// The object that an intent applies to. Each object has at most one intent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
     Network(NetworkId),
@@ -58,17 +49,14 @@ pub(crate) enum Subject {
 }
 
 impl<'a> Intent<'a> {
-    /// Of a network and the parents that are made or removed with it.
     pub(crate) fn network(network: &'a Network, parents: &'a [ProvisionedLink]) -> Self {
         Self::Network { network: Cow::Borrowed(network), parents: Cow::Borrowed(parents) }
     }
 
-    /// Of an endpoint.
     pub(crate) fn endpoint(network: &'a Network, endpoint: &'a Endpoint) -> Self {
         Self::Endpoint { network: Cow::Borrowed(network), endpoint: Cow::Borrowed(endpoint) }
     }
 
-    /// Of a sandbox.
     pub(crate) fn sandbox(sandbox: &'a Sandbox) -> Self {
         Self::Sandbox { sandbox: Cow::Borrowed(sandbox) }
     }
@@ -82,18 +70,20 @@ impl<'a> Intent<'a> {
     }
 }
 
-/// Takes from others what an earlier version let them read. A directory with anything but plain files in it is none of
-/// ours: /run/log, say, where the run directory is /run itself.
-fn keep_private(directory: &Path) -> io::Result<()> {
+/// Restricts a directory and its files to their owner, because earlier versions left them readable by others.
+///
+/// Skips a directory that contains anything but regular files, because Trunkline did not create it. An example is
+/// /run/log when the runtime directory is /run.
+fn restrict_permissions(directory: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?.collect::<Result<Vec<_>, _>>()?,
     };
     if entries.iter().all(|entry| entry.file_type().is_ok_and(|kind| kind.is_file())) {
-        fs::set_permissions(directory, Permissions::from_mode(PRIVATE))?;
+        fs::set_permissions(directory, Permissions::from_mode(PRIVATE_MODE))?;
         for entry in entries {
-            // Its command may have ended, and its log with it.
-            let _ = fs::set_permissions(entry.path(), Permissions::from_mode(PRIVATE & 0o666));
+            // The file may have been deleted since the directory was read.
+            let _ = fs::set_permissions(entry.path(), Permissions::from_mode(PRIVATE_MODE & 0o666));
         }
     }
     Ok(())
@@ -110,8 +100,8 @@ pub(crate) struct Intents {
 }
 
 impl Intents {
-    /// Opens the run directory, making what is missing, and takes the intents in it over. One that was cut short was
-    /// never acted upon: the kernel's first message comes after the whole of it.
+    /// Opens or creates the runtime directory and indexes its intents. Incomplete files are deleted, which is safe
+    /// because an operation changes the kernel only after its intent is fully written.
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let dir = Self {
             root: path.to_owned(),
@@ -120,10 +110,10 @@ impl Intents {
             files: Mutex::default(),
         };
         for path in [&dir.intents, &dir.exits] {
-            DirBuilder::new().recursive(true).mode(PRIVATE).create(path).map_err(failed("create", path))?;
+            DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(path).map_err(failed("create", path))?;
         }
-        for path in [&dir.intents, &dir.exits, &path.join(LOGS)] {
-            keep_private(path).map_err(failed("set the permissions of", path))?;
+        for path in [&dir.intents, &dir.exits, &path.join(LOG_DIR)] {
+            restrict_permissions(path).map_err(failed("set the permissions of", path))?;
         }
         for entry in fs::read_dir(&dir.intents).map_err(failed("read", &dir.intents))? {
             let path = entry.map_err(failed("read", &dir.intents))?.path();
@@ -141,16 +131,17 @@ impl Intents {
         Ok(dir)
     }
 
-    /// The directory itself.
+    /// Returns the path of the runtime directory.
     pub(crate) fn path(&self) -> &Path {
         &self.root
     }
 
-    /// Writes an intent; not synced: a tmpfs goes with the kernel state that it describes.
+    /// Writes or replaces an intent. No fsync is needed, because a reboot also clears the kernel state that it
+    /// describes.
     pub(crate) fn write(&self, intent: &Intent<'_>) -> Result<(), Error> {
         let subject = intent.subject();
         let path = self.intents.join(format!("{:016x}.json", u64::from_ne_bytes(entropy()?)));
-        let file = File::options().write(true).create_new(true).mode(PRIVATE & 0o666).open(&path);
+        let file = File::options().write(true).create_new(true).mode(PRIVATE_MODE & 0o666).open(&path);
         let mut written = file.map_err(failed("create", &path))?.write_all(&schema::json(intent));
         if written.is_ok() {
             let mut files = self.files.lock();
@@ -163,13 +154,13 @@ impl Intents {
         written.inspect_err(|_| drop(fs::remove_file(&path))).map_err(failed("write", &path))
     }
 
-    /// Whether an intent is there still.
-    pub(crate) fn is_open(&self, subject: &Subject) -> bool {
+    /// Returns whether `subject` has a pending intent.
+    pub(crate) fn is_pending(&self, subject: &Subject) -> bool {
         self.files.lock().contains_key(subject)
     }
 
-    /// Removes an intent: the operation is complete, or nothing of it is left.
-    pub(crate) fn settle(&self, subject: Subject) -> Result<(), Error> {
+    /// Removes an intent after its operation has completed or been rolled back.
+    pub(crate) fn clear(&self, subject: Subject) -> Result<(), Error> {
         let Some(path) = self.files.lock().remove(&subject) else { return Ok(()) };
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -180,24 +171,24 @@ impl Intents {
         }
     }
 
-    /// The intents that are there.
+    /// Reads all pending intents.
     pub(crate) fn intents(&self) -> Result<Vec<Intent<'static>>, Error> {
         self.files.lock().values().filter_map(|path| read_intent(path).transpose()).collect()
     }
 
-    /// Where a sandbox's monitor leaves the command's exit code.
+    /// Returns the file to which a sandbox's monitor process writes the exit code.
     pub(crate) fn exit_file(&self, sandbox: &SandboxId) -> PathBuf {
         self.exits.join(sandbox.as_str())
     }
 
-    /// The exit code that a sandbox's monitor left, if it did.
+    /// Reads a sandbox's exit code. Returns `None` if its monitor process has not written one.
     pub(crate) fn exit_code(&self, sandbox: &SandboxId) -> Option<i32> {
         fs::read_to_string(self.exit_file(sandbox)).ok()?.trim().parse().ok()
     }
 
-    /// Forgets a sandbox's exit code.
-    pub(crate) fn forget_exit(&self, sandbox: &SandboxId) {
-        // A file left behind is found by nobody: identifiers are never used again.
+    /// Deletes the file that holds a sandbox's exit code.
+    pub(crate) fn remove_exit_file(&self, sandbox: &SandboxId) {
+        // A leftover file is harmless because sandbox IDs are never reused.
         let _ = fs::remove_file(self.exit_file(sandbox));
     }
 }
@@ -242,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn intent_survives_restart_until_settled() {
+    fn intent_survives_restart_until_cleared() {
         let (dir, latest) = (tempfile::tempdir().unwrap(), sandbox(1, "sh"));
         let intents = Intents::open(dir.path()).unwrap();
         intents.write(&Intent::sandbox(&sandbox(1, "a longer command"))).unwrap();
         intents.write(&Intent::sandbox(&latest)).unwrap();
         let intents = Intents::open(dir.path()).unwrap();
         assert_eq!(intents.intents().unwrap(), [Intent::sandbox(&latest)]);
-        intents.settle(Subject::Sandbox(latest.id)).unwrap();
+        intents.clear(Subject::Sandbox(latest.id)).unwrap();
         assert_eq!(fs::read_dir(dir.path().join("intents")).unwrap().count(), 0);
     }
 

@@ -1,9 +1,10 @@
-//! What an operation has for itself while it talks to the kernel and the store, without the state's lock.
+//! Per-object locks that an operation holds across kernel and store calls, when it cannot hold the registry lock.
 //!
-//! The order in which a thread may wait: these locks, the outermost, in the order of their ranks; then the right to the
-//! peer tables; then the state; then what the parts have for themselves. An operation takes all that it knows of at
-//! once. Debug builds check the ranks. Of one rank a thread may wait for a second lock only in one case: for the entry
-//! of the departed endpoint whose addresses its own endpoint has, which nobody waits for the other way round.
+//! The lock order is: these locks by ascending rank, the peer tables, the registry, then each manager's private state.
+//! Debug builds check the ranks. An operation acquires all the locks that it knows it needs in one call.
+//!
+//! A thread may wait for a second lock of the same rank in only one case: an endpoint that reuses the addresses of a
+//! detached endpoint locks that endpoint's outbox entry. The reverse never happens, so this cannot deadlock.
 
 use model::{EndpointId, LinkName, Network, NetworkId, Owner, Runtime, SandboxId};
 use parking_lot::{Condvar, Mutex};
@@ -11,74 +12,72 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Something that one operation at a time may change.
+/// A resource that only one operation may change at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lock {
-    /// The network that stands for this one of an engine.
+    /// The mapping of a container runtime's network, by the runtime's network ID.
     EngineNetwork(Runtime, String),
-    /// What an engine asks for one of its endpoints: its questions come in order.
+    /// Serializes a container runtime's requests for one endpoint.
     Owner(Owner),
-    /// The making of a network that comes with requests, by its name.
+    /// Serializes the creation of the named network from a definition in an attach request.
     Definition(String),
-    /// A process of `trunkline run`.
+    /// A sandbox started by `trunkline run`.
     Sandbox(SandboxId),
-    /// A link that was provisioned as a parent, or is to be.
+    /// A parent interface that Trunkline manages or is about to create.
     Parent(LinkName),
     Network(NetworkId),
-    /// An endpoint, and after its end its entry in the outbox.
+    /// An endpoint or, after it is detached, its outbox entry.
     Endpoint(EndpointId),
-    /// The choice of the egress bridge's prefixes.
+    /// Serializes the allocation of the egress bridge's subnets.
     EgressPrefixes,
-    /// An overlay's namespace, by its file's name.
+    /// An overlay's network namespace, identified by file name.
     OverlayNamespace(String),
-    /// The egress bridge.
     EgressBridge,
-    /// The host's own link on a network.
-    HostLink(NetworkId),
+    /// A network's host-access interface.
+    HostAccessLink(NetworkId),
 }
 
 thread_local! {
-    /// The places in the order of what this thread holds, in debug builds.
-    static HELD_HERE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    /// Ranks of the locks that this thread holds. Tracked only in debug builds.
+    static HELD_RANKS: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Lock {
-    /// Its place in the order.
+    /// Returns the position in the lock order. Lower ranks must be acquired first.
     fn rank(&self) -> u8 {
         match self {
             Self::EngineNetwork(..) => 0,
             Self::Owner(_) => 1,
             Self::Definition(_) => 2,
             Self::Sandbox(_) => 3,
-            // Taken together: a network and its parents.
+            // A network and its parents are locked together.
             Self::Parent(_) | Self::Network(_) => 4,
             Self::Endpoint(_) => 5,
             Self::EgressPrefixes => 6,
             Self::OverlayNamespace(_) => 7,
             Self::EgressBridge => 8,
-            Self::HostLink(_) => 9,
+            Self::HostAccessLink(_) => 9,
         }
     }
 
-    /// Of an overlay's namespace.
     pub(crate) fn overlay_namespace(network: &Network) -> Self {
         Self::OverlayNamespace(plan::overlay::namespace_name(network).to_owned())
     }
 
-    /// The same, by its file.
+    /// Returns the lock for the overlay namespace mounted at `path`.
     pub(crate) fn namespace_file(path: &Path) -> Self {
         Self::OverlayNamespace(path.file_name().unwrap_or_default().to_string_lossy().into_owned())
     }
 }
 
-/// The locks that are held.
+/// The table of currently held locks.
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
     held: Mutex<BTreeSet<Lock>>,
     released: Condvar,
 }
 
-/// Locks that are held until this is dropped.
+/// Releases its locks when dropped.
 #[derive(Debug)]
 pub(crate) struct LockGuard<'a> {
     held: Vec<Lock>,
@@ -86,29 +85,29 @@ pub(crate) struct LockGuard<'a> {
 }
 
 impl Locks {
-    /// Waits until all of these are free, and takes them at once.
-    pub(crate) fn take(&self, wanted: impl IntoIterator<Item = Lock>) -> LockGuard<'_> {
-        let wanted: Vec<Lock> = wanted.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+    /// Blocks until all requested locks are free, then acquires them atomically.
+    pub(crate) fn take(&self, requested: impl IntoIterator<Item = Lock>) -> LockGuard<'_> {
+        let requested: Vec<Lock> = requested.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
         if cfg!(debug_assertions) {
-            let latest = HELD_HERE.with_borrow(|held| held.iter().copied().max());
-            let early = wanted.iter().find(|lock| latest.is_some_and(|latest| lock.rank() < latest));
-            debug_assert!(early.is_none(), "{early:?} is waited for while a later lock is held");
+            let highest = HELD_RANKS.with_borrow(|held| held.iter().copied().max());
+            let early = requested.iter().find(|lock| highest.is_some_and(|highest| lock.rank() < highest));
+            debug_assert!(early.is_none(), "lock order violation: {early:?} requested after a higher rank");
         }
         let mut held = self.held.lock();
-        while wanted.iter().any(|lock| held.contains(lock)) {
+        while requested.iter().any(|lock| held.contains(lock)) {
             self.released.wait(&mut held);
         }
-        held.extend(wanted.iter().cloned());
+        held.extend(requested.iter().cloned());
         drop(held);
-        self.guard(wanted)
+        self.guard(requested)
     }
 
-    /// Waits for an endpoint.
+    /// Locks an endpoint, blocking until it is free.
     pub(crate) fn endpoint(&self, id: &EndpointId) -> LockGuard<'_> {
         self.take([Lock::Endpoint(id.clone())])
     }
 
-    /// Takes a lock if it is free.
+    /// Acquires `lock`, or returns `None` if it is already held.
     pub(crate) fn try_take(&self, lock: Lock) -> Option<LockGuard<'_>> {
         let is_free = self.held.lock().insert(lock.clone());
         is_free.then(|| self.guard(vec![lock]))
@@ -116,12 +115,12 @@ impl Locks {
 
     fn guard(&self, held: Vec<Lock>) -> LockGuard<'_> {
         if cfg!(debug_assertions) {
-            HELD_HERE.with_borrow_mut(|here| here.extend(held.iter().map(Lock::rank)));
+            HELD_RANKS.with_borrow_mut(|ranks| ranks.extend(held.iter().map(Lock::rank)));
         }
         LockGuard { held, locks: self }
     }
 
-    /// An endpoint's, if it is free.
+    /// Locks an endpoint, or returns `None` if it is already locked.
     pub(crate) fn try_endpoint(&self, id: &EndpointId) -> Option<LockGuard<'_>> {
         self.try_take(Lock::Endpoint(id.clone()))
     }
@@ -130,9 +129,9 @@ impl Locks {
 impl Drop for LockGuard<'_> {
     fn drop(&mut self) {
         if cfg!(debug_assertions) {
-            HELD_HERE.with_borrow_mut(|here| {
+            HELD_RANKS.with_borrow_mut(|ranks| {
                 for lock in &self.held {
-                    here.iter().position(|rank| *rank == lock.rank()).map(|at| here.swap_remove(at));
+                    ranks.iter().position(|rank| *rank == lock.rank()).map(|at| ranks.swap_remove(at));
                 }
             });
         }

@@ -9,10 +9,8 @@ use model::{Endpoint, EndpointId, ErrorCode, Handoff, Network, Stage};
 use std::collections::BTreeMap;
 use store::Txn;
 
-/// Where they are kept.
-const PREFIX: &str = schema::HANDOFFS;
-
-/// Writes the record of an endpoint whose claims an engine had asked for, with their keys and revisions.
+/// Writes the record of an endpoint whose addresses a container runtime reserved earlier. `bound` maps the key of each
+/// reserved claim to its revision.
 pub(crate) fn write_bound_endpoint(
     cx: &Context,
     network: &Network,
@@ -27,7 +25,7 @@ pub(crate) fn write_bound_endpoint(
     let committed = cx.store.commit(txn);
     let revision = match committed.inspect_err(|error| cx.records.report_failure(error)) {
         Ok(commit) => commit.revision,
-        // The answer was lost: reading tells.
+        // The response was lost, so read the key to find out whether the commit succeeded.
         Err(error) if error.may_have_applied() => {
             let found = cx.store.get(&schema::endpoint_key(endpoint)).map_err(failed())?;
             found.ok_or_else(|| failed()(error))?.revision
@@ -38,12 +36,12 @@ pub(crate) fn write_bound_endpoint(
     Ok(())
 }
 
-/// Writes the record of an endpoint that has changed, in one transaction with what `beside` adds. The caller has
-/// the endpoint's lock.
+/// Updates an endpoint's record. `extend_txn` can add changes to the same transaction. The caller must hold the
+/// endpoint's lock.
 pub(crate) fn rewrite_endpoint(
     cx: &Context,
     endpoint: &Endpoint,
-    beside: impl FnOnce(Txn) -> Txn,
+    extend_txn: impl FnOnce(Txn) -> Txn,
 ) -> Result<(), Error> {
     let failed = || Error::store("update endpoint", &endpoint.name);
     let key = schema::endpoint_key(endpoint);
@@ -52,33 +50,33 @@ pub(crate) fn rewrite_endpoint(
         Error::Conflict(ErrorCode::EndpointNotFound, format!("endpoint {} not found in the store", endpoint.name))
     })?;
     let record = rewritten(&stored.value, cx.records.stored_form(endpoint).as_ref());
-    let txn = beside(Txn::new().unchanged(key.clone(), stored.revision).put(key, record));
+    let txn = extend_txn(Txn::new().unchanged(key.clone(), stored.revision).put(key, record));
     let revision =
         cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?.revision;
     cx.records.save_local_copy(endpoint).map_err(failed())?;
     let mut registry = cx.registry.lock();
-    registry.endpoints.change(endpoint);
+    registry.endpoints.update(endpoint);
     registry.endpoints.set_written(&endpoint.id, revision);
     Ok(())
 }
 
 fn key(endpoint: &EndpointId) -> String {
-    format!("{PREFIX}{endpoint}/")
+    format!("{}{endpoint}/", schema::HANDOFFS)
 }
 
-/// An endpoint that an engine has, with its network and how far it is.
+/// Looks up an endpoint that is handed off to a container runtime, with its network and handoff record.
 pub(crate) fn find_handoff(cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint, Handoff)> {
     let registry = cx.registry.lock();
     let (endpoint, handoff) = (registry.endpoints.get(id)?, registry.runtimes.handoffs().get(id)?);
     Some((registry.networks.get(&endpoint.network)?.clone(), endpoint.clone(), handoff.clone()))
 }
 
-/// How far an engine is with an endpoint; none: the endpoint is ours alone.
+/// Returns an endpoint's handoff stage, or `None` if the endpoint is not handed off to a container runtime.
 pub(crate) fn handoff_stage(cx: &Context, id: &EndpointId) -> Option<Stage> {
     cx.registry.lock().runtimes.handoffs().get(id).map(|h| h.stage)
 }
 
-/// Notes how far an endpoint is, durably first.
+/// Writes a handoff record to the embedded store, then updates the registry.
 pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
     let since = match handoff_stage(cx, &handoff.endpoint) {
         Some(stage) if stage == handoff.stage => handoff.since,
@@ -92,8 +90,8 @@ pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
     Ok(())
 }
 
-/// Forgets how far an endpoint is that is gone.
-pub(crate) fn forget_handoff(cx: &Context, id: &EndpointId) -> Result<(), Error> {
+/// Deletes an endpoint's handoff record, if it has one.
+pub(crate) fn delete_handoff(cx: &Context, id: &EndpointId) -> Result<(), Error> {
     if cx.registry.lock().runtimes.handoffs().contains_key(id) {
         commit_to(&*cx.local, "delete the setup stage of endpoint", id.short(), Txn::new().delete(key(id)))?;
         cx.registry.lock().runtimes.remove_handoff(id);
@@ -102,7 +100,7 @@ pub(crate) fn forget_handoff(cx: &Context, id: &EndpointId) -> Result<(), Error>
 }
 
 pub(crate) fn load_handoff(cx: &Context) -> Result<(), Error> {
-    let all: Vec<Handoff> = schema::list(cx.local.as_ref(), PREFIX)?;
+    let all: Vec<Handoff> = schema::list(cx.local.as_ref(), schema::HANDOFFS)?;
     all.into_iter().for_each(|handoff| cx.registry.lock().runtimes.put_handoff(handoff));
     Ok(())
 }

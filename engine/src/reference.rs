@@ -1,33 +1,32 @@
-//! What users call an object by: its name, or its identifier in full or as listings print it. An identifier that was
-//! begun and not finished names nothing: `db` is a name, and also the beginning of many identifiers, and what `rm db`
-//! removed would be chance.
+//! Resolves a user-supplied name, full ID or 12-digit short ID to an object.
+//!
+//! Other ID prefixes are not accepted: `db` is both a plausible name and a hexadecimal prefix, so `rm db` could remove
+//! an unrelated object.
 
 use crate::{Error, ObjectKind};
 use model::Name;
 
-/// As many digits as listings print of an identifier.
-const SHOWN: usize = 12;
-/// As many as it has.
-const WHOLE: usize = 64;
+/// Number of ID digits shown in listings.
+const SHORT_ID_LEN: usize = 12;
+const FULL_ID_LEN: usize = 64;
 
-/// Whether a reference is this identifier.
+/// Returns whether `reference` is the full or short form of `id`.
 pub(crate) fn is_id(reference: &str, id: &str) -> bool {
-    reference == id || (reference.len() == SHOWN && id.starts_with(reference))
+    reference == id || (reference.len() == SHORT_ID_LEN && id.starts_with(reference))
 }
 
-/// Refuses a new object's name that reads like an identifier. Whoever may name objects could give one the identifier of
-/// another's, and who types that would mean the wrong one.
-pub(crate) fn refuse_id_as_name(kind: &'static str, name: &Name) -> Result<(), Error> {
+/// Rejects a name that looks like an ID. Names take precedence in lookups, so it could shadow another object's ID.
+pub(crate) fn reject_id_as_name(kind: &'static str, name: &Name) -> Result<(), Error> {
     let text = name.as_str();
     let is_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    if !is_hex || ![SHOWN, WHOLE].contains(&text.len()) {
+    if !is_hex || ![SHORT_ID_LEN, FULL_ID_LEN].contains(&text.len()) {
         return Ok(());
     }
     let reason = "a name of 12 or 64 hexadecimal digits could be mistaken for an ID; hint: add another character";
     Err(model::Error::Name { kind, name: text.into(), reason }.into())
 }
 
-/// The one object that is meant. `all` are identifiers, names and objects.
+/// Finds an object among `(ID, name, object)` tuples. A match by name takes precedence over a match by ID.
 pub(crate) fn find<'a, T>(
     object: ObjectKind,
     reference: &str,
@@ -45,12 +44,12 @@ pub(crate) fn find<'a, T>(
         names.push(name);
     }
     by_id.ok_or_else(|| match model::option::nearest(reference, names.into_iter()) {
-        Some(name) => Error::Misspelt { object, name: reference.into(), nearest: name.into() },
+        Some(name) => Error::Misspelled { object, name: reference.into(), nearest: name.into() },
         None => Error::NotFound { object, name: reference.into(), hint },
     })
 }
 
-pub(crate) fn words<T: ToString>(value: Option<&T>) -> String {
+pub(crate) fn display_or_empty<T: ToString>(value: Option<&T>) -> String {
     value.map(T::to_string).unwrap_or_default()
 }
 
@@ -59,19 +58,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_names_are_no_identifiers() {
-        let taken = |text: &str| {
+    fn names_that_look_like_ids_are_rejected() {
+        let accepted = |text: &str| {
             let name = Name::new(model::NameKind::Sandbox, text).unwrap();
-            refuse_id_as_name("sandbox", &name).is_ok()
+            reject_id_as_name("sandbox", &name).is_ok()
         };
         for text in ["db", "dbdbdbdbdbd", "dbdbdbdbdbdbd", "dbdbdbdbdbdB", "db-dbdbdbdbd", "sb-0123456789"] {
-            assert!(taken(text), "{text}");
+            assert!(accepted(text), "{text}");
         }
-        assert!(!taken("dbdbdbdbdbdb") && !taken("202612172215") && !taken(&"db".repeat(32)));
+        assert!(!accepted("dbdbdbdbdbdb") && !accepted("202612172215") && !accepted(&"db".repeat(32)));
     }
 
     #[test]
-    fn names_and_whole_identifiers() {
+    fn find_matches_only_name_full_id_or_short_id() {
         let ids = ["db".repeat(32), "ab".repeat(32)];
         let all = [(ids[0].as_str(), "lan"), (ids[1].as_str(), "dbdbdbdbdbdb")];
         let found = |reference: &str| {
@@ -81,9 +80,9 @@ mod tests {
         assert_eq!(found("lan").unwrap(), "lan");
         assert_eq!(found(&ids[0]).unwrap(), "lan");
         assert_eq!(found(&ids[1][..12]).unwrap(), "dbdbdbdbdbdb");
-        assert_eq!(found("dbdbdbdbdbdb").unwrap(), "dbdbdbdbdbdb", "a name comes first");
-        for begun in ["d", "db", &ids[0][..11], &ids[0][..13], &ids[0][..63], ""] {
-            assert!(found(begun).unwrap_err().starts_with(&format!("network {begun} not found")));
+        assert_eq!(found("dbdbdbdbdbdb").unwrap(), "dbdbdbdbdbdb", "names take precedence over IDs");
+        for prefix in ["d", "db", &ids[0][..11], &ids[0][..13], &ids[0][..63], ""] {
+            assert!(found(prefix).unwrap_err().starts_with(&format!("network {prefix} not found")));
         }
         assert_eq!(found("lna").unwrap_err(), "network lna not found; hint: did you mean lan?");
     }

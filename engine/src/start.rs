@@ -1,22 +1,22 @@
-//! Builds, starts and stops the engine. This is where it becomes a single host or a cluster member.
+//! Builds, starts and stops the engine, and selects between standalone and cluster mode.
 
 use crate::Error;
 use crate::config::EngineConfig;
 use crate::context::Context;
 use crate::gossip::GossipSlot;
-use crate::host::addresses::look_at_own_addresses;
+use crate::host::addresses::refresh_host_addresses;
 use crate::intent::Intents;
 use crate::managers::Manager;
 use crate::managers::host_access::AddressLayout;
 use crate::managers::overlay::lazy::run_peer_lookups;
-use crate::managers::probe::addresses::probe_soon;
+use crate::managers::probe::addresses::schedule_probes;
 use crate::managers::set::Managers;
 use crate::ops::cluster::liveness::detect_failures;
 use crate::ops::cluster::registration::keep_registered;
 use crate::ops::cluster::sync::{load_shared, watch_store};
 use crate::ops::integrity::guard;
 use crate::ops::integrity::scan::{quarantine_invalid, restore_host_id};
-use crate::ops::load::{load_links, load_standalone};
+use crate::ops::load::{load_host_records, load_standalone};
 use crate::ops::reconcile::recover::recover;
 use crate::ops::reconcile::repair::ready_networks;
 use crate::ops::reconcile::watch::watch_kernel;
@@ -26,7 +26,7 @@ use crate::records::cluster::{ClusterRecords, clone_detection};
 use crate::records::local::LocalRecords;
 use crate::registry::Registry;
 use crate::registry::watch_scope::Subscription;
-use crate::this_host::{ThisHost, identity};
+use crate::this_host::{ThisHost, load_or_create_host_id};
 use crate::threads::Threads;
 use kernel::{Events, Kernel};
 use parking_lot::Mutex;
@@ -38,7 +38,7 @@ use store::Store;
 /// Number of threads that resolve overlay peers through gossip. Each lookup can block for a second.
 const LOOKUP_THREADS: usize = 4;
 
-/// A context that has loaded and started nothing yet.
+/// The engine's components after construction, before records are loaded or threads are started.
 pub(crate) struct Wiring {
     pub(crate) cx: Arc<Context>,
     cluster: Option<Arc<ClusterRecords>>,
@@ -57,7 +57,7 @@ pub(crate) fn start_engine(
     let wiring = wire(config, kernel, local, managers.iter().filter_map(|manager| manager.subscription()).collect())?;
     let cx = Arc::clone(&wiring.cx);
     load_and_recover(&cx, &managers, wiring.cluster.as_deref())?;
-    spawn_threads(wiring, &managers, config.audit_every).inspect_err(|_| stop_engine(&cx, &managers))?;
+    spawn_threads(wiring, &managers, config.audit_interval).inspect_err(|_| stop_engine(&cx, &managers))?;
     Ok((cx, managers))
 }
 
@@ -85,9 +85,9 @@ pub(crate) fn wire(
     let kernel_events = kernel.events().map_err(Error::kernel("watch", "host interfaces"))?;
     restore_host_id(&*raw_local)?;
     if let Some(shared) = &config.shared {
-        clone_detection::look(&**shared, &*raw_local, &namespace, config.lease_ttl)?;
+        clone_detection::reset_if_cloned(&**shared, &*raw_local, &namespace, config.lease_ttl)?;
     }
-    let this_host = Arc::new(ThisHost::new(identity(&*raw_local)?, namespace, config));
+    let this_host = Arc::new(ThisHost::new(load_or_create_host_id(&*raw_local)?, namespace, config));
     let local = guard::wrap(Arc::clone(&raw_local));
     let (changes, locks, events) = (Arc::default(), Arc::default(), Arc::default());
     let threads = Threads::new(kernel_events.close_guard());
@@ -133,9 +133,9 @@ pub(crate) fn wire(
 
 /// Loads the registry and brings the kernel in line with it.
 fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterRecords>) -> Result<(), Error> {
-    look_at_own_addresses(cx)?;
+    refresh_host_addresses(cx)?;
     quarantine_invalid(cx)?;
-    load_links(cx)?;
+    load_host_records(cx)?;
     managers.iter().try_for_each(|manager| manager.load(cx))?;
     match cluster {
         Some(cluster) => load_shared(cx, managers, cluster)?,
@@ -144,8 +144,8 @@ fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterR
     recover(cx, managers)?;
     for network in ready_networks(cx) {
         // On an unwatched network, the endpoints of other hosts would be mistaken for external devices.
-        if cluster.is_none() || cx.registry.lock().sync.followed().covers_network(&network.id) {
-            probe_soon(&managers.probe, cx, &network);
+        if cluster.is_none() || cx.registry.lock().sync.watched().covers_network(&network.id) {
+            schedule_probes(&managers.probe, cx, &network);
         }
     }
     Ok(())

@@ -1,16 +1,16 @@
-//! The clock and the kernel's random numbers.
+//! Access to the system clock and random number generator.
 
 use crate::Error;
 use model::Timestamp;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The time now.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Random bytes from the kernel.
+/// Returns `N` random bytes from the kernel.
 pub(crate) fn entropy<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes)

@@ -1,15 +1,15 @@
-//! An engine on a host in memory, for tests of races between its threads: such a test calls the threads' steps itself,
-//! in the order that once failed.
+//! An engine on an in-memory kernel and store. Tests reproduce races by calling the steps of background threads in a
+//! fixed order.
 
 use crate::api::Engine;
 use crate::config::EngineConfig;
 use crate::managers::Manager;
-use crate::ops::docker::endpoint::EngineEndpoint;
-use crate::ops::docker::network::EngineNetwork;
+use crate::ops::docker::endpoint::RuntimeEndpoint;
+use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::endpoint::detach::detach;
 use crate::schema::CLAIMS;
 use crate::start::start_engine;
-use crate::{Error, place};
+use crate::{Error, netns};
 use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
 use model::Runtime::Docker;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use store::Store;
 use store::fake::FaultyStore;
 
-/// The keys of all claims.
+/// Returns the keys of all address claims in `store`.
 pub(crate) fn claims(store: &dyn Store) -> Result<Vec<String>, Error> {
     let (entries, _) = store.list(CLAIMS).map_err(Error::store("list", CLAIMS))?;
     Ok(entries.into_iter().map(|e| e.key).collect())
@@ -32,7 +32,7 @@ pub(crate) struct TestHost {
     pub(crate) kernel: Arc<FakeKernel>,
     pub(crate) store: Arc<FaultyStore>,
     run_dir: tempfile::TempDir,
-    /// Of the process that the next restart begins.
+    /// Whether the Docker plugin is enabled after the next restart.
     pub(crate) serves_docker: bool,
 }
 
@@ -47,19 +47,19 @@ impl TestHost {
         Self { engine, kernel, store, run_dir, serves_docker: true }
     }
 
-    /// A new process on the same host.
+    /// Restarts the engine with the same kernel and store.
     pub(crate) fn restart(&mut self) {
         self.engine.stop();
         self.store.reset();
         self.engine = open(self.run_dir.path(), &self.kernel, &self.store, self.serves_docker);
     }
 
-    /// A new process on the same host, which finds an empty store.
+    /// Restarts the engine with an empty store.
     pub(crate) fn lose_store(&mut self) {
         self.replace_store(store::Redb::in_memory().unwrap());
     }
 
-    /// A store with what is in this host's now.
+    /// Returns a snapshot of the store's current contents.
     pub(crate) fn copy_of_store(&self) -> store::Redb {
         let (mut records, copy) = (Vec::new(), store::Redb::in_memory().unwrap());
         store::transfer::export(self.store.as_ref(), "", |_| false, &mut records).unwrap();
@@ -67,7 +67,7 @@ impl TestHost {
         copy
     }
 
-    /// A new process on the same host, which finds another store.
+    /// Restarts the engine with `store` in place of its current store.
     pub(crate) fn replace_store(&mut self, store: store::Redb) {
         self.engine.stop();
         self.store = Arc::new(FaultyStore::new(Arc::new(store)));
@@ -94,13 +94,13 @@ impl TestHost {
         self.engine.cx.registry.lock().endpoints.get(&view.id).unwrap().clone()
     }
 
-    /// An endpoint of Docker's on a network; Docker's name for it.
+    /// Creates a Docker endpoint on `network` and returns its Docker ID.
     pub(crate) fn attach_docker(&self, network: &Network) -> String {
         let [id, endpoint] = ["d", "e"].map(|digit| digit.repeat(64));
         let spec = NetworkSpec { driver: network.settings.driver.kind().to_string(), ..NetworkSpec::default() };
-        let asked = EngineNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
-        self.engine.bind_network(Docker, &asked).unwrap();
-        self.engine.create_endpoint(Docker, &id, &endpoint, &EngineEndpoint::default()).unwrap();
+        let request = RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
+        self.engine.bind_network(Docker, &request).unwrap();
+        self.engine.create_endpoint(Docker, &id, &endpoint, &RuntimeEndpoint::default()).unwrap();
         endpoint
     }
 
@@ -108,20 +108,20 @@ impl TestHost {
         detach(&self.engine.cx, &self.engine.managers, &endpoint.id).unwrap();
     }
 
-    /// What an endpoint's link has.
+    /// Returns the IP addresses configured on an endpoint's interface.
     pub(crate) fn addresses(&self, endpoint: &Endpoint) -> Vec<String> {
         let tag = plan::LinkTag::of(endpoint.id.as_str());
-        let seen = self.kernel.observe(&place::place(&endpoint.attachment), Some(&[tag])).unwrap();
-        seen.iter().flat_map(|link| &link.addresses).map(ToString::to_string).collect()
+        let observed = self.kernel.observe(&netns::netns_of(&endpoint.attachment), Some(&[tag])).unwrap();
+        observed.iter().flat_map(|link| &link.addresses).map(ToString::to_string).collect()
     }
 
-    /// The links of the host's namespace that the engine has made.
-    pub(crate) fn made_links(&self) -> Vec<String> {
-        let seen = self.kernel.observe(&Netns::Host, None).unwrap();
-        seen.into_iter().map(|link| link.info.name).filter(|name| name != "lo" && name != "eth0").collect()
+    /// Returns the names of the interfaces that the engine created in the host namespace.
+    pub(crate) fn created_links(&self) -> Vec<String> {
+        let observed = self.kernel.observe(&Netns::Host, None).unwrap();
+        observed.into_iter().map(|link| link.info.name).filter(|name| name != "lo" && name != "eth0").collect()
     }
 
-    /// How many overlays have a namespace.
+    /// Returns the number of network namespaces that the engine has mounted.
     pub(crate) fn namespaces(&self) -> usize {
         self.kernel.namespaces(&self.run_dir.path().join("netns")).unwrap().len()
     }
@@ -141,8 +141,8 @@ fn open(run_dir: &Path, kernel: &Arc<FakeKernel>, store: &Arc<FaultyStore>, serv
 
 fn config(run_dir: &Path, serves_docker: bool) -> EngineConfig {
     let mut config = EngineConfig { serves_docker, ..EngineConfig::new(run_dir) };
-    // Tests ask for audits themselves.
-    config.audit_every = Duration::from_secs(3600);
+    // Tests trigger audits explicitly.
+    config.audit_interval = Duration::from_secs(3600);
     config.host.vtep = Some([192, 168, 56, 11].into());
     config
 }

@@ -1,4 +1,4 @@
-//! This host: who it is, where it is reached, and how it is set up.
+//! The local host's identity, underlay address and settings.
 
 use crate::Error;
 use crate::config::{EngineConfig, HostConfig};
@@ -10,17 +10,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use store::{Store, Txn};
 
-/// Where this host's identifier is kept, in its own store.
+/// Key of the host ID in the embedded store.
 pub(crate) const ID: &str = "host-id/";
 
-/// Where this host is reached on the underlay, as it is now.
+/// This host's current underlay addresses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HostAddress {
     pub(crate) vtep: Option<IpAddr>,
     pub(crate) gossip: Option<SocketAddr>,
 }
 
-/// This host. All but its address is fixed from the start on.
+/// The local host's identity and settings. Only the address can change after startup.
 #[derive(Debug)]
 pub(crate) struct ThisHost {
     pub(crate) id: HostId,
@@ -28,16 +28,16 @@ pub(crate) struct ThisHost {
     /// The network namespace that the daemon is in.
     pub(crate) namespace: NamespaceId,
     address: Mutex<HostAddress>,
-    /// What the store is, for people.
+    /// Human-readable name of the store.
     pub(crate) store_name: String,
     pub(crate) store_servers: Vec<SocketAddr>,
     pub(crate) egress_pool: Option<IpNet>,
     pub(crate) host_access: Vec<IpNet>,
     pub(crate) serves_docker: bool,
     pub(crate) lease_ttl: Duration,
-    pub(crate) idle_peers: Duration,
-    pub(crate) engine_grace: Duration,
-    pub(crate) late_store: Duration,
+    pub(crate) peer_idle_timeout: Duration,
+    pub(crate) runtime_grace_period: Duration,
+    pub(crate) store_startup_timeout: Duration,
 }
 
 impl ThisHost {
@@ -54,19 +54,19 @@ impl ThisHost {
             host_access: config.host_access.clone(),
             serves_docker: config.serves_docker,
             lease_ttl: config.lease_ttl,
-            idle_peers: config.idle_peers,
-            engine_grace: config.engine_grace,
-            late_store: config.late_store,
+            peer_idle_timeout: config.peer_idle_timeout,
+            runtime_grace_period: config.runtime_grace_period,
+            store_startup_timeout: config.store_startup_timeout,
         }
     }
 
-    /// A copy: a guard would live until the end of its statement, in which others ask for the address, too.
+    /// Returns a copy of the addresses. Returning a guard would deadlock a statement that calls this twice.
     pub(crate) fn address(&self) -> HostAddress {
         *self.address.lock()
     }
 
-    /// Notes another address; the earlier one.
-    pub(crate) fn move_to(&self, new: HostAddress) -> HostAddress {
+    /// Replaces the underlay addresses and returns the previous ones.
+    pub(crate) fn replace_address(&self, new: HostAddress) -> HostAddress {
         std::mem::replace(&mut *self.address.lock(), new)
     }
 
@@ -76,8 +76,8 @@ impl ThisHost {
     }
 }
 
-/// This host's identifier, made if its store is new.
-pub(crate) fn identity(local: &dyn Store) -> Result<HostId, Error> {
+/// Reads the host ID from the embedded store, generating and saving one on first use.
+pub(crate) fn load_or_create_host_id(local: &dyn Store) -> Result<HostId, Error> {
     let failed = || Error::store("read", "the host ID");
     if let Some(entry) = local.get(ID).map_err(failed())? {
         return Ok(String::from_utf8_lossy(&entry.value).parse::<HostId>()?);

@@ -1,4 +1,4 @@
-//! The engine's threads, and their end.
+//! Starts, wakes and stops the engine's background threads.
 
 use crate::Error;
 use kernel::CloseGuard;
@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// The threads that work for an engine.
+/// The engine's background threads and their shutdown signal.
 #[derive(Debug)]
 pub(crate) struct Threads {
     pub(crate) signal: Arc<Signal>,
     running: Mutex<Running>,
 }
 
-/// What wakes up threads that wait for their next turn. They have it without the engine, which must not live on for
-/// those who wait.
+/// Wakes periodic background threads early, for new work or for shutdown.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     state: Mutex<SignalState>,
@@ -24,9 +23,8 @@ pub(crate) struct Signal {
 
 #[derive(Debug, Default)]
 struct SignalState {
-    /// The threads are to end.
     stopping: bool,
-    /// How often they were woken up.
+    /// Number of calls to [`Signal::wake`] so far.
     wakes: u64,
 }
 
@@ -36,49 +34,49 @@ impl Signal {
         self.changed.notify_all();
     }
 
-    /// Something was asked for that need not wait for a thread's next turn.
+    /// Wakes all waiting threads so that they check for work immediately.
     pub(crate) fn wake(&self) {
         self.change(|state| state.wakes += 1);
     }
 
-    /// How often the threads were woken up: for one that is about to look what there is to do, and to wait then.
+    /// Returns the wakeup count. Read it before checking for work and pass it to [`Self::wait`] to avoid a lost wakeup.
     pub(crate) fn wakes(&self) -> u64 {
         self.state.lock().wakes
     }
 
-    /// Waits so long, or until somebody has woken the threads up more often than `wakes`. False: they are to end.
-    pub(crate) fn wait(&self, wakes: u64, most: Duration) -> bool {
+    /// Blocks until `timeout` elapses or the wakeup count differs from `wakes`. Returns `false` on shutdown.
+    pub(crate) fn wait(&self, wakes: u64, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        self.changed.wait_while_for(&mut state, |state| !state.stopping && state.wakes == wakes, most);
+        self.changed.wait_while_for(&mut state, |state| !state.stopping && state.wakes == wakes, timeout);
         !state.stopping
     }
 }
 
 #[derive(Debug)]
 struct Running {
-    /// Ends the kernel's events, which one of them waits for.
-    hearing: Option<CloseGuard>,
+    /// Closes the kernel event stream when dropped, which unblocks the thread that reads it.
+    kernel_events: Option<CloseGuard>,
     handles: Vec<JoinHandle<()>>,
 }
 
 impl Threads {
-    pub(crate) fn new(hearing: CloseGuard) -> Self {
-        let running = Running { hearing: Some(hearing), handles: Vec::new() };
+    pub(crate) fn new(kernel_events: CloseGuard) -> Self {
+        let running = Running { kernel_events: Some(kernel_events), handles: Vec::new() };
         Self { signal: Arc::default(), running: Mutex::new(running) }
     }
 
-    /// Whether they are to end: each looks now and then.
+    /// Returns whether shutdown was requested. Background threads poll this.
     pub(crate) fn is_stopping(&self) -> bool {
         self.signal.state.lock().stopping
     }
 
-    /// Tells them to end.
+    /// Signals all threads to exit, without waiting for them.
     pub(crate) fn stop(&self) {
         self.signal.change(|state| state.stopping = true);
-        drop(self.running.lock().hearing.take());
+        drop(self.running.lock().kernel_events.take());
     }
 
-    /// Waits for their end.
+    /// Waits for all threads to exit.
     pub(crate) fn join(&self) {
         let threads = std::mem::take(&mut self.running.lock().handles);
         for thread in threads {

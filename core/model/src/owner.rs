@@ -16,6 +16,17 @@ pub enum Runtime {
     Podman,
 }
 
+impl Runtime {
+    /// Returns the capitalized name for use in sentences. `Display` gives the lowercase form for keys and commands.
+    pub fn product_name(self) -> &'static str {
+        match self {
+            Self::Cni => "CNI",
+            Self::Docker => "Docker",
+            Self::Podman => "Podman",
+        }
+    }
+}
+
 impl fmt::Display for Runtime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {

@@ -2,26 +2,26 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::place::place;
+use crate::netns::netns_of;
 use kernel::{Announcement, LinkRef, Netns};
 use model::{Endpoint, EndpointId, ErrorCode, MacAddr, Network};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 use std::time::Duration;
 
-/// macvlan refuses to come up beside a link with its MAC on the same parent, and ipvlan to take an address
-/// that another link of the port has (EADDRINUSE: drivers/net/macvlan.c `macvlan_open`, ipvlan
-/// `ipvlan_addr4_validator_event`): a namespace that is closing holds its links for some 20 ms.
+/// `EADDRINUSE`, returned for a duplicate MAC address (macvlan, `macvlan_open`) or IP address (ipvlan,
+/// `ipvlan_addr4_validator_event`) on one parent. It can be transient, because a deleted namespace keeps its interfaces
+/// for about 20 ms.
 pub(crate) const ADDRESS_IN_USE: i32 = 98;
-/// EEXIST.
+/// `EEXIST`, returned when an interface, address or route already exists.
 pub(crate) const EXISTS: i32 = 17;
 
-/// The name of an endpoint's link while it waits for its engine.
-pub(crate) fn waiting_name(endpoint: &EndpointId) -> String {
+/// Returns the temporary name of an endpoint's interface before the container runtime moves and renames it.
+pub(crate) fn staged_link_name(endpoint: &EndpointId) -> String {
     format!("tl{}", endpoint.short())
 }
 
-/// Carries operations on a link out, but for routes to where another link leads already: that one leads on.
-pub(crate) fn apply_beside(
+/// Applies `ops` to an interface, skipping routes that already exist through another interface.
+pub(crate) fn apply_skipping_existing_routes(
     cx: &Context,
     at: &Netns,
     tag: LinkTag,
@@ -30,29 +30,30 @@ pub(crate) fn apply_beside(
     loop {
         match cx.kernel.apply(at, tag, &ops) {
             Err(error) if error.errno() == Some(EXISTS) => match error.step() {
-                // What stands before it is done.
+                // The earlier operations succeeded, so resume after the duplicate route.
                 Some(step) if matches!(ops.get(step), Some(Op::AddRoute(_))) => drop(ops.drain(..=step)),
                 _ => return Err(error),
             },
-            made => return made,
+            result => return result,
         }
     }
 }
 
-/// Refuses a MAC address that a network's parent has, or another link of this host's on it: the kernel would not
-/// bring an endpoint's link up beside that (drivers/net/macvlan.c, `macvlan_addr_busy`).
-pub(crate) fn refuse_mac_of_host(cx: &Context, network: &Network, mac: MacAddr) -> Result<(), Error> {
+/// Rejects a MAC address used by the network's parent or by an unmanaged host interface on that parent. The kernel
+/// would fail to bring the endpoint up (drivers/net/macvlan.c, `macvlan_addr_busy`).
+pub(crate) fn reject_host_mac(cx: &Context, network: &Network, mac: MacAddr) -> Result<(), Error> {
     let Some(parent) = network.parent.as_ref().filter(|_| network.settings.driver.traits().has_own_mac) else {
         return Ok(());
     };
     let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
-    let Some(below) = links.iter().find(|link| link.name == parent.as_str()).map(|link| link.index) else {
+    let Some(parent_index) = links.iter().find(|link| link.name == parent.as_str()).map(|link| link.index) else {
         return Ok(());
     };
-    let is_on_it = |link: &LinkInfo| link.index == below || (link.lower == Some(below) && !link.lower_elsewhere);
-    // Links of ours are as their records say, or about to go.
-    let is_ours = |link: &LinkInfo| link.alias.as_deref().is_some_and(|alias| alias.starts_with("trunkline "));
-    match links.iter().find(|link| link.mac == Some(mac) && is_on_it(link) && !is_ours(link)) {
+    let is_on_parent =
+        |link: &LinkInfo| link.index == parent_index || (link.lower == Some(parent_index) && !link.lower_elsewhere);
+    // Ignore managed interfaces, which either have a record or are about to be removed.
+    let is_managed = |link: &LinkInfo| link.alias.as_deref().is_some_and(|alias| alias.starts_with("trunkline "));
+    match links.iter().find(|link| link.mac == Some(mac) && is_on_parent(link) && !is_managed(link)) {
         None => Ok(()),
         Some(link) => Err(Error::Conflict(
             ErrorCode::MacInUse,
@@ -72,14 +73,14 @@ pub(crate) fn converge_link(cx: &Context, at: &Netns, desired: &LinkPlan) -> Res
     if ops.is_empty() { Ok(()) } else { cx.kernel.apply(at, desired.link.tag, &ops).map(drop) }
 }
 
-/// After a link was made: hears of its namespace's end, and lets neighbours forget an older MAC.
+/// Watches a new interface's namespace for deletion and announces its addresses, so that neighbors update their caches.
 pub(crate) fn watch_and_announce(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkRef) {
     watch_sandbox_of(cx, endpoint);
     announce(cx, network, endpoint, link);
 }
 
 pub(crate) fn watch_sandbox_of(cx: &Context, endpoint: &Endpoint) {
-    let Netns::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
+    let Netns::Sandbox(sandbox) = netns_of(&endpoint.attachment) else { return };
     if let Err(error) = cx.kernel.watch_sandbox(&sandbox) {
         tracing::warn!(
             endpoint = %endpoint.name, %error,
@@ -89,9 +90,9 @@ pub(crate) fn watch_sandbox_of(cx: &Context, endpoint: &Endpoint) {
 }
 
 pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkRef) {
-    let Netns::Sandbox(sandbox) = place(&endpoint.attachment) else { return };
+    let Netns::Sandbox(sandbox) = netns_of(&endpoint.attachment) else { return };
     let advertise = network.settings.advertise;
-    // Routed links answer no ARP: nobody remembers a MAC for them.
+    // Routed interfaces do not use ARP, so there are no neighbor caches to update.
     let silent = network.settings.driver.is_routed();
     if let (Some(mac), false, 1..) = (link.mac, silent, advertise.count) {
         cx.kernel.announce(Announcement {

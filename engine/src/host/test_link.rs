@@ -1,4 +1,4 @@
-//! Namespaces for tests of the network between hosts, which are gone with the test.
+//! Temporary tunnels for testing connectivity between hosts.
 
 use crate::Error;
 use crate::context::Context;
@@ -7,14 +7,14 @@ use plan::TestEnd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// One end of a link between two hosts, alone in a network namespace. It goes when this is dropped.
+/// The local end of a test tunnel, in its own network namespace. Dropping it removes the namespace.
 pub struct TestLink {
     kernel: Arc<dyn Kernel>,
     path: PathBuf,
 }
 
 impl TestLink {
-    /// The namespace's file.
+    /// Returns the path of the tunnel's network namespace.
     pub fn namespace(&self) -> &Path {
         &self.path
     }
@@ -32,21 +32,21 @@ fn test_directory(cx: &Context) -> PathBuf {
     cx.intents.path().join("tests")
 }
 
-/// Makes this host's end of a link to another one.
+/// Creates the local end of a test tunnel to another host.
 pub(crate) fn open_test_link(cx: &Context, end: &TestEnd) -> Result<TestLink, Error> {
     let failed = Error::kernel("create a test tunnel to", end.remote);
-    // The same VNI may be tested in both directions at once only if two hosts are one.
+    // Include the address in the name, because both ends share a VNI and could be on the same machine.
     let path = test_directory(cx).join(format!("{}-{}", end.vni.get(), end.address.addr()));
     let id = cx.kernel.create_namespace(&path, true).map_err(Error::kernel("create a test tunnel to", end.remote))?;
     let link = TestLink { kernel: Arc::clone(&cx.kernel), path: path.clone() };
     if let Some(plan) = plan::test_link(end) {
-        let place = Netns::Overlay(SandboxPath { path, id });
-        cx.kernel.apply(&place, plan.link.tag, &plan::delta(&plan, None)).map_err(failed)?;
+        let netns = Netns::Overlay(SandboxPath { path, id });
+        cx.kernel.apply(&netns, plan.link.tag, &plan::delta(&plan, None)).map_err(failed)?;
     }
     Ok(link)
 }
 
-/// At the start: those that a daemon had when it was killed.
+/// Removes the test namespaces left behind by a daemon that was killed.
 pub(crate) fn remove_test_links(cx: &Context) {
     let left = cx.kernel.namespaces(&test_directory(cx)).unwrap_or_default();
     for path in left {

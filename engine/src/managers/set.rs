@@ -17,7 +17,7 @@ use model::{Endpoint, Network};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// All managers. The named fields serve the calls that only one feature answers, such as obtaining a DHCP lease.
+/// All managers. The named fields are for feature-specific calls, such as obtaining a DHCP lease.
 pub(crate) struct Managers {
     pub(crate) dhcp: Arc<DhcpManager>,
     pub(crate) probe: Arc<ProbeManager>,

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::schema::export::is_shared_record;
 use std::io::Write;
 
-/// Writes the records that hosts share ([`store::transfer::export`]); how many.
+/// Writes all shared records in the format of [`store::transfer::export`] and returns their count.
 pub(crate) fn export(cx: &Context, to: impl Write) -> Result<usize, Error> {
     let failed = || Error::store("export", "the store");
     let (mut entries, _) = cx.store.list("").map_err(failed())?;

@@ -1,25 +1,25 @@
 //! Loads the registry from the embedded store at startup.
 
 use crate::context::Context;
-use crate::managers::host_access::addresses::take_shims_home;
+use crate::managers::host_access::addresses::migrate_host_addresses;
 use crate::managers::set::Managers;
-use crate::ops::cluster::migration::{forget_view, return_to_own_store};
+use crate::ops::cluster::migration::{delete_snapshot, migrate_to_standalone};
 use crate::ops::docker::network::load_bindings;
 use crate::persist::load_handoff;
 use crate::registry::phase::Phase;
-use crate::registry::sticky::load_former;
+use crate::registry::sticky::load_previous_assignments;
 use crate::registry::{Registry, network_record, reserved_addresses};
 use crate::schema::access::commit_to;
-use crate::schema::sticky::FORMER;
+use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
 use crate::{Error, schema};
 use model::{Endpoint, Network, ProvisionedLink, Sandbox};
 use store::{Entry, Txn};
 
-/// What is this host's alone in any case.
-pub(crate) fn load_links(cx: &Context) -> Result<(), Error> {
+/// Loads the records that are never shared: parent interfaces, sandboxes, handoffs and runtime network bindings.
+pub(crate) fn load_host_records(cx: &Context) -> Result<(), Error> {
     let parents: Vec<ProvisionedLink> = schema::list(cx.local.as_ref(), schema::PARENTS)?;
     let sandboxes: Vec<Sandbox> = schema::list(cx.local.as_ref(), schema::SANDBOXES)?;
-    let (cyclic, parents): (Vec<_>, Vec<_>) = parents.iter().cloned().partition(|link| lies_on_itself(link, &parents));
+    let (cyclic, parents): (Vec<_>, Vec<_>) = parents.iter().cloned().partition(|link| has_lower_cycle(link, &parents));
     for link in cyclic {
         let reason = "its lower interfaces form a cycle".to_owned();
         let key = format!("{}{}/", schema::PARENTS, link.name);
@@ -33,10 +33,10 @@ pub(crate) fn load_links(cx: &Context) -> Result<(), Error> {
     Ok(())
 }
 
-/// The networks and endpoints of a store that is this host's alone.
-fn load_own(cx: &Context) -> Result<(), Error> {
-    return_to_own_store(cx)?;
-    forget_view(cx)?;
+/// Loads the networks, endpoints and address claims of a standalone host.
+fn load_networks_and_endpoints(cx: &Context) -> Result<(), Error> {
+    migrate_to_standalone(cx)?;
+    delete_snapshot(cx)?;
     let list = |prefix: &'static str| cx.store.list(prefix).map_err(Error::store("list", prefix));
     let (mut networks, endpoints) = (list(schema::NETWORKS)?.0, list(schema::ENDPOINTS)?.0);
     // If two networks conflict, the record that was written first wins.
@@ -55,17 +55,17 @@ fn load_own(cx: &Context) -> Result<(), Error> {
             && let Some((network, address)) = schema::claimed(&claim.key, registry.networks.values())
         {
             let name = network.name.clone();
-            registry.addresses.note_others_claim(&claim.key, &name, address);
+            registry.addresses.add_remote_claim(&claim.key, &name, address);
         }
     }
-    let (former, _) = cx.store.list(FORMER).map_err(Error::store("list", FORMER))?;
-    load_former(&mut registry, former.iter().map(|entry| (entry.key.as_str(), entry.value.as_slice())));
+    let (previous, _) = cx.store.list(PREVIOUS_ASSIGNMENTS).map_err(Error::store("list", PREVIOUS_ASSIGNMENTS))?;
+    load_previous_assignments(&mut registry, previous.iter().map(|entry| (entry.key.as_str(), entry.value.as_slice())));
     Ok(())
 }
 
-/// Claims and endpoints whose owner is not in the store: a transaction writes both or neither, so only a
-/// damaged or edited store has them.
-fn release_strays(cx: &Context) -> Result<(), Error> {
+/// Deletes address claims that have no owner. A claim and its owner are written in one transaction, so these occur only
+/// in a corrupted or manually edited store.
+fn release_orphaned_claims(cx: &Context) -> Result<(), Error> {
     let known: std::collections::BTreeSet<String> = {
         let registry = cx.registry.lock();
         let of_network =
@@ -91,14 +91,14 @@ fn release_strays(cx: &Context) -> Result<(), Error> {
 }
 
 fn load_network(registry: &mut Registry, entry: &Entry) -> Result<(), Error> {
-    let Network { host_access_addresses: shim, .. } = schema::read(&entry.key, &entry.value)?;
-    let network = Network { host_access_addresses: shim, ..network_record::load(&entry.key, &entry.value)? };
+    let Network { host_access_addresses, .. } = schema::read(&entry.key, &entry.value)?;
+    let network = Network { host_access_addresses, ..network_record::load(&entry.key, &entry.value)? };
     registry.add_network(&network, Phase::Ready)?;
     let claimed = network
         .host_access_addresses
         .iter()
-        .try_for_each(|a| registry.addresses.plan_mut().replay(&network.name, *a).map(drop));
-    claimed.map_err(Error::ipam(&network.name)).inspect_err(|_| registry.forget_network(&network))
+        .try_for_each(|a| registry.addresses.allocator_mut().replay(&network.name, *a).map(drop));
+    claimed.map_err(Error::ipam(&network.name)).inspect_err(|_| registry.remove_network(&network))
 }
 
 fn load_endpoint(registry: &mut Registry, entry: &Entry) -> Result<(), Error> {
@@ -110,7 +110,7 @@ fn load_endpoint(registry: &mut Registry, entry: &Entry) -> Result<(), Error> {
     let network =
         registry.networks.get(&endpoint.network).ok_or_else(|| invalid("its network is missing or invalid"))?;
     for address in endpoint.ep_iface.addresses() {
-        registry.addresses.plan_mut().replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
+        registry.addresses.allocator_mut().replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
     }
 
     registry.add_endpoint(&endpoint, Phase::Ready);
@@ -131,8 +131,8 @@ fn is_quarantined(registry: &Registry, claim: &Entry) -> bool {
     }
 }
 
-/// Whether the links below a provisioned one, followed down, never end: only in an edited store.
-fn lies_on_itself(link: &ProvisionedLink, all: &[ProvisionedLink]) -> bool {
+/// Returns whether the chain of lower interfaces under `link` has a cycle, which occurs only in an edited store.
+fn has_lower_cycle(link: &ProvisionedLink, all: &[ProvisionedLink]) -> bool {
     let mut below = link.lower();
     for _ in all {
         let Some(record) = below.and_then(|lower| all.iter().find(|r| r.name == *lower)) else { return false };
@@ -143,9 +143,9 @@ fn lies_on_itself(link: &ProvisionedLink, all: &[ProvisionedLink]) -> bool {
 
 /// Loads the records of a host that is the only writer of its store, and releases the claims that have no owner.
 pub(crate) fn load_standalone(cx: &Context, managers: &Managers) -> Result<(), Error> {
-    load_own(cx)?;
-    if let Err(error) = take_shims_home(&managers.host_access, cx) {
+    load_networks_and_endpoints(cx)?;
+    if let Err(error) = migrate_host_addresses(&managers.host_access, cx) {
         tracing::error!(%error, "failed to restore the host's IP addresses on networks with host access");
     }
-    release_strays(cx)
+    release_orphaned_claims(cx)
 }

@@ -1,31 +1,30 @@
-//! Numbers about the engine, for metrics.
+//! Collects the engine's gauge metrics.
 
 use crate::context::Context;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::check::check_host;
 
-/// What there is now.
+/// A snapshot of the engine's object counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Gauges {
-    /// Networks.
+    /// Number of networks.
     pub networks: usize,
-    /// Endpoints of this host.
+    /// Number of endpoints on this host.
     pub endpoints: usize,
-    /// Endpoints of others on the networks that this host has endpoints on.
+    /// Number of remote endpoints on the networks that this host uses.
     pub remote_endpoints: usize,
-    /// Sandboxes whose command runs.
+    /// Number of running sandboxes.
     pub sandboxes_running: usize,
-    /// What `check` finds of this host: all that is not as declared.
+    /// Number of problems that `trunkline check` reports for this host.
     pub degraded: usize,
-    /// Overlays that have a namespace here.
+    /// Number of overlays that have a namespace on this host.
     pub overlays: usize,
-    /// Remote endpoints of those.
+    /// Number of remote endpoints on the overlays that are active on this host.
     pub peers: usize,
-    /// Endpoints whose end the shared store is still to be told.
+    /// Number of detached endpoints whose removal has not been written to the shared store yet.
     pub held: usize,
 }
 
-/// What there is now.
 pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
     let degraded = check_host(cx, managers).map_or(1, |found| found.len());
     let peers = managers.overlay.peer_counts();

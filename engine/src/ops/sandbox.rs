@@ -1,17 +1,17 @@
-//! Sandboxes: the processes of `trunkline run`, known by name. Whoever started the process keeps it;
-//! the engine attaches it, remembers it, and takes its endpoints away when it ends.
+//! Manages sandboxes, the named processes of `trunkline run`. The client starts and supervises the process. The engine
+//! records it, attaches it, and detaches it when it exits.
 
 use crate::caller::Caller;
 use crate::context::Context;
-use crate::events::Notice;
+use crate::events::EventKind;
 use crate::intent::{Intent, Subject};
 use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::endpoint::detach::detach;
-use crate::ops::endpoint::links::has_its_link;
-use crate::ops::endpoint::permission::{check_named, check_sandbox_owner};
+use crate::ops::endpoint::links::endpoint_has_link;
+use crate::ops::endpoint::permission::{authorize_target, check_sandbox_owner};
 use crate::ops::endpoint::target::{locate, locate_process, locate_registered};
 use crate::ops::view::objects::get_sandbox;
 use crate::registry::phase::Phase;
@@ -23,8 +23,8 @@ use model::view::SandboxView;
 use model::{ErrorCode, Name, NameKind, NamespaceId, Sandbox, SandboxId, SandboxStatus};
 use store::Txn;
 
-/// Forgets a sandbox, with whatever endpoints it has.
-pub(super) fn withdraw_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
+/// Detaches a sandbox's endpoints and deletes its record.
+pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
     let endpoints: Vec<_> =
         cx.registry.lock().endpoints.of_sandbox(&sandbox.id).into_iter().map(|e| e.id.clone()).collect();
     for id in endpoints {
@@ -35,11 +35,11 @@ pub(super) fn withdraw_sandbox(cx: &Context, managers: &Managers, sandbox: &Sand
     let mut registry = cx.registry.lock();
     registry.sandboxes.remove(&sandbox.id);
     drop(registry);
-    cx.intents.forget_exit(&sandbox.id);
-    cx.intents.settle(Subject::Sandbox(sandbox.id.clone()))
+    cx.intents.remove_exit_file(&sandbox.id);
+    cx.intents.clear(Subject::Sandbox(sandbox.id.clone()))
 }
 
-/// Knows a process by name and attaches it; on an error nothing is kept.
+/// Registers a running process as a sandbox and attaches its endpoints. Rolls back on failure.
 pub(crate) fn create_sandbox(
     cx: &Context,
     managers: &Managers,
@@ -49,30 +49,30 @@ pub(crate) fn create_sandbox(
     let id = SandboxId::from_entropy(entropy()?);
     let _guard = cx.locks.take([Lock::Sandbox(id.clone())]);
     let sandbox = reserve_sandbox(cx, caller, id, request)?;
-    let made = carry_out_start(cx, managers, request, &sandbox);
-    if let Err(error) = made {
-        if let Err(undo) = withdraw_sandbox(cx, managers, &sandbox) {
+    let result = record_and_attach(cx, managers, request, &sandbox);
+    if let Err(error) = result {
+        if let Err(undo) = teardown_sandbox(cx, managers, &sandbox) {
             tracing::error!(sandbox = %sandbox.name, error = %undo, "failed to roll back sandbox creation");
         }
         return Err(error);
     }
     cx.registry.lock().sandboxes.enter(&sandbox.id, Phase::Ready);
-    cx.events.emit(Notice::SandboxStart, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
+    cx.events.emit(EventKind::SandboxStart, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     get_sandbox(cx, managers, sandbox.id.as_str())
 }
 
 fn reserve_sandbox(cx: &Context, caller: Caller, id: SandboxId, request: &SandboxRequest) -> Result<Sandbox, Error> {
     if request.log.is_some() && !caller.is_root() {
-        // `logs` reads the file as root, and `rm` removes it.
+        // `trunkline logs` and `trunkline rm` read and delete this file as root, so only root may choose its path.
         return Err(Error::Forbidden(
             "only processes started by root can have a log file; hint: omit the `log` field".into(),
         ));
     }
-    let wanted = if request.name.is_empty() { format!("sb-{}", id.short()) } else { request.name.clone() };
-    let name = Name::new(NameKind::Sandbox, &wanted)?;
-    reference::refuse_id_as_name("sandbox", &name)?;
+    let requested = if request.name.is_empty() { format!("sb-{}", id.short()) } else { request.name.clone() };
+    let name = Name::new(NameKind::Sandbox, &requested)?;
+    reference::reject_id_as_name("sandbox", &name)?;
     let found = locate(cx, &model::request::Target::Pid(request.pid))?;
-    check_named(cx, caller, &found)?;
+    authorize_target(cx, caller, &found)?;
     let gone = || Error::NotFound {
         object: ObjectKind::Process,
         name: request.pid.to_string(),
@@ -103,7 +103,7 @@ fn reserve_sandbox(cx: &Context, caller: Caller, id: SandboxId, request: &Sandbo
     Ok(sandbox)
 }
 
-fn carry_out_start(
+fn record_and_attach(
     cx: &Context,
     managers: &Managers,
     request: &SandboxRequest,
@@ -119,10 +119,10 @@ fn carry_out_start(
     let recorded = pending.wait().map_err(Error::store("record sandbox", &sandbox.name));
     attached?;
     recorded?;
-    cx.intents.settle(Subject::Sandbox(sandbox.id.clone()))
+    cx.intents.clear(Subject::Sandbox(sandbox.id.clone()))
 }
 
-/// Notes that a sandbox's command ended, and takes its endpoints away.
+/// Records that a sandbox's command exited and detaches its endpoints.
 pub(crate) fn sandbox_exited(
     cx: &Context,
     managers: &Managers,
@@ -133,46 +133,46 @@ pub(crate) fn sandbox_exited(
     let sandbox = cx.registry.lock().sandbox(reference)?.clone();
     check_sandbox_owner(caller, &sandbox)?;
     let mut view = get_sandbox(cx, managers, sandbox.id.as_str())?;
-    view.status = end_sandbox(cx, managers, &sandbox, Some(report.code))?;
+    view.status = handle_exit(cx, managers, &sandbox, Some(report.code))?;
     Ok(view)
 }
 
-/// Looks whether a sandbox's process is still there; if not, it has ended.
+/// Marks a sandbox as exited if its process no longer exists.
 pub(super) fn check_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
     match locate_process(cx, sandbox.process.pid) {
         Ok(at) if at.process == Some(sandbox.process) && at.namespace == sandbox.namespace => return Ok(()),
         Ok(_) | Err(Error::NotFound { .. }) => {}
-        // That is no end.
+        // A failed lookup does not prove that the process exited.
         Err(error) => return Err(error),
     }
-    end_sandbox(cx, managers, sandbox, cx.intents.exit_code(&sandbox.id)).map(drop)
+    handle_exit(cx, managers, sandbox, cx.intents.exit_code(&sandbox.id)).map(drop)
 }
 
-fn end_sandbox(
+fn handle_exit(
     cx: &Context,
     managers: &Managers,
     sandbox: &Sandbox,
     code: Option<i32>,
 ) -> Result<SandboxStatus, Error> {
     let _guard = cx.locks.take([Lock::Sandbox(sandbox.id.clone())]);
-    // Not in the `match` itself, whose arms would run under the state's lock.
+    // Bind the status first, so that the registry lock is released before the match arms run.
     let known = cx.registry.lock().sandboxes.get(&sandbox.id).map(|s| s.status.clone());
     match known {
         Some(SandboxStatus::Running) => {}
-        // Its namespace's end was seen first; its monitor knows the code.
+        // The exit was detected before the monitor process reported the exit code. Add the code now.
         Some(SandboxStatus::Exited { code: None, at }) if code.is_some() => {
-            return record_end(cx, sandbox, SandboxStatus::Exited { code, at });
+            return record_exit(cx, sandbox, SandboxStatus::Exited { code, at });
         }
-        Some(ended) => return Ok(ended),
+        Some(exited) => return Ok(exited),
         None => {
             return Err(Error::NotFound { object: ObjectKind::Sandbox, name: sandbox.name.to_string(), hint: "" });
         }
     }
     let status = SandboxStatus::Exited { code, at: now() };
     let attributes: Vec<_> = code.map(|c| ("code", c.to_string())).into_iter().collect();
-    cx.events.emit(Notice::SandboxExit, sandbox.id.as_str(), sandbox.name.as_str(), &attributes);
+    cx.events.emit(EventKind::SandboxExit, sandbox.id.as_str(), sandbox.name.as_str(), &attributes);
     if sandbox.remove {
-        withdraw_sandbox(cx, managers, sandbox)?;
+        teardown_sandbox(cx, managers, sandbox)?;
         return Ok(status);
     }
     let endpoints: Vec<_> = cx.registry.lock().endpoints.of_sandbox(&sandbox.id).iter().map(|e| e.id.clone()).collect();
@@ -180,21 +180,21 @@ fn end_sandbox(
         let _endpoint = cx.locks.endpoint(&id);
         detach(cx, managers, &id)?;
     }
-    record_end(cx, sandbox, status)
+    record_exit(cx, sandbox, status)
 }
 
-fn record_end(cx: &Context, sandbox: &Sandbox, status: SandboxStatus) -> Result<SandboxStatus, Error> {
-    let ended = Sandbox { status: status.clone(), ..sandbox.clone() };
+fn record_exit(cx: &Context, sandbox: &Sandbox, status: SandboxStatus) -> Result<SandboxStatus, Error> {
+    let exited = Sandbox { status: status.clone(), ..sandbox.clone() };
     let key = schema::sandbox_key(sandbox);
-    let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, &ended));
+    let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, &exited));
     commit_to(&*cx.local, "record the exit of sandbox", &sandbox.name, txn)?;
-    cx.registry.lock().sandboxes.set_status(&ended.id, ended.status);
-    cx.intents.forget_exit(&sandbox.id);
+    cx.registry.lock().sandboxes.set_status(&exited.id, exited.status);
+    cx.intents.remove_exit_file(&sandbox.id);
     Ok(status)
 }
 
-/// A namespace is gone: so are the sandbox and the endpoints in it. The next namespace may have got its inode,
-/// and with it its identity, before this was heard, and even its path: what is in that one stays.
+/// Cleans up the sandboxes and endpoints of a deleted namespace. Each is checked first, because a new namespace may
+/// already have reused the inode and even the path.
 pub(super) fn namespace_gone(cx: &Context, managers: &Managers, namespace: &NamespaceId) {
     let (sandboxes, endpoints) = {
         let registry = cx.registry.lock();
@@ -209,7 +209,7 @@ pub(super) fn namespace_gone(cx: &Context, managers: &Managers, namespace: &Name
         }
     }
     for endpoint in endpoints {
-        if has_its_link(cx, &endpoint) {
+        if endpoint_has_link(cx, &endpoint) {
             continue;
         }
         let id = &endpoint.id;
@@ -220,7 +220,7 @@ pub(super) fn namespace_gone(cx: &Context, managers: &Managers, namespace: &Name
     }
 }
 
-/// Forgets a sandbox whose command has ended.
+/// Removes a sandbox whose command has exited.
 pub(crate) fn remove_sandbox(
     cx: &Context,
     managers: &Managers,
@@ -232,8 +232,8 @@ pub(crate) fn remove_sandbox(
     let _guard = cx.locks.take([Lock::Sandbox(sandbox.id.clone())]);
     check_removable(cx, &sandbox)?;
     let view = get_sandbox(cx, managers, sandbox.id.as_str())?;
-    withdraw_sandbox(cx, managers, &sandbox)?;
-    cx.events.emit(Notice::SandboxRemove, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
+    teardown_sandbox(cx, managers, &sandbox)?;
+    cx.events.emit(EventKind::SandboxRemove, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     Ok(view)
 }
 

@@ -1,4 +1,4 @@
-//! The daemon at a glance.
+//! Builds the summary for `trunkline status`.
 
 use crate::context::Context;
 use crate::managers::set::Managers;
@@ -8,8 +8,8 @@ use crate::ops::view::hosts::list_hosts;
 use model::view::{Finding, Health, Status};
 use model::{FindingCode, Problem};
 
-/// The link kinds that networks need, by IFLA_INFO_KIND, with their modules.
-const KINDS: &[(&str, &str)] = &[
+/// The required interface types (`IFLA_INFO_KIND`), each with the kernel module that provides it.
+const KERNEL_MODULES: &[(&str, &str)] = &[
     ("macvlan", "macvlan"),
     ("ipvlan", "ipvlan"),
     ("vlan", "8021q"),
@@ -19,7 +19,7 @@ const KINDS: &[(&str, &str)] = &[
     ("veth", "veth"),
 ];
 
-/// Versions, counts, missing kernel modules, and what is not as declared.
+/// Returns the daemon's version, object counts, kernel module availability and current problems.
 pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
     let module = |(kind, module): &(&str, &str)| {
         let health = match cx.kernel.supports(kind) {
@@ -32,9 +32,9 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
         };
         ((*module).to_owned(), health)
     };
-    let modules = KINDS.iter().map(module).collect();
+    let modules = KERNEL_MODULES.iter().map(module).collect();
     let (store_state, host) = (cx.records.store_state(), list_hosts(cx).into_iter().find(|host| host.this));
-    // The same list as `check` prints: what is wrong has one sentence, wherever it is read.
+    // Reuse `check`, so that both commands describe problems identically.
     let degraded = check(cx, managers)
         .unwrap_or_else(|error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)]);
     let networks = ready_networks(cx).len();

@@ -3,7 +3,7 @@
 use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, removed_at, store_health};
 use crate::registry::Registry;
 use crate::registry::outbox::OutboxEntry;
-use crate::schema::export::share;
+use crate::schema::export::to_cluster_layout;
 use crate::{Error, schema};
 use model::view::StoreState;
 use model::{Endpoint, HostId, Network, NetworkId, ProvisionedLink, Vni};
@@ -65,7 +65,7 @@ impl Records for LocalRecords {
     }
 
     fn prepare_export(&self, entries: &mut Vec<Entry>) {
-        share(entries, &self.host);
+        to_cluster_layout(entries, &self.host);
     }
 
     fn is_cleanup_leader(&self) -> bool {

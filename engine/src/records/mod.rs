@@ -171,8 +171,10 @@ impl EndpointRemoval<'_> {
     /// Updates the registry after the commit. `revision` is `None` if the record was already missing.
     fn finish(self, registry: &mut Registry, revision: Option<u64>) {
         match self.reservation.zip(revision) {
-            Some(((_, since), revision)) => registry.forget_returned(self.network, self.endpoint, revision, since),
-            None => registry.forget_endpoint(self.network, self.endpoint),
+            Some(((_, since), revision)) => {
+                registry.return_to_reservations(self.network, self.endpoint, revision, since)
+            }
+            None => registry.remove_endpoint(self.network, self.endpoint),
         }
         if let Some(departure) = self.departure.filter(|_| revision.is_some()) {
             remember(registry, &self.network.id, departure);
@@ -195,7 +197,7 @@ fn timestamp_of(instant: Instant) -> Timestamp {
     Timestamp(now().0.saturating_sub(u64::try_from(instant.elapsed().as_millis()).unwrap_or(u64::MAX)))
 }
 
-/// The revision of the removal; a record that is not there (any more) counts as removed.
+/// Returns the revision of a deletion, or `None` if the record was already missing.
 pub(crate) fn removed_at(deleted: Result<Commit, store::Error>) -> Result<Option<u64>, store::Error> {
     match deleted {
         Ok(commit) => Ok(Some(commit.revision)),

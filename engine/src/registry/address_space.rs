@@ -1,8 +1,7 @@
-//! Which address plan the subnets of a network belong to. An address is unique in its plan.
+//! Assigns subnets to address spaces. An IP address is unique within its address space.
 //!
-//! Networks whose subnets overlap are taken to be on one LAN, on whichever hosts they were made, and share a plan: at
-//! worst an address is refused that is free. They are on different LANs only where that is certain: one host has them
-//! on different links, or one of them is an overlay or has no parent at all.
+//! Overlapping subnets are assumed to be on the same LAN and share an address space, which at worst rejects a free
+//! address. They are separated only if one host uses them on different parents, or one is an overlay or isolated.
 
 use crate::Error;
 use crate::registry::Registry;
@@ -10,18 +9,17 @@ use ipnet::IpNet;
 use model::{HostId, LinkName, Network, Settings, Subnet};
 use std::collections::BTreeSet;
 
-/// The network that is to be made, as far as its plans depend on it.
-pub(crate) struct Newcomer<'a> {
+/// The properties of a network that determine the address spaces of its new subnets.
+pub(crate) struct NetworkPlacement<'a> {
     pub(crate) name: &'a str,
     pub(crate) settings: &'a Settings,
-    /// The parent; none: an overlay.
+    /// The parent interface, or `None` for an overlay.
     pub(crate) parent: Option<&'a LinkName>,
-    /// Whether that is a dummy of its own.
+    /// Whether the parent is a dummy interface created for this network.
     pub(crate) isolated: bool,
 }
 
-impl<'a> From<&'a Network> for Newcomer<'a> {
-    /// One that is there, and gets another subnet.
+impl<'a> From<&'a Network> for NetworkPlacement<'a> {
     fn from(network: &'a Network) -> Self {
         Self {
             name: network.name.as_str(),
@@ -32,7 +30,7 @@ impl<'a> From<&'a Network> for Newcomer<'a> {
     }
 }
 
-/// What is known of two networks' LANs.
+/// Whether two networks are on the same LAN.
 #[derive(PartialEq, Eq)]
 enum LanRelation {
     Same,
@@ -40,24 +38,24 @@ enum LanRelation {
     Unknown,
 }
 
-/// Finds the plans of a new network's subnets.
+/// Assigns an address space to each of `subnets`. Fails if an overlay's subnet overlaps an existing subnet.
 pub(crate) fn choose(
     registry: &Registry,
     origin: Option<&HostId>,
-    new: &Newcomer<'_>,
+    new: &NetworkPlacement<'_>,
     subnets: &mut [Subnet],
 ) -> Result<(), Error> {
     for subnet in subnets {
         subnet.plan.host = origin.cloned();
         let all = registry.networks.values().flat_map(|n| n.subnets.iter().map(move |s| (n, s)));
-        let met: Vec<(&Network, &Subnet)> = all.filter(|(_, s)| overlap(&s.prefix, &subnet.prefix)).collect();
-        if let Some((other, theirs)) = met.first().filter(|_| new.settings.driver.is_overlay()) {
+        let overlapping: Vec<(&Network, &Subnet)> = all.filter(|(_, s)| overlap(&s.prefix, &subnet.prefix)).collect();
+        if let Some((other, existing)) = overlapping.first().filter(|_| new.settings.driver.is_overlay()) {
             let (subnet, network) = (subnet.prefix, other.name.to_string());
-            let error = ipam::Error::Overlap { subnet, other: theirs.prefix, network };
+            let error = ipam::Error::Overlap { subnet, other: existing.prefix, network };
             return Err(Error::ipam(new.name)(error));
         }
         let known: Vec<(LanRelation, &Subnet)> =
-            met.into_iter().map(|(n, s)| (compare(registry, origin, new, n), s)).collect();
+            overlapping.into_iter().map(|(n, s)| (compare(registry, origin, new, n), s)).collect();
         let taken: BTreeSet<u32> = known.iter().map(|(_, s)| s.plan.number).collect();
         let elsewhere = |plan: &u32| known.iter().any(|(lan, s)| s.plan.number == *plan && *lan == LanRelation::Other);
         let same = known.iter().find(|(lan, _)| *lan == LanRelation::Same).map(|(_, s)| s.plan.number);
@@ -69,17 +67,17 @@ pub(crate) fn choose(
     Ok(())
 }
 
-fn compare(registry: &Registry, origin: Option<&HostId>, new: &Newcomer<'_>, other: &Network) -> LanRelation {
+fn compare(registry: &Registry, origin: Option<&HostId>, new: &NetworkPlacement<'_>, other: &Network) -> LanRelation {
     if other.settings.driver.is_overlay() || other.has_own_dummy() || new.isolated {
         return LanRelation::Other;
     }
     if other.parent.as_ref() == new.parent {
         return LanRelation::Same;
     }
-    // Another host's network may have its parent by a name that means another card here.
-    let made_here = originates_from(other, origin);
-    let used_here = !registry.endpoints.on(&other.id).is_empty();
-    if made_here || used_here { LanRelation::Other } else { LanRelation::Unknown }
+    // Interface names differ between hosts, so another host's parent name does not identify a LAN here.
+    let created_locally = originates_from(other, origin);
+    let used_locally = !registry.endpoints.on(&other.id).is_empty();
+    if created_locally || used_locally { LanRelation::Other } else { LanRelation::Unknown }
 }
 
 fn overlap(a: &IpNet, b: &IpNet) -> bool {

@@ -1,52 +1,55 @@
-//! Who has which address: the plan of all networks, and what it holds besides this host's endpoints.
+//! IP address allocation state for all networks.
 
-use crate::registry::excluded_addresses::Outsiders;
+use crate::registry::excluded_addresses::ExcludedAddresses;
+use crate::registry::networks::KnownNetworks;
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::{Error, schema};
 use ipam::AddressSpace;
-use model::{Endpoint, ErrorCode, Name, Network};
+use model::{Endpoint, ErrorCode, Name, Network, NetworkId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Another host's claim of an address.
 #[derive(Debug, Clone)]
-struct OthersClaim {
+struct RemoteClaim {
     network: Name,
     address: IpAddr,
-    /// Whether the address is taken in the plan for it. Not while one of this host's has it there still, whose end
-    /// the store knows already.
-    taken: bool,
+    /// Whether the allocator holds the address for this claim. False until its previous local owner releases it.
+    allocated: bool,
 }
 
-/// What is known of addresses.
+/// The IP address allocator, with remote claims, runtime reservations and excluded addresses.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Addresses {
-    pub(super) plan: AddressSpace<Name>,
-    /// The revision at which a subnet was last taken on a shared store.
-    pub(super) revision: Option<u64>,
-    /// Claims of other hosts by their keys.
-    of_others: BTreeMap<String, OthersClaim>,
-    /// Claims of this host's without an endpoint, by their keys.
-    pub(super) reserved: BTreeMap<String, ReservedAddress>,
-    pub(super) outsiders: Outsiders,
+    allocator: AddressSpace<Name>,
+    /// The shared store revision at which a subnet was last allocated.
+    revision: Option<u64>,
+    /// Claims of other hosts, by store key.
+    remote_claims: BTreeMap<String, RemoteClaim>,
+    /// Local claims that have no endpoint, by store key.
+    reserved: BTreeMap<String, ReservedAddress>,
+    excluded: ExcludedAddresses,
 }
 
 impl Addresses {
-    /// None given out, beside these outsiders.
-    pub(crate) fn beside(outsiders: Outsiders) -> Self {
-        Self { outsiders, ..Self::default() }
+    /// Creates an empty allocator that excludes the addresses of `services`.
+    pub(crate) fn new(services: Vec<(IpAddr, String)>) -> Self {
+        Self { excluded: ExcludedAddresses::new(services), ..Self::default() }
     }
 
-    /// Whether an address of a network is an endpoint's, or kept for somebody who is in the plan.
+    /// Returns whether `address` is allocated or reserved in `network`. Use by an external device does not count.
     pub(crate) fn has_claim(&self, network: &Network, address: IpAddr) -> bool {
-        self.plan.holder_for(&network.name, address).is_some_and(|by| !matches!(by, ipam::Holder::ExternalDevice(_)))
+        self.allocator
+            .holder_for(&network.name, address)
+            .is_some_and(|by| !matches!(by, ipam::Holder::ExternalDevice(_)))
     }
 
-    /// Claims an address that was asked for by name.
+    /// Claims a static address. Fails if it is in use or outside the network's subnets.
     pub(crate) fn claim(&mut self, network: &Network, address: IpAddr) -> Result<ipam::Claim, Error> {
-        self.plan.claim(&network.name, address).map_err(|error| {
-            // Networks of one LAN share its claims, and nobody tells for which of them another host has one.
-            let elsewhere = self.of_others.get(&schema::claim_key(network, address)).is_some_and(|other| other.taken);
+        self.allocator.claim(&network.name, address).map_err(|error| {
+            // Networks on one LAN share claims, so the error cannot name the network that the other host uses.
+            let elsewhere =
+                self.remote_claims.get(&schema::claim_key(network, address)).is_some_and(|other| other.allocated);
             match error {
                 ipam::Error::InUse { .. } if elsewhere => {
                     let name = &network.name;
@@ -60,80 +63,80 @@ impl Addresses {
         })
     }
 
-    /// Releases an address of a network in the plan.
+    /// Releases `address` in the allocator. Logs failures.
     pub(crate) fn release(&mut self, network: &Network, address: IpAddr) {
-        if let Err(error) = self.plan.release(&network.name, address) {
+        if let Err(error) = self.allocator.release(&network.name, address) {
             tracing::error!(network = %network.name, %address, %error, "failed to release IP address");
         }
-        // Another host may have it by now.
-        if let Some(other) = self.of_others.get_mut(&schema::claim_key(network, address)) {
-            other.taken = other.taken || self.plan.claim_recorded(&other.network, other.address).is_ok();
+        // Keep the address allocated if another host has already claimed it.
+        if let Some(other) = self.remote_claims.get_mut(&schema::claim_key(network, address)) {
+            other.allocated = other.allocated || self.allocator.claim_recorded(&other.network, other.address).is_ok();
         }
     }
 
-    /// Takes an endpoint's addresses in the plan, whosever they seem to be: the store is to decide.
+    /// Allocates an endpoint's addresses, overriding remote claims. The store resolves any conflict later.
     pub(crate) fn occupy(&mut self, network: &Network, endpoint: &Endpoint) {
         for address in endpoint.ep_iface.addresses() {
-            if let Some(other) = self.of_others.get_mut(&schema::claim_key(network, address.addr()))
-                && std::mem::replace(&mut other.taken, false)
-                && let Err(error) = self.plan.release(&other.network, other.address)
+            if let Some(other) = self.remote_claims.get_mut(&schema::claim_key(network, address.addr()))
+                && std::mem::replace(&mut other.allocated, false)
+                && let Err(error) = self.allocator.release(&other.network, other.address)
             {
                 // The claim may have been taken for another network of the same LAN.
                 tracing::error!(%address, %error, "failed to release IP address from its previous network");
             }
-            if let Err(error) = self.plan.replay(&network.name, address.addr()) {
+            if let Err(error) = self.allocator.replay(&network.name, address.addr()) {
                 tracing::warn!(%address, %error, "failed to restore IP allocation");
             }
         }
     }
 
-    /// Whether another host has the claim of this key.
-    pub(crate) fn is_others(&self, key: &str) -> bool {
-        self.of_others.contains_key(key)
+    /// Returns whether another host owns the claim at `key`.
+    pub(crate) fn is_remote_claim(&self, key: &str) -> bool {
+        self.remote_claims.contains_key(key)
     }
 
-    /// The keys of other hosts' claims.
-    pub(crate) fn others_claims(&self) -> impl Iterator<Item = &String> {
-        self.of_others.keys()
+    /// Returns the store keys of other hosts' claims.
+    pub(crate) fn remote_claims(&self) -> impl Iterator<Item = &String> {
+        self.remote_claims.keys()
     }
 
-    /// Those of a network.
-    pub(crate) fn others_claims_of(&self, network: &Name) -> Vec<String> {
-        let of_it = self.of_others.iter().filter(|(_, claim)| claim.network == *network);
-        of_it.map(|(key, _)| key.clone()).collect()
+    /// Returns the store keys of other hosts' claims on `network`.
+    pub(crate) fn remote_claims_on(&self, network: &Name) -> Vec<String> {
+        let claims = self.remote_claims.iter().filter(|(_, claim)| claim.network == *network);
+        claims.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Notes that another host has claimed an address.
-    pub(crate) fn note_others_claim(&mut self, key: &str, network: &Name, address: IpAddr) {
-        if !self.of_others.contains_key(key) {
-            let taken = self.plan.claim_recorded(network, address).is_ok();
-            self.of_others.insert(key.to_owned(), OthersClaim { network: network.clone(), address, taken });
+    /// Records that another host has claimed `address`.
+    pub(crate) fn add_remote_claim(&mut self, key: &str, network: &Name, address: IpAddr) {
+        if !self.remote_claims.contains_key(key) {
+            let allocated = self.allocator.claim_recorded(network, address).is_ok();
+            self.remote_claims.insert(key.to_owned(), RemoteClaim { network: network.clone(), address, allocated });
         }
     }
 
-    /// Notes that another host has let an address go.
-    pub(crate) fn forget_others_claim(&mut self, key: &str) {
-        if let Some(OthersClaim { network, address, taken: true }) = self.of_others.remove(key)
-            && let Err(error) = self.plan.release(&network, address)
+    /// Removes another host's claim and releases its address.
+    pub(crate) fn remove_remote_claim(&mut self, key: &str) {
+        if let Some(RemoteClaim { network, address, allocated: true }) = self.remote_claims.remove(key)
+            && let Err(error) = self.allocator.release(&network, address)
         {
             tracing::debug!(%network, %address, %error, "failed to release another host's IP allocation");
         }
     }
 
-    /// The claim of this key is this host's own, which has the address in the plan already.
-    pub(crate) fn note_own_claim(&mut self, key: &str) {
-        if self.of_others.get(key).is_some_and(|other| !other.taken) {
-            self.of_others.remove(key);
+    /// Drops the stale remote claim at `key` after the store reports that a local endpoint owns the address.
+    pub(crate) fn confirm_local_claim(&mut self, key: &str) {
+        if self.remote_claims.get(key).is_some_and(|other| !other.allocated) {
+            self.remote_claims.remove(key);
         }
     }
 
     /// Returns the IP address allocator.
-    pub(crate) fn plan(&self) -> &AddressSpace<Name> {
-        &self.plan
+    pub(crate) fn allocator(&self) -> &AddressSpace<Name> {
+        &self.allocator
     }
 
-    pub(crate) fn plan_mut(&mut self) -> &mut AddressSpace<Name> {
-        &mut self.plan
+    pub(crate) fn allocator_mut(&mut self) -> &mut AddressSpace<Name> {
+        &mut self.allocator
     }
 
     /// Returns the store revision of the `address-space/` key, if it exists.
@@ -145,8 +148,12 @@ impl Addresses {
         self.revision = revision;
     }
 
-    pub(crate) fn outsiders(&self) -> &Outsiders {
-        &self.outsiders
+    pub(crate) fn excluded(&self) -> &ExcludedAddresses {
+        &self.excluded
+    }
+
+    pub(super) fn excluded_mut(&mut self) -> &mut ExcludedAddresses {
+        &mut self.excluded
     }
 
     /// Returns the addresses that a runtime has reserved and no endpoint uses, by claim key.
@@ -162,7 +169,25 @@ impl Addresses {
         self.reserved.get_mut(key)
     }
 
-    pub(crate) fn unreserve(&mut self, key: &str) {
-        self.reserved.remove(key);
+    pub(crate) fn unreserve(&mut self, key: &str) -> Option<ReservedAddress> {
+        self.reserved.remove(key)
+    }
+
+    /// Assigns the reservation at `key` to `network` and returns it.
+    pub(super) fn move_reservation(
+        &mut self,
+        networks: &KnownNetworks,
+        network: &NetworkId,
+        key: &str,
+    ) -> Option<&mut ReservedAddress> {
+        let claim = self.reserved.get_mut(key)?;
+        if claim.network != *network {
+            let earlier =
+                networks.get(&claim.network).map(|earlier| self.allocator.release(&earlier.name, claim.address));
+            let now = networks.get(network).map(|now| self.allocator.replay(&now.name, claim.address));
+            tracing::debug!(key, ?earlier, ?now, "moving IP allocation to another network on the same LAN");
+            claim.network = network.clone();
+        }
+        Some(claim)
     }
 }

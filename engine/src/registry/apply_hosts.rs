@@ -4,25 +4,25 @@ use crate::registry::Registry;
 use crate::registry::change::Change;
 use crate::registry::hosts::HostState;
 use crate::schema;
-use crate::schema::keys::{parts, unreadable};
+use crate::schema::keys::{log_invalid_record, parts};
 use crate::schema::validate;
 use model::HostId;
 use store::Event;
 
-/// A host that is known but may not live: its lease tells.
-pub(super) fn known_host(registry: &mut Registry, event: &Event, value: &[u8]) {
+/// Adds a host from its persistent record. The host counts as missing until its leased record arrives.
+pub(super) fn known_host_put(registry: &mut Registry, event: &Event, value: &[u8]) {
     match validate::host(&event.key, value) {
         Ok(host) => {
-            let unseen = HostState { host, missing_since: Some(std::time::Instant::now()), withdrawn: false };
+            let unseen = HostState { host, missing_since: Some(std::time::Instant::now()), failed: false };
             registry.hosts.entry(unseen.host.id.clone()).or_insert(unseen);
         }
-        Err(error) => unreadable(&error),
+        Err(error) => log_invalid_record(&error),
     }
 }
 
-pub(super) fn forget_host(registry: &mut Registry, key: &str) {
+pub(super) fn known_host_deleted(registry: &mut Registry, key: &str) {
     let id = parts(key, schema::KNOWN_HOSTS).first().and_then(|id| id.parse::<HostId>().ok());
-    // One that lives puts itself on record again.
+    // Keep a live host, because it will rewrite its record.
     if let Some(id) = id.filter(|id| registry.hosts.get(id).is_some_and(|h| h.missing_since.is_some())) {
         registry.hosts.remove(&id);
     }
@@ -31,22 +31,22 @@ pub(super) fn forget_host(registry: &mut Registry, key: &str) {
 pub(super) fn host_put(registry: &mut Registry, event: &Event, value: &[u8], changed: &mut Vec<HostId>) {
     let host = match validate::host(&event.key, value) {
         Ok(host) => host,
-        Err(error) => return unreadable(&error),
+        Err(error) => return log_invalid_record(&error),
     };
     let id = host.id.clone();
     let known = registry.hosts.get(&id);
     if known.is_none_or(|h| h.missing_since.is_some() || h.host != host) {
         changed.push(id.clone());
     }
-    let withdrawn = known.is_some_and(|h| h.withdrawn);
+    let failed = known.is_some_and(|h| h.failed);
     let has_moved = known.is_some_and(|h| h.host.vtep != host.vtep);
-    registry.put_host(HostState { host, missing_since: None, withdrawn });
+    registry.put_host(HostState { host, missing_since: None, failed });
     if has_moved {
         registry.changes.publish(Change::Host(id));
     }
 }
 
-pub(super) fn host_gone(registry: &mut Registry, key: &str, changed: &mut Vec<HostId>) {
+pub(super) fn host_deleted(registry: &mut Registry, key: &str, changed: &mut Vec<HostId>) {
     let Some(id) = parts(key, schema::HOSTS).first().and_then(|id| id.parse::<HostId>().ok()) else { return };
     if let Some(host) = registry.hosts.get_mut(&id).filter(|h| h.missing_since.is_none()) {
         host.missing_since = Some(std::time::Instant::now());

@@ -1,6 +1,6 @@
 //! The ordered feed of registry changes, which managers and DNS subscribers consume.
 
-use crate::registry::watch_scope::Followed;
+use crate::registry::watch_scope::WatchSet;
 use model::{EndpointId, HostId, NetworkId};
 use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeSet, VecDeque};
@@ -34,11 +34,11 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) struct Listing {
     keys: BTreeSet<String>,
-    scope: Followed,
+    scope: WatchSet,
 }
 
 impl Listing {
-    pub(crate) fn new(keys: BTreeSet<String>, scope: Followed) -> Self {
+    pub(crate) fn new(keys: BTreeSet<String>, scope: WatchSet) -> Self {
         Self { keys, scope }
     }
 

@@ -1,7 +1,4 @@
-//! The endpoints of this host: each with its record, how far it is, and its links, as one value.
-//!
-//! Whether the shared store is still to receive an endpoint that was attached without it, the outbox tells
-//! ([`crate::records::cluster::outbox`]).
+//! This host's endpoints, with their lifecycle phase, store revision and interface.
 
 use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::phase::Phase;
@@ -13,11 +10,11 @@ use std::sync::Arc;
 /// Whether an endpoint's record is in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stored {
-    /// Not yet.
+    /// The record has not been committed yet.
     Unwritten,
-    /// Since this revision; 0: for longer than is known.
+    /// The record was committed at this revision, which is 0 if unknown.
     Written(u64),
-    /// The shared store has lost it, and it could not be written again yet.
+    /// The record is missing from the shared store and has not been restored yet.
     Lost,
 }
 
@@ -26,13 +23,13 @@ struct LocalEndpoint {
     endpoint: Endpoint,
     phase: Phase,
     stored: Stored,
-    /// Its link, as it was seen last.
+    /// The endpoint's interface, as last observed.
     link: Option<LinkRef>,
-    /// What is wrong with it.
-    fault: Option<Problem>,
+    /// The endpoint's current problem, or `None` if it is healthy.
+    problem: Option<Problem>,
 }
 
-/// The endpoints of this host by their identifiers, their networks and their namespaces.
+/// This host's endpoints, indexed by ID, network and namespace.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LocalEndpoints {
     all: BTreeMap<EndpointId, LocalEndpoint>,
@@ -42,40 +39,40 @@ pub(crate) struct LocalEndpoints {
 }
 
 impl LocalEndpoints {
-    /// No endpoints yet, and the log that will have their changes.
+    /// Creates an empty collection that publishes to `changes`.
     pub(crate) fn new(changes: Arc<ChangeFeed>) -> Self {
         Self { changes, ..Self::default() }
     }
 
-    /// Adds one whose record is not known to be in the store.
+    /// Adds an endpoint and marks its record as not yet committed.
     pub(crate) fn insert(&mut self, endpoint: Endpoint, phase: Phase) {
         let id = endpoint.id.clone();
         self.changes.publish(Change::LocalEndpoint(id.clone()));
         self.by_network.entry(endpoint.network.clone()).or_default().insert(id.clone());
         self.by_namespace.entry(endpoint.attachment.namespace.clone()).or_default().insert(id.clone());
-        let local = LocalEndpoint { endpoint, phase, stored: Stored::Unwritten, link: None, fault: None };
+        let local = LocalEndpoint { endpoint, phase, stored: Stored::Unwritten, link: None, problem: None };
         self.all.insert(id, local);
     }
 
     pub(crate) fn remove(&mut self, id: &EndpointId) -> Option<Endpoint> {
         let LocalEndpoint { endpoint, .. } = self.all.remove(id)?;
         self.changes.publish(Change::LocalEndpoint(id.clone()));
-        leave(&mut self.by_network, &endpoint.network, id);
-        leave(&mut self.by_namespace, &endpoint.attachment.namespace, id);
+        remove_from_index(&mut self.by_network, &endpoint.network, id);
+        remove_from_index(&mut self.by_namespace, &endpoint.attachment.namespace, id);
         Some(endpoint)
     }
 
-    /// Notes that an endpoint's link is elsewhere now.
+    /// Records that an endpoint's interface moved to another namespace.
     pub(crate) fn move_to(&mut self, id: &EndpointId, to: Attachment) {
         let Some(local) = self.all.get_mut(id) else { return };
-        leave(&mut self.by_namespace, &local.endpoint.attachment.namespace, id);
+        remove_from_index(&mut self.by_namespace, &local.endpoint.attachment.namespace, id);
         self.by_namespace.entry(to.namespace.clone()).or_default().insert(id.clone());
         local.endpoint.attachment = to;
         self.changes.publish(Change::LocalEndpoint(id.clone()));
     }
 
-    /// Notes that an endpoint has other addresses, routes and names now.
-    pub(crate) fn change(&mut self, endpoint: &Endpoint) {
+    /// Updates an existing endpoint's addresses, routes and aliases.
+    pub(crate) fn update(&mut self, endpoint: &Endpoint) {
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
         local.endpoint.ep_iface = endpoint.ep_iface.clone();
         local.endpoint.routes.clone_from(&endpoint.routes);
@@ -83,20 +80,20 @@ impl LocalEndpoints {
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
     }
 
-    /// Those of a network, settled or not.
+    /// Returns the endpoints on `network`, in any phase.
     pub(crate) fn on(&self, network: &NetworkId) -> Vec<&Endpoint> {
         self.by_network.get(network).into_iter().flatten().filter_map(|id| self.get(id)).collect()
     }
 
-    /// Those in a namespace, in the order they were made.
+    /// Returns the endpoints in `namespace`, oldest first.
     pub(crate) fn inside(&self, namespace: &NamespaceId) -> Vec<&Endpoint> {
         let ids = self.by_namespace.get(namespace).into_iter().flatten();
-        in_their_order(ids.filter_map(|id| self.get(id)).collect())
+        oldest_first(ids.filter_map(|id| self.get(id)).collect())
     }
 
-    /// Those of a sandbox, in the order they were made.
+    /// Returns the endpoints of `sandbox`, oldest first.
     pub(crate) fn of_sandbox(&self, sandbox: &SandboxId) -> Vec<&Endpoint> {
-        in_their_order(self.values().filter(|e| e.attachment.sandbox.as_ref() == Some(sandbox)).collect())
+        oldest_first(self.values().filter(|e| e.attachment.sandbox.as_ref() == Some(sandbox)).collect())
     }
 
     pub(crate) fn get(&self, id: &EndpointId) -> Option<&Endpoint> {
@@ -123,12 +120,12 @@ impl LocalEndpoints {
         self.all.len()
     }
 
-    /// Whether this is an endpoint of this host that is being made or removed.
+    /// Returns whether the endpoint is being created or removed.
     pub(crate) fn is_changing(&self, id: &EndpointId) -> bool {
         self.all.get(id).is_some_and(|local| local.phase != Phase::Ready)
     }
 
-    /// Moves an endpoint on to its next phase.
+    /// Transitions an endpoint to `phase`.
     pub(crate) fn enter(&mut self, id: &EndpointId, phase: Phase) {
         if let Some(local) = self.all.get_mut(id) {
             local.phase.enter(phase, &local.endpoint.name);
@@ -136,7 +133,7 @@ impl LocalEndpoints {
         }
     }
 
-    /// The revision at which an endpoint was written to the store, as far as is known.
+    /// Returns the last known revision of an endpoint's record, or `None` if it is uncommitted or lost.
     pub(crate) fn written(&self, id: &EndpointId) -> Option<u64> {
         match self.all.get(id)?.stored {
             Stored::Written(revision) => Some(revision),
@@ -144,7 +141,7 @@ impl LocalEndpoints {
         }
     }
 
-    /// An endpoint's record is in the store, at this revision or a later one.
+    /// Records that an endpoint was committed at `revision`, unless a later revision is already known.
     pub(crate) fn set_written(&mut self, id: &EndpointId, revision: u64) {
         if let Some(local) = self.all.get_mut(id) {
             local.stored = match local.stored {
@@ -154,8 +151,8 @@ impl LocalEndpoints {
         }
     }
 
-    /// The shared store was restored, and counts anew: what it has of each endpoint.
-    pub(crate) fn count_anew(&mut self, revision: impl Fn(&Endpoint) -> Option<u64>) {
+    /// Replaces all revisions after the store was restored from a backup. Marks records that disappeared as lost.
+    pub(crate) fn reset_revisions(&mut self, revision: impl Fn(&Endpoint) -> Option<u64>) {
         for local in self.all.values_mut() {
             local.stored = match (revision(&local.endpoint), local.stored) {
                 (Some(revision), _) => Stored::Written(revision),
@@ -165,21 +162,21 @@ impl LocalEndpoints {
         }
     }
 
-    /// An endpoint's record is missing from the shared store; it is to be written again.
+    /// Marks an endpoint's record as missing from the shared store, so that it will be restored.
     pub(crate) fn set_lost(&mut self, id: &EndpointId) {
         if let Some(local) = self.all.get_mut(id) {
             local.stored = Stored::Lost;
         }
     }
 
-    /// The record of one that counted as lost is there.
+    /// Clears the mark set by [`Self::set_lost`].
     pub(crate) fn set_found(&mut self, id: &EndpointId) {
         if let Some(local) = self.all.get_mut(id).filter(|local| local.stored == Stored::Lost) {
             local.stored = Stored::Written(0);
         }
     }
 
-    /// Those whose records are to be written again.
+    /// Returns the endpoints whose records must be restored.
     pub(crate) fn lost(&self) -> Vec<EndpointId> {
         let lost = self.all.iter().filter(|(_, local)| local.stored == Stored::Lost);
         lost.map(|(id, _)| id.clone()).collect()
@@ -195,18 +192,17 @@ impl LocalEndpoints {
         }
     }
 
-    pub(crate) fn fault(&self, id: &EndpointId) -> Option<&Problem> {
-        self.all.get(id)?.fault.as_ref()
+    pub(crate) fn problem(&self, id: &EndpointId) -> Option<&Problem> {
+        self.all.get(id)?.problem.as_ref()
     }
 
-    /// Notes what is wrong with an endpoint, or that nothing is. True if that is news.
-    pub(crate) fn set_fault(&mut self, id: &EndpointId, fault: Option<Problem>) -> bool {
-        self.all.get_mut(id).is_some_and(|local| std::mem::replace(&mut local.fault, fault.clone()) != fault)
+    /// Sets or clears an endpoint's problem. Returns whether it changed.
+    pub(crate) fn set_problem(&mut self, id: &EndpointId, problem: Option<Problem>) -> bool {
+        self.all.get_mut(id).is_some_and(|local| std::mem::replace(&mut local.problem, problem.clone()) != problem)
     }
 }
 
-/// Takes an endpoint out of an index.
-fn leave<K: Ord>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {
+fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {
     if let Some(ids) = index.get_mut(key) {
         ids.remove(id);
         if ids.is_empty() {
@@ -215,7 +211,7 @@ fn leave<K: Ord>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &En
     }
 }
 
-fn in_their_order(mut endpoints: Vec<&Endpoint>) -> Vec<&Endpoint> {
+fn oldest_first(mut endpoints: Vec<&Endpoint>) -> Vec<&Endpoint> {
     endpoints.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
     endpoints
 }

@@ -1,63 +1,136 @@
-//! Who has addresses without asking the plan: this host itself, other hosts, the services that they need, and machines
-//! on a LAN that answered when they were asked ([`crate::managers::probe::addresses`]). No endpoint is given such an
-//! address.
+//! Addresses that are in use outside Trunkline and must not be allocated to endpoints.
 
-use model::{LinkName, MacAddr, Network};
+use crate::registry::networks::KnownNetworks;
+use crate::registry::orphans::OrphanedLink;
+use ipam::ExternalDevice;
+use model::{LinkName, MacAddr, Network, Subnet};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// What is known of them.
+/// The addresses of this host, its gateways, the services it needs, and devices found by probing.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Outsiders {
-    /// This host's own addresses, with the names of their links.
-    pub(super) own: Vec<(String, IpAddr)>,
-    /// The next hops of its routes.
-    pub(super) routers: Vec<IpAddr>,
-    /// Name servers and stores, as the configuration has them, with what they are.
-    pub(super) services: Vec<(IpAddr, String)>,
-    /// Who answered on a LAN, by address plan and address.
-    pub(super) heard: BTreeMap<(u32, IpAddr), String>,
+pub(crate) struct ExcludedAddresses {
+    /// This host's addresses, with their interface names.
+    local: Vec<(String, IpAddr)>,
+    /// The next hops of this host's routes.
+    routers: Vec<IpAddr>,
+    /// The configured DNS servers and store endpoints, each with a description.
+    services: Vec<(IpAddr, String)>,
+    /// Descriptions of the devices that responded to a probe, by address space number and address.
+    devices: BTreeMap<(u32, IpAddr), String>,
 }
 
-impl Outsiders {
-    /// The addresses of services that this host needs: no subnet that is chosen for somebody may hide them.
-    pub(crate) fn needed(&self) -> Vec<ipnet::IpNet> {
+impl ExcludedAddresses {
+    pub(super) fn new(services: Vec<(IpAddr, String)>) -> Self {
+        Self { services, ..Self::default() }
+    }
+
+    /// Returns the addresses of required services, which automatically chosen subnets must not cover.
+    pub(crate) fn service_prefixes(&self) -> Vec<ipnet::IpNet> {
         self.services.iter().map(|(address, _)| ipnet::IpNet::from(*address)).collect()
     }
 
-    /// Who on a network's LAN had an address when he was asked.
-    pub(crate) fn has(&self, network: &Network, address: IpAddr) -> Option<&String> {
-        self.heard.get(&(network.subnet_of(address)?.plan.number, address))
+    /// Returns a description of the device that responded to a probe for `address`, if any.
+    pub(crate) fn device_at(&self, network: &Network, address: IpAddr) -> Option<&String> {
+        self.devices.get(&(network.subnet_of(address)?.plan.number, address))
     }
 
-    /// The addresses of a network that somebody on its LAN had when he was asked.
+    /// Returns the addresses in `network` for which an external device responded to a probe.
     pub(crate) fn on(&self, network: &Network) -> Vec<IpAddr> {
-        let of_it = |plan: u32, a: IpAddr| network.subnet_of(a).is_some_and(|subnet| subnet.plan.number == plan);
-        self.heard.keys().filter(|(plan, address)| of_it(*plan, *address)).map(|(_, address)| *address).collect()
+        let in_network = |plan: u32, a: IpAddr| network.subnet_of(a).is_some_and(|subnet| subnet.plan.number == plan);
+        self.devices.keys().filter(|(plan, address)| in_network(*plan, *address)).map(|(_, address)| *address).collect()
     }
 
     pub(crate) fn is_local(&self, address: IpAddr) -> bool {
-        self.own.iter().any(|(_, local)| *local == address)
+        self.local.iter().any(|(_, local)| *local == address)
     }
 
     /// Returns this host's gateways, starting with those of default routes.
     pub(crate) fn routers(&self) -> &[IpAddr] {
         &self.routers
     }
+
+    pub(super) fn set_host_addresses(&mut self, local: Vec<(String, IpAddr)>, routers: Vec<IpAddr>) {
+        (self.local, self.routers) = (local, routers);
+    }
+
+    pub(super) fn add_device(&mut self, subnet: &Subnet, address: IpAddr, description: String) {
+        self.devices.insert((subnet.plan.number, address), description);
+    }
+
+    pub(super) fn remove_device(&mut self, subnet: &Subnet, address: IpAddr) {
+        self.devices.remove(&(subnet.plan.number, address));
+    }
+
+    /// Builds the allocator's exclusion list from these addresses, the cluster's `vteps` and orphaned interfaces.
+    pub(super) fn external_devices(
+        &self,
+        networks: &KnownNetworks,
+        vteps: impl Iterator<Item = IpAddr>,
+        orphans: &[OrphanedLink],
+    ) -> ipam::ExternalDevices {
+        let mut all = ipam::ExternalDevices::new();
+        // These exclusions allow static requests, because a DNS server or the store may run in a managed container.
+        let mut exclude = |address: IpAddr, description: &str| {
+            all.insert((None, address), ExternalDevice { description: description.to_owned(), strict: false });
+        };
+        self.services.iter().for_each(|(address, description)| exclude(*address, description));
+        vteps.for_each(|vtep| exclude(vtep, "assigned to another host in the cluster"));
+        self.routers.iter().for_each(|address| exclude(*address, "used by one of this host's gateways"));
+        self.local.iter().for_each(|(_, address)| exclude(*address, "assigned to this host"));
+        for network in networks.values() {
+            for (link, address) in self.local_on(networks, network) {
+                if let Some(subnet) = network.subnet_of(*address).filter(|_| !network.settings.driver.is_overlay()) {
+                    let description = format!("assigned to this host on {link}");
+                    all.insert((Some(subnet.plan.number), *address), ExternalDevice { description, strict: true });
+                }
+            }
+        }
+        for link in orphans.iter().filter(|link| link.egress.is_empty()) {
+            for address in link.addresses.iter().map(ipnet::IpNet::addr) {
+                for subnet in networks.values().filter_map(|network| network.subnet_of(address)) {
+                    let description = format!("assigned to {}, which is missing from the store", link.description);
+                    all.insert((Some(subnet.plan.number), address), ExternalDevice { description, strict: true });
+                }
+            }
+        }
+        for ((plan, address), description) in &self.devices {
+            all.insert((Some(*plan), *address), ExternalDevice { description: description.clone(), strict: true });
+        }
+        all
+    }
+
+    /// Returns this host's addresses that would conflict on the LAN of `network`.
+    ///
+    /// Linux answers ARP on every interface for all local addresses, including those on `lo` (ip-sysctl: `arp_ignore`).
+    /// Interfaces of other networks are skipped, because they may be on a different LAN with the same subnet.
+    pub(super) fn local_on(
+        &self,
+        networks: &KnownNetworks,
+        network: &Network,
+    ) -> impl Iterator<Item = &(String, IpAddr)> {
+        let is_parent = |of: &Network, link: &str| of.parent.as_ref().is_some_and(|parent| parent.as_str() == link);
+        let is_network_link =
+            move |link: &str| networks.values().any(|n| is_parent(n, link) || plan::host_access_name(n) == link);
+        let inside = self.local.iter().filter(|(_, address)| network.subnet_of(*address).is_some());
+        inside.filter(move |(link, _)| {
+            is_parent(network, link) || probed_lan(network).is_some() && !is_network_link(link)
+        })
+    }
 }
 
-/// The parent on whose LAN a network's endpoints answer for their addresses.
+/// Returns the parent that connects the endpoints to a LAN, or `None` for overlay, routed and isolated networks.
 pub(crate) fn lan(network: &Network) -> Option<&LinkName> {
     let driver = network.settings.driver;
     network.parent.as_ref().filter(|_| !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy())
 }
 
-/// The same, if the network probes its addresses there.
+/// Returns the parent on which `network` probes for address conflicts, or `None` if it does not probe.
 pub(crate) fn probed_lan(network: &Network) -> Option<&LinkName> {
     lan(network).filter(|_| network.settings.probe)
 }
 
-/// Who has an address on a LAN, for messages.
-pub(crate) fn answered(parent: &LinkName, mac: MacAddr) -> String {
+/// Describes a device that responded to a probe, for error messages.
+pub(crate) fn describe_device(parent: &LinkName, mac: MacAddr) -> String {
     format!("device {mac} responded on {parent}")
 }

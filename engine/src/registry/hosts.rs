@@ -8,17 +8,17 @@ use std::time::Instant;
 #[derive(Debug, Clone)]
 pub(crate) struct HostState {
     pub(crate) host: Host,
-    /// Its lease is gone since then, as far as was seen; none: it lives.
+    /// When the host's lease was first observed missing, or `None` while the host is registered.
     pub(crate) missing_since: Option<Instant>,
-    /// Its endpoints are taken out of the tables here.
-    pub(crate) withdrawn: bool,
+    /// Whether the host is considered failed, which removes its endpoints from the local forwarding tables.
+    pub(crate) failed: bool,
 }
 
-/// Word of this host's removal, and what it had when it heard of it.
+/// This host's eviction from the cluster, and the local endpoints that it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Removed {
+pub(crate) struct Eviction {
     pub(crate) removal: Removal,
-    /// The revision of the record.
+    /// The store revision of the `removed-host/` record.
     pub(crate) revision: u64,
     pub(crate) endpoints: Vec<EndpointId>,
 }

@@ -1,38 +1,39 @@
-//! Who uses a network, and what helps against it: endpoints can be disconnected on their own host only, and those of a
-//! host that does not come back with the host.
+//! Builds the error message for removing a network that still has endpoints.
 
 use crate::registry::Registry;
 use model::{Endpoint, HostId, Network};
 use std::collections::BTreeMap;
 
-/// Why a network cannot be removed; none: it has no endpoints.
+/// Returns why `network` cannot be removed, or `None` if it has no endpoints.
 pub(crate) fn reason(registry: &Registry, network: &Network) -> Option<String> {
     let mut all = registry.endpoints.on(&network.id);
     all.extend(registry.remote.on(&network.id));
-    of(registry, network, &all)
+    describe(registry, network, &all)
 }
 
-/// The same of these endpoints.
-pub(crate) fn of(registry: &Registry, network: &Network, endpoints: &[&Endpoint]) -> Option<String> {
+/// Lists `endpoints` by host, with hints for removing them. Returns `None` if there are none.
+pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&Endpoint]) -> Option<String> {
     let mut by_host: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
     for endpoint in endpoints {
         by_host.entry(&endpoint.host).or_default().push(endpoint.name.as_str());
     }
-    let me = registry.this_host.as_ref().map(|(id, _)| id);
+    let local_host = registry.this_host.as_ref().map(|(id, _)| id);
     let (parts, hints): (Vec<String>, Vec<String>) = by_host
         .into_iter()
         .map(|(host, names)| {
             let names = names.join(", ");
             match registry.hosts.get(host) {
-                _ if me.is_none() || me == Some(host) => (format!("({names})"), "disconnect them first".to_owned()),
+                _ if local_host.is_none() || local_host == Some(host) => {
+                    (format!("({names})"), "disconnect them first".to_owned())
+                }
                 Some(known) if known.missing_since.is_none() => {
                     let name = &known.host.name;
                     (format!("on host {name} ({names})"), format!("run `trunkline network disconnect` on {name}"))
                 }
                 known => {
                     let name = known.map_or(host.short(), |known| known.host.name.as_str());
-                    // Its containers may run, as long as its address answers.
-                    let force = if known.is_some_and(|known| !known.withdrawn) { "--force " } else { "" };
+                    // Until the host is marked as failed, its containers may be running, so `host rm` needs `--force`.
+                    let force = if known.is_some_and(|known| !known.failed) { "--force " } else { "" };
                     (
                         format!("on unreachable host {name} ({names})"),
                         format!("if {name} is permanently gone, run `trunkline host rm {force}{name}`"),

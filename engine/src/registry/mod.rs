@@ -1,5 +1,6 @@
-//! The engine's memory: the store's records, indexed, and the address plan made of them. Every method
-//! is quick and does no I/O; the lock around it is never held across a call to the kernel or the store.
+//! The engine's in-memory state: indexed store records and the IP address allocator.
+//!
+//! Nothing here performs I/O. Never hold the registry lock across a call to the kernel or the store.
 
 pub(crate) mod address_space;
 mod addresses;
@@ -35,13 +36,12 @@ pub(crate) mod watch_scope;
 use crate::registry::addresses::Addresses;
 use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::endpoints::LocalEndpoints;
-use crate::registry::excluded_addresses::{Outsiders, probed_lan};
 use crate::registry::hosts::HostState;
 use crate::registry::networks::KnownNetworks;
-use crate::registry::orphans::UnknownLinks;
+use crate::registry::orphans::OrphanedLinks;
 use crate::registry::outbox::Outbox;
 use crate::registry::phase::Phase;
-use crate::registry::previous_assignments::FormerEndpoints;
+use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::quarantine::Quarantine;
 use crate::registry::remote::RemoteEndpoints;
 use crate::registry::reserved_addresses::ReservedAddress;
@@ -50,32 +50,33 @@ use crate::registry::sandboxes::Sandboxes;
 use crate::registry::sync::SyncState;
 use crate::this_host::ThisHost;
 use crate::{Error, ObjectKind, reference, schema};
-use ipam::{ExternalDevice, Family};
+use ipam::Family;
 use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, ProvisionedLink, Sandbox, Timestamp, Vni};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The networks, endpoints and hosts that this host knows. One lock guards them, so reservations are atomic.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Registry {
-    /// This host's identifier and name.
+    /// This host's ID and name.
     this_host: Option<(HostId, String)>,
     pub(crate) networks: KnownNetworks,
     /// This host's endpoints.
     pub(crate) endpoints: LocalEndpoints,
     pub(crate) remote: RemoteEndpoints,
-    /// The hosts that share the store, this one too.
+    /// The hosts in the cluster, including this one.
     hosts: BTreeMap<HostId, HostState>,
     pub(crate) addresses: Addresses,
-    pub(crate) former: FormerEndpoints,
-    /// The links that were made to be parents.
+    pub(crate) previous_assignments: PreviousAssignments,
+    /// The parent interfaces that Trunkline created.
     parents: BTreeMap<LinkName, ProvisionedLink>,
     pub(crate) sandboxes: Sandboxes,
-    /// What the shared store has not received yet.
+    /// Endpoint changes that have not been written to the shared store yet.
     pub(crate) outbox: Outbox,
     pub(crate) sync: SyncState,
     pub(crate) runtimes: RuntimeObjects,
-    pub(crate) unknown_links: UnknownLinks,
+    pub(crate) orphans: OrphanedLinks,
     pub(crate) quarantine: Quarantine,
     changes: Arc<ChangeFeed>,
 }
@@ -87,7 +88,7 @@ impl Registry {
             this_host: Some((host.id.clone(), host.name.clone())),
             endpoints: LocalEndpoints::new(Arc::clone(changes)),
             remote: RemoteEndpoints::new(Arc::clone(changes)),
-            addresses: Addresses::beside(Outsiders { services, ..Outsiders::default() }),
+            addresses: Addresses::new(services),
             changes: Arc::clone(changes),
             ..Self::default()
         }
@@ -107,9 +108,9 @@ impl Registry {
 
     /// Marks a host as failed or recovered, and returns whether that is a change. A registered host cannot fail.
     pub(crate) fn set_host_failed(&mut self, id: &HostId, failed: bool) -> bool {
-        let applies = |host: &&mut HostState| host.withdrawn != failed && (!failed || host.missing_since.is_some());
+        let applies = |host: &&mut HostState| host.failed != failed && (!failed || host.missing_since.is_some());
         let Some(host) = self.hosts.get_mut(id).filter(applies) else { return false };
-        host.withdrawn = failed;
+        host.failed = failed;
         self.changes.publish(Change::Host(id.clone()));
         true
     }
@@ -139,8 +140,8 @@ impl Registry {
 
     /// Excludes this host's addresses (with their interface names) and its gateways from allocation.
     pub(crate) fn set_host_addresses(&mut self, local: Vec<(String, IpAddr)>, routers: Vec<IpAddr>) {
-        (self.addresses.outsiders.own, self.addresses.outsiders.routers) = (local, routers);
-        self.refresh_outsiders();
+        self.addresses.excluded_mut().set_host_addresses(local, routers);
+        self.refresh_exclusions();
     }
 
     /// Returns whether an endpoint that is not loaded may be missing only because a record is invalid.
@@ -151,19 +152,19 @@ impl Registry {
     /// Adds a network and its pools. On an error nothing is added.
     pub(crate) fn add_network(&mut self, network: &Network, phase: Phase) -> Result<(), Error> {
         self.addresses
-            .plan
+            .allocator_mut()
             .add_network(network.name.clone(), &pools::pools(network))
             .map_err(Error::ipam(&network.name))?;
         self.networks.insert(network.clone(), phase);
-        self.refresh_outsiders();
+        self.refresh_exclusions();
         Ok(())
     }
 
-    /// Claims the host's own addresses on a network, for its record.
-    pub(crate) fn claim_shim(&mut self, network: &mut Network) -> Result<(), Error> {
-        for (family, wanted) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
-            if wanted {
-                let claimed = self.addresses.plan.claim_dynamic(&network.name, family);
+    /// Allocates one host-access address per IP family and stores them in `network`.
+    pub(crate) fn claim_host_access_addresses(&mut self, network: &mut Network) -> Result<(), Error> {
+        for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
+            if enabled {
+                let claimed = self.addresses.allocator_mut().claim_dynamic(&network.name, family);
                 network.host_access_addresses.push(claimed.map_err(Error::ipam(&network.name))?.address);
                 self.networks
                     .get_mut(&network.id)
@@ -174,38 +175,38 @@ impl Registry {
         Ok(())
     }
 
-    /// Forgets a network that has no endpoints.
-    pub(crate) fn forget_network(&mut self, network: &Network) {
+    /// Removes a network that has no local endpoints, releases its addresses and leaves a tombstone.
+    pub(crate) fn remove_network(&mut self, network: &Network) {
         for address in &network.host_access_addresses {
-            if let Err(error) = self.addresses.plan.release(&network.name, *address) {
+            if let Err(error) = self.addresses.allocator_mut().release(&network.name, *address) {
                 tracing::error!(network = %network.name, %error, "failed to release the host access address");
             }
         }
-        let on_it = self.addresses.others_claims_of(&network.name);
-        on_it.iter().for_each(|key| self.addresses.forget_others_claim(key));
-        let reserved = self.addresses.reserved.values().filter(|claim| claim.network == network.id);
+        let claim_keys = self.addresses.remote_claims_on(&network.name);
+        claim_keys.iter().for_each(|key| self.addresses.remove_remote_claim(key));
+        let reserved = self.addresses.reserved().values().filter(|claim| claim.network == network.id);
         let reserved: Vec<IpAddr> = reserved.map(|claim| claim.address).collect();
         reserved.into_iter().for_each(|address| self.addresses.release(network, address));
-        self.remote.forget_network(&network.id);
-        self.former.forget_network(&network.id);
-        if let Err(error) = self.addresses.plan.remove_network(&network.name) {
+        self.remote.remove_network(&network.id);
+        self.previous_assignments.remove_network(&network.id);
+        if let Err(error) = self.addresses.allocator_mut().remove_network(&network.name) {
             tracing::error!(network = %network.name, %error, "failed to remove the network's address pools");
         }
         let written = self.networks.remove(&network.id).unwrap_or_default();
-        for key in on_it {
+        for key in claim_keys {
             // Another network of the same LAN may have an endpoint with the address.
             let other = schema::claimed(&key, self.networks.values());
             if let Some((name, address)) = other.map(|(other, address)| (other.name.clone(), address)) {
-                self.addresses.note_others_claim(&key, &name, address);
+                self.addresses.add_remote_claim(&key, &name, address);
             }
         }
-        if let revision @ 1.. = self.sync.seen.max(written) {
+        if let revision @ 1.. = self.sync.revision().max(written) {
             self.sync.add_tombstone(&network.id, revision);
         }
         self.changes.publish(Change::NetworkRemoved(network.id.clone()));
     }
 
-    /// The endpoints of this host that have an address of a network, be it by another network of the same LAN.
+    /// Returns the local endpoints that use `address` on `network` or on another network of the same LAN.
     pub(crate) fn holders(&self, network: &Network, address: IpAddr) -> Vec<Endpoint> {
         let key = schema::claim_key(network, address);
         let has = |e: &&Endpoint| {
@@ -225,9 +226,9 @@ impl Registry {
         self.endpoints.insert(endpoint, phase);
     }
 
-    /// Forgets an endpoint and releases its addresses.
-    pub(crate) fn forget_endpoint(&mut self, network: &Network, endpoint: &Endpoint) {
-        if self.forget_link(endpoint) {
+    /// Removes an endpoint and releases its addresses.
+    pub(crate) fn remove_endpoint(&mut self, network: &Network, endpoint: &Endpoint) {
+        if self.remove_endpoint_keeping_addresses(endpoint) {
             self.release_addresses(network, endpoint);
         }
     }
@@ -238,81 +239,85 @@ impl Registry {
         }
     }
 
-    /// Releases a network's address in the address plan. A network that is gone has none there any more. `fixed`: it
-    /// was asked for by name, and may be again.
+    /// Releases `address` if its network still exists.
+    ///
+    /// A static (`fixed`) address is reallocated last, because its user may request it again.
     pub(crate) fn release_claim(&mut self, network: &NetworkId, address: IpAddr, fixed: bool) {
         let Self { networks, addresses, .. } = self;
         if let Some(network) = networks.get(network) {
             addresses.release(network, address);
             if fixed {
-                addresses.plan.deprioritize(&network.name, address);
+                addresses.allocator_mut().deprioritize(&network.name, address);
             }
         }
     }
 
-    /// Takes over a claim that the store has for this host, at the start.
+    /// Loads one of this host's address reservations from the store at startup.
     pub(crate) fn load_claim(&mut self, key: &str, revision: u64, since: Timestamp) {
         let found = schema::claimed(key, self.networks.values()).map(|(network, address)| (network.clone(), address));
         let Some((network, address)) = found else { return };
-        match self.addresses.plan.replay(&network.name, address) {
+        match self.addresses.allocator_mut().replay(&network.name, address) {
             Ok(_) => {
-                self.addresses.reserved.insert(
+                self.addresses.reserve(
                     key.into(),
-                    ReservedAddress { network: network.id, address, revision, since, fixed: false, called: None },
+                    ReservedAddress {
+                        network: network.id,
+                        address,
+                        revision,
+                        since,
+                        fixed: false,
+                        container_name: None,
+                    },
                 );
             }
             Err(error) => tracing::error!(key, %error, "failed to load IP allocation"),
         }
     }
 
-    /// An address that stands alone, for a network that asks for it. Several networks of one LAN share its claim, and
-    /// at the start nobody tells for which of them an engine had asked: here it becomes this one's.
+    /// Returns the reservation at `key`, moving it to `network` if necessary.
+    ///
+    /// Networks on one LAN share claim keys, so a reservation loaded at startup may be assigned to the wrong network.
     pub(crate) fn reserved_for(&mut self, network: &NetworkId, key: &str) -> Option<&mut ReservedAddress> {
-        let claim = self.addresses.reserved.get_mut(key)?;
-        if claim.network != *network {
-            let earlier = self
-                .networks
-                .get(&claim.network)
-                .map(|earlier| self.addresses.plan.release(&earlier.name, claim.address));
-            let now = self.networks.get(network).map(|now| self.addresses.plan.replay(&now.name, claim.address));
-            tracing::debug!(key, ?earlier, ?now, "moving IP allocation to another network on the same LAN");
-            claim.network = network.clone();
-        }
-        Some(claim)
+        self.addresses.move_reservation(&self.networks, network, key)
     }
 
-    /// Forgets an endpoint whose addresses stand alone again.
-    pub(crate) fn forget_returned(&mut self, network: &Network, endpoint: &Endpoint, revision: u64, since: Timestamp) {
-        if !self.forget_link(endpoint) {
+    /// Removes an endpoint and turns its addresses back into runtime reservations.
+    pub(crate) fn return_to_reservations(
+        &mut self,
+        network: &Network,
+        endpoint: &Endpoint,
+        revision: u64,
+        since: Timestamp,
+    ) {
+        if !self.remove_endpoint_keeping_addresses(endpoint) {
             return;
         }
         for address in endpoint.ep_iface.addresses().map(|a| a.addr()) {
             let (key, fixed) = (schema::claim_key(network, address), endpoint.fixed);
             let network = network.id.clone();
-            let claim = ReservedAddress { network, address, revision, since, fixed, called: None };
-            self.addresses.reserved.insert(key, claim);
+            let claim = ReservedAddress { network, address, revision, since, fixed, container_name: None };
+            self.addresses.reserve(key, claim);
         }
     }
 
-    /// Forgets an endpoint; its addresses stay claimed. False if it was not known.
-    pub(crate) fn forget_link(&mut self, endpoint: &Endpoint) -> bool {
+    /// Removes an endpoint without releasing its addresses. Returns whether it existed.
+    pub(crate) fn remove_endpoint_keeping_addresses(&mut self, endpoint: &Endpoint) -> bool {
         let was_known = self.endpoints.remove(&endpoint.id).is_some();
         if was_known {
-            self.outbox.forget_successor(&endpoint.id);
+            self.outbox.clear_successor(&endpoint.id);
         }
         was_known
     }
 
-    /// Where packets for an endpoint of another host are sent: that host's address on the underlay, as it is now. The
-    /// endpoint's own record may have an earlier one.
+    /// Returns the underlay address of a remote endpoint's host. Falls back to the locator, which may be stale.
     pub(crate) fn vtep_of(&self, endpoint: &Endpoint) -> Option<IpAddr> {
         let registered = self.hosts.get(&endpoint.host).map(|h| h.host.vtep).filter(|vtep| !vtep.is_unspecified());
         registered.or(endpoint.locator)
     }
 
-    /// The lowest VNI from this one on that no network has.
+    /// Returns the lowest unused VNI, starting at `first`.
     pub(crate) fn free_vni(&self, first: Vni) -> Option<Vni> {
-        let mut taken = self.unknown_links.vnis.clone();
+        let mut taken = self.orphans.vnis().clone();
         taken.extend(self.networks.values().filter_map(|n| n.vni));
         let mut next = Some(first);
         while let Some(vni) = next.filter(|vni| taken.contains(vni)) {
@@ -321,17 +326,17 @@ impl Registry {
         next
     }
 
-    /// The networks that nobody is making or removing.
+    /// Returns the networks that are not being created or removed.
     pub(crate) fn ready_networks(&self) -> impl Iterator<Item = &Network> {
         self.networks.values().filter(|n| self.networks.is_ready(&n.id))
     }
 
-    /// Whether a network is being removed. One that has endpoints here is only being asked about: it stays.
+    /// Returns whether a network is being removed. Returns `false` if local endpoints will make the removal fail.
     pub(crate) fn is_being_removed(&self, network: &NetworkId) -> bool {
         !self.networks.is_ready(network) && self.endpoints.on(network).is_empty()
     }
 
-    /// A network by its name or identifier.
+    /// Looks up a ready network by name or ID.
     pub(crate) fn network(&self, reference: &str) -> Result<&Network, Error> {
         if let Some(network) = self.networks.named(reference).filter(|n| self.networks.is_ready(&n.id)) {
             return Ok(network);
@@ -340,7 +345,7 @@ impl Registry {
         reference::find(ObjectKind::Network, reference, all, "; hint: list networks with `trunkline network ls`")
     }
 
-    /// A sandbox by its name or identifier.
+    /// Looks up a ready sandbox by name or ID.
     pub(crate) fn sandbox(&self, reference: &str) -> Result<&Sandbox, Error> {
         let all = self.sandboxes.ready().map(|s| (s.id.as_str(), s.name.as_str(), s));
         reference::find(
@@ -351,7 +356,7 @@ impl Registry {
         )
     }
 
-    /// The provisioned links that nothing needs once `leaving` is gone, the topmost first.
+    /// Returns the managed parent interfaces that only `leaving` uses, upper devices first.
     pub(crate) fn unneeded_parents(&self, leaving: &Network) -> Vec<ProvisionedLink> {
         let mut unneeded: Vec<ProvisionedLink> = Vec::new();
         let mut next = leaving.parent.as_ref().filter(|_| !self.quarantine.may_need_parents(&self.networks));
@@ -368,64 +373,31 @@ impl Registry {
         unneeded
     }
 
-    /// Has the address plan follow what is known of outsiders, networks and hosts.
-    pub(crate) fn refresh_outsiders(&mut self) {
-        let mut all = ipam::ExternalDevices::new();
-        let known = &self.addresses.outsiders;
-        // A name server, or a store, may run in a container of ours: who asks for its address gets it.
-        let mut keep = |address: IpAddr, who: &str| {
-            all.insert((None, address), ExternalDevice { description: who.to_owned(), strict: false });
-        };
-        known.services.iter().for_each(|(address, who)| keep(*address, who));
-        self.hosts.values().for_each(|host| keep(host.host.vtep, "assigned to another host in the cluster"));
-        known.routers.iter().for_each(|address| keep(*address, "used by one of this host's gateways"));
-        known.own.iter().for_each(|(_, address)| keep(*address, "assigned to this host"));
-        for network in self.networks.values() {
-            for (link, address) in self.own_addresses_on(network) {
-                if let Some(subnet) = network.subnet_of(*address).filter(|_| !network.settings.driver.is_overlay()) {
-                    let who = format!("assigned to this host on {link}");
-                    all.insert((Some(subnet.plan.number), *address), ExternalDevice { description: who, strict: true });
-                }
-            }
-        }
-        for link in self.unknown_links.links.iter().filter(|link| link.way_out.is_empty()) {
-            for address in link.addresses.iter().map(ipnet::IpNet::addr) {
-                for subnet in self.networks.values().filter_map(|network| network.subnet_of(address)) {
-                    let who = format!("assigned to {}, which is missing from the store", link.description);
-                    all.insert((Some(subnet.plan.number), address), ExternalDevice { description: who, strict: true });
-                }
-            }
-        }
-        for ((plan, address), who) in &known.heard {
-            all.insert((Some(*plan), *address), ExternalDevice { description: who.clone(), strict: true });
-        }
-        self.addresses.plan.set_external_devices(all);
+    /// Recomputes the addresses that the allocator must skip. Call this after hosts, networks or exclusions change.
+    pub(crate) fn refresh_exclusions(&mut self) {
+        let vteps = self.hosts.values().map(|state| state.host.vtep);
+        let devices = self.addresses.excluded().external_devices(&self.networks, vteps, self.orphans.links());
+        self.addresses.allocator_mut().set_external_devices(devices);
     }
 
-    /// This host's addresses that count on a network's LAN, with their links. Linux answers ARP on each link for the
-    /// addresses of all links (ip-sysctl: arp_ignore), such as a service address on `lo`. The links of other networks
-    /// may be on other LANs with the same subnet.
-    pub(crate) fn own_addresses_on(&self, network: &Network) -> impl Iterator<Item = &(String, IpAddr)> {
-        let is_parent = |of: &Network, link: &str| of.parent.as_ref().is_some_and(|parent| parent.as_str() == link);
-        let is_anothers =
-            move |link: &str| self.networks.values().any(|n| is_parent(n, link) || plan::host_access_name(n) == link);
-        let inside = self.addresses.outsiders.own.iter().filter(|(_, address)| network.subnet_of(*address).is_some());
-        inside.filter(move |(link, _)| is_parent(network, link) || probed_lan(network).is_some() && !is_anothers(link))
+    /// Returns this host's addresses that would conflict on a network's LAN, with their interface names.
+    pub(crate) fn host_addresses_on(&self, network: &Network) -> impl Iterator<Item = &(String, IpAddr)> {
+        self.addresses.excluded().local_on(&self.networks, network)
     }
 
-    /// Notes who has an address on the LAN of a network's parent.
-    pub(crate) fn note_outsider(&mut self, network: &Network, address: IpAddr, who: String) {
+    /// Excludes `address` from allocation because an external device uses it on the network's LAN.
+    pub(crate) fn add_external_device(&mut self, network: &Network, address: IpAddr, description: String) {
         if let Some(subnet) = network.subnet_of(address) {
-            self.addresses.outsiders.heard.insert((subnet.plan.number, address), who);
-            self.refresh_outsiders();
+            self.addresses.excluded_mut().add_device(subnet, address, description);
+            self.refresh_exclusions();
         }
     }
 
-    /// Notes that nobody has it any more.
-    pub(crate) fn forget_outsider(&mut self, network: &Network, address: IpAddr) {
+    /// Makes `address` allocatable again after an external device stopped using it.
+    pub(crate) fn remove_external_device(&mut self, network: &Network, address: IpAddr) {
         if let Some(subnet) = network.subnet_of(address) {
-            self.addresses.outsiders.heard.remove(&(subnet.plan.number, address));
-            self.refresh_outsiders();
+            self.addresses.excluded_mut().remove_device(subnet, address);
+            self.refresh_exclusions();
         }
     }
 }

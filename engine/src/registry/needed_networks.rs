@@ -1,29 +1,33 @@
-//! The networks of a shared store whose endpoints and claims this host is to know ([`crate::registry::watch_scope`]).
+//! Selects the networks whose endpoints and claims this host must watch.
 
 use crate::registry::Registry;
 use crate::registry::runtime_networks::label;
 use model::{HostId, Network, NetworkId, Runtime};
 use std::collections::BTreeSet;
 
-/// Whether a network was made on this host for one of Docker's, which claims addresses before it has an endpoint.
-pub(crate) fn is_dockers(network: &Network, me: &HostId) -> bool {
-    let made_here = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(me));
-    made_here && network.labels.contains_key(&label(Runtime::Docker))
+/// Returns whether Docker created `network` on this host. Docker claims addresses before it creates an endpoint.
+pub(crate) fn is_local_docker_network(network: &Network, local_host: &HostId) -> bool {
+    let created_locally = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(local_host));
+    created_locally && network.labels.contains_key(&label(Runtime::Docker))
 }
 
-/// The networks whose endpoints and claims this host is to know.
+/// Returns the networks that this host uses or recently accessed, and must therefore watch.
 pub(crate) fn needed_networks(registry: &Registry) -> BTreeSet<NetworkId> {
-    let endpoints = registry.endpoints.values().chain(registry.sync.own_endpoints.values()).map(|e| &e.network);
-    let left = registry.outbox.values().map(|entry| &entry.departed.network);
-    let reserved = registry.addresses.reserved.values().map(|claim| &claim.network);
-    let me = registry.this_host.as_ref().map(|(me, _)| me);
-    let made = registry.networks.values().filter(|n| me.is_some_and(|me| is_dockers(n, me))).map(|n| &n.id);
-    let engines = registry.runtimes.bindings().values().chain(made);
-    let needed = endpoints.chain(left).chain(reserved).chain(&registry.sync.pinned).chain(engines);
-    needed.chain(registry.sync.followed.recent()).cloned().collect()
+    let endpoints = registry.endpoints.values().chain(registry.sync.local_copies().values()).map(|e| &e.network);
+    let queued = registry.outbox.values().map(|entry| &entry.departed.network);
+    let reserved = registry.addresses.reserved().values().map(|claim| &claim.network);
+    let local_host = registry.this_host.as_ref().map(|(local_host, _)| local_host);
+    let docker = registry
+        .networks
+        .values()
+        .filter(|n| local_host.is_some_and(|local_host| is_local_docker_network(n, local_host)))
+        .map(|n| &n.id);
+    let runtimes = registry.runtimes.bindings().values().chain(docker);
+    let needed = endpoints.chain(queued).chain(reserved).chain(registry.sync.pinned()).chain(runtimes);
+    needed.chain(registry.sync.watched().recent()).cloned().collect()
 }
 
-/// Whether a network is followed that nothing here needs any more.
-pub(crate) fn follows_too_much(registry: &Registry) -> bool {
-    registry.sync.followed.has_more_than(&needed_networks(registry))
+/// Returns whether the watch includes a network that this host no longer needs.
+pub(crate) fn watches_unused_network(registry: &Registry) -> bool {
+    registry.sync.watched().has_more_than(&needed_networks(registry))
 }

@@ -1,4 +1,4 @@
-//! The networks that this host knows, each with its record, how far it is, and what is wrong with it, as one value.
+//! The networks that this host has loaded, with their lifecycle phase, store revision and health.
 
 use crate::registry::phase::Phase;
 use model::{Network, NetworkId, Problem};
@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 struct KnownNetwork {
     network: Network,
     phase: Phase,
-    /// The revision of its record on a shared store, as far as is known.
+    /// The last known revision of the network's record in the shared store.
     revision: Option<u64>,
-    /// What is wrong with it.
-    fault: Option<Problem>,
+    /// The network's current problem, or `None` if it is healthy.
+    problem: Option<Problem>,
 }
 
-/// The networks by their identifiers.
+/// The loaded networks, indexed by ID and name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownNetworks {
     all: BTreeMap<NetworkId, KnownNetwork>,
@@ -26,10 +26,10 @@ impl KnownNetworks {
         self.names.insert(network.name.to_string(), network.id.clone());
 
         let id = network.id.clone();
-        self.all.insert(id, KnownNetwork { network, phase, revision: None, fault: None });
+        self.all.insert(id, KnownNetwork { network, phase, revision: None, problem: None });
     }
 
-    /// Forgets a network. The revision of its record, if one was known.
+    /// Removes a network and returns the revision of its record, if known.
     pub(crate) fn remove(&mut self, id: &NetworkId) -> Option<u64> {
         let known = self.all.remove(id)?;
         self.names.remove(known.network.name.as_str());
@@ -44,7 +44,7 @@ impl KnownNetworks {
         self.all.get_mut(id).map(|known| &mut known.network)
     }
 
-    /// The network of this name, ready or not.
+    /// Returns the network called `name`, in any phase.
     pub(crate) fn named(&self, name: &str) -> Option<&Network> {
         self.get(self.names.get(name)?)
     }
@@ -53,31 +53,31 @@ impl KnownNetworks {
         self.all.contains_key(id)
     }
 
-    /// All, ready or not, by their identifiers.
+    /// Returns all networks in any phase, ordered by ID.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Network> {
         self.all.values().map(|known| &known.network)
     }
 
-    /// The first network from this identifier on.
-    pub(crate) fn next_from(&self, least: NetworkId) -> Option<&Network> {
-        self.all.range(least..).next().map(|(_, known)| &known.network)
+    /// Returns the first network whose ID is at least `min`.
+    pub(crate) fn next_from(&self, min: NetworkId) -> Option<&Network> {
+        self.all.range(min..).next().map(|(_, known)| &known.network)
     }
 
     pub(crate) fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Whether a network is there that nobody is making or removing.
+    /// Returns whether the network exists and is not being created or removed.
     pub(crate) fn is_ready(&self, id: &NetworkId) -> bool {
         self.all.get(id).is_some_and(|known| known.phase == Phase::Ready)
     }
 
-    /// Those, by their names.
+    /// Returns the ready networks, ordered by name.
     pub(crate) fn ready_by_name(&self) -> impl Iterator<Item = &Network> {
         self.names.values().filter(|id| self.is_ready(id)).filter_map(|id| self.get(id))
     }
 
-    /// Moves a network on to its next phase.
+    /// Transitions a network to `phase`.
     pub(crate) fn enter(&mut self, id: &NetworkId, phase: Phase) {
         if let Some(known) = self.all.get_mut(id) {
             known.phase.enter(phase, &known.network.name);
@@ -94,17 +94,17 @@ impl KnownNetworks {
         }
     }
 
-    /// The shared store was restored, and counts anew: the revisions of its records.
-    pub(crate) fn count_anew(&mut self, revision: impl Fn(&NetworkId) -> Option<u64>) {
+    /// Replaces all revisions after the store was restored from a backup.
+    pub(crate) fn reset_revisions(&mut self, revision: impl Fn(&NetworkId) -> Option<u64>) {
         self.all.iter_mut().for_each(|(id, known)| known.revision = revision(id));
     }
 
-    pub(crate) fn fault(&self, id: &NetworkId) -> Option<&Problem> {
-        self.all.get(id)?.fault.as_ref()
+    pub(crate) fn problem(&self, id: &NetworkId) -> Option<&Problem> {
+        self.all.get(id)?.problem.as_ref()
     }
 
-    /// Notes what is wrong with a network, or that nothing is. True if that is news.
-    pub(crate) fn set_fault(&mut self, id: &NetworkId, fault: Option<Problem>) -> bool {
-        self.all.get_mut(id).is_some_and(|known| std::mem::replace(&mut known.fault, fault.clone()) != fault)
+    /// Sets or clears a network's problem. Returns whether it changed.
+    pub(crate) fn set_problem(&mut self, id: &NetworkId, problem: Option<Problem>) -> bool {
+        self.all.get_mut(id).is_some_and(|known| std::mem::replace(&mut known.problem, problem.clone()) != problem)
     }
 }

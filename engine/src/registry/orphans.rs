@@ -1,4 +1,4 @@
-//! Links of endpoints that no record knows, because this host's store was lost: their containers run on.
+//! Interfaces of running containers that have no endpoint record, because the local store was lost.
 
 use ipnet::IpNet;
 use kernel::SandboxPath;
@@ -9,88 +9,88 @@ use plan::{LinkTag, Neighbour, Route};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// An endpoint's link that no record knows.
+/// An endpoint interface that has no record in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct UnknownLink {
-    /// The link and its namespace, and what it says it is, for people.
+pub(crate) struct OrphanedLink {
+    /// A human-readable description of the interface, its namespace and its alias.
     pub(crate) description: String,
-    /// What its alias says of the endpoint: a second link of it says the same.
+    /// The part of the interface alias that identifies the endpoint. An endpoint's egress interface has the same value.
     pub(crate) endpoint: String,
     pub(crate) sandbox: SandboxPath,
     pub(crate) tag: LinkTag,
     pub(crate) addresses: Vec<IpNet>,
-    /// Of an overlay's endpoint, the second link, by which it leaves the host: what the egress bridge must know.
-    pub(crate) way_out: Vec<Neighbour>,
+    /// The neighbor entries that the egress bridge needs. Empty unless this is an overlay endpoint's egress interface.
+    pub(crate) egress: Vec<Neighbour>,
 }
 
-impl UnknownLink {
-    /// The name of its network.
+impl OrphanedLink {
+    /// Returns the network name from the interface alias.
     pub(crate) fn network(&self) -> Option<&str> {
         self.endpoint.split_once(" network ").map(|(_, name)| name)
     }
 }
 
-/// What such endpoints use on this host.
+/// The orphaned interfaces on this host and the resources that they still use.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct UnknownLinks {
-    pub(super) links: Vec<UnknownLink>,
-    /// Of their overlays. The kernel has no two VXLAN devices of one VNI and port.
-    pub(super) vnis: BTreeSet<Vni>,
-    /// Where they ask for names.
-    pub(super) name_servers: Vec<(DnsListener, SandboxPath)>,
-    /// What was published when that was last written down, also to endpoints that are known, or gone.
-    pub(super) noted: Vec<Publication>,
+pub(crate) struct OrphanedLinks {
+    links: Vec<OrphanedLink>,
+    /// The VNIs of orphaned overlays. The kernel allows only one VXLAN device per VNI and port.
+    vnis: BTreeSet<Vni>,
+    /// The DNS listeners that the orphaned containers query.
+    name_servers: Vec<(DnsListener, SandboxPath)>,
+    /// The last saved list of published ports, which also includes ports of recorded and removed endpoints.
+    saved_ports: Vec<Publication>,
 }
 
-impl UnknownLinks {
+impl OrphanedLinks {
     /// Returns whether one of the interfaces has this IP address.
     pub(crate) fn use_address(&self, address: IpAddr) -> bool {
         self.links.iter().flat_map(|link| &link.addresses).any(|own| own.addr() == address)
     }
 
-    /// Whether one of them is on a network of this name.
+    /// Returns whether an orphaned interface belongs to the network called `network`.
     pub(crate) fn are_on(&self, network: &str) -> bool {
         self.links.iter().any(|link| link.network() == Some(network))
     }
 
-    /// Whether one of those on a network leaves by the egress bridge.
-    pub(crate) fn leave(&self, network: &str) -> bool {
-        self.links.iter().any(|link| !link.way_out.is_empty() && link.network() == Some(network))
+    /// Returns whether an orphaned endpoint on `network` uses the egress bridge.
+    pub(crate) fn use_egress_on(&self, network: &str) -> bool {
+        self.links.iter().any(|link| !link.egress.is_empty() && link.network() == Some(network))
     }
 
-    /// Whether one of them leaves by the egress bridge.
+    /// Returns whether any orphaned endpoint uses the egress bridge.
     pub(crate) fn use_egress(&self) -> bool {
-        self.links.iter().any(|link| !link.way_out.is_empty())
+        self.links.iter().any(|link| !link.egress.is_empty())
     }
 
-    /// The ports of this host that lead to them.
+    /// Returns the published ports that forward to orphaned endpoints.
     pub(crate) fn published(&self) -> impl Iterator<Item = &Publication> {
-        let is_theirs = |to: &IpAddr| self.egress_neighbours().any(|neighbour| neighbour.address == *to);
-        self.noted.iter().filter(move |published| published.to.iter().any(is_theirs))
+        let is_orphaned = |to: &IpAddr| self.egress_neighbours().any(|neighbour| neighbour.address == *to);
+        self.saved_ports.iter().filter(move |published| published.to.iter().any(is_orphaned))
     }
 
-    /// The host's routes to their addresses in their overlays ([`plan::overlay::gateway_routes`]).
-    pub(crate) fn routes_inward(&self) -> Vec<Route> {
-        let route = |out: &UnknownLink, to: IpAddr| {
-            let via = out.way_out.iter().map(|own| own.address).find(|own| own.is_ipv6() == to.is_ipv6())?;
+    /// Returns the host routes to the overlay addresses of orphaned endpoints. See [`plan::overlay::gateway_routes`].
+    pub(crate) fn gateway_routes(&self) -> Vec<Route> {
+        let route = |out: &OrphanedLink, to: IpAddr| {
+            let via = out.egress.iter().map(|own| own.address).find(|own| own.is_ipv6() == to.is_ipv6())?;
             Some(Route { destination: to.into(), via: Some(via), source: None, metric: None })
         };
-        let of = |out: &UnknownLink| {
-            let first = self.links.iter().filter(|link| link.way_out.is_empty() && link.endpoint == out.endpoint);
+        let of = |out: &OrphanedLink| {
+            let first = self.links.iter().filter(|link| link.egress.is_empty() && link.endpoint == out.endpoint);
             first.flat_map(|link| &link.addresses).filter_map(|to| route(out, to.addr())).collect::<Vec<_>>()
         };
-        self.links.iter().filter(|link| !link.way_out.is_empty()).flat_map(of).collect()
+        self.links.iter().filter(|link| !link.egress.is_empty()).flat_map(of).collect()
     }
 
     pub(crate) fn egress_neighbours(&self) -> impl Iterator<Item = Neighbour> {
-        self.links.iter().flat_map(|link| link.way_out.iter().cloned())
+        self.links.iter().flat_map(|link| link.egress.iter().cloned())
     }
 
-    pub(crate) fn new(links: Vec<UnknownLink>, vnis: BTreeSet<Vni>, noted: Vec<Publication>) -> Self {
-        Self { links, vnis, noted, name_servers: Vec::new() }
+    pub(crate) fn new(links: Vec<OrphanedLink>, vnis: BTreeSet<Vni>, saved_ports: Vec<Publication>) -> Self {
+        Self { links, vnis, saved_ports, name_servers: Vec::new() }
     }
 
-    pub(crate) fn links(&self) -> &[UnknownLink] {
+    pub(crate) fn links(&self) -> &[OrphanedLink] {
         &self.links
     }
 
@@ -107,7 +107,7 @@ impl UnknownLinks {
     }
 
     /// Removes interfaces that no longer exist, and releases the resources that only they used.
-    pub(crate) fn remove(&mut self, gone: &[UnknownLink]) {
+    pub(crate) fn remove(&mut self, gone: &[OrphanedLink]) {
         self.links.retain(|link| !gone.contains(link));
         if self.links.is_empty() {
             *self = Self::default();

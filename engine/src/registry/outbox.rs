@@ -1,4 +1,4 @@
-//! What the shared store has not received yet ([`crate::records::cluster::outbox`]).
+//! The in-memory copy of the outbox, which [`crate::records::cluster::outbox`] persists and flushes.
 
 use model::{Endpoint, EndpointId, MacAddr, Network, NetworkId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -6,36 +6,36 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use store::Entry;
 
-/// One change that the shared store has not received. The same value in memory and in the host's own store.
+/// An endpoint removal or replacement that has not been written to the shared store. Persisted in the local store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OutboxEntry {
     pub(crate) network: Network,
-    /// The endpoint that left.
+    /// The endpoint that was detached.
     #[serde(rename = "gone")]
     pub(crate) departed: Endpoint,
-    /// The one that has its addresses now.
+    /// The endpoint that reuses the departed endpoint's addresses.
     #[serde(rename = "instead")]
     pub(crate) successor: Option<Endpoint>,
-    /// Whether the claims are this host's for certain; otherwise nobody may use the addresses.
+    /// Whether this host is certain to own the claims. If not, the addresses must not be reused.
     #[serde(rename = "claimed")]
     pub(crate) claim_confirmed: bool,
-    /// The successors that were sent so far. If an answer was lost, one of them may be in the shared store in place of
-    /// the departed endpoint, though it has left itself since.
+    /// The successors that earlier flushes tried to write. If a response was lost, one of them may have replaced the
+    /// departed endpoint in the shared store, even if it has since been detached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) sent: Vec<Endpoint>,
-    /// Those of its addresses that an engine has for an endpoint to come ([`crate::ops::endpoint::offline_ipam`]).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lent: Option<Lent>,
+    /// The departed endpoint's addresses that a runtime has reserved for a future endpoint.
+    #[serde(rename = "lent", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reservation: Option<OfflineReservation>,
 }
 
 impl OutboxEntry {
-    /// The endpoint `departed` left.
+    /// Creates an entry that removes `departed` and has no successor.
     pub(crate) fn new(network: &Network, departed: &Endpoint, claim_confirmed: bool) -> Self {
         let (network, departed) = (network.clone(), departed.clone());
-        Self { network, departed, successor: None, claim_confirmed, sent: Vec::new(), lent: None }
+        Self { network, departed, successor: None, claim_confirmed, sent: Vec::new(), reservation: None }
     }
 
-    /// As it is once it may have been sent.
+    /// Returns the entry to persist before sending, which stays valid whether or not the commit succeeds.
     pub(crate) fn sending(&self) -> Self {
         let mut entry = self.clone();
         match &entry.successor {
@@ -52,18 +52,18 @@ impl OutboxEntry {
         self.successor.as_ref().is_some_and(|successor| successor.id == *id)
     }
 
-    /// Whether an engine has them for an endpoint to come, and asked for one by name.
-    pub(crate) fn is_lent_by_name(&self) -> bool {
-        self.lent.as_ref().is_some_and(|lent| lent.fixed)
+    /// Returns whether a runtime has reserved one of the addresses as a static address.
+    pub(crate) fn has_static_reservation(&self) -> bool {
+        self.reservation.as_ref().is_some_and(|reservation| reservation.fixed)
     }
 
-    /// Whether its addresses are this host's for certain, and no endpoint has them.
+    /// Returns whether this host is certain to own the addresses and no endpoint uses them.
     pub(crate) fn is_vacant(&self) -> bool {
         self.successor.is_none() && self.claim_confirmed
     }
 }
 
-/// All of them, by the endpoint that left.
+/// The queued entries, by the ID of the departed endpoint.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outbox(BTreeMap<EndpointId, OutboxEntry>);
 
@@ -76,24 +76,24 @@ impl Outbox {
         self.0.remove(departed)
     }
 
-    /// Whether this endpoint left, and the shared store does not know it.
+    /// Returns whether the endpoint was detached but may still have a record in the shared store.
     pub(crate) fn has_departed(&self, id: &EndpointId) -> bool {
         let sent = |entry: &OutboxEntry| entry.sent.iter().any(|sent| sent.id == *id) && !entry.is_successor(id);
         self.0.contains_key(id) || self.0.values().any(sent)
     }
 
-    /// The endpoint whose addresses this one has, if the shared store does not know of it.
+    /// Returns the departed endpoint whose addresses `successor` reuses, while that change is queued.
     pub(crate) fn predecessor(&self, successor: &EndpointId) -> Option<&EndpointId> {
         self.0.values().find(|entry| entry.is_successor(successor)).map(|entry| &entry.departed.id)
     }
 
-    /// Whether the shared store is still to receive this endpoint.
+    /// Returns whether `endpoint` is waiting to be written to the shared store.
     pub(crate) fn is_queued(&self, endpoint: &EndpointId) -> bool {
         self.predecessor(endpoint).is_some()
     }
 
-    /// An endpoint is forgotten: the addresses that it had from another one have no endpoint.
-    pub(crate) fn forget_successor(&mut self, successor: &EndpointId) {
+    /// Removes `successor` from its entry, which leaves the entry's addresses unused.
+    pub(crate) fn clear_successor(&mut self, successor: &EndpointId) {
         let departed = self.predecessor(successor).cloned();
         if let Some(entry) = departed.and_then(|id| self.0.get_mut(&id)) {
             entry.successor = None;
@@ -112,22 +112,22 @@ impl Outbox {
         self.0.is_empty()
     }
 
-    /// The addresses on a network that no endpoint has, though the store does not know it, and whose they were.
+    /// Returns the reusable addresses on `network`, each with the MAC address of its previous endpoint.
     pub(crate) fn vacant_on(&self, network: &NetworkId) -> Vec<(IpAddr, Option<MacAddr>)> {
         let vacant = self.0.values().filter(|entry| entry.network.id == *network && entry.is_vacant());
-        let had = |entry: &OutboxEntry| {
+        let addresses = |entry: &OutboxEntry| {
             let interface = entry.departed.ep_iface.clone();
             interface.addresses().map(|address| (address.addr(), interface.mac)).collect::<Vec<_>>()
         };
-        vacant.flat_map(had).collect()
+        vacant.flat_map(addresses).collect()
     }
 
-    /// How many endpoints left whose addresses have no endpoint.
+    /// Returns the number of entries that have no successor.
     pub(crate) fn idle(&self) -> usize {
         self.0.values().filter(|entry| entry.successor.is_none()).count()
     }
 
-    /// Whether a name or a claim belongs to an endpoint of this host that left while the store was unreachable.
+    /// Returns whether a name or claim key belongs to a local endpoint whose removal is queued.
     pub(crate) fn is_departed(&self, entry: &Entry) -> bool {
         let text = String::from_utf8_lossy(&entry.value);
         let owner = text.rsplit(' ').next().and_then(|id| id.parse::<EndpointId>().ok());
@@ -135,17 +135,17 @@ impl Outbox {
     }
 }
 
-/// Which addresses of a departed endpoint an engine has.
+/// The addresses of a departed endpoint that a runtime has reserved during a store outage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lent {
+pub(crate) struct OfflineReservation {
     pub(crate) addresses: Vec<IpAddr>,
-    /// Whether one was asked for by name.
+    /// Whether the runtime requested one of the addresses as a static address.
     #[serde(default)]
     pub(crate) fixed: bool,
     pub(crate) since: Timestamp,
 }
 
-impl Lent {
+impl OfflineReservation {
     pub(crate) fn new(addresses: Vec<IpAddr>, since: Timestamp) -> Self {
         Self { addresses, fixed: false, since }
     }

@@ -1,32 +1,32 @@
-//! How far the making or removal of an object is.
+//! Lifecycle phases of networks, endpoints and sandboxes.
 
 use std::fmt::Debug;
 
-/// What can follow what. From each phase an object can be forgotten: nothing of it is left then.
+/// The allowed phase transitions. An object can be dropped from the registry in any phase.
 const TRANSITIONS: [(Phase, Phase); 5] = [
     (Phase::Creating, Phase::Ready),
-    // A sandbox goes that never came to be whole.
+    // A partially created sandbox is removed.
     (Phase::Creating, Phase::Removing),
     (Phase::Ready, Phase::Removing),
-    // A removal is repeated.
+    // A removal is retried.
     (Phase::Removing, Phase::Removing),
-    // Nothing was changed yet: the intent could not be written, or somebody uses the network.
+    // A removal is canceled before any change, because the intent could not be written or the network is in use.
     (Phase::Removing, Phase::Ready),
 ];
 
-/// The life of a network, an endpoint or a sandbox. Only one that is ready is shown, used and repaired.
+/// The lifecycle phase of a network, endpoint or sandbox. Only ready objects are listed, used and repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// What it needs is taken in memory; it is being made, or that is to be undone.
+    /// The object's resources are reserved, and its creation is in progress or awaiting rollback.
     Creating,
-    /// It was acknowledged.
+    /// The object was created successfully.
     Ready,
-    /// It is being removed, or that is to be completed.
+    /// The object's removal is in progress or awaiting a retry.
     Removing,
 }
 
 impl Phase {
-    /// Goes on to the next phase. Debug builds check that it can follow.
+    /// Transitions to `next`. Debug builds assert that the transition is allowed.
     pub(crate) fn enter(&mut self, next: Self, object: &impl Debug) {
         debug_assert!(TRANSITIONS.contains(&(*self, next)), "{object:?} can't go from {self:?} to {next:?}");
         *self = next;

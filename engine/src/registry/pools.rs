@@ -1,4 +1,4 @@
-//! Pools of the address plan: those of networks, and those that an engine asked for and that no network has yet.
+//! Address pools of networks, and pools that a runtime has requested for a network that does not exist yet.
 
 use crate::Error;
 use crate::schema::PENDING_POOLS;
@@ -11,26 +11,26 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
+/// Identifies an address pool by subnet and optional range, such as `10.1.0.0/24` or `10.1.0.0/24,10.1.0.128/25`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct PoolId {
+    /// The subnet that contains the pool's addresses.
+    pub subnet: IpNet,
+    /// The range for dynamic allocation, or `None` for the whole subnet.
+    pub range: Option<AddressRange>,
+}
+
 impl PoolId {
     pub(crate) fn key(&self) -> String {
         format!("{PENDING_POOLS}{}/", self.to_string().replace('/', "_"))
     }
 
-    /// What holds it in the address plan while it has no network.
+    /// Returns the placeholder network name that owns this pool in the allocator until its network exists.
     pub(crate) fn holder(&self) -> Result<Name, Error> {
         let text: String = self.to_string().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
         Ok(Name::new(NameKind::Network, &format!("engine-pool-{text}"))?)
     }
-}
-
-/// A pool: a subnet, and where in it dynamic addresses come from. As text `10.1.0.0/24` or `10.1.0.0/24,10.1.0.128/25`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct PoolId {
-    /// The subnet.
-    pub subnet: IpNet,
-    /// The range; none: all of it.
-    pub range: Option<AddressRange>,
 }
 
 impl fmt::Display for PoolId {
@@ -43,7 +43,7 @@ impl fmt::Display for PoolId {
 impl FromStr for PoolId {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || {
+        let invalid = || {
             Error::Invalid(
                 ErrorCode::InvalidSubnet,
                 format!("invalid pool {text:?}: expected a subnet such as 10.1.0.0/24"),
@@ -51,8 +51,8 @@ impl FromStr for PoolId {
         };
         let (subnet, range) = text.split_once(',').map_or((text, None), |(subnet, range)| (subnet, Some(range)));
         let range = range.map(str::parse).transpose()?;
-        let subnet: IpNet = subnet.parse().map_err(|_| wrong())?;
-        if subnet == subnet.trunc() { Ok(Self { subnet, range }) } else { Err(wrong()) }
+        let subnet: IpNet = subnet.parse().map_err(|_| invalid())?;
+        if subnet == subnet.trunc() { Ok(Self { subnet, range }) } else { Err(invalid()) }
     }
 }
 
@@ -69,7 +69,7 @@ impl From<PoolId> for String {
     }
 }
 
-/// A pool without a network.
+/// A pool that a runtime has requested and that no network uses yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PendingPool {
     pub(crate) id: PoolId,
@@ -77,13 +77,13 @@ pub(crate) struct PendingPool {
     pub(crate) since: Timestamp,
 }
 
-/// Pools without a network, by their identifiers.
+/// Pending pools, keyed by the string form of their [`PoolId`].
 pub(crate) type PendingPools = BTreeMap<String, PendingPool>;
 
-/// A network's subnets as the address plans take them.
+/// Converts a network's subnets to allocator pools.
 pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
     let driver = network.settings.driver;
-    // Where nobody named the LAN's router, its address is guessed, and kept from endpoints that ask for none.
+    // If no gateway is configured, the LAN router's likely address is excluded from dynamic allocation.
     let has_router = !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy();
     let is_excluded = |name: &String| name.starts_with(Subnet::EXCLUDED);
     let pool = |s: &Subnet| PoolSpec {
@@ -98,7 +98,7 @@ pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
     network.subnets.iter().map(pool).collect()
 }
 
-/// A /48 of fd00::/8 with forty random bits (RFC 4193 section 3.2).
+/// Builds a unique local /48 prefix in fd00::/8 from 40 random bits (RFC 4193 section 3.2).
 pub(crate) fn ula_prefix(random: [u8; 5]) -> Ipv6Net {
     let [a, b, c, d, e] = random.map(u16::from);
     let address = Ipv6Addr::new(0xfd00 | a, b << 8 | c, d << 8 | e, 0, 0, 0, 0, 0);

@@ -1,7 +1,7 @@
 //! Tracks the records in the embedded store that could not be loaded.
 //!
-//! Cleanup treats anything without a record as garbage. It asks here first, because a skipped record may describe
-//! a running container.
+//! Cleanup treats anything without a record as garbage. It checks the quarantine first, because a skipped record may
+//! describe a running container.
 
 use crate::registry::networks::KnownNetworks;
 use crate::{Error, schema};

@@ -1,11 +1,11 @@
-//! The endpoints of the other hosts of a shared store.
+//! The endpoints on other hosts in the cluster.
 
 use crate::registry::change::{Change, ChangeFeed};
 use model::{Endpoint, EndpointId, HostId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Them by their identifiers, and by network.
+/// Remote endpoints, indexed by ID and network.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RemoteEndpoints {
     all: BTreeMap<EndpointId, Endpoint>,
@@ -14,12 +14,12 @@ pub(crate) struct RemoteEndpoints {
 }
 
 impl RemoteEndpoints {
-    /// No endpoints yet, and the log that will have their changes.
+    /// Creates an empty collection that publishes to `changes`.
     pub(crate) fn new(changes: Arc<ChangeFeed>) -> Self {
         Self { changes, ..Self::default() }
     }
 
-    /// Adds one, or changes it.
+    /// Inserts or replaces an endpoint that was written at store revision `revision`.
     pub(crate) fn put(&mut self, endpoint: &Endpoint, revision: u64) {
         self.by_network.entry(endpoint.network.clone()).or_default().insert(endpoint.id.clone());
         self.all.insert(endpoint.id.clone(), endpoint.clone());
@@ -35,8 +35,8 @@ impl RemoteEndpoints {
         Some(endpoint)
     }
 
-    /// Forgets those of a network.
-    pub(crate) fn forget_network(&mut self, network: &NetworkId) {
+    /// Removes all endpoints on `network`.
+    pub(crate) fn remove_network(&mut self, network: &NetworkId) {
         for id in self.by_network.remove(network).into_iter().flatten() {
             self.remove(&id);
         }
@@ -58,14 +58,14 @@ impl RemoteEndpoints {
         self.all.len()
     }
 
-    /// Those on a network.
+    /// Returns the remote endpoints on `network`.
     pub(crate) fn on(&self, network: &NetworkId) -> Vec<&Endpoint> {
         let ids = self.by_network.get(network).into_iter().flatten();
         ids.filter_map(|id| self.all.get(id)).collect()
     }
 
-    /// Those of a host.
-    pub(crate) fn of(&self, host: &HostId) -> Vec<Endpoint> {
+    /// Returns copies of the endpoints on `host`.
+    pub(crate) fn on_host(&self, host: &HostId) -> Vec<Endpoint> {
         self.all.values().filter(|endpoint| endpoint.host == *host).cloned().collect()
     }
 

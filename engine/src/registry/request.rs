@@ -1,4 +1,4 @@
-//! Whether a network can have an endpoint as it is asked for, and with which addresses.
+//! Parses endpoint requests and validates them against the registry.
 
 use crate::Error;
 use crate::registry::Registry;
@@ -11,7 +11,7 @@ use model::{
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An endpoint as asked for, read.
+/// A parsed request for a new endpoint.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EndpointRequest {
     pub(crate) name: Option<Name>,
@@ -24,13 +24,14 @@ pub(crate) struct EndpointRequest {
     pub(crate) metric: Option<u32>,
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
-    /// What its DHCP server says: the length of the address's prefix, and the MTU.
+    /// The IPv4 prefix length from the DHCP lease.
     pub(crate) prefix: Option<u8>,
+    /// The MTU from the DHCP lease.
     pub(crate) mtu: Option<u32>,
 }
 
 impl EndpointRequest {
-    /// The addresses that are asked for by name.
+    /// Returns the requested static addresses.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
         self.ip.map(Into::into).into_iter().chain(self.ip6.map(Into::into)).collect()
     }
@@ -54,7 +55,7 @@ impl EndpointRequest {
             routes: spec.routes.clone(),
             metric: spec.metric,
             publish: spec.publish.clone(),
-            aliases: read_aliases(&spec.aliases)?,
+            aliases: parse_aliases(&spec.aliases)?,
             prefix: None,
             mtu: None,
         })
@@ -94,39 +95,39 @@ impl EndpointRequest {
     }
 }
 
-/// An endpoint's name: the one asked for, its sandbox's, or one made of its identifier.
+/// Returns the requested endpoint name, falling back to the sandbox's name and then to `ep-<short ID>`.
 pub(crate) fn endpoint_name(
     registry: &Registry,
-    wish: &EndpointRequest,
-    at: &Attachment,
+    request: &EndpointRequest,
+    attachment: &Attachment,
     id: &EndpointId,
 ) -> Result<Name, Error> {
-    Ok(match (&wish.name, at.sandbox.as_ref().and_then(|s| registry.sandboxes.get(s))) {
+    Ok(match (&request.name, attachment.sandbox.as_ref().and_then(|s| registry.sandboxes.get(s))) {
         (Some(name), _) => name.clone(),
         (None, Some(sandbox)) => sandbox.name.clone(),
         (None, None) => Name::new(NameKind::Endpoint, &format!("ep-{}", id.short()))?,
     })
 }
 
-/// The names that an endpoint has besides its own, by the rule of that.
-fn read_aliases(given: &[String]) -> Result<Vec<Name>, Error> {
+/// Parses aliases, which follow the same rules as endpoint names.
+fn parse_aliases(given: &[String]) -> Result<Vec<Name>, Error> {
     if given.len() > Endpoint::MAX_ALIASES {
-        let most = Endpoint::MAX_ALIASES;
+        let max = Endpoint::MAX_ALIASES;
         return Err(Error::Invalid(
             ErrorCode::LimitExceeded,
-            format!("too many aliases: got {}, but the limit is {most} per endpoint", given.len()),
+            format!("too many aliases: got {}, but the limit is {max} per endpoint", given.len()),
         ));
     }
     given.iter().map(|alias| Ok(Name::new(NameKind::Endpoint, alias)?)).collect()
 }
 
-/// Refuses an endpoint that its network can't have.
+/// Rejects a request that the network does not support or that conflicts with an existing endpoint.
 pub(crate) fn check_request(
     registry: &Registry,
     network: &Network,
     name: &Name,
-    wish: &EndpointRequest,
-    at: &Attachment,
+    request: &EndpointRequest,
+    attachment: &Attachment,
 ) -> Result<(), Error> {
     if network.in_delete {
         return Err(Error::Conflict(ErrorCode::Busy, format!("network {} is being removed", network.name)));
@@ -143,7 +144,7 @@ pub(crate) fn check_request(
             format!("passthru network {network} supports only one endpoint; hint: disconnect endpoint {other} first"),
         ));
     }
-    if let Some(mac) = wish.mac {
+    if let Some(mac) = request.mac {
         if passthru {
             return Err(Error::Invalid(
                 ErrorCode::Unsupported,
@@ -163,14 +164,14 @@ pub(crate) fn check_request(
             ));
         }
     }
-    check_published(registry, network, wish, at)?;
+    check_published(registry, network, request, attachment)?;
     if others.iter().copied().chain(registry.remote.on(&network.id)).any(|e| e.name == *name) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!("endpoint {name} already exists in network {}", network.name),
         ));
     }
-    if let Some(owner) = &wish.owner
+    if let Some(owner) = &request.owner
         && let Some(other) = others.iter().find(|e| e.owner.as_ref() == Some(owner))
     {
         let (network, other) = (&network.name, &other.name);
@@ -179,14 +180,16 @@ pub(crate) fn check_request(
             format!("{owner} is already connected to network {network} as endpoint {other}"),
         ));
     }
-    // A runtime may ask for several links of one network in a container; people hardly ever mean it.
-    let again = |e: &&&Endpoint| e.attachment.namespace == at.namespace && (wish.owner.is_none() || e.owner.is_none());
-    if let Some(other) = others.iter().find(again) {
+    // A runtime may attach a container to one network several times. A manual repeat is almost always a mistake.
+    let is_duplicate = |e: &&&Endpoint| {
+        e.attachment.namespace == attachment.namespace && (request.owner.is_none() || e.owner.is_none())
+    };
+    if let Some(other) = others.iter().find(is_duplicate) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!(
                 "{} is already connected to network {} as endpoint {}",
-                at.path.display(),
+                attachment.path.display(),
                 network.name,
                 other.name
             ),
@@ -195,15 +198,16 @@ pub(crate) fn check_request(
     Ok(())
 }
 
-/// Refuses ports that can't be published, or are already. Of one container that has several links an engine publishes
-/// the same ports by each: the first counts.
+/// Rejects ports that the network cannot publish or that another container already publishes.
+///
+/// Duplicates within a namespace are allowed, because runtimes repeat a container's ports for each of its endpoints.
 fn check_published(
     registry: &Registry,
     network: &Network,
-    wish: &EndpointRequest,
-    at: &Attachment,
+    request: &EndpointRequest,
+    attachment: &Attachment,
 ) -> Result<(), Error> {
-    let Some(first) = wish.publish.first() else { return Ok(()) };
+    let Some(first) = request.publish.first() else { return Ok(()) };
     if !plan::overlay::has_egress(network) {
         let name = &network.name;
         return Err(Error::Invalid(
@@ -217,9 +221,8 @@ fn check_published(
             },
         ));
     }
-    let overlaps =
-        |ports: &&PublishedPorts| registry.unknown_links.published().any(|other| other.ports.overlaps(ports));
-    if let Some(ports) = wish.publish.iter().find(overlaps) {
+    let overlaps = |ports: &&PublishedPorts| registry.orphans.published().any(|other| other.ports.overlaps(ports));
+    if let Some(ports) = request.publish.iter().find(overlaps) {
         return Err(Error::Conflict(
             ErrorCode::PortInUse,
             format!(
@@ -228,10 +231,10 @@ fn check_published(
             ),
         ));
     }
-    let elsewhere = registry.endpoints.values().filter(|e| e.attachment.namespace != at.namespace);
+    let elsewhere = registry.endpoints.values().filter(|e| e.attachment.namespace != attachment.namespace);
     for endpoint in elsewhere {
-        let twice = |ports: &&PublishedPorts| endpoint.published.iter().any(|other| other.overlaps(ports));
-        if let Some(ports) = wish.publish.iter().find(twice) {
+        let conflicts = |ports: &&PublishedPorts| endpoint.published.iter().any(|other| other.overlaps(ports));
+        if let Some(ports) = request.publish.iter().find(conflicts) {
             return Err(Error::Conflict(
                 ErrorCode::PortInUse,
                 format!("cannot publish {ports}: the port is already published by endpoint {}", endpoint.name),
@@ -241,14 +244,14 @@ fn check_published(
     Ok(())
 }
 
-/// Whether the endpoints of two networks meet each other's MAC addresses.
-fn is_beside(other: &Network, network: &Network) -> bool {
+/// Returns whether two networks are the same or share a parent, so that their MAC addresses must not collide.
+fn shares_l2_segment(other: &Network, network: &Network) -> bool {
     other.id == network.id || other.parent.is_some() && other.parent == network.parent
 }
 
-/// Who has a MAC address where a network's endpoints would meet it: on the network, and on the others of the same
-/// parent. The kernel lets no two macvlans of one link come up with the same one (drivers/net/macvlan.c,
-/// `macvlan_addr_busy`).
+/// Returns the endpoint that uses `mac` on `network` or on another network with the same parent.
+///
+/// The kernel rejects duplicate MAC addresses among a parent's macvlans (`macvlan_addr_busy` in drivers/net/macvlan.c).
 pub(super) fn mac_holder<'a>(
     registry: &'a Registry,
     network: &Network,
@@ -256,10 +259,15 @@ pub(super) fn mac_holder<'a>(
 ) -> Option<(&'a Endpoint, &'a Network)> {
     let of =
         |n: &'a Network| registry.endpoints.on(&n.id).into_iter().chain(registry.remote.on(&n.id)).map(move |e| (e, n));
-    registry.networks.values().filter(|n| is_beside(n, network)).flat_map(of).find(|(e, _)| e.ep_iface.mac == Some(mac))
+    registry
+        .networks
+        .values()
+        .filter(|n| shares_l2_segment(n, network))
+        .flat_map(of)
+        .find(|(e, _)| e.ep_iface.mac == Some(mac))
 }
 
-/// Why this program can't carry a network that a later version made, if it can't.
+/// Returns an error message if `network` requires features that this version lacks.
 pub(crate) fn unsupported(network: &Network) -> Option<String> {
     let missing = network.unsupported();
     (!missing.is_empty()).then(|| {
@@ -272,7 +280,7 @@ pub(crate) fn unsupported(network: &Network) -> Option<String> {
     })
 }
 
-/// The networks whose endpoints meet the MAC addresses of this one's, itself too.
-pub(crate) fn beside(registry: &Registry, network: &Network) -> Vec<Network> {
-    registry.networks.values().filter(|other| is_beside(other, network)).cloned().collect()
+/// Returns `network` and all networks with the same parent.
+pub(crate) fn networks_on_segment(registry: &Registry, network: &Network) -> Vec<Network> {
+    registry.networks.values().filter(|other| shares_l2_segment(other, network)).cloned().collect()
 }

@@ -1,45 +1,45 @@
-//! Addresses that stand alone: an engine has asked for them, and no endpoint has them yet, or any more.
+//! Addresses that a container runtime has reserved and that no endpoint currently uses.
 
 use ipnet::IpNet;
 use model::{HostId, Name, NetworkId, Runtime, Timestamp};
 use std::net::IpAddr;
 
-/// A claim of this host's without an endpoint.
+/// An address that this host has claimed for a runtime, without an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReservedAddress {
     pub(crate) network: NetworkId,
     pub(crate) address: IpAddr,
     /// The claim's revision in the store.
     pub(crate) revision: u64,
-    /// Since when it stands alone.
+    /// When the address was reserved or its endpoint was removed.
     pub(crate) since: Timestamp,
-    /// Whether it was asked for by name, as far as this daemon knows.
+    /// Whether the runtime requested this specific address. Not preserved across restarts.
     pub(crate) fixed: bool,
-    /// What the container is called that it is for, if its engine has said so.
-    pub(crate) called: Option<Name>,
+    /// The name of the container that will use the address, if the runtime provided it.
+    pub(crate) container_name: Option<Name>,
 }
 
-/// The value of a claim without an endpoint.
-pub(crate) fn owner(engine: Runtime, host: &HostId, since: Timestamp) -> String {
-    format!("{engine} {host} {}", since.0)
+/// Formats the claim value of a reservation: `<runtime> <host ID> <timestamp>`.
+pub(crate) fn owner(runtime: Runtime, host: &HostId, since: Timestamp) -> String {
+    format!("{runtime} {host} {}", since.0)
 }
 
-/// Whose claim this is, if it stands alone, and since when.
+/// Parses the host and timestamp from a reservation's claim value. Returns `None` for other kinds of claim.
 pub(crate) fn read_owner(value: &[u8]) -> Option<(HostId, Timestamp)> {
     let text = std::str::from_utf8(value).ok()?;
-    let mut words = text.split(' ');
-    let engines = [Runtime::Cni, Runtime::Docker, Runtime::Podman].map(|e| e.to_string());
-    let engine = words.next()?;
-    let (host, since) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-    (words.next().is_none() && engines.iter().any(|e| e == engine)).then_some((host, Timestamp(since)))
+    let mut fields = text.split(' ');
+    let runtimes = [Runtime::Cni, Runtime::Docker, Runtime::Podman].map(|e| e.to_string());
+    let runtime = fields.next()?;
+    let (host, since) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    (fields.next().is_none() && runtimes.iter().any(|e| e == runtime)).then_some((host, Timestamp(since)))
 }
 
-/// Which address of a network is wanted.
+/// The address that a runtime requests from a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// This one.
+pub(crate) enum AddressRequest {
+    /// A specific address.
     Address(IpAddr),
-    /// Any of this subnet.
+    /// Any free address in this subnet.
     In(IpNet),
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owners_of_claims() {
+    fn read_owner_accepts_only_reservation_claims() {
         let (host, since) = (HostId::from_entropy([3; 32]), Timestamp(17));
         let text = owner(Runtime::Docker, &host, since);
         assert_eq!(read_owner(text.as_bytes()), Some((host.clone(), since)));

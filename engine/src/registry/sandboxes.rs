@@ -1,10 +1,10 @@
-//! The processes of `trunkline run` on this host, each with how far it is.
+//! The sandboxes that `trunkline run` created on this host.
 
 use crate::registry::phase::Phase;
 use model::{Sandbox, SandboxId, SandboxStatus};
 use std::collections::BTreeMap;
 
-/// The sandboxes by their identifiers.
+/// Sandboxes and their lifecycle phases, by ID.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sandboxes(BTreeMap<SandboxId, (Sandbox, Phase)>);
 
@@ -21,29 +21,28 @@ impl Sandboxes {
         self.0.get(id).map(|(sandbox, _)| sandbox)
     }
 
-    /// All, ready or not.
+    /// Returns all sandboxes, in any phase.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Sandbox> {
         self.0.values().map(|(sandbox, _)| sandbox)
     }
 
-    /// Those that were acknowledged.
+    /// Returns the sandboxes that are not being created or removed.
     pub(crate) fn ready(&self) -> impl Iterator<Item = &Sandbox> {
         self.0.values().filter(|(_, phase)| *phase == Phase::Ready).map(|(sandbox, _)| sandbox)
     }
 
-    /// Those whose command runs, as far as is known.
+    /// Returns the sandboxes whose last known status is running.
     pub(crate) fn running(&self) -> impl Iterator<Item = &Sandbox> {
         self.values().filter(|sandbox| sandbox.status == SandboxStatus::Running)
     }
 
-    /// Moves a sandbox on to its next phase.
+    /// Transitions a sandbox to the phase `next`.
     pub(crate) fn enter(&mut self, id: &SandboxId, next: Phase) {
         if let Some((sandbox, phase)) = self.0.get_mut(id) {
             phase.enter(next, &sandbox.name);
         }
     }
 
-    /// Notes how a command is.
     pub(crate) fn set_status(&mut self, id: &SandboxId, status: SandboxStatus) {
         if let Some((sandbox, _)) = self.0.get_mut(id) {
             sandbox.status = status;

@@ -1,90 +1,100 @@
-//! Endpoints that leave, and come back under their names to what they had.
+//! Gives a recreated endpoint the addresses that it previously had under the same name.
 
 use crate::registry::Registry;
 use crate::registry::request::{EndpointRequest, mac_holder};
+use crate::schema;
 use crate::schema::sticky;
-use crate::schema::sticky::{Departure, Former};
+use crate::schema::sticky::{Departure, PreviousAssignment};
 use model::{Endpoint, Name, Network, NetworkId, Timestamp};
 use std::net::IpAddr;
 
-/// What the store is to remember of an endpoint that leaves now.
+/// Builds the assignment record to store when `endpoint` is removed. Returns `None` if its addresses are not sticky.
 pub(crate) fn departure(
     registry: &Registry,
     network: &Network,
     endpoint: &Endpoint,
     now: Timestamp,
 ) -> Option<Departure> {
-    let (name, had) = sticky::of(network, endpoint, now)?;
-    let forgotten = registry.former.surplus(&network.id, &name);
-    Some(Departure { name, had, forgotten })
+    let (name, assignment) = sticky::assignment_of(network, endpoint, now)?;
+    let evicted = registry.previous_assignments.surplus(&network.id, &name);
+    Some(Departure { name, assignment, evicted })
 }
 
-/// The store remembers it.
+/// Adds a committed assignment record to the registry, unless its network was removed.
 pub(crate) fn remember(registry: &mut Registry, network: &NetworkId, departure: Departure) {
     if registry.networks.contains_key(network) {
-        registry.former.remember(network, departure);
+        registry.previous_assignments.remember(network, departure);
     }
 }
 
-/// Takes records over, as keys and values. What they tell of was in use before, which the address plan of a host
-/// that has just started does not know: freed addresses are given out last.
-pub(crate) fn load_former<'a>(registry: &mut Registry, records: impl Iterator<Item = (&'a str, &'a [u8])>) {
-    let mut read: Vec<(NetworkId, &str, Former)> = Vec::new();
+/// Loads previous assignments from store keys and values.
+///
+/// Also replays their release order, so that recently freed addresses are still allocated last after a restart.
+pub(crate) fn load_previous_assignments<'a>(
+    registry: &mut Registry,
+    records: impl Iterator<Item = (&'a str, &'a [u8])>,
+) {
+    let mut read: Vec<(NetworkId, &str, PreviousAssignment)> = Vec::new();
     for (key, value) in records {
-        match (sticky::parse_key(key), sticky::read(key, value)) {
-            (Some((network, name)), Ok(had)) => read.push((network, name, had)),
+        match (sticky::parse_key(key), schema::read(key, value)) {
+            (Some((network, name)), Ok(assignment)) => read.push((network, name, assignment)),
             (_, Err(error)) => tracing::error!(%error, "skipping invalid record of a previous address assignment"),
             (None, _) => {}
         }
     }
-    read.sort_by_key(|(_, _, had)| had.left);
-    for (network, name, had) in read {
+    read.sort_by_key(|(_, _, assignment)| assignment.left);
+    for (network, name, assignment) in read {
         let Some(network) = registry.networks.get(&network) else { continue };
-        let (addresses, fixed) = (had.addresses.clone(), had.fixed);
-        if !registry.former.put(&network.id, name, had) {
+        let (addresses, fixed) = (assignment.addresses.clone(), assignment.fixed);
+        if !registry.previous_assignments.put(&network.id, name, assignment) {
             continue;
         }
         for address in addresses {
             match fixed {
-                true => registry.addresses.plan.deprioritize(&network.name, address),
-                false => registry.addresses.plan.mark_released(&network.name, address),
+                true => registry.addresses.allocator_mut().deprioritize(&network.name, address),
+                false => registry.addresses.allocator_mut().mark_released(&network.name, address),
             }
         }
     }
 }
 
-/// What an endpoint had before that is asked for.
-pub(crate) fn former_of<'a>(
+/// Returns the previous assignment of the requested endpoint, if one is recorded.
+pub(crate) fn previous_assignment<'a>(
     registry: &'a Registry,
     network: &Network,
     name: &Name,
-    wish: &EndpointRequest,
-) -> Option<&'a Former> {
-    registry.former.get(&network.id, sticky::lasting_name(Some(name), wish.owner.as_ref(), &wish.aliases)?)
+    request: &EndpointRequest,
+) -> Option<&'a PreviousAssignment> {
+    registry
+        .previous_assignments
+        .get(&network.id, sticky::stable_name(Some(name), request.owner.as_ref(), &request.aliases)?)
 }
 
-/// Has an endpoint that comes back ask for what it had, as far as that is free and it does not ask for anything
-/// else. True: it asks for more now.
+/// Fills unset addresses in `request` from the previous assignment, if they are free. Returns whether it changed.
 ///
-/// Whoever can write to a shared store can write such records. So they bring no address that the plan would not
-/// give, and no MAC address of a card (IEEE 802: those are not locally administered). Who wants others asks each
-/// time.
-pub(crate) fn ask_for_former(registry: &Registry, network: &Network, name: &Name, wish: &mut EndpointRequest) -> bool {
-    let Some(had) = former_of(registry, network, name, wish).cloned() else { return false };
-    let asked_before = (wish.ip, wish.ip6, wish.mac);
-    let mut all = true;
-    for address in had.addresses {
-        let asked = if address.is_ipv4() { wish.ip.map(IpAddr::V4) } else { wish.ip6.map(IpAddr::V6) };
-        match (asked, address) {
-            (Some(asked), _) => all &= asked == address,
-            (None, _) if !registry.addresses.plan.is_allocatable(&network.name, address) => all = false,
-            (None, IpAddr::V4(address)) => wish.ip = Some(address),
-            (None, IpAddr::V6(address)) => wish.ip6 = Some(address),
+/// Any writer of the shared store can forge these records. Only dynamically allocatable IP addresses and locally
+/// administered MAC addresses (IEEE 802) are therefore restored, so a record cannot impersonate a physical NIC.
+pub(crate) fn request_previous_addresses(
+    registry: &Registry,
+    network: &Network,
+    name: &Name,
+    request: &mut EndpointRequest,
+) -> bool {
+    let Some(assignment) = previous_assignment(registry, network, name, request).cloned() else { return false };
+    let original = (request.ip, request.ip6, request.mac);
+    let mut all_match = true;
+    for address in assignment.addresses {
+        let requested = if address.is_ipv4() { request.ip.map(IpAddr::V4) } else { request.ip6.map(IpAddr::V6) };
+        match (requested, address) {
+            (Some(requested), _) => all_match &= requested == address,
+            (None, _) if !registry.addresses.allocator().is_allocatable(&network.name, address) => all_match = false,
+            (None, IpAddr::V4(address)) => request.ip = Some(address),
+            (None, IpAddr::V6(address)) => request.ip6 = Some(address),
         }
     }
-    // It may be made of an address.
-    let mac = had.mac.filter(|mac| all && wish.mac.is_none() && mac.is_local());
+    // The MAC address may be derived from an IP address, so restore it only if all IP addresses match.
+    let mac = assignment.mac.filter(|mac| all_match && request.mac.is_none() && mac.is_local());
     let mac = mac.filter(|mac| mac_holder(registry, network, *mac).is_none());
-    wish.mac = wish.mac.or(mac);
-    asked_before != (wish.ip, wish.ip6, wish.mac)
+    request.mac = request.mac.or(mac);
+    original != (request.ip, request.ip6, request.mac)
 }

@@ -1,51 +1,50 @@
-//! How far this host is with the shared store.
+//! Tracks this host's synchronization with the shared store.
 
-use crate::gossip::GossipKey;
-use crate::registry::hosts::Removed;
-use crate::registry::watch_scope::Followed;
+use crate::gossip::{GossipKey, read_key};
+use crate::registry::hosts::Eviction;
+use crate::registry::watch_scope::WatchSet;
+use crate::schema;
 use model::{Endpoint, EndpointId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What has come of following the shared store. Without one, nothing of it is ever set.
+/// The state of the store watch. Unused on a standalone host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SyncState {
-    /// The latest revision that this host has seen of what it follows.
-    pub(super) seen: u64,
-    /// Which part of the store that is.
-    pub(super) followed: Followed,
-    /// Until the store was listed for the first time.
-    pub(super) first_pending: bool,
-    /// Until then: this host's endpoints by its own records. Those that the shared store has, too, are taken over.
-    pub(super) own_endpoints: BTreeMap<EndpointId, Endpoint>,
-    /// Keys of networks that could not be taken over yet.
-    pub(super) postponed_networks: BTreeSet<String>,
-    /// Networks that are known to be removed: what is heard of them is late, or out of an older copy of the store.
-    /// By the revision at which they were gone: a younger record was asserted anew.
-    pub(super) tombstones: BTreeMap<NetworkId, u64>,
-    /// This host's removal by another one, as long as it is not carried out.
-    pub(super) removed: Option<Removed>,
-    /// What the hosts sign their gossip with.
-    pub(super) gossip_key: Option<GossipKey>,
+    /// The latest store revision received.
+    revision: u64,
+    watched: WatchSet,
+    /// Whether the first listing of the store is still pending.
+    first_pending: bool,
+    /// Local copies of this host's endpoints. The first listing loads those that the shared store also contains.
+    local_copies: BTreeMap<EndpointId, Endpoint>,
+    /// Keys of networks that failed to load and must be retried.
+    postponed_networks: BTreeSet<String>,
+    /// The revision at which each removed network was deleted. Only a newer record can bring the network back.
+    tombstones: BTreeMap<NetworkId, u64>,
+    /// An eviction of this host that has not been processed yet.
+    pending_eviction: Option<Eviction>,
+    /// The key that signs gossip messages.
+    gossip_key: Option<GossipKey>,
     /// Networks that a manager needs watched even without local endpoints.
-    pub(super) pinned: BTreeSet<NetworkId>,
+    pinned: BTreeSet<NetworkId>,
 }
 
 impl SyncState {
-    pub(crate) fn seen(&self) -> u64 {
-        self.seen
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Overrides the latest known revision, after loading a snapshot or detecting a restored store.
-    pub(crate) fn set_seen(&mut self, revision: u64) {
-        self.seen = revision;
+    pub(crate) fn set_revision(&mut self, revision: u64) {
+        self.revision = revision;
     }
 
-    pub(crate) fn followed(&self) -> &Followed {
-        &self.followed
+    pub(crate) fn watched(&self) -> &WatchSet {
+        &self.watched
     }
 
-    pub(crate) fn followed_mut(&mut self) -> &mut Followed {
-        &mut self.followed
+    pub(crate) fn watched_mut(&mut self) -> &mut WatchSet {
+        &mut self.watched
     }
 
     pub(crate) fn first_pending(&self) -> bool {
@@ -54,12 +53,12 @@ impl SyncState {
 
     /// Sets the local endpoints to adopt if the first listing of the store contains them.
     pub(crate) fn await_first_listing(&mut self, endpoints: BTreeMap<EndpointId, Endpoint>) {
-        (self.first_pending, self.own_endpoints) = (true, endpoints);
+        (self.first_pending, self.local_copies) = (true, endpoints);
     }
 
     pub(crate) fn finish_listing(&mut self) {
         self.first_pending = false;
-        self.own_endpoints.clear();
+        self.local_copies.clear();
     }
 
     pub(crate) fn has_postponed_networks(&self) -> bool {
@@ -72,12 +71,12 @@ impl SyncState {
         *latest = revision.max(*latest);
     }
 
-    pub(crate) fn pending_eviction(&self) -> Option<Removed> {
-        self.removed.clone()
+    pub(crate) fn pending_eviction(&self) -> Option<Eviction> {
+        self.pending_eviction.clone()
     }
 
-    pub(crate) fn set_pending_eviction(&mut self, eviction: Option<Removed>) {
-        self.removed = eviction;
+    pub(crate) fn set_pending_eviction(&mut self, eviction: Option<Eviction>) {
+        self.pending_eviction = eviction;
     }
 
     pub(crate) fn gossip_key(&self) -> Option<GossipKey> {
@@ -91,5 +90,45 @@ impl SyncState {
 
     pub(crate) fn unpin(&mut self, network: &NetworkId) {
         self.pinned.remove(network);
+    }
+
+    pub(super) fn pinned(&self) -> &BTreeSet<NetworkId> {
+        &self.pinned
+    }
+
+    pub(super) fn local_copies(&self) -> &BTreeMap<EndpointId, Endpoint> {
+        &self.local_copies
+    }
+
+    /// Prepares for a full listing of `watched`, which retries all postponed networks.
+    pub(super) fn start_listing(&mut self, watched: WatchSet) {
+        self.postponed_networks.clear();
+        self.watched = watched;
+    }
+
+    pub(super) fn postpone_network(&mut self, key: &str) {
+        self.postponed_networks.insert(key.to_owned());
+    }
+
+    pub(super) fn cancel_postponed_network(&mut self, key: &str) {
+        self.postponed_networks.remove(key);
+    }
+
+    /// Returns the revision at which `network` was removed, if it was.
+    pub(super) fn tombstone(&self, network: &NetworkId) -> Option<u64> {
+        self.tombstones.get(network).copied()
+    }
+
+    pub(super) fn remove_tombstone(&mut self, network: &NetworkId) -> Option<u64> {
+        self.tombstones.remove(network)
+    }
+
+    /// Loads the gossip key from its stored value. Clears the key and logs an error if the value is invalid.
+    pub(crate) fn put_gossip_key(&mut self, value: &[u8]) {
+        self.gossip_key = read_key(value);
+        if self.gossip_key.is_none() {
+            let key = schema::GOSSIP_KEY;
+            tracing::error!("invalid gossip key in the store; hosts ignore each other's gossip until {key} is deleted");
+        }
     }
 }

@@ -1,6 +1,7 @@
-//! Which part of a shared store this host follows: the records of networks and hosts, and of the networks that it has
-//! endpoints on who is on them. So what a host costs does not grow with the cluster. The rest is read when somebody
-//! asks for it ([`crate::records::cluster::watch`]).
+//! Defines which prefixes of the shared store this host watches.
+//!
+//! Every host watches all network and host records, but only the endpoints and claims of networks that it uses. This
+//! limits the load per host in a large cluster. [`crate::records::cluster::watch`] reads other records on demand.
 
 use crate::schema;
 use crate::schema::sticky;
@@ -10,32 +11,32 @@ use std::ops::Bound::{Included, Unbounded};
 use std::time::{Duration, Instant};
 use store::Entry;
 
-/// How long a network is followed that nothing here needs any more: a container that is made anew finds it known.
-const IDLE: Duration = Duration::from_secs(60);
+/// How long an unused network stays watched, so that recreating a container does not reload it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What is followed.
+/// The store prefixes and networks that this host watches.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Followed {
-    /// All that is followed begins with one of these prefixes, none of which begins with another one.
+pub(crate) struct WatchSet {
+    /// The watched prefixes. None is a prefix of another.
     prefixes: BTreeSet<String>,
-    /// The networks whose endpoints and claims are, and when somebody asked for them last.
+    /// The time at which each watched network was last needed.
     networks: BTreeMap<NetworkId, Instant>,
 }
 
-impl Followed {
-    /// Everything, as of a store that can't be watched in parts.
+impl WatchSet {
+    /// Returns a set that covers every key, for stores that cannot watch several prefixes.
     pub(crate) fn everything() -> Self {
         Self { prefixes: BTreeSet::from([String::new()]), networks: BTreeMap::new() }
     }
 
-    /// Adds a prefix; false: what it stands for is followed already.
+    /// Adds `prefix`. Returns `false` if it is already covered.
     pub(crate) fn add(&mut self, prefix: &str) -> bool {
         !self.covers(prefix) && self.prefixes.insert(prefix.to_owned())
     }
 
-    /// Whether changes of this key are heard of.
+    /// Returns whether `key` is under a watched prefix.
     pub(crate) fn covers(&self, key: &str) -> bool {
-        // Whatever sorts between a prefix and a key that begins with it begins with it, too.
+        // Prefixes do not nest, so only the last one that sorts at or before `key` can match.
         self.prefixes
             .range::<str, _>((Unbounded, Included(key)))
             .next_back()
@@ -46,57 +47,57 @@ impl Followed {
         self.covers(&endpoints_prefix(network))
     }
 
-    /// Notes that a network is needed now.
-    pub(crate) fn ask_for(&mut self, network: &NetworkId) {
+    /// Resets the idle timer of `network`.
+    pub(crate) fn touch(&mut self, network: &NetworkId) {
         self.networks.insert(network.clone(), Instant::now());
     }
 
-    /// Whether it has the endpoints of a network that is none of these.
+    /// Returns whether a network outside `needed` is watched. Always `false` if the whole store is watched.
     pub(crate) fn has_more_than(&self, needed: &BTreeSet<NetworkId>) -> bool {
         !self.covers("") && self.networks.keys().any(|network| !needed.contains(network))
     }
 
-    /// The networks that somebody asked for a short time ago.
+    /// Returns the networks that were needed within [`IDLE_TIMEOUT`].
     pub(crate) fn recent(&self) -> impl Iterator<Item = &NetworkId> {
-        self.networks.iter().filter(|(_, asked)| asked.elapsed() < IDLE).map(|(network, _)| network)
+        self.networks.iter().filter(|(_, last_used)| last_used.elapsed() < IDLE_TIMEOUT).map(|(network, _)| network)
     }
 }
 
-/// All that this host follows, as it is in the store.
+/// The result of listing all watched prefixes.
 pub(crate) struct Listed {
     pub(crate) entries: Vec<Entry>,
-    /// The earliest revision at which a part of it was read.
+    /// The lowest revision at which any of the prefixes was listed.
     pub(crate) revision: u64,
-    /// Which part of the store it is.
-    pub(crate) parts: Followed,
+    /// The prefixes that were listed.
+    pub(crate) parts: WatchSet,
 }
 
 fn endpoints_prefix(network: &NetworkId) -> String {
     format!("{}{network}/", schema::ENDPOINTS)
 }
 
-/// What every host follows.
-pub(crate) fn of_all(me: &HostId, subscriptions: &[Subscription]) -> Vec<String> {
+/// Returns the prefixes that every host watches.
+pub(crate) fn cluster_prefixes(local_host: &HostId, subscriptions: &[Subscription]) -> Vec<String> {
     [
         schema::HOSTS.to_owned(),
         schema::KNOWN_HOSTS.to_owned(),
-        schema::removed_key(me),
+        schema::removed_key(local_host),
         schema::GOSSIP_KEY.to_owned(),
         schema::ADDRESS_SPACE.to_owned(),
         schema::NETWORKS.to_owned(),
     ]
     .into_iter()
-    .chain(subscriptions.iter().filter_map(|prefix| prefix(me, None)))
+    .chain(subscriptions.iter().filter_map(|prefix| prefix(local_host, None)))
     .collect()
 }
 
-/// What a host follows besides that has endpoints on a network.
-pub(crate) fn of_network(network: &Network, me: &HostId, subscriptions: &[Subscription]) -> Vec<String> {
-    let subscribed = subscriptions.iter().filter_map(|prefix| prefix(me, Some(network)));
-    let former = (!network.settings.dhcp).then(|| sticky::prefix(&network.id));
+/// Returns the additional prefixes that a host watches while it uses `network`.
+pub(crate) fn network_prefixes(network: &Network, local_host: &HostId, subscriptions: &[Subscription]) -> Vec<String> {
+    let subscribed = subscriptions.iter().filter_map(|prefix| prefix(local_host, Some(network)));
+    let assignments = (!network.settings.dhcp).then(|| sticky::prefix(&network.id));
     let claims = schema::claim_prefixes(network).into_iter();
-    // Whoever finds the endpoints followed takes the rest for followed, too.
-    claims.chain(subscribed).chain(former).chain([endpoints_prefix(&network.id)]).collect()
+    // The endpoint prefix must come last, because `covers_network` treats it as proof that the others are watched.
+    claims.chain(subscribed).chain(assignments).chain([endpoints_prefix(&network.id)]).collect()
 }
 
 /// Returns the store prefix that a manager wants watched on the given host, if any.
@@ -110,14 +111,14 @@ mod tests {
 
     #[test]
     fn keys_below_a_prefix_are_covered() {
-        let mut followed = Followed::default();
-        assert!(followed.add("host/") && followed.add("claim/10.0.0.0_8/") && followed.add("claim/10.0.0.0_8@1/"));
+        let mut watched = WatchSet::default();
+        assert!(watched.add("host/") && watched.add("claim/10.0.0.0_8/") && watched.add("claim/10.0.0.0_8@1/"));
         for key in ["host/a/", "host/", "claim/10.0.0.0_8/10.0.0.1/", "claim/10.0.0.0_8@1/10.0.0.1/"] {
-            assert!(followed.covers(key) && !followed.add(key), "{key}");
+            assert!(watched.covers(key) && !watched.add(key), "{key}");
         }
         for key in ["hosts/a", "hos", "claim/10.0.0.0_16/10.0.0.1/", "claim/", "", "vni/1/"] {
-            assert!(!followed.covers(key), "{key}");
+            assert!(!watched.covers(key), "{key}");
         }
-        assert!(Followed::everything().covers("vni/1/") && !Followed::everything().add("vni/"));
+        assert!(WatchSet::everything().covers("vni/1/") && !WatchSet::everything().add("vni/"));
     }
 }

@@ -1,4 +1,4 @@
-//! What hosts share, to be carried to another store.
+//! Selects and converts records for export to another store.
 
 use crate::schema::rewrite::rewritten;
 use crate::schema::{host_addresses, sticky};
@@ -7,8 +7,9 @@ use model::{HostId, Network};
 use std::collections::BTreeMap;
 use store::{Entry, Store};
 
-/// Whether a key holds what the hosts of a store share, and no lease holds it. A host's own records (sandboxes,
-/// provisioned parents, its identifier, the last view of a shared store) stay where they are.
+/// Returns whether `key` names a persistent, cluster-wide record.
+///
+/// Leased records and host-local records (sandboxes, parents, the host ID, the cached snapshot) are not exported.
 pub fn is_shared_record(key: &str) -> bool {
     const SHARED: [&str; 12] = [
         schema::NETWORKS,
@@ -17,8 +18,8 @@ pub fn is_shared_record(key: &str) -> bool {
         "endpoint-name/",
         schema::CLAIMS,
         schema::VNIS,
-        schema::SHIMS,
-        sticky::FORMER,
+        schema::HOST_ACCESS,
+        sticky::PREVIOUS_ASSIGNMENTS,
         schema::NETWORK_HOLDS,
         schema::ADDRESS_SPACE,
         schema::KNOWN_HOSTS,
@@ -27,17 +28,17 @@ pub fn is_shared_record(key: &str) -> bool {
     SHARED.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// Whether hosts are registered there, which have their daemons running or lost them a moment ago.
+/// Returns whether any host holds a lease in `store`, which means that its daemon is running or just stopped.
 ///
 /// # Errors
-/// The store cannot be read.
+/// Fails if the store cannot be read.
 pub fn is_in_use(store: &dyn Store) -> Result<bool, Error> {
     let (hosts, _) = store.list(schema::HOSTS).map_err(Error::store("list", schema::HOSTS))?;
     Ok(!hosts.is_empty())
 }
 
-/// The object that a key makes unique, in words, such as `network lan`; none for keys that make nothing unique.
-pub fn sole_owner(key: &str) -> Option<String> {
+/// Describes the object that a uniqueness key reserves, such as `network lan`. Returns `None` for other keys.
+pub fn describe_unique_key(key: &str) -> Option<String> {
     let last = || key.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let kinds = [
         ("network-name/", "network"),
@@ -49,23 +50,25 @@ pub fn sole_owner(key: &str) -> Option<String> {
     Some(format!("{kind} {}", last()))
 }
 
-/// Gives the records of a host with a store of its own the form that they have where hosts share one: networks tell who
-/// made them, and the host's own addresses on them are in records apart, where it has endpoints.
-pub(crate) fn share(entries: &mut Vec<Entry>, me: &HostId) {
+/// Converts a standalone host's records to the cluster layout.
+///
+/// Subnets record this host as their creator. Host-access addresses move to separate records, or are released if the
+/// network has no endpoints.
+pub(crate) fn to_cluster_layout(entries: &mut Vec<Entry>, local_host: &HostId) {
     let mut changed: BTreeMap<String, Option<Vec<u8>>> = BTreeMap::new();
     for entry in entries.iter().filter(|entry| entry.key.starts_with(schema::NETWORKS)) {
         // An invalid record is exported unchanged, so that the operator can repair it.
         let Ok(mut network) = schema::read::<Network>(&entry.key, &entry.value) else { continue };
-        network.subnets.iter_mut().for_each(|subnet| subnet.plan.host = Some(me.clone()));
-        let own = std::mem::take(&mut network.host_access_addresses);
-        let below = format!("{}{}/", schema::ENDPOINTS, network.id);
-        let is_used = entries.iter().any(|entry| entry.key.starts_with(&below));
-        for address in &own {
-            let owner = is_used.then(|| host_addresses::owner(&network.id, me).into_bytes());
+        network.subnets.iter_mut().for_each(|subnet| subnet.plan.host = Some(local_host.clone()));
+        let addresses = std::mem::take(&mut network.host_access_addresses);
+        let prefix = format!("{}{}/", schema::ENDPOINTS, network.id);
+        let is_used = entries.iter().any(|entry| entry.key.starts_with(&prefix));
+        for address in &addresses {
+            let owner = is_used.then(|| host_addresses::owner(&network.id, local_host).into_bytes());
             changed.insert(schema::claim_key(&network, *address), owner);
         }
-        if is_used && !own.is_empty() {
-            changed.insert(host_addresses::key(&network.id, me), Some(host_addresses::record(&own)));
+        if is_used && !addresses.is_empty() {
+            changed.insert(host_addresses::key(&network.id, local_host), Some(host_addresses::record(&addresses)));
         }
         changed.insert(entry.key.clone(), Some(rewritten(&entry.value, &network)));
     }
@@ -79,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_hosts_share() {
+    fn shared_records_exclude_leased_and_host_local_keys() {
         for key in [
             "network/1/",
             "endpoint/1/2/",

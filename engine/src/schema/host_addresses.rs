@@ -1,4 +1,4 @@
-//! The addresses that hosts of a shared store have on networks with `host_access`, as records.
+//! Records of each cluster host's addresses on networks with `host_access`.
 
 use crate::{Error, schema};
 use model::{HostId, Network, NetworkId};
@@ -6,41 +6,41 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use store::{Entry, Txn};
 
-/// The record of a host's shim.
+/// The stored addresses of one host's host-access interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Shim {
+pub(crate) struct HostAccessRecord {
     /// The version of this record's layout.
     pub(crate) schema: u32,
-    /// Its addresses, one of each of the network's families.
+    /// One address for each of the network's IP families.
     pub(crate) addresses: Vec<IpAddr>,
 }
 
 pub(crate) fn key(network: &NetworkId, host: &HostId) -> String {
-    format!("{}{network}/{host}/", schema::SHIMS)
+    format!("{}{network}/{host}/", schema::HOST_ACCESS)
 }
 
-/// The network and the host that a record's key names.
+/// Parses the network and host IDs from a host-access key.
 pub(crate) fn parse_key(key: &str) -> Option<(NetworkId, HostId)> {
-    let (network, host) = key.strip_prefix(schema::SHIMS)?.trim_end_matches('/').split_once('/')?;
+    let (network, host) = key.strip_prefix(schema::HOST_ACCESS)?.trim_end_matches('/').split_once('/')?;
     Some((network.parse().ok()?, host.parse().ok()?))
 }
 
-/// Whose a shim's claims are. The network comes last, as in any claim that is not an endpoint's.
+/// Formats the claim value of a host-access address. The network ID comes last, where ownership checks expect it.
 pub(crate) fn owner(network: &NetworkId, host: &HostId) -> String {
     format!("shim {host} {network}")
 }
 
-/// A shim's record.
+/// Serializes a host-access record.
 pub(crate) fn record(addresses: &[IpAddr]) -> Vec<u8> {
-    schema::json(&Shim { schema: 1, addresses: addresses.to_vec() })
+    schema::json(&HostAccessRecord { schema: 1, addresses: addresses.to_vec() })
 }
 
-/// The addresses in a shim's record.
+/// Parses the addresses from a host-access record.
 pub(crate) fn addresses(key: &str, value: &[u8]) -> Result<Vec<IpAddr>, Error> {
-    schema::read::<Shim>(key, value).map(|shim| shim.addresses)
+    schema::read::<HostAccessRecord>(key, value).map(|record| record.addresses)
 }
 
-/// Removes a shim's record, as it was read, with its claims.
+/// Builds a transaction that deletes a host-access record and its claims, if the record is unchanged.
 pub(crate) fn delete(network: &Network, entry: &Entry) -> Result<Txn, Error> {
     let addresses = addresses(&entry.key, &entry.value)?;
     let txn = Txn::new().unchanged(entry.key.clone(), entry.revision).delete(entry.key.clone());

@@ -1,15 +1,17 @@
-//! Records in the store: keys, JSON, and the transactions that write them.
+//! The store layout: keys, JSON records and the transactions that write them.
 //!
-//! Shared by the hosts of one store: `network/<nid>/` and `endpoint/<nid>/<eid>/` as libnetwork lays them out;
-//! `network-name/<name>/`, `endpoint-name/<nid>/<name>/`, `claim/<subnet>/<address>/` and `vni/<vni>/` make names,
-//! addresses and VNIs unique by being created only if absent; `address-space/` changes with every network, so that two
-//! hosts can't take overlapping subnets at once; `shim/<nid>/<hid>/` has a host's own addresses on a network;
-//! `former/<nid>/<name>/` has what an endpoint had that left;
-//! `host/<hid>/` is held by a lease, `known-host/<hid>/` is not; `removed-host/<hid>/` tells a host that was removed
-//! that it has nothing any more, until it has heard it.
+//! Keys shared by all hosts (`nid`, `eid` and `hid` are network, endpoint and host IDs):
 //!
-//! A host's own, in the store of its state directory: `parent/<link>/`, `sandbox/<sid>/` and what
-//! [`crate::records::cluster::outbox`] and [`crate::ops::cluster::liveness`] keep there.
+//! - `network/<nid>/` and `endpoint/<nid>/<eid>/` follow libnetwork's layout.
+//! - `network-name/<name>/`, `endpoint-name/<nid>/<name>/`, `claim/<subnet>/<address>/` and `vni/<vni>/` enforce
+//!   uniqueness, because they are created only if absent.
+//! - `address-space/` is rewritten with each new network, so that hosts cannot race to create overlapping subnets.
+//! - `shim/<nid>/<hid>/` holds a host's host-access addresses.
+//! - `former/<nid>/<name>/` holds the addresses of a removed endpoint.
+//! - `host/<hid>/` is a host's leased registration, and `known-host/<hid>/` is its persistent record.
+//! - `removed-host/<hid>/` marks a host as evicted until that host has processed the eviction.
+//!
+//! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `outbox/` and `view/`.
 
 pub(crate) mod access;
 pub(crate) mod export;
@@ -35,8 +37,8 @@ use std::net::IpAddr;
 use store::{Entry, LeaseId, Store, Txn};
 
 pub(crate) const NETWORK_HOLDS: &str = "network-hold/";
-/// Where the last view of the shared store is kept.
-pub(crate) const VIEW: &str = "view/";
+/// Prefix of the cached snapshot of the shared store, in the local store.
+pub(crate) const SNAPSHOT: &str = "view/";
 pub(crate) const PENDING_POOLS: &str = "engine-pool/";
 pub(crate) const NETWORKS: &str = "network/";
 pub(crate) const ENDPOINTS: &str = "endpoint/";
@@ -48,13 +50,13 @@ pub(crate) const REMOVED_HOSTS: &str = "removed-host/";
 pub(crate) const ADDRESS_SPACE: &str = "address-space/";
 /// The key that hosts sign their gossip with ([`crate::records::cluster::gossip_key`]).
 pub(crate) const GOSSIP_KEY: &str = "gossip-key/";
-/// The shims of [`crate::managers::host_access::addresses`].
-pub(crate) const SHIMS: &str = "shim/";
+/// Prefix of the records in [`host_addresses`].
+pub(crate) const HOST_ACCESS: &str = "shim/";
 pub(crate) const PARENTS: &str = "parent/";
 pub(crate) const HANDOFFS: &str = "handed/";
 pub(crate) const SANDBOXES: &str = "sandbox/";
-/// Room for most records, in bytes.
-const RECORD: usize = 1024;
+/// Initial size of the serialization buffer in bytes, which is enough for most records.
+const RECORD_CAPACITY: usize = 1024;
 
 pub(crate) fn network_key(network: &NetworkId) -> String {
     format!("{NETWORKS}{network}/")
@@ -80,7 +82,7 @@ pub(crate) fn host_key(host: &HostId) -> String {
     format!("{HOSTS}{host}/")
 }
 
-/// Where a host stands on record for as long as it may come back; no lease holds it.
+/// Returns the key of a host's persistent record, which outlives the host's lease.
 pub(crate) fn known_key(host: &HostId) -> String {
     format!("{KNOWN_HOSTS}{host}/")
 }
@@ -89,19 +91,19 @@ pub(crate) fn removed_key(host: &HostId) -> String {
     format!("{REMOVED_HOSTS}{host}/")
 }
 
-/// That a host has honoured its removal, in its own store.
-pub(crate) fn honoured_key(removal: &Removal) -> String {
+/// Returns the local store key that marks an eviction as processed.
+pub(crate) fn processed_eviction_key(removal: &Removal) -> String {
     format!("honoured-removal/{}/", removal.nonce)
 }
 
-/// Word for a host that was removed.
+/// The record with which `host rm` notifies a host of its eviction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removal {
-    /// Tells this removal from every other one.
+    /// A unique ID for this eviction.
     pub(crate) nonce: String,
-    /// Who removed it.
+    /// The name of the host that requested the eviction.
     pub(crate) by: String,
-    /// When, by that host's clock.
+    /// The time of the eviction, by the requesting host's clock.
     pub(crate) at: Timestamp,
 }
 
@@ -113,14 +115,15 @@ pub(crate) fn sandbox_key(sandbox: &Sandbox) -> String {
     format!("{SANDBOXES}{}/", sandbox.id)
 }
 
-/// The claim of an address, below its subnet with `/` written as `_`; in other plans than the first followed by `@` and
-/// the plan's number.
+/// Returns the claim key of `address`, such as `claim/10.0.0.0_24/10.0.0.1/`.
+///
+/// In address spaces other than 0, the subnet is followed by `@` and the address space number.
 pub(crate) fn claim_key(network: &Network, address: IpAddr) -> String {
     let Some(subnet) = network.subnet_of(address) else { return format!("{CLAIMS}/{address}/") };
     format!("{}{address}/", claim_prefix(subnet.claim_prefix(address), subnet.plan.number))
 }
 
-/// What the claims of a network's addresses begin with.
+/// Returns the key prefixes of all claims on `network`.
 pub(crate) fn claim_prefixes(network: &Network) -> BTreeSet<String> {
     let of = |subnet: &Subnet| {
         let shared = subnet.plan.claims.iter().map(|claims| claims.under);
@@ -135,7 +138,7 @@ fn claim_prefix(prefix: IpNet, plan: u32) -> String {
     format!("{CLAIMS}{}_{}{plan}/", prefix.addr(), prefix.prefix_len())
 }
 
-/// The address that a claim's key names.
+/// Parses the IP address from a claim key.
 pub(crate) fn parse_claim(key: &str) -> Option<IpAddr> {
     let (subnet, address) = key.strip_prefix(CLAIMS)?.trim_end_matches('/').split_once('/')?;
     let (prefix, _plan) = subnet.split_once('@').unwrap_or((subnet, ""));
@@ -143,34 +146,35 @@ pub(crate) fn parse_claim(key: &str) -> Option<IpAddr> {
     address.parse().ok()
 }
 
-/// A network that a claim may be of, with the address; all that it may be of share an address plan.
+/// Returns the first network that matches a claim key, and the claimed address. All matches share an address space.
 pub(crate) fn claimed<'a>(key: &str, mut networks: impl Iterator<Item = &'a Network>) -> Option<(&'a Network, IpAddr)> {
     let address = parse_claim(key)?;
     networks.find(|n| n.subnet_of(address).is_some() && claim_key(n, address) == key).map(|n| (n, address))
 }
 
 pub(crate) fn json<T: Serialize>(record: &T) -> Vec<u8> {
-    let mut text = Vec::with_capacity(RECORD);
-    // Records are maps with text keys and have no custom serializers: this cannot fail.
+    let mut text = Vec::with_capacity(RECORD_CAPACITY);
+    // This cannot fail, because records have only string keys and no custom serializers.
     match serde_json::to_writer(&mut text, record) {
         Ok(()) => text,
         Err(_) => Vec::new(),
     }
 }
 
-/// Reads a record. Fields that this program does not know come from a later version, and are ignored; whoever writes
-/// the record back keeps them with [`rewritten`].
+/// Deserializes a record, ignoring fields from newer versions. Use [`rewritten`] to preserve them when writing back.
 pub(crate) fn read<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(value).map_err(|error| Error::record(key, &error.to_string()))
 }
 
-/// Writes a network with its claims. `space` is the revision of the address space that its subnets were chosen in;
-/// none where the address plan in memory is the only one.
+/// Builds a transaction that creates a network with its name, VNI and host-access claims.
+///
+/// `space` is the expected revision of `address-space/`. Pass `Some(None)` if that key must be absent, and `None` to
+/// skip the check on a standalone host.
 pub(crate) fn put_network(network: &Network, space: Option<Option<u64>>) -> Txn {
     put_network_record(network, network_json(network), space)
 }
 
-/// The same with this record of it.
+/// Builds the same transaction as [`put_network`] from an already serialized `record`.
 pub(crate) fn put_network_record(network: &Network, record: Vec<u8>, space: Option<Option<u64>>) -> Txn {
     let key = network_key(&network.id);
     let mut txn = Txn::new()
@@ -193,20 +197,21 @@ pub(crate) fn put_network_record(network: &Network, record: Vec<u8>, space: Opti
     txn
 }
 
-/// Marks a network, as it is stored, as being removed: endpoints that join it meanwhile conflict.
+/// Builds a transaction that marks a network as being removed, which makes concurrent attaches conflict.
 pub(crate) fn mark_network(network: &Network, stored: &Entry) -> Txn {
     let marked = Network { in_delete: true, ..network.clone() };
     let txn = Txn::new().unchanged(stored.key.clone(), stored.revision);
     txn.put(stored.key.clone(), rewritten(&stored.value, &marked))
 }
 
-/// Puts the record back that [`mark_network`] changed, at the revision of the mark.
+/// Builds a transaction that undoes the [`mark_network`] committed at `revision`.
 pub(crate) fn unmark_network(stored: &Entry, revision: u64) -> Txn {
     Txn::new().unchanged(stored.key.clone(), revision).put(stored.key.clone(), stored.value.clone())
 }
 
-/// Removes a network with its claims: all of them if the network's record is there, otherwise nothing (a conflict),
-/// for then the claims and names are not its own.
+/// Builds a transaction that deletes a network with its name, VNI and host-access claims.
+///
+/// It conflicts if the record is missing, because the other keys may then belong to another network.
 pub(crate) fn delete_network(network: &Network) -> Txn {
     let key = network_key(&network.id);
     let mut txn = Txn::new().exists(key.clone()).delete(key).delete(network_name_key(network));
@@ -219,30 +224,32 @@ pub(crate) fn delete_network(network: &Network) -> Txn {
     txn
 }
 
-/// Adds the parents made for a network.
-pub(crate) fn put_parents(txn: Txn, made: &[ProvisionedLink]) -> Txn {
-    made.iter().fold(txn, |txn, link| txn.absent(parent_key(link)).put(parent_key(link), json(link)))
+/// Extends `txn` to record newly created parent interfaces.
+pub(crate) fn put_parents(txn: Txn, created: &[ProvisionedLink]) -> Txn {
+    created.iter().fold(txn, |txn, link| txn.absent(parent_key(link)).put(parent_key(link), json(link)))
 }
 
-/// Removes parents that nothing needs any more.
+/// Extends `txn` to delete the records of unused parent interfaces.
 pub(crate) fn delete_parents(txn: Txn, unused: &[ProvisionedLink]) -> Txn {
     unused.iter().fold(txn, |txn, link| txn.delete(parent_key(link)))
 }
 
-/// Writes an endpoint with its name and claims, if its network is there and, on a shared store, as it was seen.
-pub(crate) fn put_endpoint(network: &Network, endpoint: &Endpoint, seen: Option<u64>) -> Txn {
-    bind_endpoint(network, endpoint, seen, &BTreeMap::new())
+/// Builds a transaction that creates an endpoint with its name and claims.
+///
+/// It conflicts unless the network exists and, if `network_revision` is set, is still at that revision.
+pub(crate) fn put_endpoint(network: &Network, endpoint: &Endpoint, network_revision: Option<u64>) -> Txn {
+    bind_endpoint(network, endpoint, network_revision, &BTreeMap::new())
 }
 
-/// The same for an endpoint some of whose claims stand alone: these, at these revisions, become its own.
+/// Builds a transaction like [`put_endpoint`] that also takes over the reservations in `bound` (claim key to revision).
 pub(crate) fn bind_endpoint(
     network: &Network,
     endpoint: &Endpoint,
-    seen: Option<u64>,
+    network_revision: Option<u64>,
     bound: &BTreeMap<String, u64>,
 ) -> Txn {
     let key = network_key(&network.id);
-    let txn = match seen {
+    let txn = match network_revision {
         Some(revision) => Txn::new().unchanged(key, revision),
         None => Txn::new().exists(key),
     };
@@ -260,39 +267,37 @@ pub(crate) fn bind_endpoint(
     })
 }
 
-/// Removes an endpoint with its name if its record is there; its claims stand alone then, with this value.
+/// Builds a transaction that deletes an endpoint and its name, and turns its claims into reservations for `owner`.
 pub(crate) fn return_endpoint(network: &Network, endpoint: &Endpoint, owner: &str) -> Txn {
-    let txn = unname_endpoint(endpoint);
+    let txn = delete_record_and_name(endpoint);
     endpoint.ep_iface.addresses().fold(txn, |txn, a| txn.put(claim_key(network, a.addr()), owner))
 }
 
-/// Removes an endpoint with its name and claims if its record is there; otherwise nothing (a conflict).
+/// Builds a transaction that deletes an endpoint with its name and claims. It conflicts if the record is missing.
 pub(crate) fn delete_endpoint(network: &Network, endpoint: &Endpoint) -> Txn {
-    let txn = unname_endpoint(endpoint);
+    let txn = delete_record_and_name(endpoint);
     endpoint.ep_iface.addresses().fold(txn, |txn, a| txn.delete(claim_key(network, a.addr())))
 }
 
-fn unname_endpoint(endpoint: &Endpoint) -> Txn {
+fn delete_record_and_name(endpoint: &Endpoint) -> Txn {
     let key = endpoint_key(endpoint);
     Txn::new().exists(key.clone()).delete(key).delete(endpoint_name_key(endpoint))
 }
 
-/// Writes a host, held by its lease.
+/// Builds a transaction that registers `host` until `lease` expires.
 pub(crate) fn put_host(host: &Host, lease: LeaseId) -> Txn {
     Txn::new().put_leased(host_key(&host.id), json(host), lease)
 }
 
-/// Writes a new sandbox.
 pub(crate) fn put_sandbox(sandbox: &Sandbox) -> Txn {
     Txn::new().put(sandbox_key(sandbox), json(sandbox))
 }
 
-/// Removes a sandbox.
 pub(crate) fn delete_sandbox(sandbox: &Sandbox) -> Txn {
     Txn::new().delete(sandbox_key(sandbox))
 }
 
-/// Reads every record below a prefix.
+/// Reads every record under `prefix`. Fails if any of them is invalid.
 pub(crate) fn list<T: DeserializeOwned>(store: &dyn Store, prefix: &'static str) -> Result<Vec<T>, Error> {
     let (entries, _) = store.list(prefix).map_err(Error::store("list", prefix))?;
     entries.into_iter().map(|entry| read(&entry.key, &entry.value)).collect()

@@ -1,4 +1,4 @@
-//! A network's record: our fields, and libnetwork's beside them, so that what reads its store reads ours.
+//! Serializes network records with libnetwork's fields added, so that tools that read its store can read them.
 
 use crate::schema::json;
 use ipnet::IpNet;
@@ -7,8 +7,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Written straight from the network: put together as a tree of values first, the record was a third of what a
-/// network's creation takes of the processor.
+/// A network record. It is serialized directly, because a `Value` tree cost 33% of the CPU time of creating a network.
 #[derive(Serialize)]
 struct Record<'a> {
     #[serde(flatten)]
@@ -17,7 +16,7 @@ struct Record<'a> {
     libnetwork: Libnetwork<'a>,
 }
 
-/// What libnetwork's record has besides (network.go, `MarshalJSON`). Only written: reading ignores it.
+/// The additional fields of libnetwork's record (`MarshalJSON` in network.go). Trunkline never reads them.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Libnetwork<'a> {
@@ -51,7 +50,7 @@ struct Generic<'a> {
     options: &'a BTreeMap<String, String>,
 }
 
-/// A pool as it was asked for. libnetwork knows prefixes only.
+/// The requested configuration of a pool. libnetwork supports only ranges in CIDR form.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct IpamConfig<'a> {
@@ -61,10 +60,10 @@ struct IpamConfig<'a> {
     aux_addresses: &'a BTreeMap<String, IpAddr>,
 }
 
-/// A pool as it was given.
+/// An allocated pool, in libnetwork's format.
 #[derive(Serialize)]
 struct IpamInfo {
-    /// JSON in a text, as libnetwork keeps it.
+    /// A JSON-encoded [`IpamData`].
     #[serde(rename = "IPAMData")]
     data: String,
     #[serde(rename = "PoolID")]
@@ -79,7 +78,7 @@ struct IpamData {
     pool: IpNet,
 }
 
-/// A network's record.
+/// Serializes `network` for the store, including the libnetwork fields.
 pub(crate) fn network_json(network: &Network) -> Vec<u8> {
     let driver = network.settings.driver;
     let (scope, space) =
@@ -112,7 +111,7 @@ fn subnets(network: &Network, ipv6: bool) -> impl Iterator<Item = &Subnet> {
 }
 
 fn ipam_config(network: &Network, ipv6: bool) -> String {
-    fn one(subnet: &Subnet) -> IpamConfig<'_> {
+    fn convert(subnet: &Subnet) -> IpamConfig<'_> {
         let sub_pool = match subnet.range {
             Some(AddressRange::Prefix(prefix)) => prefix.to_string(),
             Some(AddressRange::Span(..)) | None => String::new(),
@@ -120,22 +119,22 @@ fn ipam_config(network: &Network, ipv6: bool) -> String {
         let gateway = subnet.gateway.map(|gateway| gateway.to_string()).unwrap_or_default();
         IpamConfig { preferred_pool: subnet.prefix, sub_pool, gateway, aux_addresses: &subnet.aux }
     }
-    text(&subnets(network, ipv6).map(one).collect::<Vec<_>>())
+    json_string(&subnets(network, ipv6).map(convert).collect::<Vec<_>>())
 }
 
 fn ipam_info(network: &Network, ipv6: bool, space: &'static str) -> String {
-    let one = |subnet: &Subnet| {
+    let convert = |subnet: &Subnet| {
         let pool = subnet.prefix;
         let gateway = subnet.gateway.and_then(|gateway| IpNet::new(gateway, pool.prefix_len()).ok());
         let gateway = gateway.map(|gateway| gateway.to_string()).unwrap_or_default();
-        let data = text(&IpamData { address_space: space, gateway, pool });
+        let data = json_string(&IpamData { address_space: space, gateway, pool });
         IpamInfo { data, pool: format!("{space}/{pool}") }
     };
-    text(&subnets(network, ipv6).map(one).collect::<Vec<_>>())
+    json_string(&subnets(network, ipv6).map(convert).collect::<Vec<_>>())
 }
 
-/// JSON as libnetwork keeps it within JSON.
-fn text<T: Serialize>(value: &T) -> String {
+/// Encodes `value` as a JSON string, which is how libnetwork nests IPAM data in its records.
+fn json_string<T: Serialize>(value: &T) -> String {
     // As with `json`, this cannot fail.
     serde_json::to_string(value).unwrap_or_default()
 }

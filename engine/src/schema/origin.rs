@@ -3,8 +3,8 @@
 use model::{Network, NetworkId};
 use store::Txn;
 
-/// Networks that were made on this host, in its own store; those alone that take something from the host.
-pub(crate) fn made_here_key(network: &NetworkId) -> String {
+/// Returns the local store key that marks a host-access or passthru network as created on this host.
+pub(crate) fn origin_marker_key(network: &NetworkId) -> String {
     format!("made-here/{network}/")
 }
 
@@ -12,17 +12,17 @@ pub(crate) fn is_passthru(network: &Network) -> bool {
     network.settings.driver.traits().takes_parent
 }
 
-/// Whether a network takes something from the hosts that it is used on.
-pub(crate) fn takes_from_host(network: &Network) -> bool {
+/// Returns whether `network` adds host routes (host access) or takes over its parent interface (passthru).
+pub(crate) fn affects_host_networking(network: &Network) -> bool {
     network.settings.host_access || is_passthru(network)
 }
 
-/// Notes that root makes this network on this host.
-pub(crate) fn note_made_here(txn: Txn, network: &Network) -> Txn {
-    if takes_from_host(network) { txn.put(made_here_key(&network.id), "") } else { txn }
+/// Extends `txn` to mark `network` as created on this host, if it affects host networking.
+pub(crate) fn put_origin_marker(txn: Txn, network: &Network) -> Txn {
+    if affects_host_networking(network) { txn.put(origin_marker_key(&network.id), "") } else { txn }
 }
 
-/// Forgets it.
-pub(crate) fn forget_made_here(txn: Txn, network: &Network) -> Txn {
-    if takes_from_host(network) { txn.delete(made_here_key(&network.id)) } else { txn }
+/// Extends `txn` to delete the mark written by [`put_origin_marker`].
+pub(crate) fn delete_origin_marker(txn: Txn, network: &Network) -> Txn {
+    if affects_host_networking(network) { txn.delete(origin_marker_key(&network.id)) } else { txn }
 }

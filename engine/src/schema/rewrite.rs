@@ -1,24 +1,25 @@
-//! Changing a stored record without losing what a later version wrote into it.
+//! Updates stored records without losing fields that a newer version wrote.
 
 use crate::schema::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// The stored record with the content of `record`. Fields that `T` does not have stay as they are stored, at every
-/// depth: during a rolling upgrade a host of an earlier version changes records of a later one.
+/// Serializes `record`, preserving the fields of `stored` that `T` lacks, at any depth.
+///
+/// During a rolling upgrade, older hosts update records written by newer ones.
 pub(crate) fn rewritten<T: Serialize + DeserializeOwned>(stored: &[u8], record: &T) -> Vec<u8> {
     let known = serde_json::from_slice::<T>(stored).and_then(|stored| serde_json::to_value(&stored));
     let new = serde_json::to_value(record);
     let (Ok(mut fields), Ok(known), Ok(new)) = (serde_json::from_slice::<Value>(stored), known, new) else {
-        // What is stored is no such record.
+        // The stored value is not a valid `T`, so there is nothing to preserve.
         return json(record);
     };
     update(&mut fields, &known, new);
     json(&fields)
 }
 
-/// Makes `stored` what `new` says, but for what is not in `known`, which is as much of it as this program reads.
+/// Merges `new` into `stored`. `known` is the part of `stored` that this version understands; the rest is preserved.
 fn update(stored: &mut Value, known: &Value, new: Value) {
     match (stored, known, new) {
         (Value::Object(stored), Value::Object(known), Value::Object(new)) => {
@@ -30,7 +31,7 @@ fn update(stored: &mut Value, known: &Value, new: Value) {
                 }
             }
         }
-        // The elements of lists have no identity but their place: lists of one length are taken for the same.
+        // Array elements have no IDs, so match them by position if the length is unchanged.
         (Value::Array(stored), Value::Array(known), Value::Array(new))
             if stored.len() == new.len() && known.len() == new.len() =>
         {
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_a_later_version_stay_and_known_ones_are_as_written() {
+    fn rewrite_updates_known_fields_and_preserves_unknown_fields() {
         let stored = json!({"name": "a", "mtu": 1400, "colour": "blue", "parts": [{"size": 1, "weight": 5}]});
         let record = Record { name: "b".into(), mtu: None, parts: vec![Part { size: 2 }] };
         let expected = json!({"name": "b", "colour": "blue", "parts": [{"size": 2, "weight": 5}]});

@@ -2,7 +2,7 @@ use super::*;
 use model::NetworkSpec;
 use serde_json::{Map, Value, json};
 
-/// A network with all that records have.
+/// Builds a dual-stack overlay network with a gateway, a VNI and options.
 pub(crate) fn network(id: u8, name: &str, subnet: &str) -> Network {
     let options = [("com.docker.network.driver.overlay.vxlanid_list", "256"), ("peers", "lazy")];
     let spec = NetworkSpec {
@@ -32,11 +32,11 @@ pub(crate) fn network(id: u8, name: &str, subnet: &str) -> Network {
 }
 
 #[test]
-fn a_networks_record_has_what_libnetworks_has_and_reads_back_equal() {
+fn network_record_has_libnetwork_fields_and_round_trips() {
     let mut network = network(1, "demonet", "192.168.0.0/24");
     let key = network_key(&network.id);
     let fields: Map<String, Value> = serde_json::from_slice(&network_json(&network)).unwrap();
-    // As the overlay document prints it.
+    // These are the fields of a libnetwork overlay record.
     for name in [
         "addrSpace",
         "attachable",
@@ -70,7 +70,7 @@ fn a_networks_record_has_what_libnetworks_has_and_reads_back_equal() {
 }
 
 #[test]
-fn what_a_later_version_adds_is_ignored_and_survives_a_change() {
+fn unknown_fields_are_ignored_on_read_and_preserved_on_update() {
     let network = network(1, "demonet", "192.168.0.0/24");
     let mut fields: Map<String, Value> = serde_json::from_slice(&network_json(&network)).unwrap();
     fields.insert("colour".into(), "blue".into());
@@ -84,7 +84,7 @@ fn what_a_later_version_adds_is_ignored_and_survives_a_change() {
     store.commit(Txn::new().put(entry.key.clone(), entry.value.clone())).unwrap();
     let revision = store.get(&entry.key).unwrap().unwrap().revision;
     let entry = Entry { revision, ..entry };
-    assert!(store.commit(marked).is_err(), "of another revision");
+    assert!(store.commit(marked).is_err(), "a stale revision must conflict");
     let marked = store.commit(mark_network(&network, &entry)).unwrap();
     let stored =
         || -> Map<String, Value> { serde_json::from_slice(&store.get(&entry.key).unwrap().unwrap().value).unwrap() };
@@ -96,14 +96,14 @@ fn what_a_later_version_adds_is_ignored_and_survives_a_change() {
 }
 
 #[test]
-fn claims_name_their_subnet_and_address() {
+fn claim_key_encodes_subnet_and_address() {
     let network = network(1, "n", "192.168.0.0/24");
     for address in ["192.168.0.7", "fd00:1::7"] {
         let address: IpAddr = address.parse().unwrap();
         let key = claim_key(&network, address);
         assert_eq!(parse_claim(&key), Some(address), "{key}");
     }
-    // Another LAN's, and one that is kept with a smaller subnet's.
+    // In a second address space, addresses within the smaller subnet use that subnet's claim prefix.
     let mut second = self::network(2, "second", "192.168.0.0/16");
     second.subnets[0].plan.number = 1;
     second.subnets[0].share_claims(&network.subnets[0]);

@@ -1,70 +1,70 @@
-//! Reading records that other hosts wrote, or whoever else can write to the shared store. What no Trunkline writes is
-//! refused here, so that nothing behind this file has to expect it.
+//! Parses and validates untrusted records from the shared store, so that the rest of the engine can rely on them.
 
 use crate::Error;
 use crate::schema::{Removal, endpoint_key, host_key, known_key, network_key, read};
 use model::{Attachment, Endpoint, Host, Network};
 use std::net::IpAddr;
 
-/// The longest text that stands in a line for people: names of hosts, versions, containers' identifiers.
-const LONGEST: usize = 256;
-/// As `model::NetworkSpec` accepts them.
-const MOST_ANNOUNCEMENTS: u32 = 3;
-const MTU: std::ops::RangeInclusive<u32> = 68..=65_535;
+/// Maximum length of a displayed string, such as a host name, version or container ID.
+const MAX_STRING_BYTES: usize = 256;
+/// The limit on address announcements that `model::NetworkSpec` enforces.
+const MAX_ANNOUNCEMENTS: u32 = 3;
+const MTU_RANGE: std::ops::RangeInclusive<u32> = 68..=65_535;
 
-fn check(key: &str, holds: bool, reason: &'static str) -> Result<(), Error> {
-    if holds { Ok(()) } else { Err(Error::record(key, reason)) }
+fn check(key: &str, valid: bool, reason: &'static str) -> Result<(), Error> {
+    if valid { Ok(()) } else { Err(Error::record(key, reason)) }
 }
 
-/// Whether a text can stand in a log and on a terminal: an escape sequence would be obeyed there.
-fn is_plain(text: &str) -> bool {
-    text.len() <= LONGEST && !text.chars().any(char::is_control)
+/// Returns whether `text` is safe to log or print: bounded in length and free of control characters.
+fn is_printable(text: &str) -> bool {
+    text.len() <= MAX_STRING_BYTES && !text.chars().any(char::is_control)
 }
 
-/// Whether others can be sent packets there.
+/// Returns whether `address` is a unicast address at which another host could be reached.
 pub(crate) fn is_host_address(address: IpAddr) -> bool {
     let broadcast = matches!(address, IpAddr::V4(address) if address.is_broadcast());
     !(address.is_unspecified() || address.is_loopback() || address.is_multicast() || broadcast)
 }
 
-/// A network.
+/// Parses a network record and checks its key, announcement count and MTU.
 pub(crate) fn network(key: &str, value: &[u8]) -> Result<Network, Error> {
     let network: Network = read(key, value)?;
-    // Hosts that share a store have a record each for their own addresses. One that was moved there from a host's own
-    // store has them still: they stay claimed, and each host gets others.
+    // In a cluster, each host has a separate host-access record. A network imported from a standalone host may still
+    // list addresses here. They stay claimed, but no host uses them.
     let network = Network { host_access_addresses: Vec::new(), ..network };
     check(key, key == network_key(&network.id), "the network ID does not match the key")?;
-    check(key, network.settings.advertise.count <= MOST_ANNOUNCEMENTS, "the announcement count exceeds the limit")?;
-    check(key, network.settings.mtu.is_none_or(|mtu| MTU.contains(&mtu)), "the MTU is out of range")?;
+    check(key, network.settings.advertise.count <= MAX_ANNOUNCEMENTS, "the announcement count exceeds the limit")?;
+    check(key, network.settings.mtu.is_none_or(|mtu| MTU_RANGE.contains(&mtu)), "the MTU is out of range")?;
     Ok(network)
 }
 
-/// An endpoint of any host. Where its link lives is no other host's affair, and this host knows that of its own.
+/// Parses and validates an endpoint record. Discards its attachment, because only local copies are trusted for that.
 pub(crate) fn endpoint(key: &str, value: &[u8]) -> Result<Endpoint, Error> {
     let endpoint = Endpoint { attachment: Attachment::remote(), ..read(key, value)? };
     check(key, key == endpoint_key(&endpoint), "the endpoint does not match the key")?;
     let owner = endpoint.owner.as_ref();
-    let plain = owner.is_none_or(|owner| is_plain(&owner.container) && is_plain(&owner.ifname));
-    check(key, plain, "the owner name is too long or contains control characters")?;
+    let printable = owner.is_none_or(|owner| is_printable(&owner.container) && is_printable(&owner.ifname));
+    check(key, printable, "the owner name is too long or contains control characters")?;
     Ok(endpoint)
 }
 
-/// A host.
+/// Parses a host record and checks its key, name and version.
 pub(crate) fn host(key: &str, value: &[u8]) -> Result<Host, Error> {
     let host: Host = read(key, value)?;
     check(key, key == host_key(&host.id) || key == known_key(&host.id), "the host ID does not match the key")?;
-    let plain = is_plain(&host.name) && is_plain(&host.version);
-    check(key, plain, "the host name or version is too long or contains control characters")?;
+    let printable = is_printable(&host.name) && is_printable(&host.version);
+    check(key, printable, "the host name or version is too long or contains control characters")?;
     Ok(host)
 }
 
-/// Word of a host's removal.
+/// Parses and validates a host eviction record.
 pub(crate) fn removal(key: &str, value: &[u8]) -> Result<Removal, Error> {
     let removal: Removal = read(key, value)?;
-    let nonce = removal.nonce.len() <= LONGEST && removal.nonce.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let nonce =
+        removal.nonce.len() <= MAX_STRING_BYTES && removal.nonce.bytes().all(|byte| byte.is_ascii_alphanumeric());
     check(
         key,
-        nonce && is_plain(&removal.by),
+        nonce && is_printable(&removal.by),
         "the author or nonce of the host removal is too long or contains invalid characters",
     )?;
     Ok(removal)
@@ -76,28 +76,28 @@ mod tests {
     use crate::schema::json;
     use model::{HostId, Timestamp};
 
-    /// Of a network that was made on one host's own store, and carried to a shared one.
+    /// A network imported from a standalone host can contain host-access addresses.
     #[test]
-    fn a_networks_record_gives_hosts_no_addresses() {
+    fn network_validation_drops_host_access_addresses() {
         let net = crate::schema::tests::network(1, "n", "192.168.0.0/24");
         let moved = Network { host_access_addresses: vec![[8, 8, 8, 8].into()], ..net.clone() };
         assert_eq!(network(&network_key(&net.id), &json(&moved)).unwrap(), net);
     }
 
     #[test]
-    fn what_no_trunkline_writes_is_refused() {
+    fn invalid_network_and_host_records_are_rejected() {
         let good = crate::schema::tests::network(1, "n", "192.168.0.0/24");
         let key = network_key(&good.id);
-        let refused = |change: &dyn Fn(&mut Network)| {
+        let rejected = |change: &dyn Fn(&mut Network)| {
             let mut network = good.clone();
             change(&mut network);
             super::network(&key, &json(&network)).is_err()
         };
-        assert!(!refused(&|_| {}));
-        assert!(refused(&|n| n.id = model::NetworkId::from_entropy([2; 32])));
-        assert!(refused(&|n| n.settings.advertise.count = u32::MAX));
-        assert!(refused(&|n| n.settings.mtu = Some(u32::MAX)));
-        // The reason tells what stands there, and goes to a log.
+        assert!(!rejected(&|_| {}));
+        assert!(rejected(&|n| n.id = model::NetworkId::from_entropy([2; 32])));
+        assert!(rejected(&|n| n.settings.advertise.count = u32::MAX));
+        assert!(rejected(&|n| n.settings.mtu = Some(u32::MAX)));
+        // The error quotes the invalid value and is logged, so it must not contain control characters.
         let kind = "\u{1b}]0;owned\u{7}\nline".to_owned();
         let mut record = serde_json::to_value(&good).unwrap();
         record["settings"]["driver"]["kind"] = kind.into();
@@ -120,14 +120,14 @@ mod tests {
             assert_eq!(host(&key, &json(&good)).unwrap(), good);
         }
         assert!(host("host/x/", &json(&good)).is_err());
-        for name in ["\u{1b}]0;owned\u{7}", "a\u{9b}2J", &"x".repeat(LONGEST + 1)] {
+        for name in ["\u{1b}]0;owned\u{7}", "a\u{9b}2J", &"x".repeat(MAX_STRING_BYTES + 1)] {
             assert!(host(&host_key(&id), &json(&Host { name: name.into(), ..good.clone() })).is_err(), "{name:?}");
         }
     }
 
     #[test]
-    fn addresses_that_packets_can_be_sent_to() {
-        for (address, is) in [
+    fn host_address_must_be_unicast_and_not_loopback() {
+        for (address, expected) in [
             ("192.168.56.11", true),
             ("fe80::1", true),
             ("0.0.0.0", false),
@@ -138,7 +138,7 @@ mod tests {
             ("::1", false),
             ("ff02::1", false),
         ] {
-            assert_eq!(is_host_address(address.parse().unwrap()), is, "{address}");
+            assert_eq!(is_host_address(address.parse().unwrap()), expected, "{address}");
         }
     }
 }

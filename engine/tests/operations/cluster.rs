@@ -8,7 +8,7 @@ use model::request::EndpointSpec;
 use model::{ErrorCode, FindingCode, Runtime, VlanProtocol, VlanTag};
 use plan::ObservedKind;
 use testkit::until;
-use trunkline_engine::{EngineEndpoint, EngineNetwork};
+use trunkline_engine::{RuntimeEndpoint, RuntimeNetwork};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
@@ -243,10 +243,10 @@ fn prune_keeps_network_bound_by_remote_runtime() {
     let (a, b) = (cluster.hosts[0].engine(), cluster.hosts[1].engine());
     let id = "d".repeat(64);
     let network = spec("overlay", "", &["10.9.0.0/24"], &[]);
-    let binding = EngineNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
+    let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
     b.bind_network(Runtime::Docker, &binding).unwrap();
     let pruned = a.prune_networks().unwrap();
-    assert!(pruned.removed.is_empty() && pruned.kept[0].contains("docker network on host host"), "{pruned:?}");
+    assert!(pruned.removed.is_empty() && pruned.kept[0].contains("Docker network on host host"), "{pruned:?}");
     assert_error(&a.remove_network("n").unwrap_err(), ErrorCode::NetworkInUse, &["--force"]);
     b.unbind_network(Runtime::Docker, &id).unwrap();
     assert_eq!(a.prune_networks().unwrap().removed, ["n"]);
@@ -262,11 +262,12 @@ fn join_recreates_deleted_parent() {
     // On host b, the VLAN interface was created manually.
     let tag = VlanTag { id: 20.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
     b.kernel.add_host_link("eth0.20", ObservedKind::Vlan(tag));
-    let binding = EngineNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
+    let binding =
+        RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
     let engine = b.engine();
     engine.bind_network(Runtime::Docker, &binding).unwrap();
     let endpoint = "e".repeat(64);
-    engine.create_endpoint(Runtime::Docker, &binding.id, &endpoint, &EngineEndpoint::default()).unwrap();
+    engine.create_endpoint(Runtime::Docker, &binding.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
     b.kernel.remove_host_link("eth0.20");
     engine.join_endpoint(Runtime::Docker, &endpoint, "/run/netns/absent".as_ref()).unwrap();
     assert!(b.host_links().iter().any(|link| link == "eth0.20"));

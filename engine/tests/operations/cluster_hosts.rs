@@ -286,7 +286,7 @@ fn gossip_events_apply_only_during_outage() {
     assert_eq!(a.engine().answer_peer_lookup(format!("{} 10.9.0.250", d0.network_id).as_bytes()), None);
     let new = "f".repeat(64);
     let join = format!("jl {} {} {new}", b.vtep, c0.network_id);
-    let deliver = |payload: &str| a.engine().heard_event(&join, payload.as_bytes());
+    let deliver = |payload: &str| a.engine().handle_gossip_event(&join, payload.as_bytes());
     deliver("join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 7");
     assert_eq!(a.peers("n").unwrap().len(), 2, "gossip must be ignored while the store is reachable");
     a.disconnect_store();
@@ -294,7 +294,7 @@ fn gossip_events_apply_only_during_outage() {
     assert_eq!(a.peers("n").unwrap().len(), 4);
     let left = format!("jl {} {} {}", b.vtep, d0.network_id, d0.id);
     let gone = format!("leave {} 255.255.255.0 {}\n1000 8", d0.addresses[0].addr(), d0.mac.unwrap());
-    a.engine().heard_event(&left, gone.as_bytes());
+    a.engine().handle_gossip_event(&left, gone.as_bytes());
     assert!(!a.has_peer("n", &d0));
     a.reconnect_store();
     cluster.converge("n");
@@ -327,7 +327,7 @@ fn replayed_and_spoofed_gossip_events_are_ignored() {
     a.disconnect_store();
     let deliver = |event: &str| {
         let (name, payload) = event.split_once('|').unwrap();
-        a.engine().heard_event(name, payload.as_bytes());
+        a.engine().handle_gossip_event(name, payload.as_bytes());
     };
     for event in recorded.iter().chain(recorded.iter().rev()) {
         deliver(event);

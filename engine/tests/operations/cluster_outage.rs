@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use testkit::until;
-use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, Kind, PoolId};
+use trunkline_engine::{Error, Kind, PoolId, RuntimeEndpoint, RuntimeNetwork};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
@@ -50,11 +50,11 @@ fn attach_waits_for_store_after_boot() {
     let a = &cluster.hosts[0];
     cluster.overlay("n", NET, &[]);
     let binding =
-        EngineNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+        RuntimeNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
     a.engine().bind_network(model::Runtime::Docker, &binding).unwrap();
     a.stop();
     a.connection.set(Condition::Disconnected);
-    *a.late_store.lock().unwrap() = Duration::from_secs(60);
+    *a.store_startup_timeout.lock().unwrap() = Duration::from_secs(60);
     a.start();
     let (engine, pool) = (a.engine(), "10.9.0.0/24".parse().unwrap());
     std::thread::scope(|scope| {
@@ -217,7 +217,7 @@ fn docker_starts_containers_during_outage() {
         let [a, b] = &cluster.hosts[..] else { unreachable!() };
         cluster.overlay("n", NET, &[]);
         let binding =
-            EngineNetwork { id: NETWORK.into(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+            RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
         a.engine().bind_network(Docker, &binding).unwrap();
         let start = |container: &str| {
             let address = a.engine().request_address(Docker, &pool, None, false)?;
@@ -225,7 +225,7 @@ fn docker_starts_containers_during_outage() {
                 a.restart();
             }
             let ipnet::IpNet::V4(addr) = address else { unreachable!() };
-            let requested = EngineEndpoint { addr: Some(addr), ..EngineEndpoint::default() };
+            let requested = RuntimeEndpoint { addr: Some(addr), ..RuntimeEndpoint::default() };
             a.engine().create_endpoint(Docker, NETWORK, container, &requested)?;
             a.engine().join_endpoint(Docker, container, sandbox)?;
             Ok::<_, Error>(address.addr())
@@ -301,10 +301,10 @@ fn dhcp_address_is_reused_during_outage() {
     let responder = Arc::clone(&server);
     a.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
     let lan = spec("macvlan", "n", &[], &[("parent", "eth0"), ("dhcp", "true")]);
-    a.engine().bind_network(Docker, &EngineNetwork { id: network.clone(), existing: None, spec: lan }).unwrap();
-    let requested = EngineEndpoint { mac: "02:00:00:00:00:07".parse().ok(), ..EngineEndpoint::default() };
+    a.engine().bind_network(Docker, &RuntimeNetwork { id: network.clone(), existing: None, spec: lan }).unwrap();
+    let requested = RuntimeEndpoint { mac: "02:00:00:00:00:07".parse().ok(), ..RuntimeEndpoint::default() };
     let previous = a.engine().create_endpoint(Docker, &network, "c", &requested).unwrap();
-    let any = EngineEndpoint::default();
+    let any = RuntimeEndpoint::default();
     let other = a.engine().create_endpoint(Docker, &network, "d", &any).unwrap();
     a.disconnect_store();
     for restart in [false, true] {
@@ -336,12 +336,12 @@ fn static_address_stays_reserved_during_outage() {
         let a = &cluster.hosts[0];
         cluster.overlay("n", NET, &[]);
         let binding =
-            EngineNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+            RuntimeNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
         a.engine().bind_network(Docker, &binding).unwrap();
         let start = |container: &str, ip: Option<&str>| {
             let address = a.engine().request_address(Docker, &pool, ip.map(|ip| ip.parse().unwrap()), false)?;
             let ipnet::IpNet::V4(addr) = address else { unreachable!() };
-            let requested = EngineEndpoint { addr: Some(addr), ..EngineEndpoint::default() };
+            let requested = RuntimeEndpoint { addr: Some(addr), ..RuntimeEndpoint::default() };
             a.engine().create_endpoint(Docker, &network, container, &requested)?;
             Ok::<_, Error>(address.addr().to_string())
         };

@@ -12,7 +12,7 @@ use model::request::EndpointSpec;
 use plan::Route;
 use std::path::Path;
 use testkit::until;
-use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, PoolId, PoolRequest};
+use trunkline_engine::{Error, PoolId, PoolRequest, RuntimeEndpoint, RuntimeNetwork};
 
 const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
 const ENDPOINT: &str = "e1d0000000000000000000000000000000000000000000000000000000000001";
@@ -25,7 +25,7 @@ fn pool() -> PoolId {
 fn send_request(fixture: &TestEngine, driver: &str, request_index: usize) -> Result<(), Error> {
     let engine = &fixture.engine;
     let (gateway, address) = ("10.1.0.1".parse().unwrap(), "10.1.0.140".parse().unwrap());
-    let requested = EngineEndpoint { addr: "10.1.0.140/24".parse().ok(), ..EngineEndpoint::default() };
+    let requested = RuntimeEndpoint { addr: "10.1.0.140/24".parse().ok(), ..RuntimeEndpoint::default() };
     let (subnet, range) = (Some("10.1.0.0/24".into()), Some("10.1.0.128/25".into()));
     let options: &[(&str, &str)] =
         if driver == "macvlan" { &[("parent", "eth0.7"), ("host_access", "true")] } else { &[] };
@@ -35,7 +35,7 @@ fn send_request(fixture: &TestEngine, driver: &str, request_index: usize) -> Res
         0 => engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).map(drop),
         1 => engine.request_address(Docker, &pool(), Some(gateway), true).map(drop),
         2 => {
-            engine.bind_network(Docker, &EngineNetwork { id: NETWORK.into(), existing: None, spec: network }).map(drop)
+            engine.bind_network(Docker, &RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network }).map(drop)
         }
         3 => engine.request_address(Docker, &pool(), Some(address), false).map(drop),
         4 => engine.create_endpoint(Docker, NETWORK, ENDPOINT, &requested).map(drop),
@@ -166,7 +166,7 @@ fn pending_link_survives_restart() {
     fixture.reopen();
     assert_eq!(waiting(&fixture), link);
     let handoff = fixture.engine.join_endpoint(Docker, ENDPOINT, Path::new("/run/netns/other")).unwrap();
-    assert_eq!((handoff.link, handoff.routes.len(), handoff.lets_out), (link, 1, false));
+    assert_eq!((handoff.link, handoff.routes.len(), handoff.allows_runtime_gateway), (link, 1, false));
     (7..REQUEST_COUNT).for_each(|request_index| send_request(&fixture, "macvlan", request_index).unwrap());
     assert!(fixture.keys().is_empty());
 }
@@ -214,7 +214,7 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
     for (pool, id) in pools.iter().zip(&networks) {
         let mut network = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
         network.ip_ranges = pool.range.iter().map(ToString::to_string).collect();
-        fixture.engine.bind_network(Docker, &EngineNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
+        fixture.engine.bind_network(Docker, &RuntimeNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
     }
     let addresses = ["10.1.0.22", "10.1.0.140"];
     for (pool, address) in pools.iter().zip(addresses) {
@@ -225,7 +225,8 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
     // Each round simulates starting and stopping a container.
     for round in 0..2 {
         for ((pool, network), address) in pools.iter().zip(&networks).zip(addresses) {
-            let requested = EngineEndpoint { addr: format!("{address}/24").parse().ok(), ..EngineEndpoint::default() };
+            let requested =
+                RuntimeEndpoint { addr: format!("{address}/24").parse().ok(), ..RuntimeEndpoint::default() };
             let again = fixture.engine.request_address(Docker, pool, address.parse().ok(), false);
             again.unwrap_or_else(|error| panic!("round {round}: {error}"));
             fixture.engine.create_endpoint(Docker, network, ENDPOINT, &requested).unwrap();

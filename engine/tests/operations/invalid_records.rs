@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use store::{Store, Txn};
 use testkit::until;
-use trunkline_engine::{Caller, EngineEndpoint, EngineNetwork, PoolRequest, validate_write};
+use trunkline_engine::{Caller, PoolRequest, RuntimeEndpoint, RuntimeNetwork, validate_write};
 
 /// Parseable but invalid values: part of a key, a JSON pointer, and the new string.
 const INVALID_FIELDS: &[(&str, &str, &str)] = &[
@@ -59,9 +59,9 @@ impl Host {
         let request = SandboxRequest { name: "c".into(), pid, endpoints, ..SandboxRequest::default() };
         fixture.engine.create_sandbox(Caller::ROOT, &request).unwrap();
         let docker =
-            EngineNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
+            RuntimeNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
         fixture.engine.bind_network(Docker, &docker).unwrap();
-        fixture.engine.create_endpoint(Docker, &docker.id, &"e".repeat(64), &EngineEndpoint::default()).unwrap();
+        fixture.engine.create_endpoint(Docker, &docker.id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
         let pool = PoolRequest { subnet: Some("10.3.0.0/24".into()), ..PoolRequest::default() };
         fixture.engine.request_pool(&pool).unwrap();
         let host = Self { fixture, containers, dhcp };

@@ -253,7 +253,8 @@ fn ipv6_gateway_defaults_to_link_local_router() {
 fn network_with_parent_gets_no_default_subnet() {
     let fixture = TestEngine::new();
     fixture.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
-    let warning = "no subnet specified, so containers will not get IP addresses; hint: add --subnet 192.168.1.0/24";
+    let warning = "no subnet specified, so containers will not get IP addresses; hint: add \
+                   --subnet 192.168.1.0/24 or -o dhcp=true";
     assert_eq!(fixture.create(&spec("macvlan", "n", &[], &parent("eth0"))).unwrap(), [warning]);
     let sandbox = fixture.sandbox("c1");
     let endpoint = fixture.connect("n", "c1", EndpointSpec::default()).unwrap();

@@ -7,7 +7,7 @@ use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use std::time::Duration;
 use testkit::until;
-use trunkline_engine::{EngineEndpoint, EngineNetwork, Error, Kind};
+use trunkline_engine::{Error, Kind, RuntimeEndpoint, RuntimeNetwork};
 
 const NET: &[&str] = &["192.0.2.0/24"];
 const LAN: &[(&str, &str)] = &[("parent", "eth0")];
@@ -19,7 +19,7 @@ fn eth0() -> model::LinkName {
 /// Binds a Docker network to the existing network `n` and returns the Docker network ID.
 fn bind_docker(fixture: &TestEngine, subnets: &[&str]) -> String {
     let network =
-        EngineNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("macvlan", "", subnets, LAN) };
+        RuntimeNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("macvlan", "", subnets, LAN) };
     fixture.engine.bind_network(Docker, &network).unwrap();
     network.id
 }
@@ -139,10 +139,10 @@ fn docker_avoids_external_addresses_with_any_ipam_driver() {
     let reserved = fixture.engine.request_address(Docker, &NET[0].parse().unwrap(), None, false);
     assert_eq!(reserved.unwrap().to_string(), "192.0.2.4/24");
     add_device(&fixture, "192.0.2.5", "02:00:00:00:00:05");
-    let created = fixture.engine.create_endpoint(Docker, &network, "e1", &EngineEndpoint::default());
+    let created = fixture.engine.create_endpoint(Docker, &network, "e1", &RuntimeEndpoint::default());
     assert_eq!(created.unwrap().addr, "192.0.2.6/24".parse().ok());
     add_device(&fixture, "192.0.2.200", "02:00:00:00:00:c8");
-    let local = EngineEndpoint { addr: "192.0.2.200/24".parse().ok(), ..EngineEndpoint::default() };
+    let local = RuntimeEndpoint { addr: "192.0.2.200/24".parse().ok(), ..RuntimeEndpoint::default() };
     let error = fixture.engine.create_endpoint(Docker, &network, "e2", &local).unwrap_err();
     assert_error(&error, ErrorCode::AddressInUse, &["02:00:00:00:00:c8", "--ipam-driver trunkline"]);
 }

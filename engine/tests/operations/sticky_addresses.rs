@@ -87,7 +87,7 @@ fn docker_static_addresses_are_reused_last_after_restart() {
     let mut fixture = TestEngine::new();
     fixture.create(&spec("macvlan", "n", &["192.0.2.0/29"], LAN)).unwrap();
     let pool: trunkline_engine::PoolId = "192.0.2.0/29".parse().unwrap();
-    let network = trunkline_engine::EngineNetwork {
+    let network = trunkline_engine::RuntimeNetwork {
         id: "d0c0".repeat(16),
         existing: Some("n".into()),
         spec: spec("macvlan", "", &["192.0.2.0/29"], LAN),
@@ -96,7 +96,7 @@ fn docker_static_addresses_are_reused_last_after_restart() {
     let start = |fixture: &TestEngine, container: &str, ip: Option<&str>| {
         let address = fixture.engine.request_address(Docker, &pool, ip.map(|ip| ip.parse().unwrap()), false).unwrap();
         let ipnet::IpNet::V4(addr) = address else { unreachable!() };
-        let requested = trunkline_engine::EngineEndpoint { addr: Some(addr), ..Default::default() };
+        let requested = trunkline_engine::RuntimeEndpoint { addr: Some(addr), ..Default::default() };
         fixture.engine.create_endpoint(Docker, &network.id, container, &requested).unwrap();
         address.addr().to_string()
     };

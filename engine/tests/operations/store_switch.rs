@@ -10,7 +10,7 @@ use model::Runtime::Docker;
 use store::Store;
 use store::transfer::{self, ImportMode};
 use testkit::until;
-use trunkline_engine::{EngineEndpoint, EngineNetwork, is_shared_record};
+use trunkline_engine::{RuntimeEndpoint, RuntimeNetwork, is_shared_record};
 
 /// Returns the link names in container `c`, on the host, and in the namespace of overlay `n`.
 fn links(host: &TestHost) -> [Vec<String>; 3] {
@@ -36,9 +36,9 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     host.engine().create_network(&spec("overlay", "n", &["10.9.0.0/24"], &[])).unwrap();
     host.attach("n", "c").unwrap();
     let id = "d".repeat(64);
-    let binding = EngineNetwork { id: id.clone(), existing: Some("n".into()), spec: spec("overlay", "", &[], &[]) };
+    let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: spec("overlay", "", &[], &[]) };
     host.engine().bind_network(Docker, &binding).unwrap();
-    host.engine().create_endpoint(Docker, &id, &"e".repeat(64), &EngineEndpoint::default()).unwrap();
+    host.engine().create_endpoint(Docker, &id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
     let sandbox = host.sandbox("docker");
     host.engine().join_endpoint(Docker, &"e".repeat(64), &sandbox.path).unwrap();
     let (before, local) = (links(host), host.local_endpoints());
@@ -78,7 +78,7 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     let engine = host.engine();
     engine.leave_endpoint(Docker, &"e".repeat(64)).unwrap();
     engine.delete_endpoint(Docker, &"e".repeat(64)).unwrap();
-    engine.create_endpoint(Docker, &id, &"f".repeat(64), &EngineEndpoint::default()).unwrap();
+    engine.create_endpoint(Docker, &id, &"f".repeat(64), &RuntimeEndpoint::default()).unwrap();
     engine.join_endpoint(Docker, &"f".repeat(64), &sandbox.path).unwrap();
     engine.create_network(&spec("overlay", "gone", &["10.7.0.0/24"], &[])).unwrap();
     copy_records(

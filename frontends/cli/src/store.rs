@@ -102,7 +102,7 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
     let rejected = |reason: &str| Error::Import { reason: reason.into() };
     let config = config(&args.store)?.unwrap_or_else(StoreConfig::default_embedded);
     let into = match (args.merge, args.replace) {
-        (true, _) => ImportMode::Merge { owned: ::daemon::sole_owner },
+        (true, _) => ImportMode::Merge { owned: ::daemon::describe_unique_key },
         (_, true) => ImportMode::Replace { replaced: ::daemon::is_shared_record },
         _ => ImportMode::Empty,
     };

@@ -6,7 +6,7 @@
 use crate::Error;
 use crate::listen::{self, Socket, SocketFile};
 use crate::serve::{ACCEPT_BACKOFF, shutdown_requested};
-use engine::{Engine, NameFollower};
+use engine::{DnsSubscriber, Engine};
 use kernel::{Kernel, Netns};
 use model::dns::{DnsListener, DnsUpdate};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -120,7 +120,7 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
     }
     stream.set_nonblocking(false)?;
     set_socket_timeout(&stream, Timeout::Send, Some(SEND_TIMEOUT))?;
-    let subscriber = task::block_in_place(|| source.engine.follow_names());
+    let subscriber = task::block_in_place(|| source.engine.subscribe_names());
     let work = move || match send_updates(&stream, &source, subscriber) {
         // The DNS server disconnected.
         Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {}
@@ -132,7 +132,7 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
 }
 
 /// Sends a snapshot followed by incremental updates, until the DNS server disconnects or the subscription ends.
-fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: NameFollower) -> io::Result<()> {
+fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscriber) -> io::Result<()> {
     let (mut sent, mut warned) = (BTreeSet::new(), BTreeSet::new());
     while let Some(update) = subscriber.next(POLL_INTERVAL) {
         if is_closed(stream) {
@@ -154,7 +154,7 @@ fn sync_listeners(
     warned: &mut BTreeSet<SocketAddr>,
 ) -> io::Result<()> {
     let host_addresses = source.host_addresses.iter().map(|at| (host_listener(*at), Netns::Host));
-    let now: Vec<(DnsListener, Netns)> = host_addresses.chain(source.engine.name_listeners()).collect();
+    let now: Vec<(DnsListener, Netns)> = host_addresses.chain(source.engine.dns_listeners()).collect();
     let removed: Vec<DnsListener> = sent.iter().filter(|t| !now.iter().any(|(n, _)| n == *t)).cloned().collect();
     for listener in removed {
         sent.remove(&listener);

@@ -4,7 +4,7 @@
 //! service names. The daemon therefore queries both once the container is running.
 
 use crate::Error;
-use engine::{Engine, News};
+use engine::{Engine, RecvResult};
 use model::Runtime::Docker;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -53,7 +53,7 @@ struct EndpointSettings {
 
 /// Starts a thread that copies container names from Docker to their endpoints. It exits when the engine stops.
 pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> Result<JoinHandle<()>, Error> {
-    let (_, mut events) = engine.follow_events(None);
+    let (_, mut events) = engine.subscribe_events(None);
     let work = move || {
         let (mut named, mut backoff, mut warned) = (BTreeSet::new(), MIN_BACKOFF, false);
         loop {
@@ -76,20 +76,20 @@ pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> Result<JoinHandle<(
             let deadline = Instant::now() + backoff;
             loop {
                 match events.next(deadline.saturating_duration_since(Instant::now())) {
-                    News::Event(event) if event.object == "endpoint" && event.action == "connect" => {
+                    RecvResult::Event(event) if event.object == "endpoint" && event.action == "connect" => {
                         backoff = MIN_BACKOFF;
                         break;
                     }
-                    News::Event(_) => {}
-                    News::Nothing => {
+                    RecvResult::Event(_) => {}
+                    RecvResult::Timeout => {
                         // Refresh all names periodically, because containers can be renamed.
                         if backoff == MAX_BACKOFF {
                             named.clear();
                         }
                         break;
                     }
-                    News::Behind => events = engine.follow_events(None).1,
-                    News::End => return,
+                    RecvResult::Lagged => events = engine.subscribe_events(None).1,
+                    RecvResult::Closed => return,
                 }
             }
         }

@@ -12,7 +12,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use engine::{Follower, News};
+use engine::{EventSubscriber, RecvResult};
 use hyper::body::Frame;
 use model::view::Event;
 use model::{ErrorCode, Timestamp};
@@ -40,7 +40,7 @@ pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) ->
         })?),
     };
     let (past, live) = if follow {
-        let (past, subscriber) = app.engine.follow_events(since);
+        let (past, subscriber) = app.engine.subscribe_events(since);
         (past, Some(spawn_forwarder(subscriber)?))
     } else {
         (app.engine.events_since(since.unwrap_or(Timestamp(0))), None)
@@ -77,7 +77,7 @@ impl HttpBody for EventStream {
 }
 
 /// Starts a thread that sends each new event to the returned channel as a line of JSON.
-fn spawn_forwarder(subscriber: Follower) -> Result<Receiver<Bytes>, ApiError> {
+fn spawn_forwarder(subscriber: EventSubscriber) -> Result<Receiver<Bytes>, ApiError> {
     let (lines, receiver) = channel(CHANNEL_CAPACITY);
     let started = std::thread::Builder::new().name("events".into()).spawn(move || forward(subscriber, &lines));
     started
@@ -87,17 +87,17 @@ fn spawn_forwarder(subscriber: Follower) -> Result<Receiver<Bytes>, ApiError> {
 
 /// Forwards events until the client disconnects, the engine stops, or the client falls so far behind that events are
 /// lost.
-fn forward(mut subscriber: Follower, lines: &Sender<Bytes>) {
+fn forward(mut subscriber: EventSubscriber, lines: &Sender<Bytes>) {
     while !lines.is_closed() {
         let line = match subscriber.next(DISCONNECT_POLL_INTERVAL) {
-            News::Event(event) => line(&*event),
-            News::Nothing => continue,
-            News::Behind => {
+            RecvResult::Event(event) => line(&*event),
+            RecvResult::Timeout => continue,
+            RecvResult::Lagged => {
                 // Sending fails only if the client has already disconnected.
                 let _ = lines.blocking_send(line(&lagged_error()));
                 return;
             }
-            News::End => return,
+            RecvResult::Closed => return,
         };
         if lines.blocking_send(line).is_err() {
             return;
@@ -106,7 +106,7 @@ fn forward(mut subscriber: Follower, lines: &Sender<Bytes>) {
 }
 
 fn lagged_error() -> ErrorBody {
-    let max = engine::EVENTS_KEPT;
+    let max = engine::EVENT_LOG_CAPACITY;
     let error = format!(
         "events were dropped because the client fell more than {max} events behind; hint: reconnect with --since to \
          replay the events that are still buffered"

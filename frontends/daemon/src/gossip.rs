@@ -172,7 +172,7 @@ impl EventLoop {
         match event {
             Event::User(event) => {
                 if let Some(payload) = self.membership.verify_event(&event.name, &event.payload) {
-                    self.engine.heard_event(&event.name, payload);
+                    self.engine.handle_gossip_event(&event.name, payload);
                 }
             }
             Event::Query(query) => self.handle_query(&query),
@@ -242,7 +242,9 @@ fn join_registered(engine: &Engine, membership: &Membership, stopped: &Receiver<
         let mut addresses = Vec::new();
         let is_missing = |host: &HostView| !host.this && host.status == HostState::Alive;
         for host in engine.hosts().into_iter().filter(is_missing).filter(|host| !membership.is_alive(&host.name)) {
-            let Some(address) = host.gossip.filter(|address| engine.may_be_anothers(address.ip())) else { continue };
+            let Some(address) = host.gossip.filter(|address| engine.is_valid_peer_address(address.ip())) else {
+                continue;
+            };
             if membership.has_live_member_at(&host.name, address) {
                 if last_attempts.get(&host.name).is_some_and(|tried| tried.elapsed() < UNAUTHENTICATED_RETRY_INTERVAL) {
                     continue;

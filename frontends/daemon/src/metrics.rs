@@ -139,7 +139,7 @@ impl Metrics {
         );
         let failures = self.store.failures.get();
         scrape.counter("trunkline_store_failures_total", "Failed store transactions, excluding conflicts.", failures);
-        if let Some(revision) = engine.seen_revision() {
+        if let Some(revision) = engine.watched_revision() {
             scrape.gauge(
                 "trunkline_store_seen_revision",
                 "Latest store revision that this host has processed.",

@@ -227,7 +227,7 @@ fn prune_rejects_query_parameters_and_removes_nothing() {
 }
 
 /// Enough events to overflow both the engine's event log and the connection's buffers.
-const OVERFLOW_EVENTS: usize = engine::EVENTS_KEPT + MAX_IN_FLIGHT_EVENTS;
+const OVERFLOW_EVENTS: usize = engine::EVENT_LOG_CAPACITY + MAX_IN_FLIGHT_EVENTS;
 
 /// Upper bound for the number of events buffered in the socket and the server for a client that is not reading.
 const MAX_IN_FLIGHT_EVENTS: usize = 2048;

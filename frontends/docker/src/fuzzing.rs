@@ -1,14 +1,14 @@
 //! Exposes the Docker request parsers to the fuzz target.
 
 use crate::{Error, ipam, network, read, wire};
-use engine::{EngineNetwork, PoolId};
+use engine::{PoolId, RuntimeNetwork};
 use model::DriverKind;
 
 /// Parses `body` as each nontrivial request type and returns the resulting network and pool ID.
 ///
 /// # Errors
 /// Returns the first parse or validation error.
-pub fn parse_requests(body: &[u8]) -> Result<(EngineNetwork, Option<PoolId>), Error> {
+pub fn parse_requests(body: &[u8]) -> Result<(RuntimeNetwork, Option<PoolId>), Error> {
     let request = network::network(DriverKind::Macvlan, read(body)?)?;
     let endpoint: wire::CreateEndpoint = read(body)?;
     network::endpoint_request(&endpoint.interface)?;

@@ -6,7 +6,7 @@ use crate::wire::{
     Interface, InterfaceName, InterfaceResponse, IpamData, Join, JoinResponse, OperInfo, Reference, StaticRoute,
 };
 use crate::{Error, Response, read, response};
-use engine::{Engine, EngineEndpoint, EngineNetwork, JoinedLink};
+use engine::{Engine, JoinedLink, RuntimeEndpoint, RuntimeNetwork};
 use ipnet::IpNet;
 use model::{DriverKind, NetworkSpec, Runtime};
 use serde_json::{Map, Value};
@@ -87,7 +87,7 @@ fn create_network(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Resp
 }
 
 /// Converts Docker's `CreateNetwork` request to the engine's type.
-pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<EngineNetwork, Error> {
+pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<RuntimeNetwork, Error> {
     let mut options = driver_options(&request.options)?;
     let existing = options.remove(NETWORK);
     let name = options.remove(NAME).unwrap_or_default();
@@ -108,7 +108,7 @@ pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<Engine
     for data in request.ipv4.into_iter().chain(request.ipv6) {
         subnet(&mut spec, data)?;
     }
-    Ok(EngineNetwork { id: request.network, existing, spec })
+    Ok(RuntimeNetwork { id: request.network, existing, spec })
 }
 
 fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
@@ -156,7 +156,7 @@ fn create_endpoint(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Res
         _ => None,
     };
     let endpoint_request = endpoint_request(&interface)?;
-    let endpoint_request = EngineEndpoint { ifname, mac: endpoint_request.mac.or(option_mac), ..endpoint_request };
+    let endpoint_request = RuntimeEndpoint { ifname, mac: endpoint_request.mac.or(option_mac), ..endpoint_request };
     let assigned = engine.create_endpoint(DOCKER, &request.network, &request.endpoint, &endpoint_request)?;
     let unless_provided =
         |given: &str, assigned: Option<String>| assigned.filter(|_| given.is_empty()).unwrap_or_default();
@@ -178,11 +178,11 @@ fn create_endpoint(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Res
 }
 
 /// Parses the IP and MAC addresses that Docker assigned to an endpoint.
-pub(crate) fn endpoint_request(interface: &Interface) -> Result<EngineEndpoint, Error> {
+pub(crate) fn endpoint_request(interface: &Interface) -> Result<RuntimeEndpoint, Error> {
     fn given<T: FromStr>(field: &'static str, text: &str, expected: &'static str) -> Result<Option<T>, Error> {
         if text.is_empty() { Ok(None) } else { parsed(field, text, expected).map(Some) }
     }
-    Ok(EngineEndpoint {
+    Ok(RuntimeEndpoint {
         addr: given("Address", &interface.address, "IPv4 address in CIDR notation")?,
         addrv6: given("AddressIPv6", &interface.address_ipv6, "IPv6 address in CIDR notation")?,
         mac: given("MacAddress", &interface.mac, "MAC address")?,
@@ -230,7 +230,7 @@ fn join_response(link: JoinedLink) -> JoinResponse {
         }
     }
     let has_gateway = !response.gateway.is_empty() || !response.gateway_ipv6.is_empty();
-    response.disable_gateway_service = !has_gateway && !link.lets_out;
+    response.disable_gateway_service = !has_gateway && !link.allows_runtime_gateway;
     response
 }
 

@@ -167,7 +167,7 @@ fn prune_keeps_networks_of_stopped_containers() {
     node.docker("stop -t 0 c0 c1");
     let pruned = node.daemon.cli(["network", "prune"]).unwrap();
     assert_eq!((pruned.success(), &*pruned.stdout), (true, "Deleted Networks:\nidle\n"), "{pruned}");
-    assert!(pruned.stderr.contains("network lan is in use by docker"), "{pruned}");
+    assert!(pruned.stderr.contains("network lan is in use by Docker"), "{pruned}");
     let rejected = node.daemon.cli(["network", "rm", "lan"]).unwrap();
     assert!(!rejected.success() && rejected.stderr.contains("docker network rm"), "{rejected}");
     node.docker("start c0 c1");

@@ -29,7 +29,7 @@ impl Member {
         let mut config = EngineConfig::new(run_dir.path());
         config.shared = Some(Arc::clone(shared));
         config.host = HostConfig { name: format!("h{number}"), vtep: Some(address.parse().unwrap()), gossip: None };
-        (config.idle_peers, config.audit_every) = (IDLE_TIMEOUT, Duration::from_millis(200));
+        (config.peer_idle_timeout, config.audit_interval) = (IDLE_TIMEOUT, Duration::from_millis(200));
         let open = || Engine::open(config, Arc::new(Rtnl::open().unwrap()), Arc::new(Redb::in_memory().unwrap()));
         let engine = host.enter(open).unwrap().unwrap();
         Self { host, engine, _run_dir: run_dir }

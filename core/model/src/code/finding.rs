@@ -122,7 +122,7 @@ codes! {
             "If the problem persists, disconnect and reconnect the container.";
         UnknownContainerInterface = "unknown_container_interface",
             "A container has a Trunkline interface that is not in the store.",
-            "Restart the container. With Docker, recreate the container and its network.";
+            "Restart the container. Only if that fails, recreate its Docker network.";
         UnknownHostInterface = "unknown_host_interface",
             "A host interface is labeled as managed by Trunkline but is not in the store.",
             "If it is unused, remove it with `ip link del`.";

@@ -1,78 +1,96 @@
-//! Addresses from a LAN's DHCP server. This host asks for them on behalf of its endpoints, before their links exist, so
-//! that they come up with everything, and no socket stands in a sandbox. To the address plan a leased address is one
-//! that was asked for by name. The lease itself is this host's own affair (`lease/<nid>/<eid>/`): it is written before
-//! the address is used, and forgotten when it is given back.
+//! Obtains and releases DHCPv4 leases.
+//!
+//! The daemon requests a lease before the endpoint's interface exists, so the interface comes up fully configured and
+//! no socket is needed inside the sandbox. IPAM treats a leased address as a static one. The lease is saved in the
+//! local store (`lease/<nid>/<eid>/`) before the address is used, and deleted when it is released.
 
 use crate::context::Context;
-use crate::host::lan::{lan_place, place_on};
+use crate::host::lan::{lan_interface, lan_interface_on};
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::claims::release_former;
-use crate::managers::dhcp::client::{in_words, new_exchange, no_lease, say, talk, xid};
+use crate::managers::dhcp::claims::release_claim;
+use crate::managers::dhcp::client::{describe_failure, new_exchange, no_lease, run_exchange, send_message, xid};
 use crate::managers::dhcp::ipv6_autoconf::release_lease6;
 use crate::managers::dhcp::keys::lease_key;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord};
-use crate::managers::dhcp::subnet::{bound, follow_subnet};
-use crate::managers::probe::addresses::refuse_taken;
+use crate::managers::dhcp::subnet::{ensure_lease_subnet, restrict_to_subnet};
+use crate::managers::probe::addresses::ensure_addresses_unused;
 use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
 use crate::schema::access::commit_to;
 use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
 use ipnet::{IpNet, Ipv4Net};
 use kernel::LanInterface;
-use model::{Attachment, Driver, EndpointId, EndpointRoute, ErrorCode, Lease, LeaseClient, Network, Parent, Resolved};
+use model::{
+    Attachment, Driver, EndpointId, EndpointRoute, ErrorCode, Lease, LeaseClient, LinkName, Network, Parent, Resolved,
+    VlanStep,
+};
 use plan::LinkInfo;
 use std::net::IpAddr;
 use std::time::Duration;
 use store::Txn;
 
-/// How long an address is waited for. Servers look for three seconds whether somebody has it.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often another address is asked for because somebody has the one that was given.
-const TRIES: usize = 3;
-/// The smallest MTU that every host can take (RFC 791 section 3.1), and IPv6's.
-const LEAST_IPV4: u32 = 576;
-const LEAST_IPV6: u32 = 1280;
+/// Timeout for obtaining a lease. Servers can spend three seconds checking that an address is unused.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of leases to request when the offered addresses turn out to be in use.
+const MAX_ATTEMPTS: usize = 3;
+/// Minimum MTUs in bytes for IPv4 (RFC 791 section 3.1) and IPv6 (RFC 8200 section 5).
+const MIN_IPV4_MTU: u32 = 576;
+const MIN_IPV6_MTU: u32 = 1280;
 
-/// What the LAN's server would give a network that is to be made, if it is to give its addresses.
-pub(crate) fn ask_what_is_offered(cx: &Context, resolved: &Resolved) -> Result<Option<Lease>, Error> {
-    let parent = match &resolved.parent {
+/// Requests a DHCP offer for a network that is about to be created.
+///
+/// Returns `None` if the network does not use DHCP, or if its subnet is given and its parent does not exist yet.
+pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option<Lease>, Error> {
+    let (parent, vlans) = match &resolved.parent {
         Parent::None => return Ok(None),
-        Parent::Named { name, .. } => name,
-        Parent::Vlan(step) => &step.name,
+        Parent::Named { name, steps } => (name, steps.as_slice()),
+        Parent::Vlan(step) => (&step.name, std::slice::from_ref(step)),
     };
     if !resolved.settings.dhcp {
         return Ok(None);
     }
     let (name, driver) = (resolved.name.as_str(), resolved.settings.driver);
     let Some(link) = cx.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))? else {
-        if !resolved.learns_ipv4() {
-            return Ok(None);
-        }
-        return Err(no_lease(
-            name,
-            format!(
-                "cannot discover the subnet through DHCP because parent interface {parent} does not exist yet; \
-                 hint: add --subnet"
-            ),
-        ));
+        return if resolved.learns_ipv4() { Err(missing_parent_error(cx, name, parent, vlans)) } else { Ok(None) };
     };
-    let place = place_on(cx, parent.clone(), driver);
-    let own = place.mac;
-    let client = LeaseClient { mac: mac_on_lan(name, driver, own, &link)?, id: own, hostname: None };
-    match talk(cx, &place, new_exchange(client, Goal::Discover, PATIENCE)?)? {
+    let lan = lan_interface_on(cx, parent.clone(), driver);
+    let client_id = lan.mac;
+    let client = LeaseClient { mac: mac_on_lan(name, driver, client_id, &link)?, id: client_id, hostname: None };
+    match run_exchange(cx, &lan, new_exchange(client, Goal::Discover, ACQUIRE_TIMEOUT)?)? {
         Outcome::Lease(offer) => Ok(Some(offer)),
-        failed => Err(no_lease(name, in_words(&failed, parent))),
+        failed => Err(no_lease(name, describe_failure(&failed, parent))),
     }
 }
 
-/// Gets an endpoint its address, and asks for that in its place. None: the network gives addresses out itself.
+/// Returns the error for subnet discovery on a missing parent, which is either mistyped or a VLAN yet to be created.
+fn missing_parent_error(cx: &Context, network: &str, parent: &LinkName, vlans: &[VlanStep]) -> Error {
+    for VlanStep { lower, .. } in vlans {
+        match cx.kernel.host_link(lower) {
+            Ok(None) => {}
+            Ok(Some(_)) => {
+                let reason = format!(
+                    "cannot discover the subnet through DHCP because VLAN interface {parent} does not exist yet; \
+                     hint: create the network with `trunkline network create` and add --subnet; for Docker, then \
+                     refer to it with --ipam-driver null -o network=NAME"
+                );
+                return no_lease(network, reason);
+            }
+            Err(error) => return Error::kernel("inspect parent interface", lower)(error),
+        }
+    }
+    plan::Error::ParentMissing { name: vlans.first().map_or(parent, |vlan| &vlan.lower).clone() }.into()
+}
+
+/// Obtains a lease for a new endpoint and copies its address, routes and MTU into `request`.
+///
+/// Returns `None` if the network does not use DHCP.
 pub(crate) fn obtain_lease(
     manager: &DhcpManager,
     cx: &Context,
     reference: &str,
     id: &EndpointId,
-    wish: &mut EndpointRequest,
-    at: &Attachment,
+    request: &mut EndpointRequest,
+    attachment: &Attachment,
 ) -> Result<Option<HeldLease>, Error> {
     let (network, name) = {
         let registry = cx.registry.lock();
@@ -80,77 +98,75 @@ pub(crate) fn obtain_lease(
         if !network.settings.dhcp {
             return Ok(None);
         }
-        let name = endpoint_name(&registry, wish, at, id)?;
-        // First: an endpoint that can't be must not ask in the name of one that is.
-        check_request(&registry, &network, &name, wish, at)?;
+        let name = endpoint_name(&registry, request, attachment, id)?;
+        // Validate first, so that a duplicate endpoint never uses the DHCP identity of an existing one.
+        check_request(&registry, &network, &name, request, attachment)?;
         (network, name)
     };
-    let Some(mut place) = lan_place(cx, &network) else { return Ok(None) };
-    let parent =
-        cx.kernel.host_link(&place.parent).map_err(Error::kernel("inspect parent interface", &place.parent))?;
-    let parent =
-        parent.ok_or_else(|| no_lease(&network.name, format!("parent interface {} not found", place.parent)))?;
-    let named = wish.name.is_some() || at.sandbox.is_some();
-    // An engine's container keeps its identifier when it is started again.
-    let lasting = wish.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
-    let own = wish.mac.unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &lasting));
-    let mac = mac_on_lan(network.name.as_str(), network.settings.driver, own, &parent)?;
+    let Some(mut lan) = lan_interface(cx, &network) else { return Ok(None) };
+    let parent = cx.kernel.host_link(&lan.parent).map_err(Error::kernel("inspect parent interface", &lan.parent))?;
+    let parent = parent.ok_or_else(|| no_lease(&network.name, format!("parent interface {} not found", lan.parent)))?;
+    let named = request.name.is_some() || attachment.sandbox.is_some();
+    // Unnamed endpoints use the container ID, which is stable across container restarts.
+    let identity = request.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
+    let client_id = request.mac.unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
+    let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
     let hostname = named.then(|| name.to_string());
-    let client = LeaseClient { mac, id: own, hostname };
-    // Some servers answer to this address whatever they are asked, and a card drops what is for none of its links.
-    place.mac = mac;
-    let lease = obtain_free(manager, cx, &network, &place, &client, wish)?;
-    // It may have got another subnet.
+    let client = LeaseClient { mac, id: client_id, hostname };
+    // Some servers always unicast to the client's MAC address, and the NIC drops frames for unknown MAC addresses.
+    lan.mac = mac;
+    let lease = obtain_free(manager, cx, &network, &lan, &client, request)?;
+    // Reload the network, because the lease may have added a subnet.
     let network = cx.registry.lock().network(reference)?.clone();
-    // Before it is used: after a crash the record tells what is to be given back.
-    if let Err(error) = keep_lease(cx, &network, id, &lease, None) {
-        say(cx, &place, dhcp::release(&lease, xid()?));
+    // Save the lease before using it, so that it can be released after a crash.
+    if let Err(error) = save_lease(cx, &network, id, &lease, None) {
+        send_message(cx, &lan, dhcp::release(&lease, xid()?));
         return Err(error);
     }
-    (wish.ip, wish.prefix) = (Some(lease.address.addr()), Some(lease.address.prefix_len()));
-    wish.mac = Some(own).filter(|_| network.settings.driver.traits().has_own_mac);
-    if wish.routes.is_none() && !network.settings.internal {
-        wish.routes = routes(&network, &lease);
+    (request.ip, request.prefix) = (Some(lease.address.addr()), Some(lease.address.prefix_len()));
+    request.mac = Some(client_id).filter(|_| network.settings.driver.traits().has_own_mac);
+    if request.routes.is_none() && !network.settings.internal {
+        request.routes = routes(&network, &lease);
     }
-    // The kernel refuses one above the parent's, and IPv6 one below its least (RFC 8200 section 5).
-    let least = if network.ipv6() { LEAST_IPV6 } else { LEAST_IPV4 };
-    wish.mtu = lease.mtu.map(u32::from).filter(|mtu| (least..parent.mtu).contains(mtu));
+    // The kernel rejects an MTU above the parent's, and IPv6 requires a minimum MTU.
+    let min_mtu = if network.ipv6() { MIN_IPV6_MTU } else { MIN_IPV4_MTU };
+    request.mtu = lease.mtu.map(u32::from).filter(|mtu| (min_mtu..parent.mtu).contains(mtu));
     Ok(Some(HeldLease::new(lease)))
 }
 
-/// A lease of an address that nobody else has: one that somebody has is declined, and the server gives another.
+/// Obtains a lease for an unused address, declining addresses that are already in use.
 fn obtain_free(
     manager: &DhcpManager,
     cx: &Context,
     network: &Network,
-    place: &LanInterface,
+    lan: &LanInterface,
     client: &LeaseClient,
-    wish: &EndpointRequest,
+    request: &EndpointRequest,
 ) -> Result<Lease, Error> {
     let mut taken = String::new();
-    for _ in 0..TRIES {
-        let exchange = new_exchange(client.clone(), Goal::Obtain(wish.ip), PATIENCE)?;
-        let lease = match talk(cx, place, bound(exchange, network, wish.ip))? {
+    for _ in 0..MAX_ATTEMPTS {
+        let exchange = new_exchange(client.clone(), Goal::Obtain(request.ip), ACQUIRE_TIMEOUT)?;
+        let lease = match run_exchange(cx, lan, restrict_to_subnet(exchange, network, request.ip))? {
             Outcome::Lease(lease) => lease,
-            failed => return Err(no_lease(&network.name, in_words(&failed, &place.parent))),
+            failed => return Err(no_lease(&network.name, describe_failure(&failed, &lan.parent))),
         };
-        let network = &match follow_subnet(cx, network, &lease) {
+        let network = &match ensure_lease_subnet(cx, network, &lease) {
             Ok(network) => network,
             Err(error) => {
-                say(cx, place, dhcp::release(&lease, xid()?));
+                send_message(cx, lan, dhcp::release(&lease, xid()?));
                 return Err(error);
             }
         };
         let address = IpAddr::from(lease.address.addr());
-        if let Some(wanted) = wish.ip.filter(|wanted| *wanted != lease.address.addr()) {
-            say(cx, place, dhcp::release(&lease, xid()?));
+        if let Some(requested) = request.ip.filter(|requested| *requested != lease.address.addr()) {
+            send_message(cx, lan, dhcp::release(&lease, xid()?));
             let server = lease.server;
             return Err(no_lease(
                 &network.name,
-                format!("DHCP server {server} offered {address} instead of the requested {wanted}"),
+                format!("DHCP server {server} offered {address} instead of the requested {requested}"),
             ));
         }
-        match decline_taken(manager, cx, network, place, &lease)? {
+        match decline_if_in_use(manager, cx, network, lan, &lease)? {
             Some(reason) => taken = reason,
             None => return Ok(lease),
         }
@@ -158,24 +174,24 @@ fn obtain_free(
     Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
 }
 
-/// Declines a lease whose address somebody else has; then whose it is.
-pub(super) fn decline_taken(
+/// Declines `lease` if its address is in use. Returns a description of the conflict, or `None` if there is none.
+pub(super) fn decline_if_in_use(
     manager: &DhcpManager,
     cx: &Context,
     network: &Network,
-    place: &LanInterface,
+    lan: &LanInterface,
     lease: &Lease,
 ) -> Result<Option<String>, Error> {
     let address = IpAddr::from(lease.address.addr());
-    let is_endpoints = {
+    let is_assigned = {
         let registry = cx.registry.lock();
-        // The store may not know yet that an endpoint of this host left.
-        let left = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
-        registry.addresses.has_claim(network, address) && !left()
+        // The store may still hold the claim of a local endpoint that was already detached.
+        let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
+        registry.addresses.has_claim(network, address) && !was_released()
     };
-    let taken = match is_endpoints {
+    let taken = match is_assigned {
         true => format!("address {address} is assigned to another endpoint"),
-        false => match refuse_taken(&manager.probe, cx, network, &[address]) {
+        false => match ensure_addresses_unused(&manager.probe, cx, network, &[address]) {
             Ok(()) => return Ok(None),
             Err(error) => error.to_string(),
         },
@@ -184,12 +200,12 @@ pub(super) fn decline_taken(
         network = %network.name, %address, server = %lease.server, reason = taken,
         "declining DHCP lease"
     );
-    say(cx, place, dhcp::decline(lease, xid()?));
+    send_message(cx, lan, dhcp::decline(lease, xid()?));
     Ok(Some(taken))
 }
 
-/// Writes the record of an endpoint's lease. `before`: the one whose address the endpoint may still have.
-pub(super) fn keep_lease(
+/// Saves an endpoint's lease in the local store. During renumbering, `before` is the lease being replaced.
+pub(super) fn save_lease(
     cx: &Context,
     network: &Network,
     id: &EndpointId,
@@ -201,14 +217,13 @@ pub(super) fn keep_lease(
     commit_to(&*cx.local, "save the lease of endpoint", id.short(), txn)
 }
 
-/// Has the lease of a new endpoint renewed from now on.
-pub(crate) fn hold_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId, lease: HeldLease) {
+/// Hands the lease of a new endpoint to the renewal thread.
+pub(crate) fn schedule_renewal(manager: &DhcpManager, cx: &Context, id: &EndpointId, lease: HeldLease) {
     manager.set_lease(id, lease);
     cx.threads.signal.wake();
 }
 
-/// Gives the address of an endpoint back whose links are gone. A server that does not hear of it takes it back when
-/// the lease ends.
+/// Releases the leases of an endpoint whose interfaces were removed. If the message is lost, the lease just expires.
 pub(super) fn release_lease(
     manager: &DhcpManager,
     cx: &Context,
@@ -224,26 +239,27 @@ pub(super) fn release_lease(
     let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
     if let Some(before) = before {
         // A claim without its endpoint is released by the next audit.
-        let _ = release_former(cx, network, id, before.address.addr());
+        let _ = release_claim(cx, network, id, before.address.addr());
         cx.registry.lock().addresses.release(network, before.address.addr().into());
     }
-    let again = |held: &HeldLease| held.lease.client.id == lease.client.id;
-    // Of two that came at once with one name, one has the address.
-    let kept = manager.leased(&cx.registry.lock()).iter().any(|(other, held)| other.id != *id && again(held));
-    if let Some(place) = lan_place(cx, network).filter(|_| !kept) {
-        say(cx, &place, dhcp::release(&lease, xid()?));
+    let same_client = |held: &HeldLease| held.lease.client.id == lease.client.id;
+    // Concurrent attaches with the same name share a lease. Keep it if the other attach succeeded.
+    let is_shared =
+        manager.leased(&cx.registry.lock()).iter().any(|(other, held)| other.id != *id && same_client(held));
+    if let Some(lan) = lan_interface(cx, network).filter(|_| !is_shared) {
+        send_message(cx, &lan, dhcp::release(&lease, xid()?));
     }
     commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(key))
 }
 
-/// The same where no endpoint has come of it. What can't be done now is done at the next start.
-pub(crate) fn return_lease(manager: &DhcpManager, cx: &Context, network: &Network, id: &EndpointId) {
+/// Releases the lease of a failed attach. On error, logs a warning and leaves the lease for the next startup.
+pub(crate) fn release_unused_lease(manager: &DhcpManager, cx: &Context, network: &Network, id: &EndpointId) {
     if let Err(error) = release_lease(manager, cx, network, id) {
         tracing::warn!(network = %network.name, %error, "failed to release the DHCP lease");
     }
 }
 
-/// What a lease says of routes, where the network says something else: in place of all that the network gives.
+/// Returns the lease's routes, which replace all of the network's routes, or `None` if the network's routes apply.
 pub(super) fn routes(network: &Network, lease: &Lease) -> Option<Vec<EndpointRoute>> {
     let known = network.subnet_of(lease.address.addr().into()).and_then(|subnet| subnet.gateway);
     let mut routes: Vec<EndpointRoute> = lease
@@ -268,11 +284,11 @@ fn default(ipv6: bool) -> IpNet {
     if ipv6 { ipnet::Ipv6Net::default().into() } else { Ipv4Net::default().into() }
 }
 
-/// The MAC address by which the LAN knows an endpoint. Refuses a parent on which nobody can be asked.
+/// Returns the MAC address that an endpoint uses on the wire. Fails if the parent is down.
 fn mac_on_lan(
     network: impl ToString,
     driver: Driver,
-    own: model::MacAddr,
+    client_id: model::MacAddr,
     parent: &LinkInfo,
 ) -> Result<model::MacAddr, Error> {
     let name = &parent.name;
@@ -281,12 +297,12 @@ fn mac_on_lan(
             network,
             format!("cannot reach a DHCP server because {name} is down; hint: run `ip link set {name} up`"),
         )),
-        Some(mac) => Ok(if driver.traits().has_own_mac { own } else { mac }),
+        Some(mac) => Ok(if driver.traits().has_own_mac { client_id } else { mac }),
     }
 }
 
-/// Refuses to mix an engine's address plan with a DHCP server's.
-pub(crate) fn not_by_plan(network: impl std::fmt::Display) -> Error {
+/// Returns the error for using a Docker IPAM driver on a DHCP network.
+pub(crate) fn ipam_driver_error(network: impl std::fmt::Display) -> Error {
     Error::Invalid(
         ErrorCode::InvalidOption,
         format!(
@@ -294,4 +310,46 @@ pub(crate) fn not_by_plan(network: impl std::fmt::Display) -> Error {
              --ipam-driver null and without --subnet"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::test_host::TestHost;
+    use model::{ErrorCode, NetworkSpec};
+
+    fn dhcp_spec(options: &[(&str, &str)]) -> NetworkSpec {
+        let options = options.iter().chain(&[("dhcp", "true")]).map(|&(key, value)| (key.into(), value.into()));
+        NetworkSpec { name: "n".into(), driver: "macvlan".into(), options: options.collect(), ..NetworkSpec::default() }
+    }
+
+    #[test]
+    fn subnet_discovery_on_mistyped_parent_fails_with_parent_not_found() {
+        let host = TestHost::new();
+        let named = ["eht0", "eht0.30", "eht0.100.30"].map(|parent| dhcp_spec(&[("parent", parent)]));
+        let explicit = dhcp_spec(&[("parent", "lan"), ("link", "eht0"), ("vlan", "30")]);
+        for spec in named.iter().chain([&explicit]) {
+            for error in [host.engine.create_network(spec).unwrap_err(), host.engine.plan_network(spec).unwrap_err()] {
+                assert_eq!(error.code(), ErrorCode::ParentNotFound, "{error}");
+                assert!(error.to_string().contains("eht0 was not found"), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn subnet_discovery_on_uncreated_vlan_gives_hint_that_works_for_docker() {
+        let error = TestHost::new().engine.create_network(&dhcp_spec(&[("parent", "eth0.30")])).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::DhcpNoLease);
+        for expected in ["trunkline network create", "--subnet", "--ipam-driver null -o network="] {
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn dry_run_on_uncreated_vlan_succeeds_when_subnet_is_given() {
+        let host = TestHost::new();
+        let spec = NetworkSpec { subnets: vec!["10.9.0.0/24".into()], ..dhcp_spec(&[("parent", "eth0.30")]) };
+        let commands = host.engine.plan_network(&spec).unwrap().commands;
+        assert!(commands[0].starts_with("ip link add link eth0 name eth0.30 "), "{commands:?}");
+        assert!(host.engine.networks().is_empty());
+    }
 }

@@ -6,8 +6,8 @@ use model::{EndpointId, Network};
 use std::net::Ipv4Addr;
 use store::Txn;
 
-/// Releases the claim of an address that an endpoint had.
-pub(super) fn release_former(cx: &Context, network: &Network, id: &EndpointId, address: Ipv4Addr) -> Result<(), Error> {
+/// Releases the claim on `address`, if endpoint `id` still owns it.
+pub(super) fn release_claim(cx: &Context, network: &Network, id: &EndpointId, address: Ipv4Addr) -> Result<(), Error> {
     let (key, failed) = (schema::claim_key(network, address.into()), || Error::store("release address", address));
     let Some(claim) = cx.store.get(&key).map_err(failed())?.filter(|claim| claim.value == owner(id)) else {
         return Ok(());
@@ -18,7 +18,7 @@ pub(super) fn release_former(cx: &Context, network: &Network, id: &EndpointId, a
     }
 }
 
-/// The value of an endpoint's claims.
+/// Returns the value stored in the address claims of endpoint `id`.
 pub(super) fn owner(id: &EndpointId) -> Vec<u8> {
     format!("endpoint {id}").into_bytes()
 }

@@ -8,32 +8,36 @@ use kernel::LanInterface;
 use model::{LeaseClient, LinkName};
 use std::time::{Duration, Instant};
 
-/// How often it is looked whether the engine is to stop.
-const SLICE: Duration = Duration::from_millis(250);
+/// Interval at which a running exchange checks for shutdown.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) fn new_exchange(client: LeaseClient, goal: Goal, patience: Duration) -> Result<Exchange, Error> {
-    Ok(Exchange::new(client, goal, xid()?, now(), patience))
+pub(super) fn new_exchange(client: LeaseClient, goal: Goal, timeout: Duration) -> Result<Exchange, Error> {
+    Ok(Exchange::new(client, goal, xid()?, now(), timeout))
 }
 
-/// Carries an exchange out. It ends at once when the engine stops.
-pub(super) fn talk<C: StateMachine>(cx: &Context, place: &LanInterface, mut exchange: C) -> Result<C::Outcome, Error> {
-    let lan = cx.kernel.open_dhcp_socket(place).map_err(Error::kernel("send a DHCP request on", &place.parent))?;
-    let (began, mut now) = (Instant::now(), Duration::ZERO);
+/// Runs a DHCP exchange to completion. The exchange times out early if the engine shuts down.
+pub(super) fn run_exchange<C: StateMachine>(
+    cx: &Context,
+    lan: &LanInterface,
+    mut exchange: C,
+) -> Result<C::Outcome, Error> {
+    let socket = cx.kernel.open_dhcp_socket(lan).map_err(Error::kernel("send a DHCP request on", &lan.parent))?;
+    let (started, mut now) = (Instant::now(), Duration::ZERO);
     loop {
         match exchange.poll(now) {
-            Action::Send(frame) => lan.send(&frame),
-            // It has no time left.
+            Action::Send(frame) => socket.send(&frame),
+            // Force a timeout on shutdown.
             Action::Wait(_) if cx.threads.is_stopping() => now = Duration::MAX,
             Action::Wait(until) => {
-                let until = until.min(now + SLICE);
-                let heard = lan.receive(until.saturating_sub(now));
-                match heard.map_err(Error::kernel("receive DHCP replies on", &place.parent))? {
+                let until = until.min(now + SHUTDOWN_POLL_INTERVAL);
+                let received = socket.receive(until.saturating_sub(now));
+                match received.map_err(Error::kernel("receive DHCP replies on", &lan.parent))? {
                     Some(frame) => {
-                        now = now.max(began.elapsed());
+                        now = now.max(started.elapsed());
                         exchange.handle_frame(now, &frame);
                     }
-                    // So much time has passed, whatever the clock says.
-                    None => now = until.max(began.elapsed()),
+                    // The receive timed out, so advance to the deadline even if the clock has not reached it.
+                    None => now = until.max(started.elapsed()),
                 }
             }
             Action::Done(outcome) => return Ok(outcome),
@@ -41,17 +45,18 @@ pub(super) fn talk<C: StateMachine>(cx: &Context, place: &LanInterface, mut exch
     }
 }
 
-/// Says what nobody answers.
-pub(super) fn say(cx: &Context, place: &LanInterface, frame: Vec<u8>) {
-    match cx.kernel.open_dhcp_socket(place) {
-        Ok(lan) => lan.send(&frame),
+/// Sends a message that has no reply, such as DHCPRELEASE or DHCPDECLINE. Failures are logged.
+pub(super) fn send_message(cx: &Context, lan: &LanInterface, frame: Vec<u8>) {
+    match cx.kernel.open_dhcp_socket(lan) {
+        Ok(socket) => socket.send(&frame),
         Err(error) => tracing::warn!(
-            parent = %place.parent, %error,
+            parent = %lan.parent, %error,
             "failed to notify the DHCP server; the lease will be left to expire"
         ),
     }
 }
 
+/// Generates a random transaction ID.
 pub(super) fn xid() -> Result<u32, Error> {
     Ok(u32::from_be_bytes(entropy()?))
 }
@@ -60,8 +65,8 @@ pub(super) fn no_lease(network: impl ToString, reason: String) -> Error {
     Error::NoLease { network: network.to_string(), reason }
 }
 
-/// Why an exchange brought no address.
-pub(super) fn in_words(outcome: &Outcome, parent: &LinkName) -> String {
+/// Returns a user-facing explanation of why an exchange produced no lease.
+pub(super) fn describe_failure(outcome: &Outcome, parent: &LinkName) -> String {
     match outcome {
         Outcome::Rejected { server, reason } => {
             let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));

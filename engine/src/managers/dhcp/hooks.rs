@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::dhcp::acquire::release_lease;
-use crate::managers::dhcp::ipv6_autoconf::follow_advertisements;
+use crate::managers::dhcp::ipv6_autoconf::renew_leases6;
 use crate::managers::dhcp::renewal::{load_leases, renew_leases};
 use crate::managers::dhcp::{DhcpManager, DynamicAddresses};
 use ipnet::IpNet;
@@ -35,7 +35,7 @@ impl Manager for DhcpManager {
     }
 
     fn check_network(&self, _cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        let finding = |e: &Endpoint| Some(self.lease(&e.id)?.trouble?.into_finding("endpoint", &e.name));
+        let finding = |e: &Endpoint| Some(self.lease(&e.id)?.problem?.into_finding("endpoint", &e.name));
         Ok(endpoints.iter().filter_map(finding).collect())
     }
 
@@ -46,7 +46,7 @@ impl Manager for DhcpManager {
         view.lease6 = lease6.as_ref().map(|held| held.lease.clone());
         let leased = view.lease6.iter().map(|lease| IpNet::from(IpAddr::V6(lease.address)));
         view.advertised = advertised.iter().copied().chain(leased).collect();
-        if let (Health::Ready, Some(problem)) = (&view.health, lease.as_ref().and_then(|held| held.trouble.clone())) {
+        if let (Health::Ready, Some(problem)) = (&view.health, lease.as_ref().and_then(|held| held.problem.clone())) {
             view.health = problem.into();
         }
     }
@@ -56,7 +56,7 @@ impl Manager for DhcpManager {
 fn run_renewals(manager: &DhcpManager, cx: &Context) {
     loop {
         let wakes = cx.threads.signal.wakes();
-        let delay = renew_leases(manager, cx).min(follow_advertisements(manager, cx));
+        let delay = renew_leases(manager, cx).min(renew_leases6(manager, cx));
         if !cx.threads.signal.wait(wakes, delay) {
             return;
         }

@@ -1,17 +1,16 @@
-//! IPv6 addresses that an endpoint has besides those of the address plan, because its network has `accept_ra`: what
-//! its kernel makes of the router's advertisements, and what a DHCPv6 server gives where the router says that there is
-//! one (flag M, RFC 4861 section 4.2). They come when the endpoint is up, and nobody waits for them.
+//! Tracks the SLAAC and DHCPv6 addresses of endpoints on networks with `accept_ra`.
 //!
-//! The lease of such an address is this host's own affair, as those of IPv4 are (`lease6/<nid>/<eid>/`).
+//! The kernel configures SLAAC addresses. The daemon runs DHCPv6 if the router sets the M flag (RFC 4861 section 4.2),
+//! and saves the lease in the local store (`lease6/<nid>/<eid>/`). An attach does not wait for either kind of address.
 
 use crate::context::Context;
-use crate::host::lan::lan_place;
+use crate::host::lan::lan_interface;
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::client::{say, talk, xid};
+use crate::managers::dhcp::client::{run_exchange, send_message, xid};
 use crate::managers::dhcp::keys::{LEASES6, lease6_key, parse_lease_key};
-use crate::managers::dhcp::lease::MINUTE;
+use crate::managers::dhcp::lease::MAX_SLEEP;
 use crate::managers::dhcp::lease6::HeldLease6;
-use crate::place::place;
+use crate::netns::netns_of;
 use crate::schema::access::commit_to;
 use crate::system::now;
 use crate::{Error, schema};
@@ -25,71 +24,74 @@ use std::net::Ipv6Addr;
 use std::time::Duration;
 use store::Txn;
 
-/// How long a server may take. An endpoint can't be detached meanwhile.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// A new endpoint's router is heard within seconds (RFC 4861 section 6.3.7): for so long it is looked often.
-const NEW: u64 = 30_000;
-const OFTEN: Duration = Duration::from_secs(2);
+/// Timeout for a DHCPv6 exchange. It is short because the exchange blocks detaching the endpoint.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a new endpoint is polled frequently. Router advertisements arrive within seconds (RFC 4861 section 6.3.7).
+const FAST_POLL_PERIOD_MS: u64 = 30_000;
+const FAST_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Reads which IPv6 addresses endpoints have by the advertisements of their LANs' routers.
-pub(crate) fn look_at_advertised(manager: &DhcpManager, cx: &Context) {
-    for (_, endpoint) in advertised_to(cx) {
-        advertised_link(manager, cx, &endpoint);
+/// Refreshes the cached SLAAC addresses of all local endpoints from the kernel.
+pub(crate) fn refresh_slaac_addresses(manager: &DhcpManager, cx: &Context) {
+    for (_, endpoint) in autoconf_endpoints(cx) {
+        observe_link(manager, cx, &endpoint);
     }
 }
 
-/// This host's endpoints that listen to routers, each with its network.
-fn advertised_to(cx: &Context) -> Vec<(Network, Endpoint)> {
+/// Returns the local endpoints that accept router advertisements, with their networks.
+fn autoconf_endpoints(cx: &Context) -> Vec<(Network, Endpoint)> {
     let registry = cx.registry.lock();
-    let listens = |n: &&Network| n.settings.accept_ra;
+    let accepts_ra = |n: &&Network| n.settings.accept_ra;
     let on =
         |n: &Network| registry.endpoints.on(&n.id).into_iter().cloned().map(|e| (n.clone(), e)).collect::<Vec<_>>();
-    let all = registry.ready_networks().filter(listens).flat_map(on);
-    all.filter(|(_, e)| !registry.endpoints.is_changing(&e.id) && place(&e.attachment) != Netns::Host).collect()
+    let all = registry.ready_networks().filter(accepts_ra).flat_map(on);
+    all.filter(|(_, e)| !registry.endpoints.is_changing(&e.id) && netns_of(&e.attachment) != Netns::Host).collect()
 }
 
-/// An endpoint's link, if it is there.
-fn advertised_link(manager: &DhcpManager, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
+/// Reads an endpoint's interface and caches its SLAAC addresses. Returns `None` if the interface cannot be read.
+fn observe_link(manager: &DhcpManager, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    // A sandbox that has ended is seen by others.
-    let seen = cx.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).ok()?.pop()?;
-    manager.set_advertised(&endpoint.id, seen.advertised.addresses.clone());
-    Some(seen)
+    // Ignore errors, because deleted sandboxes are detected elsewhere.
+    let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?;
+    manager.set_advertised(&endpoint.id, observed.advertised.addresses.clone());
+    Some(observed)
 }
 
-/// Gets and renews the addresses that DHCPv6 servers give. Returns how long there is nothing to do.
-pub(super) fn follow_advertisements(manager: &DhcpManager, cx: &Context) -> Duration {
-    // A server that is silent is asked for one endpoint at a time.
+/// Obtains and renews DHCPv6 leases. Returns the delay until the next pass.
+pub(super) fn renew_leases6(manager: &DhcpManager, cx: &Context) -> Duration {
+    // After one timeout, skip the network's other endpoints in this pass.
     let mut silent: BTreeSet<NetworkId> = BTreeSet::new();
-    for (network, endpoint) in advertised_to(cx) {
+    for (network, endpoint) in autoconf_endpoints(cx) {
         if cx.threads.is_stopping() || !network.settings.dhcp || silent.contains(&network.id) {
             continue;
         }
         let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { continue };
-        let Some(link) = advertised_link(manager, cx, &endpoint) else { continue };
+        let Some(link) = observe_link(manager, cx, &endpoint) else { continue };
         let held = manager.lease6(&endpoint.id);
         if held.is_none() && !link.advertised.managed {
             continue;
         }
-        match follow_lease6(manager, cx, &network, &endpoint, &link, held) {
+        match maintain_lease6(manager, cx, &network, &endpoint, &link, held) {
             Ok(true) => {}
             Ok(false) => drop(silent.insert(network.id)),
             Err(error) => tracing::info!(endpoint = %endpoint.name, %error, "failed to obtain a DHCPv6 lease"),
         }
     }
     let (now, registry) = (now(), cx.registry.lock());
-    let asks =
+    let uses_dhcp6 =
         |e: &&Endpoint| registry.networks.get(&e.network).is_some_and(|n| n.settings.accept_ra && n.settings.dhcp);
-    let waits = |e: &Endpoint| now.0.saturating_sub(e.created.0) < NEW && manager.lease6(&e.id).is_none();
-    if registry.endpoints.values().filter(asks).any(waits) {
-        return OFTEN;
+    let waits =
+        |e: &Endpoint| now.0.saturating_sub(e.created.0) < FAST_POLL_PERIOD_MS && manager.lease6(&e.id).is_none();
+    if registry.endpoints.values().filter(uses_dhcp6).any(waits) {
+        return FAST_POLL_INTERVAL;
     }
     let next = manager.next_lease6();
-    next.map_or(MINUTE, |next| Duration::from_millis(next.0.saturating_sub(now.0)).clamp(OFTEN, MINUTE))
+    next.map_or(MAX_SLEEP, |next| {
+        Duration::from_millis(next.0.saturating_sub(now.0)).clamp(FAST_POLL_INTERVAL, MAX_SLEEP)
+    })
 }
 
-/// Gets or keeps the address of an endpoint whose router says that there are some. False: no server answers.
-fn follow_lease6(
+/// Obtains or renews one endpoint's DHCPv6 lease. Returns `false` if no server responded.
+fn maintain_lease6(
     manager: &DhcpManager,
     cx: &Context,
     network: &Network,
@@ -99,9 +101,9 @@ fn follow_lease6(
 ) -> Result<bool, Error> {
     let goal = match &held {
         Some(held) if held.next > now() => {
-            // One that was made anew has lost it.
+            // A recreated interface has lost the leased address.
             if held.link.is_some_and(|known| known != link.info.index) {
-                put_address6(manager, cx, endpoint, link, None, &held.lease)?;
+                assign_address6(manager, cx, endpoint, link, None, &held.lease)?;
             }
             return Ok(true);
         }
@@ -109,20 +111,20 @@ fn follow_lease6(
         Some(held) => v6::Goal::Renew(held.lease.clone()),
         None => v6::Goal::Obtain,
     };
-    let Some(lan) = lan_place(cx, network) else { return Ok(true) };
+    let Some(lan) = lan_interface(cx, network) else { return Ok(true) };
     let Some(client) = client6(manager, endpoint, link) else { return Ok(true) };
     let [_, xid @ ..] = xid()?.to_be_bytes();
-    match talk(cx, &lan, v6::Exchange::new(client, goal, xid, now(), PATIENCE))? {
+    match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT))? {
         v6::Outcome::Lease(lease) => {
             let record = Txn::new().put(lease6_key(&network.id, &endpoint.id), schema::json(&lease));
             commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", &endpoint.name, record)?;
             let before = held.map(|held| held.lease.address);
-            put_address6(manager, cx, endpoint, link, before, &lease)?;
+            assign_address6(manager, cx, endpoint, link, before, &lease)?;
             Ok(true)
         }
         v6::Outcome::TimedOut(reason) => {
-            let words = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
-            tracing::info!(endpoint = %endpoint.name, reason = words, "failed to obtain a DHCPv6 lease");
+            let message = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
+            tracing::info!(endpoint = %endpoint.name, reason = message, "failed to obtain a DHCPv6 lease");
             if let Some(held) = held {
                 manager.set_lease6(&endpoint.id, held.postponed(now()));
             }
@@ -131,16 +133,17 @@ fn follow_lease6(
     }
 }
 
-/// As whom an endpoint asks: as with IPv4, if it has such a lease.
+/// Returns the endpoint's DHCPv6 client identity, reusing that of its IPv4 lease if it has one.
 fn client6(manager: &DhcpManager, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
     let known = manager.lease(&endpoint.id).map(|held| held.lease.client);
     let mac = link.info.mac?;
     Some(known.map_or(LeaseClient { mac, id: mac, hostname: None }, |client| LeaseClient { mac, ..client }))
 }
 
-/// Gives a link the address of a lease, in the place of the one before. The kernel looks whether somebody else has
-/// it, as RFC 8415 section 18.2.10.1 demands.
-fn put_address6(
+/// Assigns the leased address to `link` and removes the previous address, `before`.
+///
+/// The kernel performs duplicate address detection, as RFC 8415 section 18.2.10.1 requires.
+fn assign_address6(
     manager: &DhcpManager,
     cx: &Context,
     endpoint: &Endpoint,
@@ -156,13 +159,13 @@ fn put_address6(
     ops.extend(before.filter(|before| *before != lease.address).map(|before| Op::DelAddress(single(before))));
     if !ops.is_empty() {
         let failed = Error::kernel("assign an IPv6 address to endpoint", &endpoint.name);
-        cx.kernel.apply(&place(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
+        cx.kernel.apply(&netns_of(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
     }
     manager.set_lease6(&endpoint.id, HeldLease6::new(lease.clone(), Some(link.info.index)));
     Ok(())
 }
 
-/// At the start: the leases of this host's endpoints. Others are given back.
+/// Loads the DHCPv6 leases at startup, and releases any whose endpoint no longer exists.
 pub(super) fn load_leases6(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
     for entry in cx.local.list(LEASES6).map_err(Error::store("list", LEASES6))?.0 {
         let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
@@ -185,14 +188,14 @@ pub(super) fn load_leases6(manager: &DhcpManager, cx: &Context) -> Result<(), Er
     Ok(())
 }
 
-/// Gives the address of an endpoint back whose links are gone.
+/// Releases the DHCPv6 lease of an endpoint whose interfaces were removed.
 pub(super) fn release_lease6(cx: &Context, network: &Network, id: &EndpointId) -> Result<(), Error> {
     let key = lease6_key(&network.id, id);
     let Some(entry) = cx.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(()) };
     let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
-    if let Some(lan) = lan_place(cx, network) {
+    if let Some(lan) = lan_interface(cx, network) {
         let [_, xid @ ..] = xid()?.to_be_bytes();
-        say(cx, &lan, v6::release(&lease, xid));
+        send_message(cx, &lan, v6::release(&lease, xid));
     }
     commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(key))
 }
@@ -209,10 +212,10 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use testkit::until;
 
-    /// The endpoint's addresses besides those of the plan, once a DHCPv6 server has given it one.
+    /// Waits for a DHCPv6 lease, then returns the endpoint's SLAAC and DHCPv6 addresses.
     fn advertised(host: &TestHost, endpoint: &Endpoint) -> Vec<String> {
-        until("a server has given an address", || {
-            follow_advertisements(&host.engine.managers.dhcp, &host.engine.cx);
+        until("the endpoint has a DHCPv6 lease", || {
+            renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
             endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap().lease6.is_some()
         });
         endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id)
@@ -224,35 +227,35 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_leased_when_the_router_says_so() {
+    fn dhcpv6_lease_is_obtained_when_router_sets_managed_flag() {
         let mut host = TestHost::new();
         let mut ipv4 = fake::Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()]);
         let server = Arc::new(Mutex::new(v6::fake::Server::new(["fd00:1::9".parse().unwrap()])));
-        let (behind, eth0) = (Arc::clone(&server), "eth0".parse().unwrap());
+        let (responder, eth0) = (Arc::clone(&server), "eth0".parse().unwrap());
         host.kernel.add_machine(&eth0, move |frame| ipv4.respond(frame));
-        host.kernel.add_machine(&eth0, move |frame| behind.lock().unwrap().respond(frame));
+        host.kernel.add_machine(&eth0, move |frame| responder.lock().unwrap().respond(frame));
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dhcp", "true"), ("accept_ra", "true")]);
         let endpoint = host.attach(&network, "web");
-        let own = vec!["fd00:1::5/64".parse().unwrap()];
-        host.kernel.advertise(&Advertised { addresses: own.clone(), managed: false });
-        follow_advertisements(&host.engine.managers.dhcp, &host.engine.cx);
+        let slaac = vec!["fd00:1::5/64".parse().unwrap()];
+        host.kernel.advertise(&Advertised { addresses: slaac.clone(), managed: false });
+        renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
         assert!(server.lock().unwrap().received.is_empty());
-        host.kernel.advertise(&Advertised { addresses: own, managed: true });
+        host.kernel.advertise(&Advertised { addresses: slaac, managed: true });
         assert_eq!(advertised(&host, &endpoint), ["fd00:1::5/64", "fd00:1::9/128"]);
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24", "fd00:1::9/128"]);
         assert!(host.engine.check().unwrap().is_empty());
 
-        // The next process knows it, and asks for more time when half of that is over.
+        // The lease survives a restart and is renewed after half its lifetime.
         server.lock().unwrap().received.clear();
         host.restart();
-        // Its own threads may hold the endpoint for a moment, and such a one is passed over.
-        until("the router's address is known, too", || advertised(&host, &endpoint).len() == 2);
+        // Retry, because the endpoint is skipped while a background thread holds its lock.
+        until("the SLAAC address is reported", || advertised(&host, &endpoint).len() == 2);
         assert!(server.lock().unwrap().received.is_empty());
         let mut lease = host.engine.managers.dhcp.lease6(&endpoint.id).unwrap().lease.clone();
         lease.since = Timestamp(lease.since.0 - 1_801_000);
         host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6::new(lease, None));
-        until("it is renewed", || {
-            follow_advertisements(&host.engine.managers.dhcp, &host.engine.cx);
+        until("the lease is renewed", || {
+            renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
             server.lock().unwrap().received == [MessageType::Renew]
         });
         host.detach(&endpoint);

@@ -5,7 +5,6 @@ use crate::{Error, schema};
 use model::{EndpointId, Lease6, NetworkId};
 
 pub(super) const LEASES6: &str = "lease6/";
-/// The leases of this host's endpoints.
 pub(super) const LEASES: &str = "lease/";
 
 pub(super) fn lease6_key(network: &NetworkId, endpoint: &EndpointId) -> String {
@@ -16,7 +15,7 @@ pub(super) fn lease_key(network: &NetworkId, endpoint: &EndpointId) -> String {
     format!("{LEASES}{network}/{endpoint}/")
 }
 
-/// The endpoint that a lease's key names, with its network.
+/// Extracts the network and endpoint IDs from a lease key.
 pub(super) fn parse_lease_key(key: &str) -> Option<(NetworkId, EndpointId)> {
     let (network, endpoint) = key.split_once('/')?.1.strip_suffix('/')?.split_once('/')?;
     Some((network.parse().ok()?, endpoint.parse().ok()?))

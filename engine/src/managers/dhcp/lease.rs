@@ -1,44 +1,45 @@
-//! A lease of this host's, and when its server is to be asked for more time.
+//! DHCPv4 lease state and renewal scheduling.
 
 use model::{Lease, Problem, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long the thread waits at most, for the clock may be set.
-pub(super) const MINUTE: Duration = Duration::from_secs(60);
-/// The shortest time between two questions, and the longest after the lease has ended, in milliseconds.
-const LEAST: u64 = 10_000;
-const MOST: u64 = 60_000;
+/// Maximum sleep time of the renewal thread, so that it notices changes to the system clock.
+pub(super) const MAX_SLEEP: Duration = Duration::from_secs(60);
+/// Minimum delay between renewal attempts.
+const MIN_RETRY_MS: u64 = 10_000;
+/// Delay between renewal attempts for a lease that has expired or was rejected.
+const EXPIRED_RETRY_MS: u64 = 60_000;
 
-/// The record of a lease in the host's own store.
+/// A lease as saved in the local store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseRecord {
     #[serde(flatten)]
     pub(crate) lease: Lease,
-    /// The one before, with another address, as long as anything of the endpoint may still have that.
+    /// The previous lease, kept until the endpoint has been fully renumbered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) before: Option<Lease>,
 }
 
-/// The lease of an endpoint's address.
+/// An endpoint's current lease and its renewal state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HeldLease {
     pub(crate) lease: Lease,
-    /// As in [`LeaseRecord`].
+    /// The previous lease, kept until the endpoint has been fully renumbered.
     pub(crate) before: Option<Lease>,
-    /// When the server is to be asked next; none: the lease does not end.
+    /// The time of the next renewal attempt, or `None` for an infinite lease.
     pub(crate) next: Option<Timestamp>,
-    /// Why the endpoint's address may not be its own any more.
-    pub(crate) trouble: Option<Problem>,
+    /// The problem to report if the lease has expired or its renewal was rejected.
+    pub(crate) problem: Option<Problem>,
 }
 
 impl HeldLease {
     pub(crate) fn new(lease: Lease) -> Self {
-        let next = lease.renew_at().map(|at| at.max(Timestamp(lease.since.0.saturating_add(LEAST))));
-        Self { lease, before: None, next, trouble: None }
+        let next = lease.renew_at().map(|at| at.max(Timestamp(lease.since.0.saturating_add(MIN_RETRY_MS))));
+        Self { lease, before: None, next, problem: None }
     }
 
-    /// One whose address the endpoint is still to get: at once.
+    /// Creates a lease that replaces `before`. It is due immediately, so that the renumbering gets completed.
     pub(crate) fn replacing(before: Lease, lease: Lease) -> Self {
         Self { next: Some(lease.since), before: Some(before), ..Self::new(lease) }
     }
@@ -47,18 +48,20 @@ impl HeldLease {
         self.next.is_some_and(|next| next <= now)
     }
 
-    /// Whether seven eighths of its time are over: any server counts from then on (RFC 2131 section 4.4.5, T2).
-    pub(crate) fn is_late(&self, now: Timestamp) -> bool {
-        let late = self.lease.since.0.saturating_add(u64::from(self.lease.seconds) * 875);
-        self.lease.expires_at().is_some() && now.0 >= late
+    /// Returns whether 87.5% of the lease time has passed, after which any server may reply (T2, RFC 2131 section
+    /// 4.4.5).
+    pub(crate) fn should_rebind(&self, now: Timestamp) -> bool {
+        let rebind_at = self.lease.since.0.saturating_add(u64::from(self.lease.seconds) * 875);
+        self.lease.expires_at().is_some() && now.0 >= rebind_at
     }
 
-    /// Notes that there is no more time for now: the next question comes after half of what is left, as RFC 2131
-    /// section 4.4.5 has it, and soon if the address may be another's.
+    /// Schedules a retry after a failed renewal.
+    ///
+    /// The delay is half the remaining lease time (RFC 2131 section 4.4.5), or fixed if the lease is no longer valid.
     pub(crate) fn postpone(&mut self, now: Timestamp) {
         let left = self.lease.expires_at().map_or(0, |end| end.0.saturating_sub(now.0));
-        let pause = if left == 0 || self.trouble.is_some() { MOST } else { (left / 2).max(LEAST) };
-        self.next = Some(Timestamp(now.0.saturating_add(pause)));
+        let delay = if left == 0 || self.problem.is_some() { EXPIRED_RETRY_MS } else { (left / 2).max(MIN_RETRY_MS) };
+        self.next = Some(Timestamp(now.0.saturating_add(delay)));
     }
 }
 
@@ -85,22 +88,22 @@ mod tests {
     }
 
     #[test]
-    fn questions_come_closer_towards_the_end() {
+    fn retry_delay_shrinks_as_expiry_approaches() {
         let mut held = HeldLease::new(lease(120));
-        let mut asked = Vec::new();
-        while asked.len() < 6 {
+        let mut attempts = Vec::new();
+        while attempts.len() < 6 {
             let now = held.next.unwrap();
             assert!(held.is_due(now) && !held.is_due(Timestamp(now.0 - 1)));
-            asked.push(((now.0 - 1_000_000) / 1000, held.is_late(now)));
+            attempts.push(((now.0 - 1_000_000) / 1000, held.should_rebind(now)));
             held.postpone(now);
         }
-        assert_eq!(asked, [(60, false), (90, false), (105, true), (115, true), (125, true), (185, true)]);
+        assert_eq!(attempts, [(60, false), (90, false), (105, true), (115, true), (125, true), (185, true)]);
     }
 
     #[test]
-    fn neither_a_second_nor_eternity_makes_haste() {
+    fn very_short_and_infinite_leases_do_not_cause_rapid_renewals() {
         assert_eq!(HeldLease::new(lease(1)).next, Some(Timestamp(1_010_000)));
         let held = HeldLease::new(lease(Lease::FOREVER));
-        assert!(held.next.is_none() && !held.is_late(Timestamp(u64::MAX)));
+        assert!(held.next.is_none() && !held.should_rebind(Timestamp(u64::MAX)));
     }
 }

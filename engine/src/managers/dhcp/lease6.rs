@@ -1,29 +1,29 @@
-//! The lease of an IPv6 address, and when its server is to be asked for more time.
+//! DHCPv6 lease state and renewal scheduling.
 
 use model::{Lease6, Timestamp};
 
-/// The shortest time between two questions, in milliseconds.
-const LEAST: u64 = 10_000;
+/// Minimum delay between renewal attempts.
+const MIN_RETRY_MS: u64 = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HeldLease6 {
     pub(crate) lease: Lease6,
-    /// When the server is to be asked next.
+    /// The time of the next renewal attempt.
     pub(crate) next: Timestamp,
-    /// The index of the link that was given the address; none: an earlier process did so.
+    /// The index of the interface that has the address, or `None` if it was assigned before the daemon restarted.
     pub(crate) link: Option<u32>,
 }
 
 impl HeldLease6 {
     pub(crate) fn new(lease: Lease6, link: Option<u32>) -> Self {
-        let pause = u64::from(lease.renew_after) * 1000;
-        let next = Timestamp(lease.since.0.saturating_add(pause.max(LEAST)));
+        let delay = u64::from(lease.renew_after) * 1000;
+        let next = Timestamp(lease.since.0.saturating_add(delay.max(MIN_RETRY_MS)));
         Self { lease, next, link }
     }
 
-    /// There is no more time for now: the next question comes after half of what is left.
+    /// Schedules a retry after half the remaining lease time, clamped to between 10 and 60 seconds.
     pub(crate) fn postponed(self, now: Timestamp) -> Self {
         let left = self.lease.expires_at().0.saturating_sub(now.0);
-        Self { next: Timestamp(now.0.saturating_add((left / 2).clamp(LEAST, 6 * LEAST))), ..self }
+        Self { next: Timestamp(now.0.saturating_add((left / 2).clamp(MIN_RETRY_MS, 6 * MIN_RETRY_MS))), ..self }
     }
 }

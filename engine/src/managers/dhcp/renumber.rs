@@ -1,31 +1,28 @@
-//! A server that gives an endpoint another address than before: its range was changed, or the address became somebody
-//! else's while the daemon was away. The container keeps running, and its link gets the new address.
+//! Changes the address of a running endpoint when the DHCP server assigns a different one.
 //!
-//! The lease's record names both leases first; then come the new address's claim with the endpoint's record, the link,
-//! and the end of the old address's claim. Each step may come twice: the thread that renews leases finishes what failed
-//! or what a crash cut short.
+//! The steps are: save both leases, claim the new address and update the endpoint record, reconfigure the interface,
+//! and release the old claim. Each step is idempotent, so the renewal thread can resume after a failure or a crash.
 
 use crate::context::Context;
-use crate::events::Notice;
-use crate::host::lan::lan_place;
-use crate::host::links::{apply_beside, watch_and_announce};
+use crate::events::EventKind;
+use crate::host::lan::lan_interface;
+use crate::host::links::{apply_skipping_existing_routes, watch_and_announce};
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::acquire::{decline_taken, keep_lease, routes};
-use crate::managers::dhcp::claims::{owner, release_former};
-use crate::managers::dhcp::client::{no_lease, say, xid};
+use crate::managers::dhcp::acquire::{decline_if_in_use, routes, save_lease};
+use crate::managers::dhcp::claims::{owner, release_claim};
+use crate::managers::dhcp::client::{no_lease, send_message, xid};
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::subnet::follow_subnet;
-use crate::managers::dns::link::refresh_name_link;
+use crate::managers::dhcp::subnet::ensure_lease_subnet;
+use crate::managers::dns::link::refresh_dns_link;
+use crate::netns::netns_of;
 use crate::persist::{handoff_stage, rewrite_endpoint};
-use crate::place::place;
 use crate::{Error, Kind, schema};
 use kernel::LanInterface;
 use model::{Endpoint, Lease, Network, Stage};
 use std::net::IpAddr;
 use store::Txn;
 
-/// Gives an endpoint the address of a lease that its server gave it in the place of `before`. The caller has the
-/// endpoint's lock.
+/// Switches an endpoint from the lease `before` to `lease`. The caller must hold the endpoint's lock.
 pub(super) fn change_lease(
     manager: &DhcpManager,
     cx: &Context,
@@ -35,34 +32,34 @@ pub(super) fn change_lease(
     before: &Lease,
     lease: Lease,
 ) -> Result<Lease, Error> {
-    if let Some(reason) = hinders_change(cx, endpoint) {
-        say(cx, lan, dhcp::release(&lease, xid()?));
+    if let Some(reason) = renumber_blocker(cx, endpoint) {
+        send_message(cx, lan, dhcp::release(&lease, xid()?));
         let (server, address) = (lease.server, lease.address.addr());
         return Err(no_lease(
             &network.name,
             format!("failed to switch to address {address} from DHCP server {server}: {reason}"),
         ));
     }
-    let network = &match follow_subnet(cx, network, &lease) {
+    let network = &match ensure_lease_subnet(cx, network, &lease) {
         Ok(network) => network,
         Err(error) => {
-            say(cx, lan, dhcp::release(&lease, xid()?));
+            send_message(cx, lan, dhcp::release(&lease, xid()?));
             return Err(error);
         }
     };
-    if is_moved(before, &lease)
-        && let Some(reason) = decline_taken(manager, cx, network, lan, &lease)?
+    if address_differs(before, &lease)
+        && let Some(reason) = decline_if_in_use(manager, cx, network, lan, &lease)?
     {
         return Err(no_lease(&network.name, reason));
     }
-    keep_lease(cx, network, &endpoint.id, &lease, Some(before))?;
+    save_lease(cx, network, &endpoint.id, &lease, Some(before))?;
     manager.set_lease(&endpoint.id, HeldLease::replacing(before.clone(), lease.clone()));
-    finish_change(manager, cx, network, endpoint, before, &lease, false)?;
+    finish_renumbering(manager, cx, network, endpoint, before, &lease, false)?;
     Ok(lease)
 }
 
-/// Why an endpoint can't get another address now.
-fn hinders_change(cx: &Context, endpoint: &Endpoint) -> Option<String> {
+/// Returns the reason why the endpoint cannot be renumbered now, if any.
+fn renumber_blocker(cx: &Context, endpoint: &Endpoint) -> Option<String> {
     if let Some(reason) = cx.records.outage() {
         return Some(format!("the store is unreachable: {reason}"));
     }
@@ -76,41 +73,41 @@ fn hinders_change(cx: &Context, endpoint: &Endpoint) -> Option<String> {
         .then(|| "the endpoint has not been written to the store yet".into())
 }
 
-/// What is still to be done of a change. `again`: it was begun before.
-pub(super) fn finish_change(
+/// Performs the remaining steps of a renumbering. `resumed` is set if an earlier attempt was interrupted.
+pub(super) fn finish_renumbering(
     manager: &DhcpManager,
     cx: &Context,
     network: &Network,
     endpoint: &Endpoint,
     before: &Lease,
     lease: &Lease,
-    again: bool,
+    resumed: bool,
 ) -> Result<(), Error> {
     let (from, to) = (with_lease(network, endpoint, lease, before), with_lease(network, endpoint, before, lease));
     if *endpoint != to {
-        let recorded = match is_moved(before, lease) {
+        let recorded = match address_differs(before, lease) {
             true => record_change(cx, network, &to),
             false => rewrite_endpoint(cx, &to, |txn| txn),
         };
         recorded.inspect_err(|error| undo_change(manager, cx, network, &to, before, lease, error))?;
     }
-    change_link(cx, network, &from, &to, again)?;
-    if is_moved(before, lease) {
-        release_former(cx, network, &endpoint.id, before.address.addr())?;
+    change_link(cx, network, &from, &to, resumed)?;
+    if address_differs(before, lease) {
+        release_claim(cx, network, &endpoint.id, before.address.addr())?;
         cx.registry.lock().addresses.release(network, before.address.addr().into());
     }
-    refresh_name_link(cx, network);
+    refresh_dns_link(cx, network);
     let attributes = [
         ("network", network.name.to_string()),
         ("addresses", addresses(&to)),
         ("before", addresses(&from)),
         ("server", lease.server.to_string()),
     ];
-    cx.events.emit(Notice::EndpointRenumber, endpoint.id.as_str(), endpoint.name.as_str(), &attributes);
+    cx.events.emit(EventKind::EndpointRenumber, endpoint.id.as_str(), endpoint.name.as_str(), &attributes);
     Ok(())
 }
 
-/// Whoever has the new address by now keeps it: the server is to give another one.
+/// Declines the new lease and restores the previous one, if `error` is a conflict.
 fn undo_change(
     manager: &DhcpManager,
     cx: &Context,
@@ -123,10 +120,10 @@ fn undo_change(
     if error.kind() != Kind::Conflict {
         return;
     }
-    if let (Some(lan), Ok(xid)) = (lan_place(cx, network), xid()) {
-        say(cx, &lan, dhcp::decline(lease, xid));
+    if let (Some(lan), Ok(xid)) = (lan_interface(cx, network), xid()) {
+        send_message(cx, &lan, dhcp::decline(lease, xid));
     }
-    if let Err(error) = keep_lease(cx, network, &endpoint.id, before, None) {
+    if let Err(error) = save_lease(cx, network, &endpoint.id, before, None) {
         tracing::warn!(endpoint = %endpoint.name, %error, "failed to remove a declined DHCP lease from the store");
     }
     manager.set_lease(&endpoint.id, HeldLease::new(before.clone()));
@@ -136,50 +133,50 @@ fn undo_change(
 fn record_change(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
     let Some(address) = endpoint.ep_iface.addr.map(|a| IpAddr::V4(a.addr())) else { return Ok(()) };
     let claim = schema::claim_key(network, address);
-    // An earlier try may have come this far.
-    let there = cx.store.get(&claim).map_err(Error::store("read the allocation of", address))?;
-    let is_ours = there.is_some_and(|there| there.value == owner(&endpoint.id));
+    // An earlier attempt may already have written the claim.
+    let existing = cx.store.get(&claim).map_err(Error::store("read the allocation of", address))?;
+    let already_claimed = existing.is_some_and(|existing| existing.value == owner(&endpoint.id));
     {
         let mut registry = cx.registry.lock();
-        if is_ours {
-            registry.addresses.forget_others_claim(&claim);
+        if already_claimed {
+            registry.addresses.remove_remote_claim(&claim);
         }
-        registry.addresses.plan_mut().claim(&network.name, address).map_err(Error::ipam(&network.name))?;
+        registry.addresses.allocator_mut().claim(&network.name, address).map_err(Error::ipam(&network.name))?;
     }
-    let claimed = |txn: Txn| match is_ours {
+    let claimed = |txn: Txn| match already_claimed {
         true => txn,
         false => txn.absent(claim.clone()).put(claim, owner(&endpoint.id)),
     };
     rewrite_endpoint(cx, endpoint, claimed).inspect_err(|_| cx.registry.lock().addresses.release(network, address))
 }
 
-/// Gives an endpoint's link its new address and routes. One that is gone is made anew by its record.
-fn change_link(cx: &Context, network: &Network, from: &Endpoint, to: &Endpoint, again: bool) -> Result<(), Error> {
+/// Applies the new address and routes to the endpoint's interface. A missing interface is left to reconciliation.
+fn change_link(cx: &Context, network: &Network, from: &Endpoint, to: &Endpoint, resumed: bool) -> Result<(), Error> {
     let failed = || Error::kernel("change the address of endpoint", &to.name);
-    let (at, plan) = (place(&to.attachment), plan::endpoint(network, to));
+    let (netns, plan) = (netns_of(&to.attachment), plan::endpoint(network, to));
     let tag = plan.link.tag;
-    let seen = match cx.kernel.observe(&at, Some(&[tag])) {
+    let observed = match cx.kernel.observe(&netns, Some(&[tag])) {
         Err(error) if error.is_namespace_gone() => return Ok(()),
-        seen => seen.map_err(failed())?.pop(),
+        observed => observed.map_err(failed())?.pop(),
     };
-    let Some(seen) = seen else { return Ok(()) };
-    let ops = plan::readdress(&plan::endpoint(network, from), &plan, &seen, again);
-    if let Some(link) = apply_beside(cx, &at, tag, ops).map_err(failed())? {
+    let Some(observed) = observed else { return Ok(()) };
+    let ops = plan::readdress(&plan::endpoint(network, from), &plan, &observed, resumed);
+    if let Some(link) = apply_skipping_existing_routes(cx, &netns, tag, ops).map_err(failed())? {
         watch_and_announce(cx, network, to, &link);
     }
     Ok(())
 }
 
-/// Whether it is another address, and not the same in a larger or smaller subnet.
-fn is_moved(before: &Lease, lease: &Lease) -> bool {
+/// Returns whether the IP address differs between two leases, ignoring the prefix length.
+fn address_differs(before: &Lease, lease: &Lease) -> bool {
     before.address.addr() != lease.address.addr()
 }
 
-/// The endpoint with the address and the routes of `to`, whichever of the two leases it has now.
+/// Returns a copy of `endpoint` with the address and routes of the lease `to`.
 fn with_lease(network: &Network, endpoint: &Endpoint, from: &Lease, to: &Lease) -> Endpoint {
     let mut endpoint = endpoint.clone();
     endpoint.ep_iface.addr = Some(to.address);
-    // Others were asked for, and stay.
+    // Keep routes that the user specified.
     if !network.settings.internal && endpoint.routes == routes(network, from) {
         endpoint.routes = routes(network, to);
     }
@@ -192,7 +189,7 @@ fn addresses(endpoint: &Endpoint) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::managers::dhcp::renewal::tests::{after, leased};
+    use crate::managers::dhcp::renewal::tests::{leased, renew_at_age};
     use crate::ops::view::objects::endpoint_view;
     use crate::test_host;
     use crate::test_host::TestHost;
@@ -202,14 +199,14 @@ mod tests {
     use store::fake::FaultyStore;
     use testkit::until;
 
-    /// Somebody else has the endpoint's address by now.
-    fn give_away(server: &Arc<Mutex<Server>>) {
+    /// Makes the server lease the endpoint's address to another client.
+    fn reassign_address(server: &Arc<Mutex<Server>>) {
         let mut server = server.lock().unwrap();
         server.leases.clear();
         server.leases.insert(vec![1, 2, 3], [10, 9, 0, 100].into());
     }
 
-    /// The endpoint has its new address wherever it is written, and nobody has the old one.
+    /// Asserts that the API, kernel, store and IPAM all have the new address and no longer the old one.
     fn assert_changed(host: &TestHost, endpoint: &Endpoint) {
         let view = endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap();
         assert_eq!(view.addresses, ["10.9.0.101/24".parse().unwrap()]);
@@ -224,11 +221,11 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_became_anothers_is_changed() {
+    fn renewal_renumbers_endpoint_when_lease_was_reassigned() {
         let (host, endpoint, server) = leased();
-        give_away(&server);
-        let (lease, trouble) = after(&host, &endpoint, 1801);
-        assert_eq!((lease.address.to_string(), trouble), ("10.9.0.101/24".into(), None));
+        reassign_address(&server);
+        let (lease, problem) = renew_at_age(&host, &endpoint, 1801);
+        assert_eq!((lease.address.to_string(), problem), ("10.9.0.101/24".into(), None));
         assert_changed(&host, &endpoint);
         assert_eq!(host.engine.event_counts()[&("endpoint", "renumber")], 1);
         host.detach(&endpoint);
@@ -237,31 +234,31 @@ mod tests {
     }
 
     #[test]
-    fn one_that_somebody_has_is_not_taken() {
+    fn renumbering_declines_address_in_use() {
         let (host, endpoint, server) = leased();
-        give_away(&server);
+        reassign_address(&server);
         let taken = [10, 9, 0, 101].into();
         host.kernel.add_neighbor(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
-        let trouble = after(&host, &endpoint, 1801).1.unwrap();
-        assert_eq!(trouble.code, model::FindingCode::DhcpRenewalFailed);
-        assert!(trouble.reason.contains("10.9.0.101"), "{trouble:?}");
+        let problem = renew_at_age(&host, &endpoint, 1801).1.unwrap();
+        assert_eq!(problem.code, model::FindingCode::DhcpRenewalFailed);
+        assert!(problem.reason.contains("10.9.0.101"), "{problem:?}");
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24"]);
-        let (lease, trouble) = after(&host, &endpoint, 1801);
-        assert_eq!((lease.address.to_string(), trouble), ("10.9.0.102/24".into(), None));
+        let (lease, problem) = renew_at_age(&host, &endpoint, 1801);
+        assert_eq!((lease.address.to_string(), problem), ("10.9.0.102/24".into(), None));
     }
 
-    /// Each step of the store fails, or is the last one of a process, done or not.
+    /// Injects an error, a crash and a lost response at each store operation in turn.
     #[test]
-    fn a_change_that_was_cut_short_is_finished() {
+    fn interrupted_renumbering_is_completed() {
         let faults: [fn(&FaultyStore, usize); 3] =
             [FaultyStore::fail_at, FaultyStore::kill_at, FaultyStore::lose_response_at];
         for fault in faults {
             for step in 1.. {
                 let (mut host, endpoint, server) = leased();
-                give_away(&server);
+                reassign_address(&server);
                 let before = host.store.steps();
                 fault(&host.store, before + step);
-                after(&host, &endpoint, 1801);
+                renew_at_age(&host, &endpoint, 1801);
                 if host.store.steps() < before + step {
                     assert!(step > 5, "{step}");
                     break;
@@ -270,7 +267,7 @@ mod tests {
                     host.restart();
                 }
                 until("the change is finished", || {
-                    after(&host, &endpoint, 1801);
+                    renew_at_age(&host, &endpoint, 1801);
                     let held = host.engine.managers.dhcp.lease(&endpoint.id).unwrap();
                     held.before.is_none() && held.lease.address.addr() == std::net::Ipv4Addr::new(10, 9, 0, 101)
                 });

@@ -1,9 +1,10 @@
-//! A LAN that was renumbered: its DHCP server gives addresses of another subnet than before. A network that learnt its
-//! subnet from such a server gets the new one besides; the old one stays for those who have addresses there.
+//! Adds a subnet to a network when its DHCP server starts leasing addresses from a new one.
+//!
+//! This applies to networks that learned their subnet through DHCP. The old subnet remains for existing endpoints.
 
 use crate::context::Context;
-use crate::registry::address_space::{Newcomer, choose};
-use crate::registry::learned_subnets::take_subnets;
+use crate::registry::address_space::{NetworkPlacement, choose};
+use crate::registry::learned_subnets::add_learned_subnets;
 use crate::registry::pools;
 use crate::schema::rewrite::rewritten;
 use crate::schema::validate;
@@ -14,24 +15,25 @@ use model::{ErrorCode, Lease, Network, Subnet};
 use std::net::{IpAddr, Ipv4Addr};
 use store::Txn;
 
-/// How often the record is written when other hosts write it at the same time.
-const TRIES: usize = 8;
+/// Maximum attempts to update the network record when other hosts write it concurrently.
+const MAX_ATTEMPTS: usize = 8;
 
-/// The network with a subnet that holds a lease's address.
-pub(super) fn follow_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Network, Error> {
+/// Returns the current network, first adding the lease's subnet if no existing subnet contains the address.
+pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Network, Error> {
     let failed = || Error::store("record the new subnet of network", &network.name);
     let key = schema::network_key(&network.id);
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let mut changed = cx.registry.lock().network(network.id.as_str())?.clone();
         if changed.subnet_of(lease.address.addr().into()).is_some() {
             return Ok(changed);
         }
         let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
         let Some(stored) = stored else { break };
-        let mut subnet = [Subnet { prefix: new_part(&changed, lease).into(), ..learnt(lease) }];
-        choose(&cx.registry.lock(), cx.records.origin(), &Newcomer::from(&changed), &mut subnet)?;
+        let mut subnet =
+            [Subnet { prefix: non_overlapping_prefix(&changed, lease).into(), ..subnet_from_offer(lease) }];
+        choose(&cx.registry.lock(), cx.records.origin(), &NetworkPlacement::from(&changed), &mut subnet)?;
         // The store validates the record in isolation. This also catches conflicts with other networks.
-        let mut trial = cx.registry.lock().addresses.plan().clone();
+        let mut trial = cx.registry.lock().addresses.allocator().clone();
         for pool in pools::pools(&Network { subnets: subnet.to_vec(), ..changed.clone() }) {
             match trial.add_pool(changed.name.clone(), pool) {
                 // A concurrent attach has just added the same subnet.
@@ -39,13 +41,13 @@ pub(super) fn follow_subnet(cx: &Context, network: &Network, lease: &Lease) -> R
                 added => added.map_err(Error::ipam(&changed.name))?,
             }
         }
-        // The first is what the next endpoint is to be in.
+        // Insert at the front, because new endpoints prefer the first subnet.
         changed.subnets.splice(0..0, subnet);
         let record = rewritten(&stored.value, &changed);
         let txn = Txn::new().unchanged(key.clone(), stored.revision).put(key.clone(), record);
         match cx.store.commit(txn) {
-            // Another host has seen the same.
-            Err(error) if error.is_conflict() => take_subnets_over(cx, network)?,
+            // Another host updated the record first, probably with the same subnet.
+            Err(error) if error.is_conflict() => reload_subnets(cx, network)?,
             done => {
                 done.inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
                 let (server, subnet) = (lease.server, lease.address.trunc());
@@ -54,7 +56,7 @@ pub(super) fn follow_subnet(cx: &Context, network: &Network, lease: &Lease) -> R
                     "DHCP server is using a new subnet; adding it to the network"
                 );
                 let mut registry = cx.registry.lock();
-                take_subnets(&mut registry, &changed);
+                add_learned_subnets(&mut registry, &changed);
                 return registry.network(network.id.as_str()).cloned();
             }
         }
@@ -65,34 +67,34 @@ pub(super) fn follow_subnet(cx: &Context, network: &Network, lease: &Lease) -> R
     ))
 }
 
-/// Those that its record has by now.
-fn take_subnets_over(cx: &Context, network: &Network) -> Result<(), Error> {
+/// Reloads the network's subnets from the store.
+fn reload_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     let key = schema::network_key(&network.id);
     if let Some(entry) = cx.store.get(&key).map_err(Error::store("read network", &network.name))? {
-        take_subnets(&mut cx.registry.lock(), &validate::network(&entry.key, &entry.value)?);
+        add_learned_subnets(&mut cx.registry.lock(), &validate::network(&entry.key, &entry.value)?);
     }
     Ok(())
 }
 
-/// The largest part of a lease's subnet that has its address and overlaps none of the network's: a subnet that was made
-/// larger has the one of before in it.
-fn new_part(network: &Network, lease: &Lease) -> Ipv4Net {
+/// Returns the largest part of the lease's subnet that contains its address and overlaps no existing subnet.
+///
+/// This matters when the LAN's subnet was enlarged and now contains the old one.
+fn non_overlapping_prefix(network: &Network, lease: &Lease) -> Ipv4Net {
     let overlaps = |part: IpNet| network.subnets.iter().any(|s| s.prefix.contains(&part) || part.contains(&s.prefix));
     let parts = (lease.address.prefix_len()..=32).filter_map(|length| Ipv4Net::new(lease.address.addr(), length).ok());
     parts.map(|part| part.trunc()).find(|part| !overlaps((*part).into())).unwrap_or(lease.address.trunc())
 }
 
-/// What is learnt of a LAN's subnet from an offer.
-pub(crate) fn learnt(offer: &Lease) -> Subnet {
+/// Builds a learned subnet from the prefix and gateway in a DHCP offer.
+pub(crate) fn subnet_from_offer(offer: &Lease) -> Subnet {
     let mut subnet = Subnet::bare(offer.address.trunc().into());
     subnet.gateway = offer.default_gateway().map(IpAddr::V4);
     subnet.learnt = true;
     subnet
 }
 
-/// Has an exchange take only what an endpoint of the network can have: an address in its subnet, or, where a server
-/// named that, in the one that the servers have now.
-pub(super) fn bound(exchange: Exchange, network: &Network, address: Option<Ipv4Addr>) -> Exchange {
+/// Restricts `exchange` to the network's subnet. A subnet that was learned through DHCP is only preferred.
+pub(super) fn restrict_to_subnet(exchange: Exchange, network: &Network, address: Option<Ipv4Addr>) -> Exchange {
     let ipv4 =
         |subnet: &Subnet| if let IpNet::V4(prefix) = subnet.prefix { Some((prefix, subnet.learnt)) } else { None };
     let holds = |(prefix, _): &(Ipv4Net, bool)| address.is_none_or(|address| prefix.contains(&address));
@@ -105,23 +107,23 @@ pub(super) fn bound(exchange: Exchange, network: &Network, address: Option<Ipv4A
 
 #[cfg(test)]
 mod tests {
-    use crate::managers::dhcp::renewal::tests::after;
+    use crate::managers::dhcp::renewal::tests::renew_at_age;
     use crate::test_host;
     use crate::test_host::TestHost;
     use dhcp::fake::Server;
     use model::{Endpoint, NetworkSpec};
     use std::sync::{Arc, Mutex};
 
-    fn served(router: &str, pool: [u8; 3]) -> Server {
+    fn new_server(router: &str, pool: [u8; 3]) -> Server {
         Server::new(router.parse().unwrap(), (100..103).map(|last| [pool[0], pool[1], pool[2], last].into()))
     }
 
-    /// A host with an endpoint on a network whose subnet is the server's.
-    fn learnt() -> (TestHost, Endpoint, Arc<Mutex<Server>>) {
+    /// Creates a host with one endpoint on a network that learned its subnet through DHCP.
+    fn learned_network() -> (TestHost, Endpoint, Arc<Mutex<Server>>) {
         let host = TestHost::new();
-        let server = Arc::new(Mutex::new(served("10.9.0.1/24", [10, 9, 0])));
-        let behind = Arc::clone(&server);
-        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| behind.lock().unwrap().respond(frame));
+        let server = Arc::new(Mutex::new(new_server("10.9.0.1/24", [10, 9, 0])));
+        let responder = Arc::clone(&server);
+        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
         let options = [("parent".into(), "eth0".into()), ("dhcp".into(), "true".into())].into();
         let spec = NetworkSpec { name: "n".into(), driver: "macvlan".into(), options, ..NetworkSpec::default() };
         host.engine.create_network(&spec).unwrap();
@@ -136,11 +138,11 @@ mod tests {
     }
 
     #[test]
-    fn a_network_follows_its_lan_to_another_subnet() {
-        let (mut host, endpoint, server) = learnt();
-        *server.lock().unwrap() = served("10.8.0.1/24", [10, 8, 0]);
-        let (lease, trouble) = after(&host, &endpoint, 1801);
-        assert_eq!((lease.address.to_string(), trouble), ("10.8.0.100/24".into(), None));
+    fn network_gains_subnet_when_lan_is_renumbered() {
+        let (mut host, endpoint, server) = learned_network();
+        *server.lock().unwrap() = new_server("10.8.0.1/24", [10, 8, 0]);
+        let (lease, problem) = renew_at_age(&host, &endpoint, 1801);
+        assert_eq!((lease.address.to_string(), problem), ("10.8.0.100/24".into(), None));
         assert_eq!(host.addresses(&endpoint), ["10.8.0.100/24"]);
         assert_eq!(subnets(&host), ["10.8.0.0/24", "10.9.0.0/24"]);
         host.restart();
@@ -151,16 +153,15 @@ mod tests {
         assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
     }
 
-    /// Its subnet is larger now.
     #[test]
-    fn an_address_that_stays_gets_its_new_prefix() {
-        let (host, endpoint, server) = learnt();
+    fn endpoint_gets_new_prefix_length_when_subnet_grows() {
+        let (host, endpoint, server) = learned_network();
         server.lock().unwrap().address = "10.9.0.1/23".parse().unwrap();
-        let (lease, trouble) = after(&host, &endpoint, 1801);
-        assert_eq!((lease.address.to_string(), trouble), ("10.9.0.100/23".into(), None));
+        let (lease, problem) = renew_at_age(&host, &endpoint, 1801);
+        assert_eq!((lease.address.to_string(), problem), ("10.9.0.100/23".into(), None));
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/23"]);
         assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
-        // Whoever comes may get an address in the new part.
+        // A new endpoint can get an address in the added range.
         server.lock().unwrap().pool = vec![[10, 9, 1, 5].into()];
         let network = host.engine.cx.registry.lock().network("n").unwrap().clone();
         let next = host.attach(&network, "next");

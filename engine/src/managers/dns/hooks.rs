@@ -4,27 +4,27 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::dns::DnsManager;
-use crate::managers::dns::link::{make_name_link, refresh_name_link};
+use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link};
 use model::{Endpoint, Network};
 
 impl Manager for DnsManager {
     fn activate(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        refresh_name_link(cx, network);
+        refresh_dns_link(cx, network);
         Ok(())
     }
 
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        refresh_name_link(cx, network);
+        refresh_dns_link(cx, network);
         Ok(())
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        make_name_link(cx, network)
+        reconcile_dns_link(cx, network)
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
         if !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
-            refresh_name_link(cx, network);
+            refresh_dns_link(cx, network);
         }
         Ok(())
     }
@@ -34,7 +34,7 @@ impl Manager for DnsManager {
 mod tests {
     use super::*;
     use crate::host::namespaces::namespace_path;
-    use crate::managers::dns::names::name_listeners;
+    use crate::managers::dns::names::dns_listeners;
     use crate::test_context::TestContext;
 
     #[test]
@@ -45,7 +45,7 @@ mod tests {
         let endpoint = fixture.endpoint(&network, 5);
         fixture.register(&endpoint);
         manager.activate(cx, &network, &endpoint).unwrap();
-        assert_eq!(name_listeners(cx).len(), 1);
+        assert_eq!(dns_listeners(cx).len(), 1);
         fixture.unregister(&endpoint);
         manager.teardown(cx, &network, &endpoint).unwrap();
         assert!(cx.kernel.namespace(&namespace_path(cx, &network)).is_err());

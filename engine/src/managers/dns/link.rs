@@ -1,5 +1,7 @@
-//! The name server's link on a LAN's network of this host, in a namespace of its own: there while the network has
-//! endpoints here. In an overlay the name server is reached at the gateways, for which nothing is made.
+//! Manages the DNS server's interface on macvlan and ipvlan networks.
+//!
+//! The interface has its own namespace and exists while the network has local endpoints. Overlays do not need one,
+//! because the DNS server listens on their gateway addresses.
 
 use crate::Error;
 use crate::context::Context;
@@ -9,10 +11,11 @@ use crate::locks::Lock;
 use kernel::{Netns, SandboxPath};
 use model::Network;
 
-/// Brings the name server's link on a network up to date with the endpoints of this host. Nobody's packets depend
-/// on it, so that an attach does not fail for want of it: the next audit tries again.
-pub(crate) fn refresh_name_link(cx: &Context, network: &Network) {
-    if let Err(error) = make_name_link(cx, network) {
+/// Updates the network's DNS interface to match the local endpoints.
+///
+/// Connectivity does not depend on it, so a failure is only logged, and the next audit retries.
+pub(crate) fn refresh_dns_link(cx: &Context, network: &Network) {
+    if let Err(error) = reconcile_dns_link(cx, network) {
         tracing::warn!(
             network = %network.name, %error,
             "failed to set up the DNS interface; containers cannot resolve names"
@@ -20,7 +23,7 @@ pub(crate) fn refresh_name_link(cx: &Context, network: &Network) {
     }
 }
 
-pub(super) fn make_name_link(cx: &Context, network: &Network) -> Result<(), Error> {
+pub(super) fn reconcile_dns_link(cx: &Context, network: &Network) -> Result<(), Error> {
     if plan::dns::on_lan(network).is_none() {
         return Ok(());
     }
@@ -37,13 +40,13 @@ pub(super) fn make_name_link(cx: &Context, network: &Network) -> Result<(), Erro
     };
     let Some(plan) = plan else { return cx.kernel.remove_namespace(&path).map_err(failed()) };
     if parent.is_none() {
-        // It went with its parent, and is made when that is back.
+        // The interface was deleted with its parent, and is recreated when the parent returns.
         return Ok(());
     }
     let id = cx.kernel.create_namespace(&path, false).map_err(failed())?;
-    // To the kernel's side it is a namespace like any other: it has no bridge whose ports are to be kept honest.
-    let at = Netns::Sandbox(SandboxPath { path, id });
-    converge_link(cx, &at, &plan).map_err(failed())
+    // Treat the namespace as a sandbox, because it has no bridge ports that need anti-spoofing filters.
+    let netns = Netns::Sandbox(SandboxPath { path, id });
+    converge_link(cx, &netns, &plan).map_err(failed())
 }
 
 #[cfg(test)]
@@ -55,7 +58,7 @@ mod tests {
     use model::Network;
     use plan::ObservedLink;
 
-    /// The name server's link, if its namespace stands.
+    /// Returns the DNS interface, if its namespace exists.
     fn link(host: &TestHost, network: &Network) -> Option<ObservedLink> {
         let path = namespace_path(&host.engine.cx, network);
         let id = host.kernel.namespace(&path).ok()?;
@@ -63,26 +66,29 @@ mod tests {
     }
 
     #[test]
-    fn the_link_knows_the_endpoints_and_goes_with_the_last() {
+    fn dns_link_tracks_endpoints_and_is_removed_after_last_detach() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dns", "true")]);
         assert_eq!(link(&host, &network), None);
         let endpoints = ["a", "b"].map(|name| host.attach(&network, name));
-        let seen = link(&host, &network).unwrap();
-        assert_eq!((seen.info.name.as_str(), seen.routes.len(), seen.neighbours.len()), (plan::dns::LINK, 2, 2));
+        let observed = link(&host, &network).unwrap();
+        assert_eq!(
+            (observed.info.name.as_str(), observed.routes.len(), observed.neighbours.len()),
+            (plan::dns::LINK, 2, 2)
+        );
         host.detach(&endpoints[0]);
-        let seen = link(&host, &network).unwrap();
-        assert_eq!((seen.routes.len(), seen.neighbours.len()), (1, 1));
-        // What somebody took away is back after an audit, and all of it with the audit's second look the same.
+        let observed = link(&host, &network).unwrap();
+        assert_eq!((observed.routes.len(), observed.neighbours.len()), (1, 1));
+        // An audit restores a namespace that was deleted externally.
         host.kernel.remove_namespace(&namespace_path(&host.engine.cx, &network)).unwrap();
         reconcile_all(&host.engine.cx, &host.engine.managers);
-        assert_eq!(link(&host, &network).map(|link| link.routes), Some(seen.routes));
+        assert_eq!(link(&host, &network).map(|link| link.routes), Some(observed.routes));
         host.detach(&endpoints[1]);
         assert_eq!(host.namespaces(), 0);
     }
 
     #[test]
-    fn one_ipvlan_network_of_a_parent_has_names() {
+    fn only_one_ipvlan_network_per_parent_can_enable_dns() {
         let host = TestHost::new();
         host.network("ipvlan", "n", &[("parent", "eth0"), ("dns", "true")]);
         let second = |options: &[(&str, &str)]| {
@@ -91,14 +97,14 @@ mod tests {
             let spec = model::NetworkSpec { name, subnets, options, driver: "ipvlan".into(), ..Default::default() };
             host.engine.create_network(&spec).map(drop)
         };
-        let refused = second(&[("parent", "eth0"), ("dns", "true")]).unwrap_err();
-        assert_eq!(refused.code(), model::ErrorCode::ParentInUse, "{refused}");
-        assert!(refused.to_string().contains("dns=true"), "{refused}");
+        let error = second(&[("parent", "eth0"), ("dns", "true")]).unwrap_err();
+        assert_eq!(error.code(), model::ErrorCode::ParentInUse, "{error}");
+        assert!(error.to_string().contains("dns=true"), "{error}");
         second(&[("parent", "eth0")]).unwrap();
     }
 
     #[test]
-    fn networks_that_did_not_ask_for_it_have_none() {
+    fn dns_link_is_not_created_when_dns_is_disabled() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let endpoint = host.attach(&network, "a");

@@ -1,9 +1,9 @@
-//! Endpoints by their names: a list for everybody, and every change at once for the name server.
+//! Lists endpoint names for the API and streams their changes to the DNS server.
 
 use crate::context::Context;
 use crate::host::namespaces::namespace_path;
 use crate::managers::dns::DnsManager;
-use crate::place;
+use crate::netns;
 use crate::registry::Registry;
 use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::in_use::host_name;
@@ -17,9 +17,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The names of endpoints as they change. However slow it is, nobody waits for it.
+/// A subscription to changes in endpoint names. A slow subscriber never blocks the engine.
 #[derive(Debug)]
-pub struct NameFollower {
+pub struct DnsSubscriber {
     manager: Arc<DnsManager>,
     registry: Arc<Mutex<Registry>>,
     changes: Arc<ChangeFeed>,
@@ -27,34 +27,34 @@ pub struct NameFollower {
     cursor: Option<u64>,
 }
 
-/// The names of all endpoints, on every host, for whoever resolves them.
+/// Returns the names and addresses of the endpoints on all hosts, oldest first.
 pub(crate) fn list_names(cx: &Context) -> Vec<NameView> {
-    let elsewhere = cx.records.unwatched_endpoints();
+    let unwatched = cx.records.unwatched_endpoints();
     let registry = cx.registry.lock();
     let name = |endpoint: &Endpoint| {
-        let named = named(&registry, endpoint)?;
+        let dns_endpoint = dns_endpoint(&registry, endpoint)?;
         let host = host_name(&registry, &endpoint.host);
-        let DnsEndpoint { name, aliases, network, addresses, .. } = named;
+        let DnsEndpoint { name, aliases, network, addresses, .. } = dns_endpoint;
         Some(NameView { name, aliases, network, host, addresses })
     };
-    let mut all: Vec<&Endpoint> = settled(&registry).collect();
-    // Its network may be followed since.
-    all.extend(elsewhere.iter().filter(|e| registry.remote.get(&e.id).is_none()));
+    let mut all: Vec<&Endpoint> = ready_endpoints(&registry).collect();
+    // Avoid duplicates if a network became watched after the store was read.
+    all.extend(unwatched.iter().filter(|e| registry.remote.get(&e.id).is_none()));
     all.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
     all.into_iter().filter_map(name).collect()
 }
 
-/// Where the endpoints of this host's networks ask for names, each with the namespace that it is in.
-pub(crate) fn name_listeners(cx: &Context) -> Vec<(DnsListener, Netns)> {
+/// Returns the addresses on which the DNS server must listen, each with its network namespace.
+pub(crate) fn dns_listeners(cx: &Context) -> Vec<(DnsListener, Netns)> {
     let networks: Vec<_> = {
         let registry = cx.registry.lock();
-        let here = |n: &&Network| n.settings.names && !registry.endpoints.on(&n.id).is_empty();
-        registry.ready_networks().filter(here).cloned().collect()
+        let is_local = |n: &&Network| n.settings.names && !registry.endpoints.on(&n.id).is_empty();
+        registry.ready_networks().filter(is_local).cloned().collect()
     };
-    let mut found = Vec::new();
+    let mut listeners = Vec::new();
     for network in networks {
         let path = namespace_path(cx, &network);
-        // It is being made, or removed.
+        // Skip a namespace that is still being created or was just removed.
         let Ok(id) = cx.kernel.namespace(&path) else { continue };
         for address in plan::dns::servers(&network) {
             let listener = DnsListener {
@@ -63,15 +63,15 @@ pub(crate) fn name_listeners(cx: &Context) -> Vec<(DnsListener, Netns)> {
                 namespace: Some(id.clone()),
                 address: SocketAddr::new(address, plan::dns::PORT),
             };
-            found.push((listener, Netns::Sandbox(SandboxPath { path: path.clone(), id: id.clone() })));
+            listeners.push((listener, Netns::Sandbox(SandboxPath { path: path.clone(), id: id.clone() })));
         }
     }
-    let unknown = cx.registry.lock().unknown_links.name_servers().to_vec();
-    found.extend(unknown.into_iter().map(|(listener, at)| (listener, Netns::Sandbox(at))));
-    found
+    let unknown = cx.registry.lock().orphans.name_servers().to_vec();
+    listeners.extend(unknown.into_iter().map(|(listener, at)| (listener, Netns::Sandbox(at))));
+    listeners
 }
 
-impl NameFollower {
+impl DnsSubscriber {
     pub(crate) fn new(manager: &Arc<DnsManager>, cx: &Context) -> Self {
         manager.subscribers.lock().count += 1;
         Self {
@@ -82,13 +82,16 @@ impl NameFollower {
         }
     }
 
-    /// What is new, which is waited for so long: at first everything. None: the engine stops, or so much has happened
-    /// since the last call that this follower has to begin anew.
-    pub fn next(&mut self, patience: Duration) -> Option<Vec<DnsUpdate>> {
+    /// Returns a full snapshot on the first call. Later calls wait up to `timeout` for changes.
+    ///
+    /// Returns `None` if the engine is shutting down, or if the subscriber fell too far behind and must resubscribe.
+    pub fn next(&mut self, timeout: Duration) -> Option<Vec<DnsUpdate>> {
         let Some(cursor) = &mut self.cursor else {
             let registry = self.registry.lock();
             self.cursor = Some(self.changes.cursor());
-            let all = settled(&registry).filter_map(|endpoint| named(&registry, endpoint)).map(DnsUpdate::Endpoint);
+            let all = ready_endpoints(&registry)
+                .filter_map(|endpoint| dns_endpoint(&registry, endpoint))
+                .map(DnsUpdate::Endpoint);
             return Some(all.chain([DnsUpdate::Complete]).collect());
         };
         let endpoint_id = |change| match change {
@@ -96,9 +99,9 @@ impl NameFollower {
             _ => None,
         };
         let changed: BTreeSet<EndpointId> =
-            self.changes.read(cursor, patience)?.into_iter().filter_map(endpoint_id).collect();
+            self.changes.read(cursor, timeout)?.into_iter().filter_map(endpoint_id).collect();
         let registry = self.registry.lock();
-        let update = |id| match found(&registry, &id).and_then(|endpoint| named(&registry, endpoint)) {
+        let update = |id| match ready_endpoint(&registry, &id).and_then(|endpoint| dns_endpoint(&registry, endpoint)) {
             Some(endpoint) => DnsUpdate::Endpoint(endpoint),
             None => DnsUpdate::EndpointGone(id),
         };
@@ -106,7 +109,7 @@ impl NameFollower {
     }
 }
 
-impl Drop for NameFollower {
+impl Drop for DnsSubscriber {
     fn drop(&mut self) {
         let mut subscribers = self.manager.subscribers.lock();
         subscribers.count -= 1;
@@ -114,25 +117,26 @@ impl Drop for NameFollower {
     }
 }
 
-/// The endpoints that nobody is making or removing, on every host.
-fn settled(registry: &Registry) -> impl Iterator<Item = &Endpoint> {
-    let own = registry.endpoints.values().filter(|e| !registry.endpoints.is_changing(&e.id));
-    own.chain(registry.remote.values())
+/// Returns the local and remote endpoints, except those being attached or detached.
+fn ready_endpoints(registry: &Registry) -> impl Iterator<Item = &Endpoint> {
+    let local = registry.endpoints.values().filter(|e| !registry.endpoints.is_changing(&e.id));
+    local.chain(registry.remote.values())
 }
 
-fn found<'a>(registry: &'a Registry, id: &EndpointId) -> Option<&'a Endpoint> {
-    let own = registry.endpoints.get(id).filter(|_| !registry.endpoints.is_changing(id));
-    own.or_else(|| registry.remote.get(id))
+fn ready_endpoint<'a>(registry: &'a Registry, id: &EndpointId) -> Option<&'a Endpoint> {
+    let local = registry.endpoints.get(id).filter(|_| !registry.endpoints.is_changing(id));
+    local.or_else(|| registry.remote.get(id))
 }
 
 fn is_internal(network: &Network) -> bool {
     network.settings.internal || network.has_own_dummy()
 }
 
-/// An endpoint as the name service has it; none if it has no address or its network is not known.
-fn named(registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
+/// Converts an endpoint to its DNS representation. Returns `None` if its network is unknown.
+fn dns_endpoint(registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
     let network = registry.networks.get(&endpoint.network)?;
-    let here = registry.endpoints.contains_key(&endpoint.id) && place::place(&endpoint.attachment) != Netns::Host;
+    let is_local =
+        registry.endpoints.contains_key(&endpoint.id) && netns::netns_of(&endpoint.attachment) != Netns::Host;
     Some(DnsEndpoint {
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
@@ -140,7 +144,7 @@ fn named(registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
         network: network.name.to_string(),
         addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
         internal: is_internal(network),
-        sandbox: here.then(|| endpoint.attachment.namespace.clone()),
+        sandbox: is_local.then(|| endpoint.attachment.namespace.clone()),
     })
 }
 
@@ -149,47 +153,47 @@ mod tests {
     use super::*;
     use crate::test_host::TestHost;
 
-    /// What came, by name, and how many went.
-    fn heard(follower: &mut NameFollower) -> (Vec<String>, usize) {
-        let news = follower.next(Duration::ZERO).unwrap();
-        let gone = news.iter().filter(|news| matches!(news, DnsUpdate::EndpointGone(_))).count();
-        let came = news.into_iter().filter_map(|news| match news {
+    /// Returns the names of the added endpoints and the number of removed ones.
+    fn poll(subscriber: &mut DnsSubscriber) -> (Vec<String>, usize) {
+        let updates = subscriber.next(Duration::ZERO).unwrap();
+        let removed = updates.iter().filter(|update| matches!(update, DnsUpdate::EndpointGone(_))).count();
+        let added = updates.into_iter().filter_map(|update| match update {
             DnsUpdate::Endpoint(endpoint) => Some(endpoint.name),
             _ => None,
         });
-        (came.collect(), gone)
+        (added.collect(), removed)
     }
 
     #[test]
-    fn a_follower_hears_of_what_was_there_and_of_every_change() {
+    fn subscriber_receives_snapshot_then_changes() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let first = host.attach(&network, "a");
-        let mut follower = host.engine.follow_names();
-        assert_eq!(heard(&mut follower), (vec![first.name.to_string()], 0));
-        assert_eq!(heard(&mut follower), (vec![], 0));
+        let mut subscriber = host.engine.subscribe_names();
+        assert_eq!(poll(&mut subscriber), (vec![first.name.to_string()], 0));
+        assert_eq!(poll(&mut subscriber), (vec![], 0));
         let second = host.attach(&network, "b");
         host.detach(&first);
-        assert_eq!(heard(&mut follower), (vec![second.name.to_string()], 1));
-        // One that came and went in between is gone, too: nobody need know that it was there.
+        assert_eq!(poll(&mut subscriber), (vec![second.name.to_string()], 1));
+        // An endpoint that was attached and detached between polls is reported only as removed.
         let third = host.attach(&network, "c");
         host.detach(&third);
-        assert_eq!(heard(&mut follower), (vec![], 1));
+        assert_eq!(poll(&mut subscriber), (vec![], 1));
         host.engine.stop();
-        assert_eq!(follower.next(Duration::ZERO), None);
+        assert_eq!(subscriber.next(Duration::ZERO), None);
     }
 
     #[test]
-    fn who_is_too_far_behind_begins_anew() {
+    fn lagging_subscriber_must_resubscribe() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let endpoint = host.attach(&network, "a");
-        let mut follower = host.engine.follow_names();
-        assert_eq!(heard(&mut follower).0.len(), 1);
+        let mut subscriber = host.engine.subscribe_names();
+        assert_eq!(poll(&mut subscriber).0.len(), 1);
         let at = endpoint.attachment.clone();
         (0..5000).for_each(|_| host.engine.cx.registry.lock().endpoints.move_to(&endpoint.id, at.clone()));
-        assert_eq!(follower.next(Duration::ZERO), None);
-        drop(follower);
-        assert_eq!(heard(&mut host.engine.follow_names()).0.len(), 1);
+        assert_eq!(subscriber.next(Duration::ZERO), None);
+        drop(subscriber);
+        assert_eq!(poll(&mut host.engine.subscribe_names()).0.len(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! The way out of overlays: one bridge on each host, with addresses of its own and NAT, as docker_gwbridge.
+//! Manages the per-host NAT bridge that provides egress for overlays, similar to Docker's `docker_gwbridge`.
 
 use crate::Error;
 use crate::context::Context;
@@ -6,7 +6,7 @@ use crate::host::addresses;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::pool::FirewallState;
-use crate::managers::egress::published_ports::{note_published, publications};
+use crate::managers::egress::published_ports::{publications, save_published_ports};
 use crate::registry::Registry;
 use ipnet::IpNet;
 use kernel::Netns;
@@ -15,47 +15,46 @@ use plan::egress::EgressRules;
 use plan::{ObservedLink, Route};
 use std::net::SocketAddr;
 
-/// The ports that a store's server has by default, besides the one that the host uses: etcd's for clients and members,
-/// Consul's for servers, gossip, HTTP and gRPC.
+/// Default ports of etcd (client, peer) and Consul (RPC, gossip, HTTP, gRPC), which endpoints must not reach.
 const STORE_PORTS: [u16; 9] = [2379, 2380, 8300, 8301, 8302, 8500, 8501, 8502, 8503];
-/// Serf's and memberlist's.
+/// Default gossip port of Serf and memberlist.
 const GOSSIP_PORT: u16 = 7946;
 
-/// Whether an endpoint of this host leaves by the bridge.
+/// Returns whether a registered local endpoint uses the egress bridge.
 fn is_needed(registry: &Registry) -> bool {
     registry.endpoints.values().any(|endpoint| !endpoint.egress.is_empty())
 }
 
-/// Whether anybody does, also one that no record knows.
+/// Returns whether a registered endpoint or an orphaned interface uses the egress bridge.
 pub(super) fn is_used(registry: &Registry) -> bool {
-    is_needed(registry) || registry.unknown_links.use_egress()
+    is_needed(registry) || registry.orphans.use_egress()
 }
 
-pub(super) fn seen_bridge(cx: &Context) -> Result<Option<ObservedLink>, Error> {
-    let seen = cx.kernel.observe(&Netns::Host, Some(&[plan::overlay::GATEWAY_TAG]));
-    Ok(seen.map_err(Error::kernel("inspect", "the egress bridge"))?.pop())
+pub(super) fn observe_bridge(cx: &Context) -> Result<Option<ObservedLink>, Error> {
+    let observed = cx.kernel.observe(&Netns::Host, Some(&[plan::overlay::GATEWAY_TAG]));
+    Ok(observed.map_err(Error::kernel("inspect", "the egress bridge"))?.pop())
 }
 
-/// The bridge's prefixes; none: it was never needed here.
+/// Returns the subnets of the egress bridge, which are empty if this host has never needed it.
 pub(crate) fn egress_prefixes(manager: &EgressManager) -> Vec<IpNet> {
     manager.pool.lock().subnets()
 }
 
-/// What endpoints may send over the bridge.
+/// Computes the desired firewall rules for the egress bridge.
 fn egress_rules(manager: &EgressManager, cx: &Context) -> EgressRules {
     let prefixes = egress_prefixes(manager);
     let registry = cx.registry.lock();
-    // Whoever can write to the store could close any port by a record: those of well-known services are closed
-    // only for an overlay that is in use here. All others are, for it may be in use on other hosts, which must not
-    // be sent frames from here. The gossip has one port on all hosts as a rule.
+    // Block the VXLAN port of every overlay, so that containers cannot inject frames into other hosts. Block a port
+    // below 1024 only if its overlay is in use locally; otherwise a forged record could block a well-known service. All
+    // hosts are assumed to use the same gossip port.
     let is_closed = |network: &Network, port: u16| port >= 1024 || !registry.endpoints.on(&network.id).is_empty();
     let overlay = |network: &Network| match network.settings.driver {
         Driver::Overlay { port, .. } => Some(port).filter(|port| is_closed(network, *port)),
         _ => None,
     };
     let gossip = cx.this_host.address().gossip.map(|address| address.port());
-    let usual = [addresses::VXLAN_PORT, GOSSIP_PORT];
-    let closed_ports = registry.networks.values().filter_map(overlay).chain(gossip).chain(usual);
+    let defaults = [addresses::VXLAN_PORT, GOSSIP_PORT];
+    let closed_ports = registry.networks.values().filter_map(overlay).chain(gossip).chain(defaults);
     let ports = |server: &SocketAddr| {
         let ip = server.ip();
         STORE_PORTS.into_iter().chain([server.port()]).map(move |port| SocketAddr::new(ip, port))
@@ -68,64 +67,66 @@ fn egress_rules(manager: &EgressManager, cx: &Context) -> EgressRules {
     }
 }
 
-/// Whoever makes, changes or removes the bridge holds this lock, and decides only then whether an endpoint needs
-/// the bridge: while a thread waits for the lock, the last endpoint may be detached.
+/// Takes the lock required to create, change or remove the egress bridge.
+///
+/// Check whether the bridge is needed only after locking, because the last endpoint may be detached during the wait.
 pub(super) fn lock_egress_bridge(cx: &Context) -> LockGuard<'_> {
     cx.locks.take([Lock::EgressBridge])
 }
 
-/// Makes the bridge and its rules what they must be, or removes them if no endpoint needs them. Unless `afresh`
-/// they are believed to be what they were made.
-pub(super) fn ensure_egress_bridge(manager: &EgressManager, cx: &Context, afresh: bool) -> Result<(), Error> {
+/// Creates or updates the egress bridge and its rules, or removes them if they are unused.
+///
+/// Unless `force` is set, assumes that the kernel still has the most recently installed state.
+pub(super) fn ensure_egress_bridge(manager: &EgressManager, cx: &Context, force: bool) -> Result<(), Error> {
     let _guard = lock_egress_bridge(cx);
     if !is_used(&cx.registry.lock()) {
         return remove_egress_bridge(manager, cx);
     }
     if !is_egress_needed(cx) && manager.firewall.lock().rules.is_none() {
-        // It is as it was made for those that no record knows.
+        // Only orphaned interfaces use the bridge, so leave it unchanged.
         return Ok(());
     }
     let rules = egress_rules(manager, cx);
-    let stands = manager.firewall.lock().rules.clone().filter(|_| !afresh);
-    if stands.as_ref() == Some(&rules) {
+    let installed = manager.firewall.lock().rules.clone().filter(|_| !force);
+    if installed.as_ref() == Some(&rules) {
         return Ok(());
     }
-    let same_bridge = |stands: &EgressRules| {
-        stands.prefixes == rules.prefixes && stands.published.is_empty() == rules.published.is_empty()
+    let same_bridge = |installed: &EgressRules| {
+        installed.prefixes == rules.prefixes && installed.published.is_empty() == rules.published.is_empty()
     };
-    if !stands.as_ref().is_some_and(same_bridge) {
+    if !installed.as_ref().is_some_and(same_bridge) {
         repair_bridge(manager, cx)?;
     }
     let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
     cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
-    if stands.is_none_or(|stands| stands.published != rules.published) {
-        note_published(cx, &rules.published);
+    if installed.is_none_or(|installed| installed.published != rules.published) {
+        save_published_ports(cx, &rules.published);
     }
     manager.firewall.lock().rules = Some(rules);
     Ok(())
 }
 
-/// Makes the bridge, without its rules, what it must be. The caller holds the lock.
+/// Repairs the bridge interface, but not its firewall rules. The caller must hold the bridge lock.
 fn repair_bridge(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    let Some((plan, ops)) = gateway_delta(manager, cx)? else { return Ok(()) };
-    let mended = cx.kernel.apply(&Netns::Host, plan.link.tag, &ops);
-    mended.map(drop).map_err(Error::kernel("create", "the egress bridge"))
+    let Some((plan, ops)) = bridge_delta(manager, cx)? else { return Ok(()) };
+    let result = cx.kernel.apply(&Netns::Host, plan.link.tag, &ops);
+    result.map(drop).map_err(Error::kernel("create", "the egress bridge"))
 }
 
-/// Removes the bridge and its NAT. The caller holds the lock, and knows that nobody uses the bridge.
+/// Removes the bridge and its NAT rules. The caller must hold the bridge lock and have checked that it is unused.
 fn remove_egress_bridge(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
     if egress_prefixes(manager).is_empty() {
         return Ok(());
     }
     *manager.firewall.lock() = FirewallState::default();
     let failed = || Error::kernel("remove", "the egress bridge");
-    let gone = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
-    gone.map_err(failed())?;
+    let result = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
+    result.map_err(failed())?;
     let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
     cx.kernel.unmasquerade(&bridge).map_err(failed())
 }
 
-/// Gives the bridge the rules that it needs by now: networks and hosts may have other ports than those before.
+/// Updates the installed egress rules after the ports used by networks or hosts may have changed.
 pub(crate) fn refresh_egress_rules(manager: &EgressManager, cx: &Context) {
     if manager.firewall.lock().rules.is_none() {
         return;
@@ -135,73 +136,76 @@ pub(crate) fn refresh_egress_rules(manager: &EgressManager, cx: &Context) {
     }
 }
 
-/// The bridge's plan and what it lacks; none if it is as planned.
-fn gateway_delta(manager: &EgressManager, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
-    let seen = seen_bridge(cx)?;
-    // After the look: the neighbours of an endpoint that came meanwhile are not too many.
+/// Returns the bridge's desired state and the operations to reach it, or `None` if it is up to date.
+fn bridge_delta(manager: &EgressManager, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
+    let observed = observe_bridge(cx)?;
+    // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
     let neighbours = {
         let registry = cx.registry.lock();
         let known = registry.endpoints.values().flat_map(plan::overlay::gateway_neighbours);
-        known.chain(registry.unknown_links.egress_neighbours()).collect()
+        known.chain(registry.orphans.egress_neighbours()).collect()
     };
     let publishes = !publications(&cx.registry.lock()).is_empty();
     let Some(mut plan) = plan::overlay::gateway_bridge(&egress_prefixes(manager), neighbours, publishes) else {
         return Ok(None);
     };
-    let leaving: Vec<Endpoint> =
+    let endpoints: Vec<Endpoint> =
         cx.registry.lock().endpoints.values().filter(|e| !e.egress.is_empty()).cloned().collect();
-    plan.routes = leaving.iter().flat_map(|endpoint| routes_inward(cx, endpoint)).collect();
-    plan.routes.extend(cx.registry.lock().unknown_links.routes_inward());
-    let ops = plan::delta(&plan, seen.as_ref());
+    plan.routes = endpoints.iter().flat_map(|endpoint| inbound_routes(cx, endpoint)).collect();
+    plan.routes.extend(cx.registry.lock().orphans.gateway_routes());
+    let ops = plan::delta(&plan, observed.as_ref());
     Ok((!ops.is_empty()).then_some((plan, ops)))
 }
 
-/// What the bridge differs by from what it must be; none: no endpoint needs it, or it is right.
-pub(super) fn gateway_drift(
+/// Returns the repairs that the bridge needs, or `None` if it is up to date or no endpoint uses it.
+pub(super) fn bridge_drift(
     manager: &EgressManager,
     cx: &Context,
 ) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
     if !is_egress_needed(cx) {
         return Ok(None);
     }
-    gateway_delta(manager, cx)
+    bridge_delta(manager, cx)
 }
 
-/// The host's routes to an endpoint's addresses in its overlay, for ports that are published there. Not where the
-/// host has a neighbour of that address itself.
-pub(super) fn routes_inward(cx: &Context, endpoint: &Endpoint) -> Vec<Route> {
-    let is_neighbour = |route: &Route| {
-        let way = cx.kernel.route_to(route.destination.addr()).ok().flatten();
-        way.is_some_and(|way| way.is_local || (way.via.is_none() && way.name != plan::overlay::GATEWAY_BRIDGE))
+/// Returns the host routes to an endpoint's overlay addresses, which its published ports need.
+///
+/// Skips addresses that are local to the host or on another directly connected network.
+pub(super) fn inbound_routes(cx: &Context, endpoint: &Endpoint) -> Vec<Route> {
+    let is_on_link = |route: &Route| {
+        let existing = cx.kernel.route_to(route.destination.addr()).ok().flatten();
+        existing.is_some_and(|existing| {
+            existing.is_local || (existing.via.is_none() && existing.name != plan::overlay::GATEWAY_BRIDGE)
+        })
     };
-    plan::overlay::gateway_routes(endpoint).filter(|route| !is_neighbour(route)).collect()
+    plan::overlay::gateway_routes(endpoint).filter(|route| !is_on_link(route)).collect()
 }
 
 pub(super) fn is_egress_needed(cx: &Context) -> bool {
     is_needed(&cx.registry.lock())
 }
 
-/// Whether the bridge stands though no endpoint needs it.
-pub(super) fn is_gateway_idle(cx: &Context) -> Result<bool, Error> {
-    let stands = seen_bridge(cx)?.is_some();
-    Ok(stands && !is_used(&cx.registry.lock()))
+/// Returns whether the egress bridge exists but is unused.
+pub(super) fn is_bridge_idle(cx: &Context) -> Result<bool, Error> {
+    let exists = observe_bridge(cx)?.is_some();
+    Ok(exists && !is_used(&cx.registry.lock()))
 }
 
-/// The bridge and its NAT as they must be, or gone.
+/// Reapplies the egress bridge and its rules, or removes them if they are unused. Failures are logged.
 pub(super) fn reconcile_egress(manager: &EgressManager, cx: &Context) {
     if let Err(error) = ensure_egress_bridge(manager, cx, true) {
         tracing::warn!(%error, "failed to repair overlay egress");
     }
 }
 
-/// Makes the bridge what it must be if somebody has changed it.
+/// Reconciles egress if the bridge interface has drifted from its desired state.
 pub(super) fn repair_egress_bridge(manager: &EgressManager, cx: &Context) {
-    if matches!(gateway_drift(manager, cx), Ok(Some(_))) {
+    if matches!(bridge_drift(manager, cx), Ok(Some(_))) {
         reconcile_egress(manager, cx);
     }
 }
 
-/// After an endpoint went: the bridge no longer knows it, and goes with its NAT if that was the last one.
+/// Removes a detached endpoint's rules and entries from the bridge, or the whole bridge if it is now unused.
 pub(super) fn drop_idle_egress(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
     let publishes = |rules: &EgressRules| rules.published != publications(&cx.registry.lock());
     if manager.firewall.lock().rules.as_ref().is_some_and(publishes) {

@@ -1,16 +1,16 @@
-//! Sockets that keep published ports from the host's other programs.
+//! Sockets that reserve published ports, so that other processes cannot bind them.
 
 use kernel::PortReservation;
 use model::EndpointId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
-/// The sockets, by the endpoints whose ports they keep. None: another program has a port that the endpoint publishes.
+/// The port reservations of each endpoint. `None` means that another process is using one of its ports.
 #[derive(Debug, Default)]
 pub(crate) struct HeldPorts(Mutex<BTreeMap<EndpointId, Option<Vec<PortReservation>>>>);
 
 impl HeldPorts {
-    /// Notes what an endpoint's ports are kept by.
+    /// Stores an endpoint's reservations, or `None` if reserving its ports failed.
     pub(crate) fn set(&self, endpoint: &EndpointId, sockets: Option<Vec<PortReservation>>) {
         self.0.lock().insert(endpoint.clone(), sockets);
     }
@@ -23,7 +23,7 @@ impl HeldPorts {
         self.0.lock().remove(endpoint);
     }
 
-    /// The endpoints that wait for a port which another program has.
+    /// Returns the endpoints whose ports could not be reserved.
     pub(crate) fn waiting(&self) -> Vec<EndpointId> {
         self.0.lock().iter().filter(|(_, sockets)| sockets.is_none()).map(|(id, _)| id.clone()).collect()
     }

@@ -2,17 +2,17 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::{changes_here, with_gc_hint};
+use crate::findings::{host_drift_problem, with_gc_hint};
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::bridge::{
-    drop_idle_egress, gateway_drift, is_gateway_idle, reconcile_egress, repair_egress_bridge,
+    bridge_drift, drop_idle_egress, is_bridge_idle, reconcile_egress, repair_egress_bridge,
 };
-use crate::managers::egress::firewall::{check_way_out, rules_changed};
+use crate::managers::egress::firewall::{check_firewall, restore_missing_rules};
 use crate::managers::egress::link::repair_egress_link;
-use crate::managers::egress::published_ports::{hold_ports, lacks_ports};
+use crate::managers::egress::published_ports::{needs_port_reservation, reserve_ports};
 use crate::managers::egress::subnets::{choose_egress_prefixes, load_egress_prefixes};
 use crate::managers::{Manager, Repair};
-use crate::place::place;
+use crate::netns::netns_of;
 use crate::registry::Registry;
 use kernel::{KernelEvent, Netns};
 use model::view::{EndpointView, Finding};
@@ -37,7 +37,7 @@ impl Manager for EgressManager {
     }
 
     fn setup(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        hold_ports(self, cx, endpoint)
+        reserve_ports(self, cx, endpoint)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
@@ -50,9 +50,9 @@ impl Manager for EgressManager {
             KernelEvent::AddressesChanged => {
                 repair_egress_bridge(self, cx);
                 // The rules depend on which interfaces have an address, because the host could forward from those.
-                rules_changed(self, cx);
+                restore_missing_rules(self, cx);
             }
-            KernelEvent::RulesChanged => rules_changed(self, cx),
+            KernelEvent::RulesChanged => restore_missing_rules(self, cx),
             KernelEvent::LinkChanged(link) if link.has_tag(plan::overlay::GATEWAY_TAG) && !link.up => {
                 repair_egress_bridge(self, cx)
             }
@@ -81,16 +81,16 @@ impl Manager for EgressManager {
 
     fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         // A port that another process holds must not prevent the repair of the interface.
-        let held = hold_ports(self, cx, endpoint);
+        let held = reserve_ports(self, cx, endpoint);
         repair_egress_link(self, cx, network, endpoint).and(held)
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let drift =
-            gateway_drift(self, cx)?.map(|(plan, ops)| changes_here(&ops).into_finding("link", &plan.link.alias));
+            bridge_drift(self, cx)?.map(|(plan, ops)| host_drift_problem(&ops).into_finding("link", &plan.link.alias));
         let mut findings = Vec::from_iter(drift);
-        findings.extend(check_way_out(self, cx)?);
-        findings.extend(is_gateway_idle(cx)?.then(|| with_gc_hint(unused_egress_bridge())));
+        findings.extend(check_firewall(self, cx)?);
+        findings.extend(is_bridge_idle(cx)?.then(|| with_gc_hint(unused_egress_bridge())));
         Ok(findings)
     }
 
@@ -104,11 +104,11 @@ impl Manager for EgressManager {
             );
             Finding::new(FindingCode::PublishedPortInUse, "endpoint", &endpoint.name, problem)
         };
-        Ok(endpoints.iter().filter(|endpoint| lacks_ports(self, endpoint)).map(finding).collect())
+        Ok(endpoints.iter().filter(|endpoint| needs_port_reservation(self, endpoint)).map(finding).collect())
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
-        let is_idle = is_gateway_idle(cx)?;
+        let is_idle = is_bridge_idle(cx)?;
         if !dry_run {
             if is_idle {
                 drop_idle_egress(self, cx)?;
@@ -127,7 +127,7 @@ impl Manager for EgressManager {
 
 /// Returns whether an endpoint in `namespace` gets egress. A runtime that moves the interface itself provides its own.
 fn provides_egress(network: &Network, namespace: &Attachment) -> bool {
-    plan::overlay::has_egress(network) && place(namespace) != Netns::Host
+    plan::overlay::has_egress(network) && netns_of(namespace) != Netns::Host
 }
 
 fn unused_egress_bridge() -> Finding {

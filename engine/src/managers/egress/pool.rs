@@ -1,4 +1,4 @@
-//! The egress bridge: its addresses, which endpoints of overlays leave their host by, and how it was seen last.
+//! Address allocation and cached firewall state for the egress bridge.
 
 use crate::Error;
 use crate::registry::Registry;
@@ -9,22 +9,22 @@ use plan::egress::EgressRules;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// What the last look at the host's rules has shown.
+/// The last known state of the egress firewall rules.
 #[derive(Debug, Default)]
 pub(crate) struct FirewallState {
-    /// Rules that keep packets from leaving and that only others can change.
-    pub(crate) refused: Vec<String>,
-    /// How often in a row something was missing and put back.
-    pub(crate) tries: u32,
-    /// The rules that the kernel was given last; none: the bridge does not stand.
+    /// Descriptions of the third-party rules that block egress.
+    pub(crate) blocking_rules: Vec<String>,
+    /// Number of consecutive failed attempts to restore missing rules.
+    pub(crate) restore_attempts: u32,
+    /// The most recently installed rules, or `None` if the bridge is not set up.
     pub(crate) rules: Option<EgressRules>,
 }
 
+/// Returns the network name under which IPAM tracks the egress subnets.
 pub(super) fn owner() -> Result<Name, Error> {
     Ok(Name::new(NameKind::Network, plan::overlay::GATEWAY_BRIDGE)?)
 }
 
-/// Gives an endpoint's address on the bridge back.
 fn release(space: &mut AddressSpace<Name>, address: IpNet) {
     if let Ok(owner) = owner()
         && let Err(error) = space.release(&owner, address.addr())
@@ -33,7 +33,7 @@ fn release(space: &mut AddressSpace<Name>, address: IpNet) {
     }
 }
 
-/// Takes an endpoint's recorded address on the bridge.
+/// Marks an existing endpoint's egress address as allocated.
 fn replay(space: &mut AddressSpace<Name>, address: IpNet) {
     if let Ok(owner) = owner()
         && let Err(error) = space.replay(&owner, address.addr())
@@ -42,20 +42,20 @@ fn replay(space: &mut AddressSpace<Name>, address: IpNet) {
     }
 }
 
-/// Addresses on the bridge for an endpoint of this network: IPv4 always, IPv6 if the network has it.
+/// Allocates an IPv4 egress address, and an IPv6 one if `network` has IPv6.
 fn claim(space: &mut AddressSpace<Name>, network: &Network) -> Result<Vec<IpNet>, Error> {
     let owner = owner()?;
     let v4 = space.claim_dynamic(&owner, Family::V4).map_err(Error::ipam(&owner))?;
-    let mut taken = vec![v4.cidr()];
+    let mut addresses = vec![v4.cidr()];
     let subnets = space.subnets(&owner).map_err(Error::ipam(&owner))?;
     let v6 = subnets.iter().find_map(|subnet| match (subnet, v4.address) {
-        (IpNet::V6(prefix), IpAddr::V4(beside)) => Some(plan::overlay::gateway_ipv6(prefix, beside)),
+        (IpNet::V6(prefix), IpAddr::V4(ipv4)) => Some(plan::overlay::gateway_ipv6(prefix, ipv4)),
         _ => None,
     });
     if let Some(address) = v6.filter(|_| network.ipv6()) {
-        taken.extend(space.claim(&owner, address.into()).map(|claim| claim.cidr()));
+        addresses.extend(space.claim(&owner, address.into()).map(|claim| claim.cidr()));
     }
-    Ok(taken)
+    Ok(addresses)
 }
 
 /// Allocates addresses on the egress bridge.
@@ -80,7 +80,7 @@ impl EgressPool {
     ///
     /// The registry is the source of truth for the addresses in use, so callers never need to release them.
     pub(super) fn allocate(&mut self, registry: &Registry, network: &Network) -> Result<Vec<IpNet>, Error> {
-        let orphans = registry.unknown_links.links().iter().filter(|link| !link.way_out.is_empty());
+        let orphans = registry.orphans.links().iter().filter(|link| !link.egress.is_empty());
         let registered = registry.endpoints.values().flat_map(|endpoint| &endpoint.egress);
         let used: BTreeSet<IpNet> = registered.chain(orphans.flat_map(|link| &link.addresses)).copied().collect();
         self.allocated.difference(&used).for_each(|address| release(&mut self.space, *address));

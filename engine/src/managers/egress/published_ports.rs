@@ -1,6 +1,7 @@
-//! Ports of this host that lead to endpoints. The way there is destination NAT ([`crate::managers::egress::bridge`]),
-//! which works without the daemon; a socket of the daemon's keeps each port from the host's other programs, and from
-//! Docker, and tells when one of them has it already.
+//! Reserves and records published ports.
+//!
+//! Traffic is forwarded by destination NAT ([`crate::managers::egress::bridge`]), which works without the daemon. The
+//! daemon also binds each port, to detect conflicts and to keep Docker and other processes from using it.
 
 use crate::context::Context;
 use crate::managers::egress::EgressManager;
@@ -13,11 +14,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The file in the run directory that has what is published now. It goes with the links, at the end of this boot, and
-/// tells of those whose records were lost.
+/// The file in the run directory that lists the published ports, so that they survive the loss of endpoint records.
+/// Like the interfaces, it disappears on reboot.
 const FILE: &str = "published.json";
 
-/// The ports of this host that lead to endpoints, those of the oldest first: they keep theirs.
+/// Returns all published ports on this host. Older endpoints come first, so they win any conflict.
 pub(super) fn publications(registry: &Registry) -> Vec<Publication> {
     let mut publishing: Vec<&Endpoint> = registry.endpoints.values().filter(|e| !e.published.is_empty()).collect();
     publishing.sort_by_key(|endpoint| (endpoint.created, &endpoint.id));
@@ -25,11 +26,11 @@ pub(super) fn publications(registry: &Registry) -> Vec<Publication> {
         let to: Vec<IpAddr> = endpoint.egress.iter().map(IpNet::addr).collect();
         endpoint.published.iter().map(|ports| Publication { ports: *ports, to: to.clone() }).collect::<Vec<_>>()
     };
-    registry.unknown_links.published().cloned().chain(publishing.into_iter().flat_map(of)).collect()
+    registry.orphans.published().cloned().chain(publishing.into_iter().flat_map(of)).collect()
 }
 
-/// Writes down what is published.
-pub(super) fn note_published(cx: &Context, published: &[Publication]) {
+/// Saves the published ports in the run directory. Failures are logged.
+pub(super) fn save_published_ports(cx: &Context, published: &[Publication]) {
     let path = cx.intents.path().join(FILE);
     let written = match published.is_empty() {
         true => fs::remove_file(&path).or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) }),
@@ -40,15 +41,15 @@ pub(super) fn note_published(cx: &Context, published: &[Publication]) {
     }
 }
 
-/// What was published when it was last written down.
-pub(crate) fn noted_published(cx: &Context) -> Vec<Publication> {
+/// Loads the saved published ports. Returns an empty list if the file is missing or invalid.
+pub(crate) fn load_published_ports(cx: &Context) -> Vec<Publication> {
     let text = fs::read(cx.intents.path().join(FILE)).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Keeps an endpoint's published ports, unless they are kept already. Podman keeps those of its containers itself.
-pub(super) fn hold_ports(manager: &EgressManager, cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
-    if !lacks_ports(manager, endpoint) {
+/// Reserves an endpoint's published ports if needed. Podman reserves the ports of its containers itself.
+pub(super) fn reserve_ports(manager: &EgressManager, cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    if !needs_port_reservation(manager, endpoint) {
         return Ok(());
     }
     let ipv6 = cx.kernel.settings().is_ok_and(|settings| settings.ipv6);
@@ -68,8 +69,8 @@ pub(super) fn hold_ports(manager: &EgressManager, cx: &Context, endpoint: &Endpo
     held.map(drop)
 }
 
-/// Whether ports of an endpoint are to be kept and are not.
-pub(super) fn lacks_ports(manager: &EgressManager, endpoint: &Endpoint) -> bool {
-    let ours = !endpoint.published.is_empty() && endpoint.owner.is_none();
-    ours && !manager.held_ports.has(&endpoint.id)
+/// Returns whether the daemon still has to reserve the endpoint's published ports.
+pub(super) fn needs_port_reservation(manager: &EgressManager, endpoint: &Endpoint) -> bool {
+    let is_managed = !endpoint.published.is_empty() && endpoint.owner.is_none();
+    is_managed && !manager.held_ports.has(&endpoint.id)
 }

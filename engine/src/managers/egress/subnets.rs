@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::addresses::host_prefixes;
 use crate::locks::Lock;
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::bridge::{egress_prefixes, is_used, lock_egress_bridge, seen_bridge};
+use crate::managers::egress::bridge::{egress_prefixes, is_used, lock_egress_bridge, observe_bridge};
 use crate::managers::egress::pool::{EgressPool, owner};
 use crate::registry::pools;
 use crate::schema::access::commit_to;
@@ -16,10 +16,10 @@ use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 use store::Txn;
 
-/// Where the bridge's prefixes are kept, in the host's own store: they stay the same for good.
+/// The key of the egress subnets in the local store.
 const KEY: &str = "gateway/";
-/// The prefix length of what the bridge takes of a pool that was configured.
-const BLOCK: u8 = 16;
+/// The prefix length of the subnet to take from a configured egress pool.
+const SUBNET_PREFIX_LEN: u8 = 16;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Prefixes {
@@ -31,7 +31,7 @@ fn bridge_pool(prefix: IpNet) -> PoolSpec {
     PoolSpec { gateway: plan::overlay::gateway_address(&prefix).map(|a| a.addr()), ..PoolSpec::new(prefix) }
 }
 
-/// Checks the record of the egress bridge's prefixes.
+/// Validates the record of the egress subnets. Accepts all other keys.
 pub(crate) fn validate_prefixes(key: &str, value: &[u8]) -> Result<(), Error> {
     if !key.starts_with(KEY) {
         return Ok(());
@@ -44,11 +44,12 @@ pub(crate) fn validate_prefixes(key: &str, value: &[u8]) -> Result<(), Error> {
     ipam::AddressSpace::default().add_network(owner()?, &pools).map_err(|error| Error::record(KEY, &error.to_string()))
 }
 
-/// Where the IPv4 prefix comes from: Docker's default pools from their end, for a Docker that starts later wants them
-/// from their beginning.
+/// Returns the candidate pools for the IPv4 egress subnet.
+///
+/// Without a configured pool, uses Docker's default pools in reverse order, because Docker allocates from the start.
 fn pools(chosen: Option<IpNet>) -> Result<Vec<SplitPool>, Error> {
     if let Some(pool) = chosen {
-        let size = pool.prefix_len().max(BLOCK);
+        let size = pool.prefix_len().max(SUBNET_PREFIX_LEN);
         return Ok(vec![SplitPool::new(pool, size).map_err(Error::ipam_in("egress pool"))?]);
     }
     let mut pools = Vec::new();
@@ -60,19 +61,19 @@ fn pools(chosen: Option<IpNet>) -> Result<Vec<SplitPool>, Error> {
             pools.push(SplitPool::new(block, pool.size()).map_err(Error::ipam_in("egress pool"))?);
         }
     }
-    // A /16 of 172.16.0.0/12 as Docker's own bridges have, before the /20s of 192.168.0.0/16.
+    // Like Docker, prefer a /16 from 172.16.0.0/12 over a /20 from 192.168.0.0/16.
     pools.sort_by_key(SplitPool::size);
     Ok(pools)
 }
 
-/// Reads the bridge's prefixes, if it was ever needed here.
+/// Loads the egress subnets at startup, if any were chosen before.
 pub(super) fn load_egress_prefixes(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
     let entry = cx.local.get(KEY).map_err(Error::store("read", KEY))?;
     if let Some(entry) = entry {
         return adopt_egress_prefixes(manager, cx, &schema::read(KEY, &entry.value)?);
     }
-    // A bridge that stands all the same is from before this host's store was lost.
-    let addresses: Vec<IpNet> = seen_bridge(cx)?.into_iter().flat_map(|bridge| bridge.addresses).collect();
+    // If the bridge exists without a record, the local store was lost. Recover the subnets from the bridge.
+    let addresses: Vec<IpNet> = observe_bridge(cx)?.into_iter().flat_map(|bridge| bridge.addresses).collect();
     let of = |ipv6| addresses.iter().find(|a| a.addr().is_ipv6() == ipv6).map(IpNet::trunc);
     let prefixes = Prefixes { v4: of(false), v6: of(true) };
     if prefixes == Prefixes::default() {
@@ -83,33 +84,32 @@ pub(super) fn load_egress_prefixes(manager: &EgressManager, cx: &Context) -> Res
 }
 
 fn adopt_egress_prefixes(manager: &EgressManager, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
-    // A host without IPv6 gives none away, either.
+    // Skip the IPv6 subnet if IPv6 is disabled on the host.
     let ipv6 = prefixes.v6.filter(|_| cx.kernel.settings().is_ok_and(|settings| settings.ipv6));
     let pools: Vec<_> = [prefixes.v4, ipv6].into_iter().flatten().map(bridge_pool).collect();
     *manager.pool.lock() = EgressPool::new(&pools)?;
     Ok(())
 }
 
-/// Whether the bridge's prefixes are to stay: it is in use, or nothing is in their way.
-fn has_egress_prefixes(manager: &EgressManager, cx: &Context) -> Result<bool, Error> {
-    let own = egress_prefixes(manager);
-    if own.is_empty() || is_used(&cx.registry.lock()) {
-        return Ok(!own.is_empty());
+/// Returns whether the current egress subnets can be kept, because they are in use or conflict with nothing.
+fn can_keep_prefixes(manager: &EgressManager, cx: &Context) -> Result<bool, Error> {
+    let current = egress_prefixes(manager);
+    if current.is_empty() || is_used(&cx.registry.lock()) {
+        return Ok(!current.is_empty());
     }
     let avoid = host_prefixes(cx)?;
     let overlap = |a: &IpNet, b: &IpNet| a.contains(&b.network()) || b.contains(&a.network());
     let chosen = |p: &IpNet| cx.this_host.egress_pool.is_none_or(|pool| pool.contains(p) || p.addr().is_ipv6());
-    Ok(own.iter().all(|prefix| chosen(prefix) && !avoid.iter().any(|other| overlap(prefix, other))))
+    Ok(current.iter().all(|prefix| chosen(prefix) && !avoid.iter().any(|other| overlap(prefix, other))))
 }
 
-/// Chooses the bridge's prefixes, which must be in use neither on this host nor by whom it needs. They stay as long
-/// as that is so.
+/// Chooses egress subnets that overlap nothing the host uses or needs to reach. Keeps the current ones if possible.
 pub(super) fn choose_egress_prefixes(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    if has_egress_prefixes(manager, cx)? {
+    if can_keep_prefixes(manager, cx)? {
         return Ok(());
     }
     let _guard = cx.locks.take([Lock::EgressPrefixes]);
-    if has_egress_prefixes(manager, cx)? {
+    if can_keep_prefixes(manager, cx)? {
         return Ok(());
     }
     let avoid = host_prefixes(cx)?;
@@ -120,18 +120,19 @@ pub(super) fn choose_egress_prefixes(manager: &EgressManager, cx: &Context) -> R
             v4: Some(
                 registry
                     .addresses
-                    .plan()
+                    .allocator()
                     .next_from(&pools(cx.this_host.egress_pool)?, &avoid)
                     .map_err(Error::ipam_in("egress pool"))?,
             ),
-            v6: Some(registry.addresses.plan().next_default_v6(ula, &avoid).map_err(Error::ipam_in("egress pool"))?),
+            v6: Some(
+                registry.addresses.allocator().next_default_v6(ula, &avoid).map_err(Error::ipam_in("egress pool"))?,
+            ),
         }
     };
     replace_prefixes(manager, cx, &prefixes)
 }
 
-/// Gives the bridge other prefixes, unless an endpoint was attached since they were chosen: it has addresses of the
-/// earlier ones.
+/// Replaces the egress subnets, unless an endpoint was attached in the meantime and uses the old ones.
 fn replace_prefixes(manager: &EgressManager, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
     let _guard = lock_egress_bridge(cx);
     {
@@ -152,22 +153,22 @@ mod tests {
     use crate::managers::egress::bridge::ensure_egress_bridge;
     use crate::test_host::TestHost;
 
-    /// A repair waited for the lock while the last endpoint was detached.
+    /// Simulates a repair that waited for the lock while the last endpoint was detached.
     #[test]
-    fn a_repair_after_the_last_detach_makes_no_bridge() {
+    fn repair_after_last_detach_does_not_recreate_bridge() {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
-        assert_eq!((host.made_links().len(), host.kernel.masquerades().len()), (2, 1));
+        assert_eq!((host.created_links().len(), host.kernel.masquerades().len()), (2, 1));
         host.detach(&endpoint);
-        for afresh in [false, true] {
-            ensure_egress_bridge(&host.engine.managers.egress, &host.engine.cx, afresh).unwrap();
-            assert_eq!((host.made_links(), host.kernel.masquerades().len()), (vec![], 0), "{afresh}");
+        for force in [false, true] {
+            ensure_egress_bridge(&host.engine.managers.egress, &host.engine.cx, force).unwrap();
+            assert_eq!((host.created_links(), host.kernel.masquerades().len()), (vec![], 0), "{force}");
         }
     }
 
     #[test]
-    fn an_endpoint_attached_meanwhile_keeps_the_bridges_prefixes() {
+    fn egress_subnets_are_not_replaced_while_in_use() {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");

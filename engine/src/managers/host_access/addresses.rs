@@ -1,31 +1,34 @@
-//! The host's own link on a network with `host_access`, and its addresses.
+//! Allocates and stores the addresses of host-access interfaces.
 //!
-//! With a store of its own the host has them in the network's record, from its making on. Hosts that share a store have
-//! a record each, `shim/<nid>/<hid>/`, with claims of their own: written with the host's first endpoint of the network,
-//! released with the network or by `host rm`. In the address plan they count as claims of others: no endpoint here has
-//! them, and their release is heard like those of others.
+//! On a single host, the addresses are part of the network record. With a shared store, each host writes a record
+//! (`shim/<nid>/<hid>/`) and claims when it attaches its first endpoint, and they are deleted with the network or by
+//! `host rm`. IPAM treats these claims as foreign: no local endpoint owns them, and the store watch releases them.
 
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::host_access::HostAccessManager;
-use crate::managers::probe::addresses::probe_next_anew;
+use crate::managers::probe::addresses::reprobe_next;
 use crate::registry::Registry;
 use crate::schema::access::commit_to;
 use crate::schema::host_addresses::{addresses, delete, key, owner, parse_key, record};
 use crate::schema::rewrite::rewritten;
-use crate::schema::{VIEW, host_addresses};
+use crate::schema::{SNAPSHOT, host_addresses};
 use crate::{Error, schema};
 use ipam::Family;
 use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
 use std::net::IpAddr;
 use store::{Entry, Txn};
 
-/// How often addresses are chosen while others are quicker.
-const TRIES: u32 = 64;
+/// Maximum allocation attempts when other hosts claim the same addresses concurrently.
+const MAX_ATTEMPTS: u32 = 64;
 
-/// Notes this host's addresses on a network; none: it has no more.
-pub(crate) fn keep_own_shim(cx: &Context, network: &NetworkId, addresses: Option<&[IpAddr]>) -> Result<(), Error> {
-    let key = format!("{VIEW}{}", host_addresses::key(network, &cx.this_host.id));
+/// Caches the host-access addresses for `network` in the local store, or deletes them if `addresses` is `None`.
+pub(crate) fn cache_host_addresses(
+    cx: &Context,
+    network: &NetworkId,
+    addresses: Option<&[IpAddr]>,
+) -> Result<(), Error> {
+    let key = format!("{SNAPSHOT}{}", host_addresses::key(network, &cx.this_host.id));
     let txn = match addresses {
         Some(addresses) => Txn::new().put(key, host_addresses::record(addresses)),
         None => Txn::new().delete(key),
@@ -33,44 +36,46 @@ pub(crate) fn keep_own_shim(cx: &Context, network: &NetworkId, addresses: Option
     commit_to(&*cx.local, "save the host-access address of network", network.short(), txn)
 }
 
-/// Writes a shim with its claims, if this endpoint of the host is there: its network is not being removed then.
+/// Builds a transaction that writes a host-access record and its address claims.
 fn put(network: &Network, host: &HostId, addresses: &[IpAddr], endpoint: &Endpoint) -> Txn {
-    addresses.iter().fold(put_bare(network, host, addresses, endpoint), |txn, address| {
+    addresses.iter().fold(put_record(network, host, addresses, endpoint), |txn, address| {
         let key = schema::claim_key(network, *address);
         txn.absent(key.clone()).put(key, owner(&network.id, host))
     })
 }
 
-/// The same without the claims.
-fn put_bare(network: &Network, host: &HostId, addresses: &[IpAddr], endpoint: &Endpoint) -> Txn {
+/// Builds a transaction that writes a host-access record without claims.
+///
+/// The transaction requires `endpoint` to exist, which guarantees that the network is not being removed.
+fn put_record(network: &Network, host: &HostId, addresses: &[IpAddr], endpoint: &Endpoint) -> Txn {
     let key = key(&network.id, host);
     Txn::new().exists(schema::endpoint_key(endpoint)).absent(key.clone()).put(key, record(addresses))
 }
 
-/// Chooses addresses and takes them in the plan.
+/// Chooses one address per enabled address family and reserves it in IPAM.
 fn choose(registry: &mut Registry, network: &Network) -> Result<Vec<IpAddr>, Error> {
     let mut chosen = Vec::new();
-    for (family, wanted) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
-        if !wanted {
+    for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
+        if !enabled {
             continue;
         }
         let claimed =
-            registry.addresses.plan_mut().claim_dynamic(&network.name, family).map_err(Error::ipam(&network.name));
-        let noted = claimed.and_then(|claimed| {
+            registry.addresses.allocator_mut().claim_dynamic(&network.name, family).map_err(Error::ipam(&network.name));
+        let candidate = claimed.and_then(|claimed| {
             registry
                 .addresses
-                .plan_mut()
+                .allocator_mut()
                 .release(&network.name, claimed.address)
                 .map_err(Error::ipam(&network.name))?;
             Ok(claimed.address)
         });
-        match noted {
+        match candidate {
             Ok(address) => {
-                registry.addresses.note_others_claim(&schema::claim_key(network, address), &network.name, address);
+                registry.addresses.add_remote_claim(&schema::claim_key(network, address), &network.name, address);
                 chosen.push(address);
             }
             Err(error) => {
-                give_back(registry, network, &chosen, None);
+                release_chosen(registry, network, &chosen, None);
                 return Err(error);
             }
         }
@@ -78,16 +83,17 @@ fn choose(registry: &mut Registry, network: &Network) -> Result<Vec<IpAddr>, Err
     Ok(chosen)
 }
 
-/// Lets chosen addresses go again, but the one whose claim is another's.
-fn give_back(registry: &mut Registry, network: &Network, addresses: &[IpAddr], taken: Option<&str>) {
+/// Releases `addresses` in IPAM, except the one whose claim key is `taken` by another owner.
+fn release_chosen(registry: &mut Registry, network: &Network, addresses: &[IpAddr], taken: Option<&str>) {
     let keys = addresses.iter().map(|address| schema::claim_key(network, *address));
-    keys.filter(|key| taken != Some(key)).for_each(|key| registry.addresses.forget_others_claim(&key));
+    keys.filter(|key| taken != Some(key)).for_each(|key| registry.addresses.remove_remote_claim(&key));
 }
 
-/// At the start with a store of its own: gives the host its addresses on networks that came from a shared store.
-/// There they stood in records apart, and only where the host had endpoints.
-pub(crate) fn take_shims_home(manager: &HostAccessManager, cx: &Context) -> Result<(), Error> {
-    let (records, _) = cx.store.list(schema::SHIMS).map_err(Error::store("list", schema::SHIMS))?;
+/// Moves host-access addresses into the network records after a switch from a shared store to a local one.
+///
+/// Allocates addresses on the networks where this host had none.
+pub(crate) fn migrate_host_addresses(manager: &HostAccessManager, cx: &Context) -> Result<(), Error> {
+    let (records, _) = cx.store.list(schema::HOST_ACCESS).map_err(Error::store("list", schema::HOST_ACCESS))?;
     let lacking: Vec<Network> = {
         let registry = cx.registry.lock();
         let lacks = |n: &&Network| n.settings.host_access && n.host_access_addresses.is_empty();
@@ -95,20 +101,22 @@ pub(crate) fn take_shims_home(manager: &HostAccessManager, cx: &Context) -> Resu
     };
     for mut network in lacking {
         let own = key(&network.id, &cx.this_host.id);
-        let had = records.iter().find(|entry| entry.key == own);
-        let had = had.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
+        let previous = records.iter().find(|entry| entry.key == own);
+        let previous = previous.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
         let name = network.name.clone();
         let failed = || Error::store("save the host-access address of network", &name);
         let network_key = schema::network_key(&network.id);
         let Some(stored) = cx.store.get(&network_key).map_err(failed())? else { continue };
-        probe_next_anew(&manager.probe, cx, &network);
+        reprobe_next(&manager.probe, cx, &network);
         {
             let mut registry = cx.registry.lock();
-            // The link may still have them: to the plan they are this host's own.
-            let kept = had.into_iter().filter(|had| registry.addresses.plan_mut().replay(&name, *had).is_ok());
+            // Reuse the previous addresses, because the interface may still have them.
+            let kept = previous
+                .into_iter()
+                .filter(|previous| registry.addresses.allocator_mut().replay(&name, *previous).is_ok());
             network.host_access_addresses = kept.collect();
             if network.host_access_addresses.is_empty() {
-                registry.claim_shim(&mut network)?;
+                registry.claim_host_access_addresses(&mut network)?;
             }
             registry
                 .networks
@@ -128,43 +136,44 @@ pub(crate) fn take_shims_home(manager: &HostAccessManager, cx: &Context) -> Resu
     Ok(())
 }
 
-/// Whoever makes, changes or removes this host's shim of a network holds this lock, and decides only then whether
-/// the host is to have one.
-pub(super) fn lock_shim<'a>(cx: &'a Context, network: &NetworkId) -> LockGuard<'a> {
-    cx.locks.take([Lock::HostLink(network.clone())])
+/// Takes the lock required to create, change or remove a network's host-access interface.
+///
+/// Check whether the interface is needed only after locking.
+pub(super) fn lock_host_access<'a>(cx: &'a Context, network: &NetworkId) -> LockGuard<'a> {
+    cx.locks.take([Lock::HostAccessLink(network.clone())])
 }
 
-/// On a shared store: gives this host's shim addresses, if it needs some and has none.
-pub(super) fn claim_shim(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Allocates this host's addresses on `network` in the shared store, if it needs them and has none.
+pub(super) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if !manager.needs_record(network) {
         return Ok(());
     }
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let endpoint = {
             let registry = cx.registry.lock();
             recorded_endpoint(cx, &registry, network).filter(|_| !manager.has_record(&network.id))
         };
         let Some(endpoint) = endpoint else { return Ok(()) };
-        probe_next_anew(&manager.probe, cx, network);
+        reprobe_next(&manager.probe, cx, network);
         let addresses = choose(&mut cx.registry.lock(), network)?;
         let committed = cx.store.commit(put(network, &cx.this_host.id, &addresses, &endpoint));
         let Err(error) = committed else {
-            // Before the link: by this record it is found again.
-            keep_own_shim(cx, &network.id, Some(&addresses))?;
+            // Save the addresses before creating the interface, so that it can be found after a restart.
+            cache_host_addresses(cx, &network.id, Some(&addresses))?;
             manager.set_addresses(cx, &network.id, Some(addresses));
             return Ok(());
         };
         cx.records.report_failure(&error);
         let error = Error::store("allocate the host-access address of network", &network.name)(error);
         let other = error.conflicting_key().map(str::to_owned);
-        give_back(&mut cx.registry.lock(), network, &addresses, other.as_deref());
+        release_chosen(&mut cx.registry.lock(), network, &addresses, other.as_deref());
         match other {
             None => return Err(error),
-            // Somebody's address meanwhile: the next one.
+            // The address was claimed concurrently, so try the next one.
             Some(key) if key.starts_with(schema::CLAIMS) => {}
-            // Of an attempt that a crash cut short, or not written by this host at all.
-            Some(key) if key.starts_with(schema::SHIMS) => release_unknown_shim(cx, network, &key)?,
-            // The endpoint is gone, and with it the need.
+            // A stale record exists, left by a crash or written by another host.
+            Some(key) if key.starts_with(schema::HOST_ACCESS) => delete_stale_record(cx, network, &key)?,
+            // The endpoint was removed, so host access is no longer needed.
             Some(_) => return Ok(()),
         }
     }
@@ -178,32 +187,37 @@ pub(super) fn claim_shim(manager: &HostAccessManager, cx: &Context, network: &Ne
     ))
 }
 
-/// Takes a record away that says this host had addresses which it does not know of.
-fn release_unknown_shim(cx: &Context, network: &Network, key: &str) -> Result<(), Error> {
+/// Deletes a host-access record that names this host but is unknown locally, along with its claims.
+fn delete_stale_record(cx: &Context, network: &Network, key: &str) -> Result<(), Error> {
     let Some(entry) = cx.store.get(key).map_err(Error::store("read", key))? else { return Ok(()) };
-    release_these(cx, &[entry], std::slice::from_ref(network), None)
+    delete_records(cx, &[entry], std::slice::from_ref(network), None)
 }
 
-/// Forgets this host's addresses on a network.
-pub(super) fn forget_shim(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Removes the host-access addresses for `network` from memory and from the local store.
+pub(super) fn clear_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if manager.has_record(&network.id) {
-        keep_own_shim(cx, &network.id, None)?;
+        cache_host_addresses(cx, &network.id, None)?;
         manager.set_addresses(cx, &network.id, None);
     }
     Ok(())
 }
 
-/// Writes this host's shim again, with those of its claims that are missing. False: it is not to have one any more,
-/// or not with these addresses.
-pub(super) fn assert_shim(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<bool, store::Error> {
-    let _guard = lock_shim(cx, &network.id);
+/// Rewrites this host's host-access record and any missing claims.
+///
+/// Returns `false` if the record is no longer needed or conflicts with the store's contents.
+pub(super) fn restore_record(
+    manager: &HostAccessManager,
+    cx: &Context,
+    network: &Network,
+) -> Result<bool, store::Error> {
+    let _guard = lock_host_access(cx, &network.id);
     let (addresses, endpoint) = {
         let registry = cx.registry.lock();
         (manager.addresses(network), recorded_endpoint(cx, &registry, network))
     };
     let Some(endpoint) = endpoint.filter(|_| !addresses.is_empty()) else { return Ok(false) };
     let owner = owner(&network.id, &cx.this_host.id);
-    let mut txn = put_bare(network, &cx.this_host.id, &addresses, &endpoint);
+    let mut txn = put_record(network, &cx.this_host.id, &addresses, &endpoint);
     for address in &addresses {
         let key = schema::claim_key(network, *address);
         txn = match cx.store.get(&key)? {
@@ -221,33 +235,39 @@ pub(super) fn assert_shim(manager: &HostAccessManager, cx: &Context, network: &N
     }
 }
 
-/// An endpoint of this host on a network that the store knows.
+/// Returns a local endpoint on `network` that is in the store. Returns `None` while the store is not synchronized.
 fn recorded_endpoint(cx: &Context, registry: &Registry, network: &Network) -> Option<Endpoint> {
-    let here = registry.endpoints.on(&network.id);
-    let recorded = here.into_iter().find(|e| registry.endpoints.written(&e.id).is_some()).cloned();
+    let local = registry.endpoints.on(&network.id);
+    let recorded = local.into_iter().find(|e| registry.endpoints.written(&e.id).is_some()).cloned();
     recorded.filter(|_| !registry.sync.first_pending() && cx.records.outage().is_none())
 }
 
-/// Releases the shims of all hosts on a network that is being removed.
-pub(crate) fn release_shims(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Releases the host-access addresses of all hosts on a network that is being removed.
+pub(crate) fn release_host_access_for_network(
+    manager: &HostAccessManager,
+    cx: &Context,
+    network: &Network,
+) -> Result<(), Error> {
     if !manager.needs_record(network) {
         return Ok(());
     }
-    let below = format!("{}{}/", schema::SHIMS, network.id);
-    let (entries, _) = cx.store.list(&below).map_err(Error::store("list", &below))?;
-    release_these(cx, &entries, std::slice::from_ref(network), None)
+    let prefix = format!("{}{}/", schema::HOST_ACCESS, network.id);
+    let (entries, _) = cx.store.list(&prefix).map_err(Error::store("list", &prefix))?;
+    delete_records(cx, &entries, std::slice::from_ref(network), None)
 }
 
-/// Releases what a host that will not come back has of shims.
-pub(crate) fn release_shims_of(cx: &Context, host: &HostId, networks: &[Network]) -> Result<(), Error> {
-    let (entries, _) = cx.store.list(schema::SHIMS).map_err(Error::store("list", schema::SHIMS))?;
+/// Releases all host-access addresses of a host that was removed from the cluster.
+pub(crate) fn release_host_access_for_host(cx: &Context, host: &HostId, networks: &[Network]) -> Result<(), Error> {
+    let (entries, _) = cx.store.list(schema::HOST_ACCESS).map_err(Error::store("list", schema::HOST_ACCESS))?;
     let of_host = |e: &Entry| parse_key(&e.key).is_some_and(|(_, other)| other == *host);
     let entries: Vec<Entry> = entries.into_iter().filter(of_host).collect();
-    release_these(cx, &entries, networks, Some(&schema::host_key(host)))
+    delete_records(cx, &entries, networks, Some(&schema::host_key(host)))
 }
 
-/// Unless a key is there again: that of a host that has come back.
-fn release_these(cx: &Context, entries: &[Entry], networks: &[Network], unless: Option<&str>) -> Result<(), Error> {
+/// Deletes host-access records and their claims, but only while the key `unless` is absent.
+///
+/// Passing a host's key protects the addresses of a host that has rejoined.
+fn delete_records(cx: &Context, entries: &[Entry], networks: &[Network], unless: Option<&str>) -> Result<(), Error> {
     for entry in entries {
         let Some((id, _)) = parse_key(&entry.key) else { continue };
         let Some(network) = networks.iter().find(|n| n.id == id) else { continue };
@@ -263,8 +283,8 @@ fn release_these(cx: &Context, entries: &[Entry], networks: &[Network], unless: 
     Ok(())
 }
 
-/// The records of this host's shims that are not among these entries, to be written again.
-pub(crate) fn missing_shims(
+/// Returns the transactions that restore this host's host-access records whose keys are not in `present`.
+pub(crate) fn missing_host_access_records(
     manager: &HostAccessManager,
     cx: &Context,
     present: &std::collections::BTreeSet<&str>,

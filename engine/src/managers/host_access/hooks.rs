@@ -2,11 +2,13 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::changes_here;
+use crate::findings::host_drift_problem;
 use crate::host::links::remove_host_link;
 use crate::managers::host_access::HostAccessManager;
-use crate::managers::host_access::addresses::{forget_shim, lock_shim};
-use crate::managers::host_access::link::{host_access_drift, refresh_shim, repair_host_access_links, shim_lost};
+use crate::managers::host_access::addresses::{clear_addresses, lock_host_access};
+use crate::managers::host_access::link::{
+    ensure_host_access_link, host_access_drift, repair_host_access_links, restore_host_access,
+};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -22,11 +24,11 @@ impl Manager for HostAccessManager {
     }
 
     fn activate(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.host_access { refresh_shim(self, cx, network) } else { Ok(()) }
+        if network.settings.host_access { ensure_host_access_link(self, cx, network) } else { Ok(()) }
     }
 
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.host_access { refresh_shim(self, cx, network) } else { Ok(()) }
+        if network.settings.host_access { ensure_host_access_link(self, cx, network) } else { Ok(()) }
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
@@ -34,13 +36,13 @@ impl Manager for HostAccessManager {
             return Ok(());
         }
         // The detach of the last endpoint may still be updating the interface.
-        let _guard = lock_shim(cx, &network.id);
+        let _guard = lock_host_access(cx, &network.id);
         // The network's creator chose the tag, so delete only an interface that this host is known to have created.
         if self.addresses(network).is_empty() {
             return Ok(());
         }
         remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))?;
-        forget_shim(self, cx, network)
+        clear_addresses(self, cx, network)
     }
 
     fn on_changes(&self, cx: &Context, changes: &[Change]) {
@@ -63,7 +65,7 @@ impl Manager for HostAccessManager {
 
     fn after_sync(&self, cx: &Context) {
         let lost = std::mem::take(&mut *self.lost.lock());
-        lost.iter().for_each(|network| shim_lost(self, cx, network));
+        lost.iter().for_each(|network| restore_host_access(self, cx, network));
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
@@ -88,14 +90,16 @@ impl Manager for HostAccessManager {
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
         let lacks_record = self.needs_record(network) && !self.has_record(&network.id);
         if lacks_record && !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
-            shim_lost(self, cx, &network.id);
+            restore_host_access(self, cx, &network.id);
         }
         Ok(())
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let drifted = host_access_drift(self, cx)?.into_iter();
-        Ok(drifted.map(|(_, drift)| changes_here(&drift.ops).into_finding("link", &drift.plan.link.alias)).collect())
+        Ok(drifted
+            .map(|(_, drift)| host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias))
+            .collect())
     }
 
     fn describe_network(&self, network: &Network, view: &mut NetworkView) {

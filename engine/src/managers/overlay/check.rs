@@ -4,64 +4,66 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, changes};
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::namespace::{segment_plans, stands};
+use crate::managers::overlay::namespace::{namespace_exists, segment_plans};
 use crate::managers::overlay::peers::{overlay_namespace, peer_drift};
+use crate::netns::netns_of;
 use crate::persist::handoff_stage;
-use crate::place::place;
 use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Stage};
 use plan::{LinkPlan, PeerEntry, PeerOp};
 
-/// What is wrong with an overlay on this host.
+/// Reports drift in an overlay's namespace, interfaces and peer entries on this host.
 pub(crate) fn check_overlay(
     manager: &OverlayManager,
     cx: &Context,
     network: &Network,
     endpoints: &[Endpoint],
 ) -> Result<Vec<Finding>, Error> {
-    // Those that have no link yet need nothing.
+    // Skip reserved endpoints, which have no interface yet.
     let reserved = |e: &&Endpoint| handoff_stage(cx, &e.id) == Some(Stage::Reserved);
     let endpoints: Vec<&Endpoint> = endpoints.iter().filter(|e| !reserved(e)).collect();
     if !network.settings.driver.is_overlay() || endpoints.is_empty() {
         return Ok(Vec::new());
     }
-    let about = |code, problem: String| {
+    let finding = |code, problem: String| {
         Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {AUTO_REPAIR_HINT}"))
     };
-    let Some(overlay_ns) = overlay_namespace(manager, &network.id).filter(|overlay_ns| stands(cx, overlay_ns)) else {
-        return Ok(vec![about(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
+    let Some(overlay_ns) =
+        overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
+    else {
+        return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
     };
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
         let title = plan.link.alias.clone();
-        found.extend(
+        findings.extend(
             plan_drift(cx, &overlay_ns.place(), plan)?
-                .map(|problem| about(FindingCode::OverlayInterfaceDrift, format!("{title}: {problem}"))),
+                .map(|problem| finding(FindingCode::OverlayInterfaceDrift, format!("{title}: {problem}"))),
         );
     }
     for op in peer_drift(cx, &manager.tables.lock(), network, &overlay_ns)? {
-        found.push(match op {
-            PeerOp::Put(entry) => about(FindingCode::PeerEntryMissing, format!("missing {}", describe(&entry))),
-            PeerOp::Delete(entry) => about(FindingCode::PeerEntryStale, format!("stale {}", describe(&entry))),
+        findings.push(match op {
+            PeerOp::Put(entry) => finding(FindingCode::PeerEntryMissing, format!("missing {}", describe(&entry))),
+            PeerOp::Delete(entry) => finding(FindingCode::PeerEntryStale, format!("stale {}", describe(&entry))),
         });
     }
     for endpoint in endpoints {
-        found.extend(
+        findings.extend(
             changed_mac(cx, endpoint)
                 .map(|problem| Finding::new(FindingCode::MacAddressChanged, "endpoint", &endpoint.name, problem)),
         );
         let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
             .map(|plan| ("overlay bridge port", overlay_ns.place(), plan));
-        let way_out = (!endpoint.egress.is_empty()).then(|| {
+        let egress = (!endpoint.egress.is_empty()).then(|| {
             let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
             let port = plan::overlay::egress_port(endpoint).map(|port| ("egress bridge port", Netns::Host, port));
-            [Some(("egress interface", place(&endpoint.attachment), link)), port]
+            [Some(("egress interface", netns_of(&endpoint.attachment), link)), port]
         });
-        for (title, at, plan) in port.into_iter().chain(way_out.into_iter().flatten().flatten()) {
-            match plan_drift(cx, &at, plan) {
+        for (title, netns, plan) in port.into_iter().chain(egress.into_iter().flatten().flatten()) {
+            match plan_drift(cx, &netns, plan) {
                 Ok(problem) => {
-                    found.extend(problem.map(|p| {
+                    findings.extend(problem.map(|p| {
                         Finding::new(
                             FindingCode::OverlayInterfaceDrift,
                             "endpoint",
@@ -71,18 +73,18 @@ pub(crate) fn check_overlay(
                     }));
                 }
                 Err(error) => {
-                    found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
+                    findings.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
                 }
             }
         }
     }
-    Ok(found)
+    Ok(findings)
 }
 
-/// An overlay's bridge takes frames of an endpoint's own MAC address alone, which others can't have then.
+/// Reports an endpoint whose MAC address was changed, because the bridge's anti-spoofing filter drops its frames.
 fn changed_mac(cx: &Context, endpoint: &Endpoint) -> Option<String> {
     let (planned, tag) = (endpoint.ep_iface.mac?, plan::LinkTag::of(endpoint.id.as_str()));
-    let link = cx.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).ok()?.pop()?.info;
+    let link = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?.info;
     let now = link.mac.filter(|now| *now != planned)?;
     Some(format!(
         "MAC address was changed to {now}, so the endpoint is unreachable; hint: run `ip link set {} address \
@@ -91,10 +93,10 @@ fn changed_mac(cx: &Context, endpoint: &Endpoint) -> Option<String> {
     ))
 }
 
-fn plan_drift(cx: &Context, at: &Netns, plan: LinkPlan) -> Result<Option<String>, Error> {
+fn plan_drift(cx: &Context, netns: &Netns, plan: LinkPlan) -> Result<Option<String>, Error> {
     let failed = Error::kernel("inspect", &plan.link.alias);
-    let seen = cx.kernel.observe(at, Some(&[plan.link.tag])).map_err(failed)?;
-    let ops = plan::delta(&plan, seen.first());
+    let observed = cx.kernel.observe(netns, Some(&[plan.link.tag])).map_err(failed)?;
+    let ops = plan::delta(&plan, observed.first());
     Ok((!ops.is_empty()).then(|| changes(&ops)))
 }
 

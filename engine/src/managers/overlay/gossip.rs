@@ -1,10 +1,10 @@
-//! What the engine tells by the gossip, and what it makes of what it hears there ([`crate::gossip`]).
+//! Exchanges overlay peers over [`crate::gossip`], so that overlays keep working during a store outage.
 
 use crate::context::Context;
-use crate::gossip::{Hint, PEER_LOOKUP, event_name, read_hint};
+use crate::gossip::{PEER_LOOKUP, PeerEvent, event_name, parse_peer_event};
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::peers::update_peers;
-use crate::managers::overlay::tables::{LearnedByGossip, PeerSource, PeerTables, vxlan};
+use crate::managers::overlay::tables::{GossipSequence, PeerSource, PeerTables, vxlan};
 use crate::registry::Registry;
 use ipnet::IpNet;
 use model::{Endpoint, HostId, MacAddr, Network, NetworkId};
@@ -12,27 +12,29 @@ use plan::{Peer, PeerEntry};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How long a query for a peer may take, as libnetwork's.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How many endpoints are remembered that the gossip told of.
-const MOST_HINTS: usize = 65_536;
+/// Timeout for a peer lookup. Matches libnetwork.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of endpoints whose gossip events are tracked.
+const MAX_GOSSIPED_ENDPOINTS: usize = 65_536;
 
-/// Notes a hint, if it is news: from a host on record, about an endpoint of its own, and later than what is known.
-fn note(tables: &mut PeerTables, registry: &Registry, hint: &Hint) -> bool {
+/// Records the sequence number of a gossip event and returns whether the event should be applied.
+///
+/// The event must come from a registered host, concern one of that host's endpoints, and not be stale.
+fn accept_event(tables: &mut PeerTables, registry: &Registry, hint: &PeerEvent) -> bool {
     let vtep_of = |host: &HostId| registry.hosts().get(host).map(|h| h.host.vtep);
-    let is_its_hosts = match registry.remote.get(&hint.endpoint) {
+    let is_from_owner = match registry.remote.get(&hint.endpoint) {
         Some(endpoint) => vtep_of(&endpoint.host) == Some(hint.vtep),
         None => registry.hosts().values().any(|h| h.host.vtep == hint.vtep),
     };
     let stored = tables.peers(&hint.network).and_then(|table| table.get(&hint.endpoint)).map(|peer| peer.revision);
     let is_known = tables.gossiped.contains_key(&hint.endpoint);
     let is_old = !is_known && stored.is_some_and(|stored| stored > hint.revision.saturating_add(1));
-    if !is_its_hosts || is_old || !is_known && tables.gossiped.len() >= MOST_HINTS {
+    if !is_from_owner || is_old || !is_known && tables.gossiped.len() >= MAX_GOSSIPED_ENDPOINTS {
         return false;
     }
-    let new = LearnedByGossip { joined: 0, left: 0 };
+    let new = GossipSequence { joined: 0, left: 0 };
     let known = tables.gossiped.entry(hint.endpoint.clone()).or_insert(new);
-    // Events overtake each other, and each of an endpoint's addresses has its own.
+    // Events can arrive out of order, and each address of an endpoint has a separate event.
     match hint.joins {
         true if hint.number > known.left => known.joined = known.joined.max(hint.number),
         false if hint.number > known.joined => known.left = known.left.max(hint.number),
@@ -41,31 +43,32 @@ fn note(tables: &mut PeerTables, registry: &Registry, hint: &Hint) -> bool {
     true
 }
 
-/// Tells the others of an endpoint that joined or left.
-pub(super) fn tell_gossip(cx: &Context, network: &Network, endpoint: &Endpoint, word: &str) {
+/// Broadcasts an endpoint's addresses to the other hosts. `action` is `join` or `leave`.
+pub(super) fn broadcast_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, action: &str) {
     let (Some(gossip), true) = (cx.gossip.get(), network.settings.driver.has_stored_peers()) else { return };
     let (Some(vtep), Some(mac)) = (endpoint.locator, endpoint.ep_iface.mac) else { return };
-    let revision = cx.registry.lock().sync.seen();
+    let revision = cx.registry.lock().sync.revision();
     for address in endpoint.ep_iface.addresses() {
         let number = cx.gossip.next_number();
-        let payload = format!("{word} {} {} {mac}\n{revision} {number}", address.addr(), address.netmask());
+        let payload = format!("{action} {} {} {mac}\n{revision} {number}", address.addr(), address.netmask());
         gossip.user_event(&event_name(vtep, endpoint), payload.as_bytes());
     }
 }
 
-/// A signed user event of another member. While the store answers, its watch tells the same and more; only while
-/// it is away are the tables changed by it.
-pub(crate) fn heard_event(manager: &OverlayManager, cx: &Context, name: &str, payload: &[u8]) {
-    let Some(hint) = read_hint(name, payload) else { return };
+/// Applies an authenticated join or leave event from another host.
+///
+/// Events are ignored while the store is reachable, because the store watch delivers the same information.
+pub(crate) fn handle_gossip_event(manager: &OverlayManager, cx: &Context, name: &str, payload: &[u8]) {
+    let Some(hint) = parse_peer_event(name, payload) else { return };
     let Some(reason) = cx.records.outage().filter(|_| Some(hint.vtep) != cx.this_host.vtep()) else { return };
-    // The store's connections know sooner than an operation that waits for its time. What is learnt here is
-    // forgotten when the store is listed again, which happens after this note.
+    // The store client can detect an outage before any operation times out. Reporting it here guarantees a later
+    // resync, which discards the peers learned from gossip.
     let operation = "reach";
     cx.records.report_failure(&store::Error::Unavailable { operation, object: "the store".into(), reason });
     update_peers(manager, cx, |tables, registry| {
         let network = registry.networks.get(&hint.network).filter(|n| n.settings.driver.has_stored_peers());
         let Some(vtep) = network.and_then(|network| manager.underlay.peer_address(network, hint.vtep)) else { return };
-        if !note(tables, registry, &hint) {
+        if !accept_event(tables, registry, &hint) {
             let endpoint = hint.endpoint.short();
             return tracing::debug!(endpoint, ?hint, "ignoring a gossip update that is stale or from the wrong host");
         }
@@ -78,10 +81,10 @@ pub(crate) fn heard_event(manager: &OverlayManager, cx: &Context, name: &str, pa
     });
 }
 
-/// The answer to another member's `peerlookup`; none: this host does not know.
+/// Builds the response to another host's `peerlookup` query. Returns `None` if the address is unknown.
 pub(crate) fn answer_peer_lookup(cx: &Context, payload: &[u8]) -> Option<Vec<u8>> {
-    let mut words = std::str::from_utf8(payload).ok()?.split_ascii_whitespace();
-    let (network, address) = (words.next()?.parse::<NetworkId>().ok()?, words.next()?.parse::<IpAddr>().ok()?);
+    let mut fields = std::str::from_utf8(payload).ok()?.split_ascii_whitespace();
+    let (network, address) = (fields.next()?.parse::<NetworkId>().ok()?, fields.next()?.parse::<IpAddr>().ok()?);
     let registry = cx.registry.lock();
     let known = registry.networks.get(&network)?;
     let mask = IpNet::new(address, known.subnet_of(address)?.prefix.prefix_len()).ok()?.netmask();
@@ -91,18 +94,24 @@ pub(crate) fn answer_peer_lookup(cx: &Context, payload: &[u8]) -> Option<Vec<u8>
     Some(format!("{} {mask} {}", endpoint.ep_iface.mac?, registry.vtep_of(&endpoint)?).into_bytes())
 }
 
-/// Whether the others are to be asked for a peer: only while the store is away.
-pub(super) fn gossip_is_asked(cx: &Context, network: &Network, address: IpAddr) -> bool {
+/// Returns whether `address` should be resolved through gossip, which happens only during a store outage.
+pub(super) fn should_query_gossip(cx: &Context, network: &Network, address: IpAddr) -> bool {
     cx.records.outage().is_some() && cx.gossip.get().is_some() && network.subnet_of(address).is_some()
 }
 
-/// Asks the others for a peer that the store did not tell of. Takes up to a second.
-pub(super) fn ask_gossip(manager: &OverlayManager, cx: &Context, network: &Network, address: IpAddr) -> Vec<PeerEntry> {
+/// Queries the other hosts for the peer that has `address`. Blocks for up to [`LOOKUP_TIMEOUT`].
+pub(super) fn lookup_peer(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    address: IpAddr,
+) -> Vec<PeerEntry> {
     let (Some(gossip), Some(link)) = (cx.gossip.get(), vxlan()) else { return Vec::new() };
-    let Some(answer) = gossip.query(PEER_LOOKUP, format!("{} {address}", network.id).as_bytes(), PATIENCE) else {
+    let Some(response) = gossip.query(PEER_LOOKUP, format!("{} {address}", network.id).as_bytes(), LOOKUP_TIMEOUT)
+    else {
         return Vec::new();
     };
-    read_answer(&answer)
+    parse_lookup_response(&response)
         .filter(|(_, vtep)| cx.registry.lock().hosts().values().any(|h| h.host.vtep == *vtep))
         .and_then(|(mac, vtep)| Some((mac, manager.underlay.peer_address(network, vtep)?)))
         .map(|(mac, vtep)| {
@@ -111,9 +120,9 @@ pub(super) fn ask_gossip(manager: &OverlayManager, cx: &Context, network: &Netwo
         .unwrap_or_default()
 }
 
-fn read_answer(answer: &[u8]) -> Option<(MacAddr, IpAddr)> {
-    let mut words = std::str::from_utf8(answer).ok()?.split_ascii_whitespace();
-    let (mac, _mask, vtep) = (words.next()?, words.next()?, words.next()?);
+fn parse_lookup_response(response: &[u8]) -> Option<(MacAddr, IpAddr)> {
+    let mut fields = std::str::from_utf8(response).ok()?.split_ascii_whitespace();
+    let (mac, _mask, vtep) = (fields.next()?, fields.next()?, fields.next()?);
     Some((mac.parse().ok()?, vtep.parse().ok()?))
 }
 
@@ -122,10 +131,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libnetworks_words() {
+    fn event_parser_accepts_libnetwork_format_and_rejects_malformed_input() {
         let (network, endpoint) = ("4".repeat(64), "a".repeat(64));
         let name = format!("jl 192.168.56.11 {network} {endpoint}");
-        let hint = read_hint(&name, b"join 192.168.0.100 255.255.255.0 02:42:c0:a8:00:64\n12 34").unwrap();
+        let hint = parse_peer_event(&name, b"join 192.168.0.100 255.255.255.0 02:42:c0:a8:00:64\n12 34").unwrap();
         assert!(hint.joins && hint.address == IpAddr::from([192, 168, 0, 100]));
         assert_eq!((hint.vtep, hint.revision, hint.number), (IpAddr::from([192, 168, 56, 11]), 12, 34));
         for (name, payload) in [
@@ -135,15 +144,15 @@ mod tests {
             (name.as_str(), "join 1.2.3.4 255.0.0.0 02:42:c0:a8:00:64"),
             ("deploy", ""),
         ] {
-            assert_eq!(read_hint(name, payload.as_bytes()), None, "{name} {payload}");
+            assert_eq!(parse_peer_event(name, payload.as_bytes()), None, "{name} {payload}");
         }
     }
 
     #[test]
-    fn answers() {
-        let read = read_answer(b"02:42:c0:a8:00:64 255.255.255.0 192.168.56.11");
+    fn lookup_response_requires_mac_mask_and_vtep() {
+        let read = parse_lookup_response(b"02:42:c0:a8:00:64 255.255.255.0 192.168.56.11");
         assert_eq!(read.unwrap().1, IpAddr::from([192, 168, 56, 11]));
-        assert_eq!(read_answer(b"02:42:c0:a8:00:64 255.255.255.0"), None);
-        assert_eq!(read_answer(b"\xff"), None);
+        assert_eq!(parse_lookup_response(b"02:42:c0:a8:00:64 255.255.255.0"), None);
+        assert_eq!(parse_lookup_response(b"\xff"), None);
     }
 }

@@ -3,18 +3,18 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::with_gc_hint;
-use crate::host::namespaces::stray_namespaces;
+use crate::host::namespaces::orphaned_namespaces;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::check::check_overlay;
-use crate::managers::overlay::gossip::tell_gossip;
-use crate::managers::overlay::lazy::{age_peers, resolve_miss};
-use crate::managers::overlay::limits::{mtu_findings, neighbour_findings};
+use crate::managers::overlay::gossip::broadcast_endpoint;
+use crate::managers::overlay::lazy::{expire_idle_peers, resolve_miss};
+use crate::managers::overlay::limits::{mtu_findings, neighbor_findings};
 use crate::managers::overlay::links::repair_port;
 use crate::managers::overlay::namespace::{
-    drop_idle_namespace, drop_stray_namespaces, forget_neighbours, reconcile_overlay,
+    drop_idle_namespace, drop_stray_namespaces, prune_neighbors, reconcile_overlay,
 };
 use crate::managers::overlay::peers::{
-    apply_peer_change, network_of_namespace, overlay_overrun, peer_entries_changed, update_peers,
+    apply_peer_change, network_of_namespace, repair_peer_entries, resync_after_overrun, update_peers,
 };
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
@@ -29,19 +29,19 @@ impl Manager for OverlayManager {
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
-        tell_gossip(cx, network, endpoint, "join");
+        broadcast_endpoint(cx, network, endpoint, "join");
     }
 
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         if network.settings.driver.is_overlay() {
             drop_idle_namespace(self, cx, network)?;
-            forget_neighbours(self, cx, network)?;
+            prune_neighbors(self, cx, network)?;
         }
         Ok(())
     }
 
     fn on_detached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
-        tell_gossip(cx, network, endpoint, "leave");
+        broadcast_endpoint(cx, network, endpoint, "leave");
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
@@ -60,13 +60,13 @@ impl Manager for OverlayManager {
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         match event {
             KernelEvent::PeerEntryGone { namespace, key } => {
-                peer_entries_changed(self, cx, namespace, std::slice::from_ref(key), None)
+                repair_peer_entries(self, cx, namespace, std::slice::from_ref(key), None)
             }
             KernelEvent::PeerEntryChanged { namespace, entry } => {
-                peer_entries_changed(self, cx, namespace, &[entry.to_key()], Some(entry))
+                repair_peer_entries(self, cx, namespace, &[entry.to_key()], Some(entry))
             }
             KernelEvent::Miss { namespace, target, .. } => resolve_miss(self, cx, namespace, target),
-            KernelEvent::OverlayOverrun(namespace) => overlay_overrun(self, cx, namespace),
+            KernelEvent::OverlayOverrun(namespace) => resync_after_overrun(self, cx, namespace),
             KernelEvent::OverlayLinkGone { namespace, .. } | KernelEvent::OverlayLinkChanged { namespace, .. } => {
                 return Vec::from_iter(
                     network_of_namespace(self, cx, namespace).map(|(network, _)| Repair::Network(network.id)),
@@ -78,7 +78,7 @@ impl Manager for OverlayManager {
     }
 
     fn reconcile(&self, cx: &Context) {
-        age_peers(self, cx);
+        expire_idle_peers(self, cx);
         drop_stray_namespaces(self, cx);
     }
 
@@ -92,8 +92,8 @@ impl Manager for OverlayManager {
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let mut findings = mtu_findings(cx);
-        findings.extend(neighbour_findings(self, cx));
-        findings.extend(stray_namespaces(cx)?.iter().map(|path| with_gc_hint(unused_namespace(path))));
+        findings.extend(neighbor_findings(self, cx));
+        findings.extend(orphaned_namespaces(cx)?.iter().map(|path| with_gc_hint(unused_namespace(path))));
         Ok(findings)
     }
 
@@ -102,7 +102,7 @@ impl Manager for OverlayManager {
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
-        let findings = stray_namespaces(cx)?.iter().map(|path| unused_namespace(path)).collect();
+        let findings = orphaned_namespaces(cx)?.iter().map(|path| unused_namespace(path)).collect();
         if !dry_run {
             drop_stray_namespaces(self, cx);
         }

@@ -1,7 +1,7 @@
 //! Installs the entries of lazy overlays when the kernel reports a miss, and expires idle ones.
 
 use crate::context::Context;
-use crate::managers::overlay::gossip::{ask_gossip, gossip_is_asked};
+use crate::managers::overlay::gossip::{lookup_peer, should_query_gossip};
 use crate::managers::overlay::peers::{is_lazy, network_of_namespace, overlay_namespace};
 use crate::managers::overlay::tables::{PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
@@ -10,8 +10,8 @@ use model::{NamespaceId, Network, NetworkId};
 use plan::{PeerEntry, PeerOp};
 use std::net::IpAddr;
 
-/// Takes out of lazy overlays what the store does not have: the gossip alone told of it while that was away.
-pub(crate) fn forget_unfounded(manager: &OverlayManager, cx: &Context) {
+/// Removes the entries of lazy overlays that were learned from gossip during an outage and are not in the store.
+pub(crate) fn prune_gossip_only_peers(manager: &OverlayManager, cx: &Context) {
     let mut tables = manager.tables.lock();
     for id in tables.lazy.networks() {
         let known = vxlan().and_then(|link| tables.peers(&id).map(|t| t.entries(&link))).unwrap_or_default();
@@ -23,11 +23,11 @@ pub(crate) fn forget_unfounded(manager: &OverlayManager, cx: &Context) {
     }
 }
 
-/// The kernel asks for an address or a MAC that it does not know.
+/// Handles a kernel neighbor or FDB miss by installing the peer's entries or queuing a gossip lookup.
 pub(super) fn resolve_miss(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId, target: &MissTarget) {
     let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
     let mut tables = manager.tables.lock();
-    if !is_lazy(&network) || tables.lazy.was_unanswered(&network.id, target) {
+    if !is_lazy(&network) || tables.lazy.recently_unresolved(&network.id, target) {
         return;
     }
     manager.counters.lock().misses += 1;
@@ -36,26 +36,26 @@ pub(super) fn resolve_miss(manager: &OverlayManager, cx: &Context, namespace: &N
         return program_resolved(cx, &mut tables, &network, &overlay_ns, &found);
     }
     match target {
-        MissTarget::Address(address) if gossip_is_asked(cx, &network, *address) => {
-            manager.peer_queries.ask((network.id, *address));
+        MissTarget::Address(address) if should_query_gossip(cx, &network, *address) => {
+            manager.peer_queries.push((network.id, *address));
         }
-        _ => note_unanswered(manager, &mut tables, &network.id, target),
+        _ => record_unresolved(manager, &mut tables, &network.id, target),
     }
 }
 
-/// Asks the gossip for a peer, and programs the answer.
+/// Looks up a peer through gossip and installs its entries.
 fn query_peer(manager: &OverlayManager, cx: &Context, (id, address): &(NetworkId, IpAddr)) {
     let Some(network) = cx.registry.lock().networks.get(id).cloned() else { return };
-    let found = ask_gossip(manager, cx, &network, *address);
+    let found = lookup_peer(manager, cx, &network, *address);
     let Some(overlay_ns) = overlay_namespace(manager, id) else { return };
     let mut tables = manager.tables.lock();
-    // The store may have come back meanwhile: it knows better.
+    // Prefer the store's data, in case the store reconnected during the lookup.
     let found = match known_entries(&tables, &network, &MissTarget::Address(*address)) {
         known if known.is_empty() && cx.records.outage().is_some() => found,
         known => known,
     };
     match found.is_empty() {
-        true => note_unanswered(manager, &mut tables, id, &MissTarget::Address(*address)),
+        true => record_unresolved(manager, &mut tables, id, &MissTarget::Address(*address)),
         false => program_resolved(cx, &mut tables, &network, &overlay_ns, &found),
     }
 }
@@ -74,7 +74,7 @@ fn program_resolved(
     }
 }
 
-/// The entries by which a peer is reached that has this address or MAC: its neighbours, then its forwarding.
+/// Returns the entries needed to reach `target`, with the neighbor entry before the FDB entry.
 fn known_entries(tables: &PeerTables, network: &Network, target: &MissTarget) -> Vec<PeerEntry> {
     let Some(link) = vxlan() else { return Vec::new() };
     let Some(table) = tables.peers(&network.id) else { return Vec::new() };
@@ -88,36 +88,37 @@ fn known_entries(tables: &PeerTables, network: &Network, target: &MissTarget) ->
     }
 }
 
-fn note_unanswered(manager: &OverlayManager, tables: &mut PeerTables, network: &NetworkId, target: &MissTarget) {
+fn record_unresolved(manager: &OverlayManager, tables: &mut PeerTables, network: &NetworkId, target: &MissTarget) {
     manager.counters.lock().misses_unanswered += 1;
-    tables.lazy.note_unanswered(network, target);
+    tables.lazy.record_unresolved(network, target);
 }
 
-/// Takes away what a lazy overlay was asked for long ago and has sent nothing to since. Neighbours go by their MAC
-/// address: the kernel knows of forwarding entries alone when they were used.
-pub(super) fn age_peers(manager: &OverlayManager, cx: &Context) {
+/// Removes idle entries from lazy overlays.
+///
+/// The kernel tracks usage only for FDB entries, so a neighbor entry expires with the FDB entry for its MAC address.
+pub(super) fn expire_idle_peers(manager: &OverlayManager, cx: &Context) {
     let mut tables = manager.tables.lock();
     for id in tables.lazy.networks() {
         let Some(overlay_ns) = overlay_namespace(manager, &id) else { continue };
-        if let Err(error) = age_peers_of(cx, &mut tables, &id, &overlay_ns) {
+        if let Err(error) = expire_network_peers(cx, &mut tables, &id, &overlay_ns) {
             tracing::warn!(network = id.short(), %error, "failed to remove idle peer entries");
         }
     }
 }
 
-fn age_peers_of(
+fn expire_network_peers(
     cx: &Context,
     tables: &mut PeerTables,
     network: &NetworkId,
     overlay_ns: &OverlayNamespace,
 ) -> Result<(), kernel::Error> {
-    let most = cx.this_host.idle_peers;
-    if !tables.lazy.has_older(network, most) {
+    let max_idle = cx.this_host.peer_idle_timeout;
+    if !tables.lazy.has_older(network, max_idle) {
         return Ok(());
     }
     let idle = cx.kernel.idle_peers(&overlay_ns.namespace)?;
-    let is_idle = |mac| idle.get(&mac).is_none_or(|idle| *idle > most);
-    let ops = tables.lazy.retain(network, |entry, at| at.elapsed() <= most || !is_idle(entry.mac()));
+    let is_idle = |mac| idle.get(&mac).is_none_or(|idle| *idle > max_idle);
+    let ops = tables.lazy.retain(network, |entry, at| at.elapsed() <= max_idle || !is_idle(entry.mac()));
     if ops.is_empty() { Ok(()) } else { cx.kernel.program(&overlay_ns.namespace, &ops) }
 }
 

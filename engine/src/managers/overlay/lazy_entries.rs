@@ -1,4 +1,4 @@
-//! What lazy overlays have in the kernel's tables: the kernel asked for it, and somebody knew.
+//! Tracks the FDB and neighbor entries that lazy overlays have installed on demand.
 
 use kernel::MissTarget;
 use model::NetworkId;
@@ -6,22 +6,22 @@ use plan::{PeerEntry, PeerKey, PeerOp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How long a miss that nobody could answer is not asked about again.
-const NEGATIVE: Duration = Duration::from_secs(1);
-/// How many misses without an answer are remembered; beyond, the oldest give way.
-const REMEMBERED: usize = 65_536;
+/// How long an unresolved miss is cached before it is looked up again.
+const NEGATIVE_TTL: Duration = Duration::from_secs(1);
+/// Size of the negative cache at which its expired entries are pruned.
+const PRUNE_THRESHOLD: usize = 65_536;
 
-/// What lazy overlays have been asked for.
+/// The installed entries and unresolved misses of all lazy overlays.
 #[derive(Debug, Default)]
 pub(crate) struct LazyEntries {
-    /// The entries that misses brought in, with the time of the last miss.
+    /// The installed entries, each with the time of its latest miss.
     entries: BTreeMap<NetworkId, BTreeMap<PeerKey, (PeerEntry, Instant)>>,
-    /// Misses without an answer.
-    unanswered: BTreeMap<(NetworkId, String), Instant>,
+    /// Negative cache: the time at which each lookup last failed.
+    unresolved: BTreeMap<(NetworkId, String), Instant>,
 }
 
 impl LazyEntries {
-    /// Applies changes of peers to the entries that an overlay has here. Returns those that concern any.
+    /// Applies `ops` to the installed entries. Returns only the operations that affected one.
     pub(crate) fn update(&mut self, network: &NetworkId, ops: &[PeerOp]) -> Vec<PeerOp> {
         let Some(known) = self.entries.get_mut(network) else { return Vec::new() };
         let mut chosen = Vec::new();
@@ -36,25 +36,25 @@ impl LazyEntries {
         chosen
     }
 
-    /// Forgets the entries of an overlay that are not to stay. Returns what removes them from the kernel's tables.
+    /// Drops the entries for which `keep` returns `false`. Returns the operations that delete them from the kernel.
     pub(crate) fn retain(
         &mut self,
         network: &NetworkId,
-        mut stays: impl FnMut(&PeerEntry, Instant) -> bool,
+        mut keep: impl FnMut(&PeerEntry, Instant) -> bool,
     ) -> Vec<PeerOp> {
         let Some(known) = self.entries.get_mut(network) else { return Vec::new() };
-        let mut gone = Vec::new();
+        let mut deletions = Vec::new();
         known.retain(|_, (entry, at)| {
-            let stays = stays(entry, *at);
-            if !stays {
-                gone.push(PeerOp::Delete(entry.clone()));
+            let keep = keep(entry, *at);
+            if !keep {
+                deletions.push(PeerOp::Delete(entry.clone()));
             }
-            stays
+            keep
         });
-        gone
+        deletions
     }
 
-    /// Notes what a miss brought in.
+    /// Records the entries that were installed for a miss.
     pub(crate) fn add(&mut self, network: &NetworkId, entries: &[PeerEntry]) {
         let known = self.entries.entry(network.clone()).or_default();
         for entry in entries {
@@ -62,23 +62,23 @@ impl LazyEntries {
         }
     }
 
-    /// Forgets an overlay.
-    pub(crate) fn forget(&mut self, network: &NetworkId) {
+    /// Drops all entries and cached misses of `network`.
+    pub(crate) fn remove_network(&mut self, network: &NetworkId) {
         self.entries.remove(network);
-        self.unanswered.retain(|(id, _), _| id != network);
+        self.unresolved.retain(|(id, _), _| id != network);
     }
 
-    /// The overlays that have entries.
+    /// Returns the overlays that have installed entries.
     pub(crate) fn networks(&self) -> Vec<NetworkId> {
         self.entries.keys().cloned().collect()
     }
 
-    /// Whether an overlay has an entry that was asked for longer ago than this.
-    pub(crate) fn has_older(&self, network: &NetworkId, than: Duration) -> bool {
-        self.entries.get(network).is_some_and(|known| known.values().any(|(_, at)| at.elapsed() > than))
+    /// Returns whether `network` has an entry whose latest miss is older than `age`.
+    pub(crate) fn has_older(&self, network: &NetworkId, age: Duration) -> bool {
+        self.entries.get(network).is_some_and(|known| known.values().any(|(_, at)| at.elapsed() > age))
     }
 
-    pub(crate) fn of(&self, network: &NetworkId) -> BTreeSet<PeerEntry> {
+    pub(crate) fn installed(&self, network: &NetworkId) -> BTreeSet<PeerEntry> {
         let known = self.entries.get(network).into_iter().flat_map(BTreeMap::values);
         known.map(|(entry, _)| entry.clone()).collect()
     }
@@ -87,16 +87,16 @@ impl LazyEntries {
         self.entries.get(network)?.get(key).map(|(entry, _)| entry.clone())
     }
 
-    /// Whether somebody was asked in vain a moment ago.
-    pub(crate) fn was_unanswered(&self, network: &NetworkId, target: &MissTarget) -> bool {
-        let at = self.unanswered.get(&(network.clone(), format!("{target:?}")));
-        at.is_some_and(|at| at.elapsed() < NEGATIVE)
+    /// Returns whether a lookup of `target` failed within the last [`NEGATIVE_TTL`].
+    pub(crate) fn recently_unresolved(&self, network: &NetworkId, target: &MissTarget) -> bool {
+        let at = self.unresolved.get(&(network.clone(), format!("{target:?}")));
+        at.is_some_and(|at| at.elapsed() < NEGATIVE_TTL)
     }
 
-    pub(crate) fn note_unanswered(&mut self, network: &NetworkId, target: &MissTarget) {
-        if self.unanswered.len() >= REMEMBERED {
-            self.unanswered.retain(|_, at| at.elapsed() < NEGATIVE);
+    pub(crate) fn record_unresolved(&mut self, network: &NetworkId, target: &MissTarget) {
+        if self.unresolved.len() >= PRUNE_THRESHOLD {
+            self.unresolved.retain(|_, at| at.elapsed() < NEGATIVE_TTL);
         }
-        self.unanswered.insert((network.clone(), format!("{target:?}")), Instant::now());
+        self.unresolved.insert((network.clone(), format!("{target:?}")), Instant::now());
     }
 }

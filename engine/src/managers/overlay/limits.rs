@@ -1,4 +1,4 @@
-//! Where the underlay of another host carries less than this one's.
+//! Checks overlays against underlay MTUs and the size of the kernel's neighbor table.
 
 use crate::context::Context;
 use crate::host::addresses::VXLAN_PORT;
@@ -8,33 +8,34 @@ use model::view::Finding;
 use model::{Driver, FindingCode, HostId, Network};
 use std::collections::BTreeSet;
 
-/// Why large packets of an overlay don't reach some hosts, each in a line with what to do. From what the hosts have
-/// registered: a way between them that carries less than either end is for `check --peers` to find.
-pub(crate) fn mtu_warnings(registry: &Registry, me: &HostId, network: &Network) -> Vec<String> {
-    let Some(here) = registry.hosts().get(me).filter(|_| network.settings.driver.has_stored_peers()) else {
+/// Returns a warning for each host whose registered underlay MTU is too small for `network`.
+///
+/// This does not detect a smaller MTU on the path between hosts; `check --peers` does.
+pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &Network) -> Vec<String> {
+    let Some(local) = registry.hosts().get(local_host).filter(|_| network.settings.driver.has_stored_peers()) else {
         return Vec::new();
     };
-    let overhead = plan::overlay::overhead(here.host.vtep.is_ipv6());
-    let sent = network.settings.mtu.map_or(here.host.underlay_mtu, |mtu| mtu + overhead);
-    let others = || registry.hosts().values().map(|h| &h.host).filter(|h| h.id != *me && h.underlay_mtu < sent);
-    let Some(least) = others().map(|h| h.underlay_mtu).min() else { return Vec::new() };
-    let fits = least.saturating_sub(overhead);
+    let overhead = plan::overlay::overhead(local.host.vtep.is_ipv6());
+    let sent = network.settings.mtu.map_or(local.host.underlay_mtu, |mtu| mtu + overhead);
+    let others = || registry.hosts().values().map(|h| &h.host).filter(|h| h.id != *local_host && h.underlay_mtu < sent);
+    let Some(min_mtu) = others().map(|h| h.underlay_mtu).min() else { return Vec::new() };
+    let fits = min_mtu.saturating_sub(overhead);
     let warning = |host: &model::Host| {
-        let (name, theirs) = (&host.name, host.underlay_mtu);
+        let (name, remote_mtu) = (&host.name, host.underlay_mtu);
         format!(
-            "host {name} has an underlay MTU of {theirs}, but this overlay needs {sent}; hint: recreate the network \
+            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: recreate the network \
              with -o mtu={fits}, or raise the MTU on {name}"
         )
     };
     others().map(warning).collect()
 }
 
-/// The warnings of an overlay.
+/// Locks the registry and returns the [`mtu_warnings`] of `network`.
 pub(crate) fn current_mtu_warnings(cx: &Context, network: &Network) -> Vec<String> {
     mtu_warnings(&cx.registry.lock(), &cx.this_host.id, network)
 }
 
-/// The same of all overlays that this host has endpoints of, as `status` and `check` show them.
+/// Returns the MTU findings of all overlays that have local endpoints.
 pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
     let registry = cx.registry.lock();
     let used = registry.networks.values().filter(|n| !registry.endpoints.on(&n.id).is_empty());
@@ -46,18 +47,19 @@ pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
     .collect()
 }
 
-/// Whether the containers here may know more neighbours than the kernel keeps for all of them together: then
-/// packets are lost here and there, and only the kernel's log says why.
-pub(super) fn neighbour_findings(manager: &OverlayManager, cx: &Context) -> Vec<Finding> {
+/// Reports if local containers may need more neighbor entries than the host-wide kernel limit.
+///
+/// Exceeding the limit causes intermittent packet loss that only the kernel log explains.
+pub(super) fn neighbor_findings(manager: &OverlayManager, cx: &Context) -> Vec<Finding> {
     let Some(limit) = cx.kernel.settings().ok().and_then(|settings| settings.neighbor_limit) else {
         return Vec::new();
     };
     let needed: usize = {
         let tables = manager.tables.lock();
         let registry = cx.registry.lock();
-        let here = |network: &Network| registry.endpoints.on(&network.id).len();
+        let local = |network: &Network| registry.endpoints.on(&network.id).len();
         let remote = |network: &Network| tables.peers(&network.id).map_or(0, plan::PeerTable::len);
-        registry.networks.values().map(|network| here(network) * (here(network) + remote(network))).sum()
+        registry.networks.values().map(|network| local(network) * (local(network) + remote(network))).sum()
     };
     if needed <= limit as usize {
         return Vec::new();
@@ -70,8 +72,7 @@ pub(super) fn neighbour_findings(manager: &OverlayManager, cx: &Context) -> Vec<
     vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &cx.this_host.name, problem)]
 }
 
-/// The UDP ports of the overlays that hosts of this store share, the lowest first; if there are none, the usual
-/// one.
+/// Returns the sorted UDP ports of all store-backed overlays, or the default VXLAN port if there are none.
 pub(crate) fn vxlan_ports(cx: &Context) -> Vec<u16> {
     let registry = cx.registry.lock();
     let shared = registry.networks.values().filter(|n| n.settings.driver.has_stored_peers());

@@ -4,17 +4,17 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::egress::link::repair_egress_link;
 use crate::managers::overlay::namespace::{
-    ensure_overlay_namespace, forget_lost_namespace, overlay_mtu, segment_plans,
+    ensure_overlay_namespace, overlay_mtu, segment_plans, unregister_lost_namespace,
 };
 use crate::managers::overlay::peers::overlay_namespace;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
-use crate::place::place;
+use crate::netns::netns_of;
 use kernel::{LinkRef, Netns};
 use model::{Endpoint, Network};
 use plan::{LinkPlan, LinkTag, Op};
 use std::path::PathBuf;
 
-/// What endpoints' links on this host are attached to besides a parent: an overlay's namespace, made if need be.
+/// Returns the network's overlay namespace, creating it if needed. Returns `None` for other drivers.
 pub(crate) fn ensure_segment(
     manager: &OverlayManager,
     cx: &Context,
@@ -23,12 +23,12 @@ pub(crate) fn ensure_segment(
     network.settings.driver.is_overlay().then(|| ensure_overlay_namespace(manager, cx, network)).transpose()
 }
 
-/// The same as it is now.
+/// Returns the network's overlay namespace, if it currently has one.
 pub(crate) fn segment_of(manager: &OverlayManager, network: &Network) -> Option<OverlayNamespace> {
     overlay_namespace(manager, &network.id).filter(|_| network.settings.driver.is_overlay())
 }
 
-/// The link that an endpoint must have. `segment`: the overlay's namespace at its other end; none: it has a parent.
+/// Returns the desired state of an endpoint's interface. `segment` is `None` unless the network is an overlay.
 pub(crate) fn endpoint_plan(network: &Network, endpoint: &Endpoint, segment: Option<&OverlayNamespace>) -> LinkPlan {
     match segment {
         Some(overlay_ns) => {
@@ -39,7 +39,7 @@ pub(crate) fn endpoint_plan(network: &Network, endpoint: &Endpoint, segment: Opt
     }
 }
 
-/// Removes an endpoint's port in the segment, if it has one.
+/// Removes an endpoint's port from the overlay bridge, if it has one.
 pub(crate) fn remove_port(
     manager: &OverlayManager,
     cx: &Context,
@@ -47,13 +47,13 @@ pub(crate) fn remove_port(
     endpoint: &Endpoint,
 ) -> Result<(), kernel::Error> {
     let Some(overlay_ns) = segment_of(manager, network) else { return Ok(()) };
-    // The port takes the other end along.
+    // Deleting one end of a veth pair also deletes the other.
     let tag = LinkTag::of(endpoint.id.as_str());
     cx.kernel.apply(&Netns::Overlay(overlay_ns.namespace), tag, &[Op::DelLink]).map(drop)
 }
 
-/// The commands that make an overlay's namespace and an endpoint in it, for a look beforehand.
-pub(crate) fn sample_overlay(
+/// Returns the commands that a dry run shows for creating an overlay's namespace and first endpoint.
+pub(crate) fn dry_run_commands(
     manager: &OverlayManager,
     cx: &Context,
     network: &Network,
@@ -74,9 +74,10 @@ pub(crate) fn sample_overlay(
     Ok(commands)
 }
 
-/// Makes an endpoint's links: the pair between its sandbox and the overlay, and the way out. The bare link comes
-/// first; `claimed` returns when the endpoint's claims are this host's.
-pub(crate) fn make_overlay_links(
+/// Creates an endpoint's veth pair to the overlay, and its egress interface.
+///
+/// `claimed` must block until the address claims are committed. Until then, the interface stays down and unaddressed.
+pub(crate) fn create_overlay_links(
     manager: &OverlayManager,
     cx: &Context,
     network: &Network,
@@ -89,9 +90,9 @@ pub(crate) fn make_overlay_links(
     let ops = plan::delta(&plan, None);
     let bare = ops.iter().take_while(|op| !matches!(op, Op::AddAddress { .. } | Op::SetUp { .. })).count();
     let (bare, rest) = ops.split_at(bare);
-    let here = place(&endpoint.attachment);
-    if let Err(error) = cx.kernel.apply(&here, plan.link.tag, bare) {
-        forget_lost_namespace(manager, cx, network, &overlay_ns);
+    let netns = netns_of(&endpoint.attachment);
+    if let Err(error) = cx.kernel.apply(&netns, plan.link.tag, bare) {
+        unregister_lost_namespace(manager, cx, network, &overlay_ns);
         return Err(failed()(error));
     }
     claimed()?;
@@ -99,21 +100,21 @@ pub(crate) fn make_overlay_links(
         let ops = plan::delta(&port, None);
         cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
     }
-    let link = cx.kernel.apply(&here, plan.link.tag, rest).map_err(failed())?;
+    let link = cx.kernel.apply(&netns, plan.link.tag, rest).map_err(failed())?;
     repair_egress_link(&manager.egress, cx, network, endpoint)?;
     Ok(link)
 }
 
-/// Takes an endpoint's links away.
+/// Deletes an endpoint's overlay and egress interfaces.
 pub(crate) fn remove_overlay_links(cx: &Context, endpoint: &Endpoint) -> Result<(), kernel::Error> {
-    let here = place(&endpoint.attachment);
+    let netns = netns_of(&endpoint.attachment);
     if !endpoint.egress.is_empty() {
-        cx.kernel.apply(&here, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
+        cx.kernel.apply(&netns, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
     }
-    cx.kernel.apply(&here, plan::LinkTag::of(endpoint.id.as_str()), &[Op::DelLink]).map(drop)
+    cx.kernel.apply(&netns, plan::LinkTag::of(endpoint.id.as_str()), &[Op::DelLink]).map(drop)
 }
 
-/// An endpoint's port on the bridge, as it must be.
+/// Repairs the settings of an endpoint's bridge port, if the port exists.
 pub(super) fn repair_port(
     manager: &OverlayManager,
     cx: &Context,
@@ -123,9 +124,9 @@ pub(super) fn repair_port(
     let Some(overlay_ns) = overlay_namespace(manager, &network.id) else { return Ok(()) };
     let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
     let failed = || Error::kernel("repair the bridge port of endpoint", &endpoint.name);
-    let seen = cx.kernel.observe(&overlay_ns.place(), Some(&[port.link.tag])).map_err(failed())?;
-    let ops = plan::delta(&port, seen.first());
-    if !ops.is_empty() && !seen.is_empty() {
+    let observed = cx.kernel.observe(&overlay_ns.place(), Some(&[port.link.tag])).map_err(failed())?;
+    let ops = plan::delta(&port, observed.first());
+    if !ops.is_empty() && !observed.is_empty() {
         cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
     }
     Ok(())

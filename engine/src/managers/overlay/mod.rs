@@ -53,12 +53,11 @@ impl OverlayManager {
     }
 }
 
-/// An overlay's namespace.
+/// The network namespace that contains an overlay's bridge and VXLAN interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OverlayNamespace {
-    /// Where it is.
     pub(crate) namespace: SandboxPath,
-    /// The MTU of its links.
+    /// The MTU of the overlay's interfaces, in bytes.
     pub(crate) mtu: u32,
 }
 
@@ -68,18 +67,18 @@ impl OverlayNamespace {
     }
 }
 
-/// Which namespaces stand, by network.
+/// The overlay namespaces that exist on this host, by network.
 pub(crate) type OverlayNamespaces = BTreeMap<NetworkId, OverlayNamespace>;
 
-/// What happened since the start.
+/// Overlay statistics since the daemon started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Entries of overlays' tables that the kernel was told to set or delete.
+    /// Number of FDB and neighbor updates sent to the kernel.
     pub peer_changes: u64,
-    /// Entries that somebody else changed and that were set right.
+    /// Number of FDB and neighbor entries repaired after an external change.
     pub peer_repairs: u64,
-    /// Addresses and MACs that lazy overlays asked for.
+    /// Number of neighbor and FDB misses handled for lazy overlays.
     pub misses: u64,
-    /// Of these, those that nobody knew.
+    /// Number of misses that could not be resolved.
     pub misses_unanswered: u64,
 }

@@ -1,8 +1,8 @@
-//! An overlay's namespace on this host: made with its first endpoint here, gone with its last.
+//! Creates an overlay's namespace for its first local endpoint, and removes it after the last one.
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::namespaces::{has_ports, namespace_path, stray_namespaces};
+use crate::host::namespaces::{has_ports, namespace_path, orphaned_namespaces};
 use crate::locks::Lock;
 use crate::managers::overlay::peers::{overlay_namespace, sync_peers};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
@@ -10,13 +10,14 @@ use kernel::SandboxPath;
 use model::{ErrorCode, Network};
 use plan::{LinkInfo, LinkKind, LinkPlan, ObservedKind};
 
-/// The MTU of an overlay's links: what fits into the underlay, unless it was chosen.
+/// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
 pub(super) fn overlay_mtu(manager: &OverlayManager, cx: &Context, network: &Network) -> u32 {
     network.settings.mtu.unwrap_or_else(|| manager.underlay.payload_mtu(cx, network))
 }
 
-/// The plans of an overlay's bridge and VXLAN device. The latter has no source on a host that has no address yet;
-/// on a shared store every host has one.
+/// Returns the desired state of an overlay's bridge and VXLAN interface.
+///
+/// The VXLAN source address is unset if the host has no address yet, which cannot happen with a shared store.
 pub(super) fn segment_plans(
     manager: &OverlayManager,
     cx: &Context,
@@ -29,7 +30,7 @@ pub(super) fn segment_plans(
         .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))
 }
 
-/// The overlay's namespace with its bridge, its VXLAN device and its peers, made where it is missing.
+/// Returns the overlay's namespace, creating it with its bridge, VXLAN interface and peers if needed.
 pub(super) fn ensure_overlay_namespace(
     manager: &OverlayManager,
     cx: &Context,
@@ -41,11 +42,11 @@ pub(super) fn ensure_overlay_namespace(
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
     match overlay_namespace(manager, &network.id) {
         Some(overlay_ns) => Ok(overlay_ns),
-        None => make_overlay_namespace(manager, cx, network),
+        None => create_overlay_namespace(manager, cx, network),
     }
 }
 
-fn make_overlay_namespace(
+fn create_overlay_namespace(
     manager: &OverlayManager,
     cx: &Context,
     network: &Network,
@@ -53,25 +54,25 @@ fn make_overlay_namespace(
     let failed = || Error::kernel("create the namespace of overlay", &network.name);
     let path = namespace_path(cx, network);
     let mtu = overlay_mtu(manager, cx, network);
-    // What is wrong with it is told before anything is made.
+    // Fail on an invalid configuration before creating anything.
     segment_plans(manager, cx, network, mtu)?;
-    let stood = cx.kernel.namespace(&path).is_ok();
+    let existed = cx.kernel.namespace(&path).is_ok();
     let id = cx.kernel.create_namespace(&path, true).map_err(failed())?;
     let overlay_ns = OverlayNamespace { namespace: SandboxPath { path, id }, mtu };
-    let made = repair_segment(manager, cx, network, &overlay_ns).and_then(|()| {
+    let result = repair_segment(manager, cx, network, &overlay_ns).and_then(|()| {
         cx.kernel.watch_overlay(&overlay_ns.namespace).map_err(failed())?;
-        // What is decided from here on is programmed there, too.
+        // Hold the lock until the namespace is registered, so that it misses no peer update.
         let tables = manager.tables.lock();
         sync_peers(manager, cx, &tables, network, &overlay_ns)?;
         manager.namespaces.lock().insert(network.id.clone(), overlay_ns.clone());
         Ok(())
     });
-    if let Err(error) = made {
-        if stood {
-            // Endpoints may live in it.
+    if let Err(error) = result {
+        if existed {
+            // Keep a preexisting namespace, because endpoints may be using it.
             return Err(error);
         }
-        // Nobody is in it: the next attach begins anew.
+        // The new namespace has no endpoints, so remove it and let the next attach start over.
         if let Err(undo) = cx.kernel.remove_namespace(&overlay_ns.namespace.path) {
             tracing::error!(
                 network = %network.name, error = %undo,
@@ -90,36 +91,36 @@ fn repair_segment(
     overlay_ns: &OverlayNamespace,
 ) -> Result<(), Error> {
     let tags = [plan::overlay::bridge_tag(network), plan::overlay::vxlan_tag(network)];
-    let seen = cx
+    let observed = cx
         .kernel
         .observe(&overlay_ns.place(), Some(&tags))
         .map_err(Error::kernel("inspect", "the overlay namespace"))?;
-    // After the look: an endpoint that came meanwhile is not one too many.
+    // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
     for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
-        let ops = plan::delta(&plan, seen.iter().find(|s| s.info.has_tag(plan.link.tag)));
+        let ops = plan::delta(&plan, observed.iter().find(|s| s.info.has_tag(plan.link.tag)));
         if !ops.is_empty() {
-            let made = cx.kernel.apply(&overlay_ns.place(), plan.link.tag, &ops);
-            made.map_err(|error| {
-                port_taken(cx, &plan, &error).unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
+            let result = cx.kernel.apply(&overlay_ns.place(), plan.link.tag, &ops);
+            result.map_err(|error| {
+                port_in_use_error(cx, &plan, &error).unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
             })?;
         }
     }
     Ok(())
 }
 
-/// Who has the UDP port of a VXLAN device that can't come up, and what helps.
-fn port_taken(cx: &Context, plan: &LinkPlan, error: &kernel::Error) -> Option<Error> {
+/// Converts `EADDRINUSE` on a VXLAN interface into an error that names the likely owner of the UDP port.
+fn port_in_use_error(cx: &Context, plan: &LinkPlan, error: &kernel::Error) -> Option<Error> {
     let LinkKind::Vxlan(vxlan) = &plan.link.kind else { return None };
     if !error.is_address_in_use() {
         return None;
     }
-    let has = |link: &&LinkInfo| match &link.kind {
+    let may_use_port = |link: &&LinkInfo| match &link.kind {
         ObservedKind::Vxlan(other) => other.port == vxlan.port,
         ObservedKind::Other(kind) => kind == "vxlan" || kind == "geneve",
         _ => false,
     };
     let links = cx.kernel.host_links().unwrap_or_default();
-    let names: Vec<&str> = links.iter().filter(has).map(|link| link.name.as_str()).collect();
+    let names: Vec<&str> = links.iter().filter(may_use_port).map(|link| link.name.as_str()).collect();
     let owner = match names.is_empty() {
         true => format!("another process (see `ss -lunp 'sport = {}'`)", vxlan.port),
         false => format!("another VXLAN interface ({})", names.join(", ")),
@@ -135,23 +136,25 @@ fn port_taken(cx: &Context, plan: &LinkPlan, error: &kernel::Error) -> Option<Er
     ))
 }
 
-/// After its namespace was taken away under us: it is made afresh next time, unless it was already.
-pub(super) fn forget_lost_namespace(
+/// Unregisters a namespace that was deleted externally, so that the next attach recreates it.
+pub(super) fn unregister_lost_namespace(
     manager: &OverlayManager,
     cx: &Context,
     network: &Network,
     lost: &OverlayNamespace,
 ) {
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if !stands(cx, lost) && overlay_namespace(manager, &network.id).as_ref() == Some(lost) {
+    if !namespace_exists(cx, lost) && overlay_namespace(manager, &network.id).as_ref() == Some(lost) {
         manager.namespaces.lock().remove(&network.id);
     }
 }
 
-/// Has the bridges know an endpoint no more that this host has forgotten.
-pub(super) fn forget_neighbours(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Removes the overlay bridge's entries for endpoints that are no longer registered.
+pub(super) fn prune_neighbors(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if let Some(overlay_ns) = overlay_namespace(manager, &network.id).filter(|overlay_ns| stands(cx, overlay_ns)) {
+    if let Some(overlay_ns) =
+        overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
+    {
         repair_segment(manager, cx, network, &overlay_ns)?;
     }
     Ok(())
@@ -163,27 +166,27 @@ pub(super) fn drop_idle_namespace(manager: &OverlayManager, cx: &Context, networ
     remove_idle_namespace(manager, cx, network).map(drop)
 }
 
-/// The same for a caller who has reserved the namespace. False: an endpoint needs it.
+/// Removes the overlay's namespace, or returns `false` if it is in use. The caller must hold the namespace's lock.
 fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<bool, Error> {
     // A container whose record was skipped would lose its interface along with the namespace.
-    let has_unknown = cx.registry.lock().unknown_links.are_on(network.name.as_str());
+    let has_unknown = cx.registry.lock().orphans.are_on(network.name.as_str());
     if has_unknown && has_ports(cx, &namespace_path(cx, network)) {
         return Ok(false);
     }
     {
-        // In one moment: an attach that comes after it finds no namespace, and waits for its turn to make one.
+        // Check and unregister atomically. A later attach then finds no namespace and waits for the lock to create one.
         let registry = cx.registry.lock();
         if !registry.endpoints.on(&network.id).is_empty() {
             return Ok(false);
         }
         manager.namespaces.lock().remove(&network.id);
     }
-    manager.tables.lock().lazy.forget(&network.id);
+    manager.tables.lock().lazy.remove_network(&network.id);
     let failed = Error::kernel("remove the namespace of overlay", &network.name);
     cx.kernel.remove_namespace(&namespace_path(cx, network)).map(|()| true).map_err(failed)
 }
 
-/// An overlay's segment and ports as they must be, after a restart or a repair.
+/// Repairs the namespace, bridge, VXLAN interface and peer entries of an overlay that has local endpoints.
 pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if !network.settings.driver.is_overlay() {
         return Ok(());
@@ -192,26 +195,28 @@ pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network:
     if cx.registry.lock().endpoints.on(&network.id).is_empty() {
         return Ok(());
     }
-    let Some(overlay_ns) = overlay_namespace(manager, &network.id).filter(|overlay_ns| stands(cx, overlay_ns)) else {
-        return make_overlay_namespace(manager, cx, network).map(drop);
+    let Some(overlay_ns) =
+        overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
+    else {
+        return create_overlay_namespace(manager, cx, network).map(drop);
     };
     repair_segment(manager, cx, network, &overlay_ns)?;
     sync_peers(manager, cx, &manager.tables.lock(), network, &overlay_ns)
 }
 
-pub(super) fn stands(cx: &Context, overlay_ns: &OverlayNamespace) -> bool {
+pub(super) fn namespace_exists(cx: &Context, overlay_ns: &OverlayNamespace) -> bool {
     cx.kernel.namespace(&overlay_ns.namespace.path).is_ok_and(|id| id == overlay_ns.namespace.id)
 }
 
-/// Removes them.
+/// Removes the namespaces that no endpoint uses. Failures are logged.
 pub(super) fn drop_stray_namespaces(manager: &OverlayManager, cx: &Context) {
-    let found = match stray_namespaces(cx) {
+    let found = match orphaned_namespaces(cx) {
         Ok(found) => found,
         Err(error) => return tracing::warn!(%error, "failed to list overlay namespaces"),
     };
     for path in found {
         let Some(_guard) = cx.locks.try_take(Lock::namespace_file(&path)) else { continue };
-        // An endpoint may have come since, and with it the network.
+        // Check again under the lock, because an endpoint may have been attached since the listing.
         let network = cx.registry.lock().networks.values().find(|n| namespace_path(cx, n) == path).cloned();
         let removed = match network {
             Some(network) => remove_idle_namespace(manager, cx, &network),
@@ -234,18 +239,18 @@ mod tests {
     use crate::managers::overlay::links::remove_overlay_links;
     use crate::test_host::TestHost;
 
-    /// An audit removes the namespace after a detach has forgotten the last endpoint and before that detach removes it.
+    /// Simulates an audit that runs after a detach unregisters the last endpoint, but before it removes the namespace.
     #[test]
-    fn a_namespace_that_an_audit_removed_is_made_anew() {
+    fn attach_recreates_namespace_removed_by_audit() {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
         drop_stray_namespaces(&host.engine.managers.overlay, &host.engine.cx);
         assert_eq!(host.namespaces(), 1);
-        // In this order: the engine's own watch gives an endpoint that it knows its link back.
-        host.engine.cx.registry.lock().forget_endpoint(&network, &endpoint);
+        // Unregister first, or the kernel watcher would recreate the interface.
+        host.engine.cx.registry.lock().remove_endpoint(&network, &endpoint);
         remove_overlay_links(&host.engine.cx, &endpoint).unwrap();
-        // The engine's own watch may hold the namespace for a moment, and such a one is passed over.
+        // Retry, because the namespace is skipped while the kernel watcher holds its lock.
         let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while host.namespaces() > 0 {
             assert!(std::time::Instant::now() < end, "the namespace is not removed");

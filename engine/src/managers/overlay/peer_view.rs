@@ -10,21 +10,21 @@ use plan::PeerEntry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// What the kernel has, by key.
-struct Seen {
+/// The kernel's neighbor and FDB entries, indexed for lookup.
+struct KernelEntries {
     neighbours: BTreeMap<IpAddr, MacAddr>,
     fdb: BTreeMap<MacAddr, IpAddr>,
 }
 
-fn index(entries: Option<&BTreeSet<PeerEntry>>) -> Seen {
-    let mut seen = Seen { neighbours: BTreeMap::new(), fdb: BTreeMap::new() };
+fn index(entries: Option<&BTreeSet<PeerEntry>>) -> KernelEntries {
+    let mut observed = KernelEntries { neighbours: BTreeMap::new(), fdb: BTreeMap::new() };
     for entry in entries.into_iter().flatten() {
         match entry {
-            PeerEntry::Neighbour { address, mac, .. } => drop(seen.neighbours.insert(*address, *mac)),
-            PeerEntry::Fdb { mac, vtep, .. } => drop(seen.fdb.insert(*mac, *vtep)),
+            PeerEntry::Neighbour { address, mac, .. } => drop(observed.neighbours.insert(*address, *mac)),
+            PeerEntry::Fdb { mac, vtep, .. } => drop(observed.fdb.insert(*mac, *vtep)),
         }
     }
-    seen
+    observed
 }
 
 fn peer_views(
@@ -33,7 +33,7 @@ fn peer_views(
     network: &Network,
     entries: Option<&BTreeSet<PeerEntry>>,
 ) -> Vec<PeerView> {
-    let mut seen = index(entries);
+    let mut observed = index(entries);
     let expects = entries.is_some() && !is_lazy(network);
     let tables = manager.tables.lock();
     let registry = cx.registry.lock();
@@ -41,9 +41,9 @@ fn peer_views(
     for (id, peer) in tables.peers(&network.id).into_iter().flat_map(plan::PeerTable::iter) {
         let endpoint = registry.remote.get(id);
         let host = endpoint.and_then(|e| registry.hosts().get(&e.host)).map(|h| h.host.name.clone());
-        let fdb = seen.fdb.remove(&peer.mac);
+        let fdb = observed.fdb.remove(&peer.mac);
         for address in &peer.addresses {
-            let neighbour = seen.neighbours.remove(address);
+            let neighbour = observed.neighbours.remove(address);
             let drift = match (neighbour, fdb) {
                 (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
                 (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
@@ -64,13 +64,13 @@ fn peer_views(
     }
     drop(registry);
     let unknown = || Some("stale kernel entry".to_owned());
-    for (address, mac) in seen.neighbours {
-        let fdb = seen.fdb.remove(&mac);
+    for (address, mac) in observed.neighbours {
+        let fdb = observed.fdb.remove(&mac);
         let (endpoint, host, vtep) = (None, None, None);
         let address = Some(address);
         views.push(PeerView { endpoint, host, address, mac, vtep, neighbour: Some(mac), fdb, drift: unknown() });
     }
-    for (mac, vtep) in seen.fdb {
+    for (mac, vtep) in observed.fdb {
         let (endpoint, host, address) = (None, None, None);
         views.push(PeerView {
             endpoint,
@@ -100,12 +100,12 @@ pub(crate) fn list_peers(manager: &OverlayManager, cx: &Context, reference: &str
             ),
         ));
     }
-    let seen = match overlay_namespace(manager, &network.id) {
+    let observed = match overlay_namespace(manager, &network.id) {
         Some(overlay_ns) => {
             let failed = Error::kernel("read the peers of overlay", &network.name);
             Some(cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?)
         }
         None => None,
     };
-    Ok(peer_views(manager, cx, &network, seen.as_ref()))
+    Ok(peer_views(manager, cx, &network, observed.as_ref()))
 }

@@ -1,4 +1,4 @@
-//! The peers of overlays in the kernel's tables: before any traffic (eager), or when the kernel asks (lazy).
+//! Programs overlay peers into the kernel's FDB and neighbor tables, either up front (eager) or on a miss (lazy).
 
 use crate::Error;
 use crate::context::Context;
@@ -10,18 +10,17 @@ use model::{Driver, Endpoint, NamespaceId, Network, NetworkId, PeersMode};
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 use std::collections::BTreeSet;
 
-/// An overlay's namespace, if it stands.
+/// Returns the overlay's namespace, if one is registered on this host.
 pub(super) fn overlay_namespace(manager: &OverlayManager, network: &NetworkId) -> Option<OverlayNamespace> {
     manager.namespaces.lock().get(network).cloned()
 }
 
-/// Whether peers of this network are programmed only when they are asked for.
+/// Returns whether the network's peers are programmed only on a kernel miss.
 pub(super) fn is_lazy(network: &Network) -> bool {
     matches!(network.settings.driver, Driver::Overlay { peers: PeersMode::Lazy, .. })
 }
 
-/// Carries changes of an overlay's tables out, if it has a namespace here. The caller decided on them while it had
-/// the right to the tables.
+/// Applies `ops` to the kernel if the overlay has a local namespace. `tables` must stay locked after computing `ops`.
 fn program_peers(manager: &OverlayManager, cx: &Context, tables: &mut PeerTables, network: &NetworkId, ops: &[PeerOp]) {
     let (overlay_ns, lazy) = {
         let registry = cx.registry.lock();
@@ -34,23 +33,23 @@ fn program_peers(manager: &OverlayManager, cx: &Context, tables: &mut PeerTables
     }
     manager.counters.lock().peer_changes += chosen.len() as u64;
     if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &chosen) {
-        // The audit compares everything; this is not a reason to stop here.
+        // The next audit repairs the entries.
         tracing::warn!(network = network.short(), %error, "failed to update peer entries");
     }
 }
 
-/// The entries that an overlay must have now.
+/// Returns the FDB and neighbor entries that the overlay should have.
 fn desired_peers(tables: &PeerTables, network: &Network) -> BTreeSet<PeerEntry> {
     let Some(link) = vxlan().filter(|_| network.settings.driver.has_stored_peers()) else {
         return BTreeSet::new();
     };
     if is_lazy(network) {
-        return tables.lazy.of(&network.id);
+        return tables.lazy.installed(&network.id);
     }
     tables.peers(&network.id).map(|t| t.entries(&link)).unwrap_or_default()
 }
 
-/// What differs between an overlay's tables and its peers.
+/// Returns the operations that would make the kernel's entries match the desired peers.
 pub(super) fn peer_drift(
     cx: &Context,
     tables: &PeerTables,
@@ -61,11 +60,11 @@ pub(super) fn peer_drift(
         return Ok(Vec::new());
     }
     let failed = Error::kernel("read the peers of overlay", &network.name);
-    let seen = cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?;
-    Ok(plan::peer_delta(&desired_peers(tables, network), &seen))
+    let observed = cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?;
+    Ok(plan::peer_delta(&desired_peers(tables, network), &observed))
 }
 
-/// Compares an overlay's tables with its peers and mends them.
+/// Makes the kernel's FDB and neighbor entries match the desired peers.
 pub(super) fn sync_peers(
     manager: &OverlayManager,
     cx: &Context,
@@ -93,13 +92,13 @@ pub(super) fn network_of_namespace(
     Some((registry.networks.get(id)?.clone(), overlay_ns.clone()))
 }
 
-/// Somebody took entries away or changed them: what must be there comes back.
-pub(super) fn peer_entries_changed(
+/// Restores peer entries after the kernel reports that they were deleted or changed.
+pub(super) fn repair_peer_entries(
     manager: &OverlayManager,
     cx: &Context,
     namespace: &NamespaceId,
     keys: &[PeerKey],
-    seen: Option<&PeerEntry>,
+    observed: Option<&PeerEntry>,
 ) {
     let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
     if !network.settings.driver.has_stored_peers() {
@@ -108,10 +107,10 @@ pub(super) fn peer_entries_changed(
     let tables = manager.tables.lock();
     let ops: Vec<PeerOp> = keys
         .iter()
-        .filter_map(|key| match (desired_peer(&tables, &network, key), seen) {
-            (Some(entry), seen) if Some(&entry) != seen => Some(PeerOp::Put(entry)),
+        .filter_map(|key| match (desired_peer(&tables, &network, key), observed) {
+            (Some(entry), observed) if Some(&entry) != observed => Some(PeerOp::Put(entry)),
             (Some(_), _) | (None, None) => None,
-            // Nobody's: what is not in the store does not belong here.
+            // Delete entries that belong to no known peer.
             (None, Some(stray)) => Some(PeerOp::Delete(stray.clone())),
         })
         .collect();
@@ -130,7 +129,7 @@ pub(super) fn peer_entries_changed(
     }
 }
 
-/// What must stand at this key.
+/// Returns the entry that should exist for `key`, if any.
 fn desired_peer(tables: &PeerTables, network: &Network, key: &PeerKey) -> Option<PeerEntry> {
     if is_lazy(network) {
         return tables.lazy.entry(&network.id, key);
@@ -138,8 +137,8 @@ fn desired_peer(tables: &PeerTables, network: &Network, key: &PeerKey) -> Option
     tables.peers(&network.id)?.entry(key)
 }
 
-/// After lost notifications: an overlay's tables are compared as a whole.
-pub(super) fn overlay_overrun(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId) {
+/// Resynchronizes all of an overlay's peer entries after netlink notifications were lost.
+pub(super) fn resync_after_overrun(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId) {
     let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
     if let Err(error) = sync_peers(manager, cx, &manager.tables.lock(), &network, &overlay_ns) {
         tracing::warn!(network = %network.name, %error, "failed to resynchronize peer entries");
@@ -170,7 +169,7 @@ pub(super) fn apply_peer_change(
             }
         }
         Change::Host(host) => {
-            for endpoint in registry.remote.of(host) {
+            for endpoint in registry.remote.on_host(host) {
                 // The peers of a recovered host get revision 0, so they lose to any that took their addresses.
                 let revision = tables.peer(&endpoint.network, &endpoint.id).map_or(0, |peer| peer.revision);
                 submit_stored_peer(manager, tables, registry, &endpoint, revision);
@@ -197,7 +196,7 @@ fn submit_stored_peer(
     else {
         return;
     };
-    if registry.hosts().get(&endpoint.host).is_some_and(|host| host.withdrawn) {
+    if registry.hosts().get(&endpoint.host).is_some_and(|host| host.failed) {
         return tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
     }
     let vtep = registry.vtep_of(endpoint).and_then(|vtep| manager.underlay.peer_address(network, vtep));

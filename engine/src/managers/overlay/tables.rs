@@ -21,7 +21,7 @@ pub(crate) struct PeerTables {
     pending: BTreeMap<NetworkId, Vec<PeerOp>>,
     pub(super) lazy: LazyEntries,
     /// The sequence numbers of the gossip events received during the current outage.
-    pub(super) gossiped: BTreeMap<EndpointId, LearnedByGossip>,
+    pub(super) gossiped: BTreeMap<EndpointId, GossipSequence>,
 }
 
 impl PeerTables {
@@ -64,15 +64,14 @@ impl PeerTables {
     }
 }
 
-/// An endpoint that the gossip told of while the store was away.
+/// The sequence numbers of an endpoint's latest join and leave events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LearnedByGossip {
-    /// The numbers of the last join and the last leave.
+pub(super) struct GossipSequence {
     pub(super) joined: u64,
     pub(super) left: u64,
 }
 
-/// The device that peers are programmed on.
+/// Returns the name of the VXLAN interface inside an overlay namespace.
 pub(super) fn vxlan() -> Option<LinkName> {
     plan::overlay::VXLAN.parse().ok()
 }

@@ -1,7 +1,7 @@
 //! The network that carries VXLAN packets between hosts.
 
 use crate::context::Context;
-use crate::host::addresses::{USUAL_MTU, underlay_mtu};
+use crate::host::addresses::{DEFAULT_MTU, underlay_mtu};
 use crate::schema::validate;
 use model::{Driver, Network, Resolution};
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ impl Underlay for PlainUnderlay {
     fn payload_mtu(&self, cx: &Context, network: &Network) -> u32 {
         let remote = fixed_remote(network).or(cx.this_host.vtep());
         let mtu = match remote.filter(|_| !network.settings.driver.has_stored_peers()) {
-            Some(remote) => cx.kernel.route_to(remote).ok().flatten().map_or(USUAL_MTU, |route| route.mtu),
+            Some(remote) => cx.kernel.route_to(remote).ok().flatten().map_or(DEFAULT_MTU, |route| route.mtu),
             None => underlay_mtu(cx),
         };
         mtu.saturating_sub(plan::overlay::overhead(remote.is_some_and(|address| address.is_ipv6())))

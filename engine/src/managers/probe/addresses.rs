@@ -1,60 +1,60 @@
-//! Asking the LAN whether somebody has an address, before an endpoint is given it (RFC 5227).
+//! Checks that an address is unused on the LAN before it is assigned to an endpoint (RFC 5227).
 //!
-//! An attach does not wait for answers, because three things protect a machine's address:
+//! An attach normally does not wait for replies, because three mechanisms protect the addresses of other devices:
 //!
-//! 1. A thread probes the addresses that a network gives out next, ahead of time.
-//! 2. The host goes on listening. An address that somebody announces, or uses in ARP, is probed again.
-//! 3. The attach sends a last probe before it makes the link, and reads the answers before it is acknowledged. That
-//!    finds a machine that took the address without sending anything.
+//! - A background thread probes the addresses that a network will allocate next.
+//! - The host keeps listening, and probes an address again if a device announces it or uses it in ARP.
+//! - The attach sends a final probe before creating the interface and checks for replies before returning. This finds
+//!   devices that took the address silently.
 //!
-//! Only an address that was not probed ahead costs a wait: the first on an idle parent, or one that is asked for.
+//! An attach waits only for an address that was not probed in advance: a static one, or the first on an idle parent.
 
 use crate::Error;
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
-use crate::managers::probe::lan::{Answers, Lan, MOMENT, Probe, is_answered};
-use crate::managers::probe::listen::{lan_if_open, open_lan};
-use crate::registry::excluded_addresses::{answered, probed_lan};
+use crate::managers::probe::lan::{LanListener, Probe, REPLY_WAIT, Replies, has_reply};
+use crate::managers::probe::listen::{ensure_listener, existing_listener};
+use crate::registry::excluded_addresses::{describe_device, probed_lan};
 use kernel::AddressOwner;
 use model::{Driver, Endpoint, ErrorCode, MacAddr, MacvlanMode, Network};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How many addresses are probed ahead, and how few of them may be left before the next are: so many
-/// attaches can come at once without waiting.
-pub(super) const AHEAD: usize = 48;
-pub(super) const LEAST: usize = 32;
-/// How often in a row the next addresses are probed when machines have some of them.
-const ROUNDS: usize = 32;
+/// Number of upcoming addresses to probe in advance.
+pub(super) const LOOKAHEAD: usize = 48;
+/// Probing resumes when fewer probed addresses than this remain, so this many concurrent attaches need not wait.
+pub(super) const LOW_WATERMARK: usize = 32;
+/// Maximum number of consecutive probe rounds when upcoming addresses turn out to be in use.
+const MAX_ROUNDS: usize = 32;
 
-/// Has the thread probe a network's next addresses, if few are left that were probed.
-pub(crate) fn probe_soon(manager: &ProbeManager, cx: &Context, network: &Network) {
-    if needs_probes(manager, cx, network, LEAST) {
-        manager.lans.queue(&network.id);
+/// Schedules background probing if the network is running low on probed addresses.
+pub(crate) fn schedule_probes(manager: &ProbeManager, cx: &Context, network: &Network) {
+    if needs_probes(manager, cx, network, LOW_WATERMARK) {
+        manager.listeners.queue(&network.id);
     }
 }
 
-/// Returns when the address that an endpoint gets next has been probed, which it mostly has already.
+/// Blocks until the next address to be allocated has been probed. Usually returns immediately.
 pub(crate) fn probe_next(manager: &ProbeManager, cx: &Context, network: &Network) {
     probe_ahead(manager, cx, network, 1);
 }
 
-/// The same for an address that gets no last probe: earlier silence does not count.
-pub(crate) fn probe_next_anew(manager: &ProbeManager, cx: &Context, network: &Network) {
-    let next = upcoming(cx, network, AHEAD);
-    lan_if_open(manager, network).inspect(|lan| lan.expire(|address| next.contains(address)));
+/// Probes the next address to be allocated, ignoring cached results. Used for addresses that get no final probe.
+pub(crate) fn reprobe_next(manager: &ProbeManager, cx: &Context, network: &Network) {
+    let next = upcoming(cx, network, LOOKAHEAD);
+    existing_listener(manager, network).inspect(|lan| lan.expire(|address| next.contains(address)));
     probe_next(manager, cx, network);
 }
 
-/// The addresses that a network gives out next: so many of each subnet.
+/// Returns the next `count` addresses that the network will allocate from each subnet.
 pub(super) fn upcoming(cx: &Context, network: &Network, count: usize) -> Vec<IpAddr> {
-    let next = cx.registry.lock().addresses.plan().upcoming(&network.name, count).unwrap_or_default();
-    next.iter().map(|claim| claim.address).filter(|address| is_given_out(network, *address)).collect()
+    let next = cx.registry.lock().addresses.allocator().upcoming(&network.name, count).unwrap_or_default();
+    next.iter().map(|claim| claim.address).filter(|address| is_allocatable(network, *address)).collect()
 }
 
-/// Those of these addresses that need a probe before an endpoint gets them.
+/// Returns the subset of `addresses` that must be probed before use.
 pub(crate) fn filter_unprobed(manager: &ProbeManager, network: &Network, addresses: Vec<IpAddr>) -> Vec<IpAddr> {
-    match lan_if_open(manager, network) {
+    match existing_listener(manager, network) {
         Some(lan) => lan.unprobed(addresses),
         None => addresses,
     }
@@ -64,174 +64,178 @@ fn needs_probes(manager: &ProbeManager, cx: &Context, network: &Network, count: 
     probed_lan(network).is_some() && !filter_unprobed(manager, network, upcoming(cx, network, count)).is_empty()
 }
 
-/// Probes until the next `count` addresses are known to be nobody's.
+/// Probes until the next `count` addresses are known to be unused.
 pub(super) fn probe_ahead(manager: &ProbeManager, cx: &Context, network: &Network, count: usize) {
-    // Endpoints of other hosts answer, too: without their records they would be taken for strangers.
+    // Watch the network first, or replies from remote endpoints would be attributed to external devices.
     if !needs_probes(manager, cx, network, count) || cx.records.watch_network(network).is_err() {
         return;
     }
-    let Some(lan) = open_lan(manager, cx, network) else { return };
-    for _ in 0..ROUNDS {
+    let Some(lan) = ensure_listener(manager, cx, network) else { return };
+    for _ in 0..MAX_ROUNDS {
         let _guard = lan.lock_ahead();
         if lan.unprobed(upcoming(cx, network, count)).is_empty() || cx.threads.is_stopping() {
             return;
         }
-        let mut answers = lan.ask(network, &lan.unprobed(upcoming(cx, network, AHEAD)), &[]);
-        // An endpoint may have been given one meanwhile.
-        answers.retain(|(address, _)| !cx.registry.lock().addresses.has_claim(network, *address));
-        note_answers(cx, network, &lan, &[], &answers);
+        let mut replies = lan.find_owners(network, &lan.unprobed(upcoming(cx, network, LOOKAHEAD)), &[]);
+        // Ignore addresses that were allocated to an endpoint during the probe.
+        replies.retain(|(address, _)| !cx.registry.lock().addresses.has_claim(network, *address));
+        update_exclusions(cx, network, &lan, &[], &replies);
     }
 }
 
-/// Sends the last probe for addresses that the plan has just chosen. It waits only for one that was not probed
-/// ahead, as happens when attaches come at once, and fails if somebody has that.
-pub(crate) fn probe_last(
+/// Sends the final probe for newly allocated addresses.
+///
+/// Blocks only for addresses that were not probed in advance, which happens with concurrent attaches, and fails if one
+/// of them is in use.
+pub(crate) fn send_final_probe(
     manager: &ProbeManager,
     cx: &Context,
     network: &Network,
     chosen: &[IpAddr],
 ) -> Result<Option<Probe>, Error> {
-    let Some(lan) = lan_if_open(manager, network) else { return Ok(None) };
-    let chosen: Vec<IpAddr> = chosen.iter().copied().filter(|address| is_given_out(network, *address)).collect();
-    lan.listen();
+    let Some(lan) = existing_listener(manager, network) else { return Ok(None) };
+    let chosen: Vec<IpAddr> = chosen.iter().copied().filter(|address| is_allocatable(network, *address)).collect();
+    lan.drain();
     let unprobed = lan.unprobed(chosen.clone());
     if !unprobed.is_empty() {
-        refuse_owners(cx, network, &lan, &lan.ask(network, &unprobed, &[]))?;
+        fail_on_reply(cx, network, &lan, &lan.find_owners(network, &unprobed, &[]))?;
     }
-    Ok(Some(lan.probe_last(&chosen)))
+    Ok(Some(lan.send_final_probe(&chosen)))
 }
 
-/// Waits so long, and fails if somebody has answered the last probe: his address is passed over from now on. `own`
-/// is the MAC address of the link that was made after the probe.
-pub(crate) fn refuse_answered(
+/// Waits for `wait`, then fails if another device replied to the final probe, and excludes its address from allocation.
+///
+/// `own` is the MAC address of the interface that was created after the probe was sent.
+pub(crate) fn check_final_probe(
     cx: &Context,
     network: &Network,
     probe: &Probe,
     own: Option<MacAddr>,
     wait: Duration,
 ) -> Result<(), Error> {
-    // The new link may speak unasked, but it gets the probe only if a VEPA switch sends that back. So a reply from
-    // its MAC address is from another host's container, whose MAC address follows from the same IPv4 address.
+    // The new interface may send announcements, but it receives the probe only if a VEPA switch reflects it. Otherwise,
+    // a reply from its MAC address comes from a container on another host that derived the same MAC from the same IP.
     let reflected = network.settings.driver == Driver::Macvlan { mode: MacvlanMode::Vepa };
-    let is_stranger = |by: &AddressOwner| Some(by.mac) != own || by.arp_reply && !reflected;
-    let answers: Answers = probe.owners(wait).into_iter().filter(is_stranger).map(|by| (by.address, by.mac)).collect();
-    // He may have taken more addresses, or be a new proxy.
-    refuse_owners(cx, network, &probe.lan, &answers).inspect_err(|_| probe.lan.expire(|_| true))
+    let is_external = |sender: &AddressOwner| Some(sender.mac) != own || sender.arp_reply && !reflected;
+    let replies: Replies =
+        probe.owners(wait).into_iter().filter(is_external).map(|sender| (sender.address, sender.mac)).collect();
+    // On a conflict, invalidate all results: the device may have more addresses, or be a new ARP proxy.
+    fail_on_reply(cx, network, &probe.lan, &replies).inspect_err(|_| probe.lan.expire(|_| true))
 }
 
-fn refuse_owners(cx: &Context, network: &Network, lan: &Lan, answers: &Answers) -> Result<(), Error> {
-    let Some((address, mac)) = answers.first() else { return Ok(()) };
-    note_answers(cx, network, lan, &[], answers);
-    Err(in_use(network, lan, *address, *mac))
+fn fail_on_reply(cx: &Context, network: &Network, lan: &LanListener, replies: &Replies) -> Result<(), Error> {
+    let Some((address, mac)) = replies.first() else { return Ok(()) };
+    update_exclusions(cx, network, lan, &[], replies);
+    Err(in_use_error(network, lan, *address, *mac))
 }
 
-/// Keeps from endpoints what somebody answered for. Of the addresses that were asked for `again`, frees the others.
-fn note_answers(cx: &Context, network: &Network, lan: &Lan, again: &[IpAddr], answers: &Answers) {
+/// Excludes the addresses in `replies` from allocation, and frees the `excluded` addresses that got no reply.
+fn update_exclusions(cx: &Context, network: &Network, lan: &LanListener, excluded: &[IpAddr], replies: &Replies) {
     let parent = &lan.place.parent;
     let mut registry = cx.registry.lock();
-    // Without a carrier nobody can answer.
-    for address in again.iter().filter(|again| lan.has_carrier() && !is_answered(answers, **again)) {
-        registry.forget_outsider(network, *address);
+    // Without a carrier, a missing reply proves nothing.
+    for address in excluded.iter().filter(|excluded| lan.has_carrier() && !has_reply(replies, **excluded)) {
+        registry.remove_external_device(network, *address);
     }
-    for (address, mac) in answers.iter().filter(|(address, _)| !again.contains(address)) {
+    for (address, mac) in replies.iter().filter(|(address, _)| !excluded.contains(address)) {
         tracing::info!(network = %network.name, %address, %mac, "skipping IP address that is in use on the LAN");
-        registry.note_outsider(network, *address, answered(parent, *mac));
+        registry.add_external_device(network, *address, describe_device(parent, *mac));
     }
 }
 
-/// Probes addresses that nobody in the plan has, and keeps from endpoints just those that somebody answers for.
-pub(crate) fn pass_over_taken(manager: &ProbeManager, cx: &Context, network: &Network, addresses: &[IpAddr]) {
-    let Some(lan) = addresses.first().and_then(|_| open_lan(manager, cx, network)) else { return };
-    let again = heard_among(cx, network, addresses);
-    note_answers(cx, network, &lan, &again, &lan.ask(network, addresses, &again));
+/// Probes unallocated `addresses` and updates which of them are excluded from allocation.
+pub(crate) fn exclude_used_addresses(manager: &ProbeManager, cx: &Context, network: &Network, addresses: &[IpAddr]) {
+    let Some(lan) = addresses.first().and_then(|_| ensure_listener(manager, cx, network)) else { return };
+    let excluded = filter_excluded(cx, network, addresses);
+    update_exclusions(cx, network, &lan, &excluded, &lan.find_owners(network, addresses, &excluded));
 }
 
-/// For a pool that is full: frees the addresses of machines that have left the LAN.
+/// Frees the excluded addresses of devices that have left the LAN. Called when a pool is exhausted.
 pub(crate) fn free_abandoned(manager: &ProbeManager, cx: &Context, reference: &str) {
     let Ok(network) = cx.registry.lock().network(reference).cloned() else { return };
-    let heard = cx.registry.lock().addresses.outsiders().on(&network);
-    pass_over_taken(manager, cx, &network, &heard);
+    let excluded = cx.registry.lock().addresses.excluded().on(&network);
+    exclude_used_addresses(manager, cx, &network, &excluded);
 }
 
-/// Refuses addresses that somebody on the LAN answers for. They were asked for by name, and are nobody's in the
-/// plan.
-pub(crate) fn refuse_taken(
+/// Fails if a device on the LAN uses one of the `requested` static addresses. Skips already allocated addresses.
+pub(crate) fn ensure_addresses_unused(
     manager: &ProbeManager,
     cx: &Context,
     network: &Network,
-    wanted: &[IpAddr],
+    requested: &[IpAddr],
 ) -> Result<(), Error> {
     let is_free = |a: &IpAddr| !cx.registry.lock().addresses.has_claim(network, *a) && network.subnet_of(*a).is_some();
-    let free: Vec<IpAddr> = wanted.iter().copied().filter(is_free).collect();
-    let Some(lan) = free.first().and_then(|_| open_lan(manager, cx, network)) else { return Ok(()) };
-    let again = heard_among(cx, network, &free);
-    let expected = [lan.heard(), again.clone()].concat();
-    let mut found = lan.ask(network, &free, &expected);
-    // What is left of an earlier endpoint with the address answers until the kernel has taken its namespace apart.
+    let free: Vec<IpAddr> = requested.iter().copied().filter(is_free).collect();
+    let Some(lan) = free.first().and_then(|_| ensure_listener(manager, cx, network)) else { return Ok(()) };
+    let excluded = filter_excluded(cx, network, &free);
+    let expected = [lan.addresses_in_use(), excluded.clone()].concat();
+    let mut found = lan.find_owners(network, &free, &expected);
+    // Retry, because a removed endpoint keeps replying until the kernel has finished destroying its namespace.
     for _ in 0..2 {
         let taken: Vec<IpAddr> = found.iter().map(|(address, _)| *address).collect();
         if !taken.is_empty() {
-            std::thread::sleep(MOMENT);
-            lan.forget(|address| taken.contains(address));
-            found = lan.ask(network, &taken, &expected);
+            std::thread::sleep(REPLY_WAIT);
+            lan.evict(|address| taken.contains(address));
+            found = lan.find_owners(network, &taken, &expected);
         }
     }
     if let Some((address, mac)) = found.first() {
-        return Err(in_use(network, &lan, *address, *mac));
+        return Err(in_use_error(network, &lan, *address, *mac));
     }
-    note_answers(cx, network, &lan, &again, &found);
+    update_exclusions(cx, network, &lan, &excluded, &found);
     Ok(())
 }
 
-/// Those of these addresses that somebody on the LAN had when he was asked.
-pub(crate) fn heard_among(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Vec<IpAddr> {
+/// Returns the subset of `addresses` that are excluded because an external device was using them.
+pub(crate) fn filter_excluded(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Vec<IpAddr> {
     let registry = cx.registry.lock();
-    addresses.iter().copied().filter(|a| registry.addresses.outsiders().has(network, *a).is_some()).collect()
+    addresses.iter().copied().filter(|a| registry.addresses.excluded().device_at(network, *a).is_some()).collect()
 }
 
-/// Asks the LAN for the addresses that endpoints of this host had, which it gives out again while the store is
-/// away. A machine that has taken one keeps it; if that one is `wanted` by name, this is an error.
-pub(crate) fn look_at_vacant(
+/// Probes the addresses of detached local endpoints, which are reused during a store outage.
+///
+/// Excludes any that another device has taken, and fails if one of them is in `requested`.
+pub(crate) fn probe_vacant_addresses(
     manager: &ProbeManager,
     cx: &Context,
     network: &Network,
-    wanted: &[IpAddr],
+    requested: &[IpAddr],
 ) -> Result<(), Error> {
     let vacant = cx.registry.lock().outbox.vacant_on(&network.id);
-    let Some(lan) = vacant.first().and_then(|_| open_lan(manager, cx, network)) else { return Ok(()) };
+    let Some(lan) = vacant.first().and_then(|_| ensure_listener(manager, cx, network)) else { return Ok(()) };
     let addresses: Vec<IpAddr> = vacant.iter().map(|(address, _)| *address).collect();
-    let again = heard_among(cx, network, &addresses);
-    let mut answers = lan.ask(network, &addresses, &again);
-    // What is left of an endpoint's own namespace may answer, too.
-    answers.retain(|(address, mac)| !vacant.contains(&(*address, Some(*mac))));
-    note_answers(cx, network, &lan, &again, &answers);
+    let excluded = filter_excluded(cx, network, &addresses);
+    let mut replies = lan.find_owners(network, &addresses, &excluded);
+    // Ignore replies from the detached endpoint itself, whose namespace may still exist.
+    replies.retain(|(address, mac)| !vacant.contains(&(*address, Some(*mac))));
+    update_exclusions(cx, network, &lan, &excluded, &replies);
     let registry = cx.registry.lock();
-    let taken = wanted.iter().find_map(|a| Some((a, registry.addresses.outsiders().has(network, *a)?)));
-    taken.map_or(Ok(()), |(address, who)| {
+    let taken = requested.iter().find_map(|a| Some((a, registry.addresses.excluded().device_at(network, *a)?)));
+    taken.map_or(Ok(()), |(address, owner)| {
         Err(Error::Conflict(
             ErrorCode::AddressInUse,
-            format!("network {}: address {address} is already in use: {who}", network.name),
+            format!("network {}: address {address} is already in use: {owner}", network.name),
         ))
     })
 }
 
-/// Notes that an endpoint had its addresses until now, and so nobody else.
-pub(crate) fn note_left(manager: &ProbeManager, network: &Network, endpoint: &Endpoint) {
-    let Some(lan) = lan_if_open(manager, network) else { return };
-    endpoint.ep_iface.addresses().for_each(|address| lan.note_left(address.addr(), endpoint.ep_iface.mac));
+/// Records that an endpoint just released its addresses, so they can be reused without waiting for a probe.
+pub(crate) fn record_released(manager: &ProbeManager, network: &Network, endpoint: &Endpoint) {
+    let Some(lan) = existing_listener(manager, network) else { return };
+    endpoint.ep_iface.addresses().for_each(|address| lan.record_released(address.addr(), endpoint.ep_iface.mac));
 }
 
-/// Whether an address is the network's own to give.
-fn is_given_out(network: &Network, address: IpAddr) -> bool {
+/// Returns whether `address` is in a subnet from which the network allocates.
+fn is_allocatable(network: &Network, address: IpAddr) -> bool {
     network.subnet_of(address).is_some_and(|subnet| network.allocates_from(subnet))
 }
 
-fn in_use(network: &Network, lan: &Lan, address: IpAddr, mac: MacAddr) -> Error {
-    let (name, who) = (&network.name, answered(&lan.place.parent, mac));
+fn in_use_error(network: &Network, lan: &LanListener, address: IpAddr, mac: MacAddr) -> Error {
+    let (name, owner) = (&network.name, describe_device(&lan.place.parent, mac));
     Error::Conflict(
         ErrorCode::AddressInUse,
         format!(
-            "network {name}: address {address} is already in use: {who}; hint: if this is a false positive, create the \
+            "network {name}: address {address} is already in use: {owner}; hint: if this is a false positive, create the \
              network with -o probe=false to disable conflict detection"
         ),
     )

@@ -2,10 +2,12 @@
 
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
-use crate::managers::probe::addresses::{AHEAD, LEAST, pass_over_taken, probe_ahead, probe_soon, upcoming};
-use crate::managers::probe::conflicts::tell_conflicts;
-use crate::managers::probe::lan::Lan;
-use crate::managers::probe::listen::open_lan;
+use crate::managers::probe::addresses::{
+    LOOKAHEAD, LOW_WATERMARK, exclude_used_addresses, probe_ahead, schedule_probes, upcoming,
+};
+use crate::managers::probe::conflicts::report_conflicts;
+use crate::managers::probe::lan::LanListener;
+use crate::managers::probe::listen::ensure_listener;
 use crate::managers::probe::listeners::Task;
 use crate::registry::excluded_addresses::probed_lan;
 use model::{Network, NetworkId};
@@ -13,68 +15,69 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// A LAN that remembers more addresses keeps only the next ones. After so many owners the thread stops probing a
-/// network, because a device may answer for a whole IPv6 range.
-const MANY: usize = 1024;
-/// How often the thread reads what the open LANs have heard, so that their sockets do not overflow.
-const REVIEW: Duration = Duration::from_secs(1);
+/// Limit on tracked addresses. Above it, a listener caches only upcoming addresses, and background probing stops for a
+/// network with this many exclusions, because one device may reply for an entire IPv6 range.
+const MAX_TRACKED_ADDRESSES: usize = 1024;
+/// Interval at which the listeners' sockets are drained, so that they do not overflow.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After a parent or its carrier came back: listens again, and probes what was given out meanwhile.
+/// Reopens the listener after a parent or its carrier returns, and schedules a new probe of the endpoints' addresses.
 pub(crate) fn probe_after_outage(manager: &ProbeManager, cx: &Context, network: &Network) {
     if !cx.registry.lock().endpoints.on(&network.id).is_empty() {
-        // Not at once: the switch's end of the cable may come up a little later.
-        open_lan(manager, cx, network).inspect(|lan| lan.repeat_after(REVIEW));
+        // Delay the probe, because the switch port may come up slightly later.
+        ensure_listener(manager, cx, network).inspect(|lan| lan.repeat_after(REVIEW_INTERVAL));
     }
 }
 
 fn probe_in_background(manager: &ProbeManager, cx: &Context, network: &NetworkId) {
     let Ok(network) = cx.registry.lock().network(network.as_str()).cloned() else { return };
-    let earlier = cx.registry.lock().addresses.outsiders().on(&network);
-    if earlier.len() < MANY {
-        probe_ahead(manager, cx, &network, LEAST);
-        pass_over_taken(manager, cx, &network, &earlier);
+    let excluded = cx.registry.lock().addresses.excluded().on(&network);
+    if excluded.len() < MAX_TRACKED_ADDRESSES {
+        probe_ahead(manager, cx, &network, LOW_WATERMARK);
+        exclude_used_addresses(manager, cx, &network, &excluded);
     }
 }
 
-/// Closes the LANs that are idle, and probes ahead on the others: other hosts use up addresses, too.
-fn review_lans(manager: &ProbeManager, cx: &Context, now: Instant) {
-    for lan in manager.lans.all() {
+/// Reports conflicts, closes idle listeners, and schedules more probing, because other hosts also consume addresses.
+fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant) {
+    for lan in manager.listeners.all() {
         let review = lan.review(now);
         let is_here = |network: &&Network| probed_lan(network) == Some(&lan.place.parent);
         let mut in_use: Vec<Network> = cx.registry.lock().ready_networks().filter(is_here).cloned().collect();
-        forget_given_out(cx, &lan, &in_use);
+        prune_cache(cx, &lan, &in_use);
         in_use.retain(|network| !cx.registry.lock().endpoints.on(&network.id).is_empty());
         for network in &in_use {
-            tell_conflicts(manager, cx, &lan, network, &review);
-            probe_soon(manager, cx, network);
+            report_conflicts(manager, cx, &lan, network, &review);
+            schedule_probes(manager, cx, network);
         }
         if review.idle && in_use.is_empty() {
-            manager.lans.close(|open| open.place == lan.place);
+            manager.listeners.close(|open| open.place == lan.place);
         }
     }
 }
 
-/// Has a LAN forget the addresses that endpoints of these networks have or had, on any host. Otherwise a later
-/// probe would wait for an endpoint that has left, and the LAN's table would grow for ever.
-fn forget_given_out(cx: &Context, lan: &Lan, networks: &[Network]) {
+/// Drops a listener's cached results for addresses that were allocated on any host.
+///
+/// Otherwise the cache would grow without bound, and later probes would wait for replies from removed endpoints.
+fn prune_cache(cx: &Context, lan: &LanListener, networks: &[Network]) {
     let is_claimed = |a: &IpAddr| networks.iter().any(|network| cx.registry.lock().addresses.has_claim(network, *a));
-    let claimed: BTreeSet<IpAddr> = lan.heard().into_iter().filter(is_claimed).collect();
-    lan.forget(|address| claimed.contains(address));
-    if lan.remembered() > MANY {
-        let next: BTreeSet<IpAddr> = networks.iter().flat_map(|network| upcoming(cx, network, AHEAD)).collect();
-        lan.forget(|address| !next.contains(address));
+    let claimed: BTreeSet<IpAddr> = lan.addresses_in_use().into_iter().filter(is_claimed).collect();
+    lan.evict(|address| claimed.contains(address));
+    if lan.cache_len() > MAX_TRACKED_ADDRESSES {
+        let next: BTreeSet<IpAddr> = networks.iter().flat_map(|network| upcoming(cx, network, LOOKAHEAD)).collect();
+        lan.evict(|address| !next.contains(address));
     }
 }
 
 /// Probes upcoming addresses and reviews the open listeners, until shutdown.
 pub(super) fn run_probes(manager: &ProbeManager, cx: &Context) {
-    let mut review_at = Instant::now() + REVIEW;
-    while let Some(task) = manager.lans.next(review_at) {
+    let mut review_at = Instant::now() + REVIEW_INTERVAL;
+    while let Some(task) = manager.listeners.next(review_at) {
         match task {
             Task::Probe(network) => probe_in_background(manager, cx, &network),
             Task::Review => {
-                review_lans(manager, cx, Instant::now());
-                review_at = Instant::now() + REVIEW;
+                review_listeners(manager, cx, Instant::now());
+                review_at = Instant::now() + REVIEW_INTERVAL;
             }
         }
     }
@@ -83,30 +86,34 @@ pub(super) fn run_probes(manager: &ProbeManager, cx: &Context) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::probe::addresses::{probe_last, probe_next};
-    use crate::managers::probe::listen::lan_if_open;
+    use crate::managers::probe::addresses::{probe_next, send_final_probe};
+    use crate::managers::probe::listen::existing_listener;
     use crate::test_host::TestHost;
 
-    /// Of two attaches at once, both have looked at the next address alone, and one gets the address after it.
+    /// Two concurrent attaches both check only the next address, but one of them gets the address after it.
     #[test]
-    fn the_last_probe_waits_for_a_machine_that_was_heard() {
+    fn final_probe_waits_for_slow_device_seen_earlier() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         probe_next(&host.engine.managers.probe, &host.engine.cx, &network);
         let (second, mac) = (upcoming(&host.engine.cx, &network, 2)[1], "02:00:00:00:00:03".parse().unwrap());
         host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
-        // What is heard of an address counts also when its silence has expired.
-        lan_if_open(&host.engine.managers.probe, &network).unwrap().expire(|_| true);
-        assert!(probe_last(&host.engine.managers.probe, &host.engine.cx, &network, &[second]).is_err());
+        // Traffic from an address must be noticed even after its probe result has expired.
+        existing_listener(&host.engine.managers.probe, &network).unwrap().expire(|_| true);
+        assert!(send_final_probe(&host.engine.managers.probe, &host.engine.cx, &network, &[second]).is_err());
     }
 
     #[test]
-    fn a_lan_stays_open_while_it_has_endpoints_and_a_little_longer() {
+    fn listener_closes_only_when_idle_without_endpoints() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let is_open_after = |seconds| {
-            review_lans(&host.engine.managers.probe, &host.engine.cx, Instant::now() + Duration::from_secs(seconds));
-            lan_if_open(&host.engine.managers.probe, &network).is_some()
+            review_listeners(
+                &host.engine.managers.probe,
+                &host.engine.cx,
+                Instant::now() + Duration::from_secs(seconds),
+            );
+            existing_listener(&host.engine.managers.probe, &network).is_some()
         };
         let endpoint = host.attach(&network, "a");
         assert!(is_open_after(3600));

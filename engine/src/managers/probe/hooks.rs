@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::probe::ProbeManager;
-use crate::managers::probe::addresses::probe_soon;
+use crate::managers::probe::addresses::schedule_probes;
 use crate::managers::probe::background::run_probes;
 use crate::managers::probe::conflicts::{conflicts, wrong_gateway};
 use model::view::Finding;
@@ -18,11 +18,11 @@ impl Manager for ProbeManager {
     }
 
     fn stop(&self) {
-        self.lans.stop();
+        self.listeners.stop();
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) {
-        probe_soon(self, cx, network);
+        schedule_probes(self, cx, network);
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
@@ -33,7 +33,7 @@ impl Manager for ProbeManager {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::probe::addresses::refuse_taken;
+    use crate::managers::probe::addresses::ensure_addresses_unused;
     use crate::test_context::TestContext;
     use model::{ErrorCode, FindingCode};
     use std::net::IpAddr;
@@ -45,8 +45,11 @@ mod tests {
         let network = fixture.add_network("macvlan", &[("parent", "eth0")]);
         let taken = IpAddr::from([10, 9, 0, 5]);
         fixture.kernel.add_neighbor(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
-        refuse_taken(manager, cx, &network, &[[10, 9, 0, 6].into()]).unwrap();
-        assert_eq!(refuse_taken(manager, cx, &network, &[taken]).unwrap_err().code(), ErrorCode::AddressInUse);
+        ensure_addresses_unused(manager, cx, &network, &[[10, 9, 0, 6].into()]).unwrap();
+        assert_eq!(
+            ensure_addresses_unused(manager, cx, &network, &[taken]).unwrap_err().code(),
+            ErrorCode::AddressInUse
+        );
         let findings = manager.check_network(cx, &network, &[fixture.endpoint(&network, 5)]).unwrap();
         assert_eq!(findings[0].code, FindingCode::AddressConflict);
     }

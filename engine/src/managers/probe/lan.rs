@@ -1,4 +1,4 @@
-//! One LAN that this host listens to: the probes that are under way, and what is known of free addresses there.
+//! The listener on one parent interface, with its active probes and cached results.
 
 use ipnet::IpNet;
 use kernel::{AddressOwner, LanInterface, LanProber};
@@ -10,267 +10,287 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a probe waits for an answer: on a wire that takes less than a millisecond.
-pub(super) const MOMENT: Duration = Duration::from_millis(15);
-/// How long a probe waits for a known owner, and how often it is sent again, both in units of [`MOMENT`]. A Wi-Fi
-/// station gets broadcasts only with every third beacon or so, and the access point does not repeat a lost one.
-const PATIENCE: u32 = 30;
-const RESEND: u32 = 8;
-/// How long an address counts as probed after its endpoint left, and what is left of that namespace may still answer.
-const LEFT: Duration = Duration::from_secs(1);
-/// How long a LAN stays open after its last use, if no endpoint is on it.
+/// How long a probe waits for a reply. Wired devices reply in less than a millisecond.
+pub(super) const REPLY_WAIT: Duration = Duration::from_millis(15);
+/// How long to wait for a device that is expected to reply, in units of [`REPLY_WAIT`]. Wi-Fi stations receive
+/// broadcasts only about every third beacon.
+const MAX_WAIT_TICKS: u32 = 30;
+/// Retransmission interval, in units of [`REPLY_WAIT`]. Wi-Fi access points do not retransmit lost broadcasts.
+const RESEND_TICKS: u32 = 8;
+/// How long a released address counts as probed. Replies from its previous endpoint are ignored during this time.
+const RELEASE_GRACE: Duration = Duration::from_secs(1);
+/// How long a listener without endpoints stays open after its last use.
 const LINGER: Duration = Duration::from_secs(30);
-/// So long after a LAN was opened its addresses are probed once more, because a switch port that just came up drops
-/// frames for up to 50 s (IEEE 802.1D).
-const FORWARDING: Duration = Duration::from_secs(60);
-/// How many senders are kept at most: anybody on the LAN can invent more.
-const SENDERS: usize = 4096;
-/// After so many probes the answers are read, because the socket holds only some 200 frames.
-const BATCH: usize = 32;
-/// A device that answers for so many addresses all over a subnet answers for everybody (proxy ARP, RFC 1027).
-const SAMPLES: u128 = 8;
+/// Delay after which a new listener repeats its probes. A switch port that just came up drops frames for up to 50 s
+/// (IEEE 802.1D).
+const STP_REPROBE_DELAY: Duration = Duration::from_secs(60);
+/// Maximum number of tracked senders, because any device on the LAN can forge more.
+const MAX_SENDERS: usize = 4096;
+/// Number of probes to send between socket reads. The receive buffer holds only about 200 frames.
+const BATCH_SIZE: usize = 32;
+/// Number of addresses sampled across a subnet to detect proxy ARP (RFC 1027).
+const PROXY_SAMPLES: u128 = 8;
 
-/// Who answered, by address and MAC address.
-pub(crate) type Answers = BTreeSet<(IpAddr, MacAddr)>;
+/// The IP and MAC addresses of the devices that replied to a probe.
+pub(crate) type Replies = BTreeSet<(IpAddr, MacAddr)>;
 
-/// What is known of an address that the plan has free.
+/// The cached probe result for an unallocated address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
-    /// Nobody answered its probe, and nobody has used it since.
-    Silent,
-    /// It was silent, but needs another probe.
+    /// The probe got no reply, and no device has used the address since.
+    Unused,
+    /// The address was unused, but must be probed again.
     Stale,
-    /// Somebody answered, perhaps late, or used it after its probe.
-    Heard,
-    /// An endpoint of this host had it until then, with this MAC address.
-    Left(Instant, Option<MacAddr>),
+    /// A device replied to the probe or used the address afterward.
+    InUse,
+    /// A local endpoint with this MAC address released the address at this time.
+    Released(Instant, Option<MacAddr>),
 }
 
-/// The LAN of one parent.
-pub(crate) struct Lan {
+/// Sends probes and monitors address use on the LAN behind one parent interface.
+pub(crate) struct LanListener {
     pub(crate) place: LanInterface,
-    /// The parent when the LAN was opened.
+    /// The state of the parent when the listener was opened.
     parent: LinkInfo,
     prober: Box<dyn LanProber>,
-    known: Mutex<Known>,
+    state: Mutex<State>,
     ahead: Mutex<()>,
 }
 
-struct Known {
+struct State {
     addresses: BTreeMap<IpAddr, Status>,
-    /// The addresses and the answers of each [`Probe`], by its number.
+    /// The target addresses and replies of each active [`Probe`], by probe number.
     probes: BTreeMap<u64, (BTreeSet<IpAddr>, BTreeSet<AddressOwner>)>,
-    /// Who answers for every address, and whether by IPv6.
+    /// The MAC addresses of devices that reply for every address. The flag is `true` for IPv6.
     proxies: BTreeSet<(MacAddr, bool)>,
-    used: Instant,
-    /// When all is to be probed once more.
+    last_used: Instant,
+    /// The times at which all addresses must be probed again.
     repeat_at: Vec<Instant>,
-    /// Who was heard since the last review.
-    senders: Answers,
-    /// Who was heard with an endpoint's address.
-    suspects: Answers,
-    /// The conflicts that were told.
-    told: BTreeSet<String>,
+    /// The senders observed since the last review.
+    senders: Replies,
+    /// The external senders that were observed using an endpoint's address.
+    suspects: Replies,
+    /// The conflicts that were already reported.
+    reported: BTreeSet<String>,
 }
 
-/// What [`Lan::review`] found.
+/// The result of [`LanListener::review`].
 pub(crate) struct Review {
-    /// Nobody has used the LAN for a while.
+    /// Whether the listener has been unused for [`LINGER`].
     pub(crate) idle: bool,
-    /// Earlier probes may have been lost, and are to be repeated.
+    /// Whether earlier probes may have been lost and must be repeated.
     pub(crate) repeat: bool,
-    /// Who was heard since the last review, proxies left out.
-    pub(crate) senders: Answers,
+    /// The senders observed since the last review, excluding ARP proxies.
+    pub(crate) senders: Replies,
 }
 
-/// Probes that were sent. Answers are collected until this is dropped.
+/// A set of sent probes. Replies are collected until this value is dropped.
 pub(crate) struct Probe {
-    pub(crate) lan: Arc<Lan>,
+    pub(crate) lan: Arc<LanListener>,
     number: u64,
 }
 
-impl Lan {
+impl LanListener {
     pub(crate) fn new(place: LanInterface, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
-        let (addresses, probes, proxies, senders, suspects, told) = Default::default();
+        let (addresses, probes, proxies, senders, suspects, reported) = Default::default();
         let now = Instant::now();
-        let known =
-            Known { addresses, probes, proxies, used: now, repeat_at: vec![now + FORWARDING], senders, suspects, told };
-        Self { place, parent, prober, known: Mutex::new(known), ahead: Mutex::default() }
+        let state = State {
+            addresses,
+            probes,
+            proxies,
+            last_used: now,
+            repeat_at: vec![now + STP_REPROBE_DELAY],
+            senders,
+            suspects,
+            reported,
+        };
+        Self { place, parent, prober, state: Mutex::new(state), ahead: Mutex::default() }
     }
 
-    /// What is known, with all that has arrived by now.
-    fn read(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.known.lock();
-        self.prober.take_claims().into_iter().for_each(|owner| known.hear(owner));
-        known
+    /// Processes all received frames and returns the locked state.
+    fn read(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock();
+        self.prober.take_claims().into_iter().for_each(|owner| state.record_sender(owner));
+        state
     }
 
-    /// The right to probe ahead: attaches that come at once need the same answers.
+    /// Serializes advance probing, so that concurrent attaches share one set of results.
     pub(crate) fn lock_ahead(&self) -> MutexGuard<'_, ()> {
         self.ahead.lock()
     }
 
-    /// Whether a link is the parent, and has changed so that what was heard does not count any more.
+    /// Returns whether `link` is the parent and has changed in a way that invalidates the cached results.
     pub(crate) fn is_outdated_by(&self, link: &LinkInfo) -> bool {
         let identity = |link: &LinkInfo| (link.index, link.name.clone(), link.mac, link.up, link.carrier);
         (link.index == self.parent.index || link.name == self.parent.name) && identity(link) != identity(&self.parent)
     }
 
-    /// Reads what has arrived.
-    pub(crate) fn listen(&self) {
+    /// Processes all received frames.
+    pub(crate) fn drain(&self) {
         drop(self.read());
     }
 
-    /// Those of these addresses that need a probe before an endpoint gets them. This does not read the socket.
+    /// Returns the subset of `addresses` that must be probed before use. Does not read the socket.
     pub(crate) fn unprobed(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
-        let mut known = self.known.lock();
-        known.used = Instant::now();
-        addresses.retain(|a| known.addresses.get(a) != Some(&Status::Silent) && !known.has_just_left(*a));
+        let mut state = self.state.lock();
+        state.last_used = Instant::now();
+        addresses.retain(|a| state.addresses.get(a) != Some(&Status::Unused) && !state.was_just_released(*a));
         addresses
     }
 
-    /// Notes that an endpoint had an address until now, and so nobody else.
-    pub(crate) fn note_left(&self, address: IpAddr, mac: Option<MacAddr>) {
-        self.known.lock().addresses.insert(address, Status::Left(Instant::now(), mac));
+    /// Records that a local endpoint just released `address`.
+    pub(crate) fn record_released(&self, address: IpAddr, mac: Option<MacAddr>) {
+        self.state.lock().addresses.insert(address, Status::Released(Instant::now(), mac));
     }
 
-    /// The addresses that somebody was heard to have.
-    pub(crate) fn heard(&self) -> Vec<IpAddr> {
-        self.read().addresses.iter().filter(|(_, status)| **status == Status::Heard).map(|(a, _)| *a).collect()
+    /// Returns the addresses that a device was observed using.
+    pub(crate) fn addresses_in_use(&self) -> Vec<IpAddr> {
+        self.read().addresses.iter().filter(|(_, status)| **status == Status::InUse).map(|(a, _)| *a).collect()
     }
 
-    /// Forgets what is known of these addresses, unless an endpoint has just left one.
-    pub(crate) fn forget(&self, which: impl Fn(&IpAddr) -> bool) {
-        self.known.lock().addresses.retain(|address, status| matches!(status, Status::Left(..)) || !which(address));
+    /// Drops the cached results that match `filter`, except for recently released addresses.
+    pub(crate) fn evict(&self, filter: impl Fn(&IpAddr) -> bool) {
+        self.state
+            .lock()
+            .addresses
+            .retain(|address, status| matches!(status, Status::Released(..)) || !filter(address));
     }
 
-    /// How many addresses something is known of.
-    pub(crate) fn remembered(&self) -> usize {
-        self.known.lock().addresses.len()
+    /// Returns the number of addresses with a cached result.
+    pub(crate) fn cache_len(&self) -> usize {
+        self.state.lock().addresses.len()
     }
 
-    /// Has these addresses probed anew.
-    pub(crate) fn expire(&self, which: impl Fn(&IpAddr) -> bool) {
-        self.known.lock().expire(which);
+    /// Marks the unused addresses that match `filter` as needing another probe.
+    pub(crate) fn expire(&self, filter: impl Fn(&IpAddr) -> bool) {
+        self.state.lock().expire(filter);
     }
 
-    /// Whether probes leave the parent at all.
+    /// Returns whether the parent had a carrier when the listener was opened.
     pub(crate) fn has_carrier(&self) -> bool {
         self.parent.carrier
     }
 
-    /// Has all probed once more after this time.
-    pub(crate) fn repeat_after(&self, time: Duration) {
-        self.known.lock().repeat_at.push(Instant::now() + time);
+    /// Schedules all addresses to be probed again after `delay`.
+    pub(crate) fn repeat_after(&self, delay: Duration) {
+        self.state.lock().repeat_at.push(Instant::now() + delay);
     }
 
-    /// Notes who was heard with an endpoint's address. Returns whether that is news.
-    pub(crate) fn note_suspect(&self, sender: (IpAddr, MacAddr)) -> bool {
-        let mut known = self.known.lock();
-        known.suspects.len() < SENDERS && known.suspects.insert(sender)
+    /// Records a sender that used an endpoint's address. Returns whether it was newly added.
+    pub(crate) fn add_suspect(&self, sender: (IpAddr, MacAddr)) -> bool {
+        let mut state = self.state.lock();
+        state.suspects.len() < MAX_SENDERS && state.suspects.insert(sender)
     }
 
-    /// Notes that a conflict is told. Returns whether it is the first time.
-    pub(crate) fn note_told(&self, conflict: &str) -> bool {
-        self.known.lock().told.insert(conflict.to_owned())
+    /// Marks a conflict as reported. Returns `false` if it already was.
+    pub(crate) fn mark_reported(&self, conflict: &str) -> bool {
+        self.state.lock().reported.insert(conflict.to_owned())
     }
 
-    /// Reads what has arrived, and forgets what is too old.
+    /// Processes received frames, expires old results, and returns the activity since the last review.
     pub(crate) fn review(&self, now: Instant) -> Review {
-        let mut known = self.read();
-        let repeat = known.repeat_at.extract_if(.., |at| *at <= now).count() > 0;
+        let mut state = self.read();
+        let repeat = state.repeat_at.extract_if(.., |at| *at <= now).count() > 0;
         if repeat {
-            known.expire(|_| true);
+            state.expire(|_| true);
         }
-        known.addresses.retain(|_, status| !matches!(status, Status::Left(at, _) if *at + LEFT <= now));
-        Review { idle: known.used + LINGER <= now, repeat, senders: std::mem::take(&mut known.senders) }
+        state.addresses.retain(|_, status| !matches!(status, Status::Released(at, _) if *at + RELEASE_GRACE <= now));
+        Review { idle: state.last_used + LINGER <= now, repeat, senders: std::mem::take(&mut state.senders) }
     }
 
-    /// Sends probes, and does not wait.
+    /// Sends probes without waiting for replies.
     pub(crate) fn probe(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
         self.send(self.read(), addresses)
     }
 
-    fn send(self: &Arc<Self>, mut known: MutexGuard<'_, Known>, addresses: &[IpAddr]) -> Probe {
-        let number = known.probes.last_key_value().map_or(0, |(last, _)| last + 1);
-        known.probes.insert(number, (addresses.iter().copied().collect(), BTreeSet::new()));
-        drop(known);
-        for batch in addresses.chunks(BATCH) {
+    fn send(self: &Arc<Self>, mut state: MutexGuard<'_, State>, addresses: &[IpAddr]) -> Probe {
+        let number = state.probes.last_key_value().map_or(0, |(last, _)| last + 1);
+        state.probes.insert(number, (addresses.iter().copied().collect(), BTreeSet::new()));
+        drop(state);
+        for batch in addresses.chunks(BATCH_SIZE) {
             batch.iter().for_each(|address| self.prober.probe(*address));
-            if batch.len() == BATCH {
-                self.listen();
+            if batch.len() == BATCH_SIZE {
+                self.drain();
             }
         }
         Probe { lan: Arc::clone(self), number }
     }
 
-    /// Sends probes for addresses that an endpoint is given now, which are not silent any more.
-    pub(crate) fn probe_last(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
-        let mut known = self.known.lock();
+    /// Sends the final probes for addresses that are being assigned, and drops their cached results.
+    pub(crate) fn send_final_probe(self: &Arc<Self>, addresses: &[IpAddr]) -> Probe {
+        let mut state = self.state.lock();
         for address in addresses {
-            if !known.has_just_left(*address) {
-                known.addresses.remove(address);
+            if !state.was_just_released(*address) {
+                state.addresses.remove(address);
             }
         }
-        self.send(known, addresses)
+        self.send(state, addresses)
     }
 
-    /// Who has these addresses of a network, proxies left out. It waits longer for the `expected` ones, and for
-    /// those that were heard before. An address without an answer is silent from now on.
-    pub(crate) fn ask(self: &Arc<Self>, network: &Network, addresses: &[IpAddr], expected: &[IpAddr]) -> Answers {
+    /// Probes `addresses`, caches the results, and returns the replies of all devices except ARP proxies.
+    ///
+    /// Waits longer for addresses that are `expected` to reply or were seen in use before.
+    pub(crate) fn find_owners(
+        self: &Arc<Self>,
+        network: &Network,
+        addresses: &[IpAddr],
+        expected: &[IpAddr],
+    ) -> Replies {
         let probe = self.probe(addresses);
         let awaited: Vec<IpAddr> = {
-            let known = self.known.lock();
-            let was_heard = |a: &IpAddr| expected.contains(a) || known.addresses.get(a) == Some(&Status::Heard);
-            addresses.iter().copied().filter(was_heard).collect()
+            let state = self.state.lock();
+            let expects_reply = |a: &IpAddr| expected.contains(a) || state.addresses.get(a) == Some(&Status::InUse);
+            addresses.iter().copied().filter(expects_reply).collect()
         };
-        let (mut answers, mut moments) = (probe.answers(MOMENT), 1);
-        while moments < PATIENCE && awaited.iter().any(|address| !is_answered(&answers, *address)) {
-            if moments % RESEND == 0 {
-                awaited.iter().filter(|a| !is_answered(&answers, **a)).for_each(|address| self.prober.probe(*address));
+        let (mut replies, mut ticks) = (probe.replies(REPLY_WAIT), 1);
+        while ticks < MAX_WAIT_TICKS && awaited.iter().any(|address| !has_reply(&replies, *address)) {
+            if ticks % RESEND_TICKS == 0 {
+                awaited.iter().filter(|a| !has_reply(&replies, **a)).for_each(|address| self.prober.probe(*address));
             }
-            (answers, moments) = (probe.answers(MOMENT), moments + 1);
+            (replies, ticks) = (probe.replies(REPLY_WAIT), ticks + 1);
         }
-        // Expected owners were examined when they answered first.
+        // Expected devices were already checked for proxy ARP when they first replied.
         if !addresses.iter().all(|address| expected.contains(address)) {
-            self.find_proxies(network, addresses, &answers, 2 * moments * MOMENT);
+            self.find_proxies(network, addresses, &replies, 2 * ticks * REPLY_WAIT);
         }
-        let mut known = self.read();
-        let taken: Answers = known.owners(probe.number).map(|owner| (owner.address, owner.mac)).collect();
+        let mut state = self.read();
+        let taken: Replies = state.owners(probe.number).map(|owner| (owner.address, owner.mac)).collect();
         for address in addresses {
-            let status = if is_answered(&taken, *address) { Status::Heard } else { Status::Silent };
-            known.addresses.insert(*address, status);
+            let status = if has_reply(&taken, *address) { Status::InUse } else { Status::Unused };
+            state.addresses.insert(*address, status);
         }
         taken
     }
 
-    /// Learns from the `answers` for the `asked` addresses who is a proxy. Who answered for all of them is asked for
-    /// samples of the whole subnet, because a machine may really have a row of addresses: an ipvlan host does.
+    /// Updates the set of ARP proxies from the `replies` for the `probed` addresses.
+    ///
+    /// A device that replied for all of them is tested with samples from the whole subnet, because it may really own a
+    /// range of addresses, as an ipvlan host does.
     pub(crate) fn find_proxies(
         self: &Arc<Self>,
         network: &Network,
-        asked: &[IpAddr],
-        answers: &Answers,
+        probed: &[IpAddr],
+        replies: &Replies,
         wait: Duration,
     ) {
         for subnet in network.subnets.iter().map(|subnet| &subnet.prefix) {
-            let asked: Vec<IpAddr> = asked.iter().copied().filter(|address| subnet.contains(address)).collect();
-            let of_subnet = answers.iter().filter(|(address, _)| subnet.contains(address));
+            let probed: Vec<IpAddr> = probed.iter().copied().filter(|address| subnet.contains(address)).collect();
+            let of_subnet = replies.iter().filter(|(address, _)| subnet.contains(address));
             for mac in of_subnet.map(|(_, mac)| *mac).collect::<BTreeSet<_>>() {
-                let has_all = |all: &[IpAddr], answers: &Answers| all.iter().all(|a| answers.contains(&(*a, mac)));
+                let has_all = |all: &[IpAddr], replies: &Replies| all.iter().all(|a| replies.contains(&(*a, mac)));
                 let key = (mac, subnet.addr().is_ipv6());
-                // Samples are needed only if these answers contradict what he counts as.
-                if has_all(&asked, answers) == self.known.lock().proxies.contains(&key) {
+                // Sample only if the replies contradict the device's current classification.
+                if has_all(&probed, replies) == self.state.lock().proxies.contains(&key) {
                     continue;
                 }
                 let Some(samples) = samples(subnet) else { continue };
-                let sampled = self.probe(&samples).answers(wait);
-                // Some proxies keep silent for the machines that they know to be on the LAN.
-                let is_proxy = samples.iter().all(|sample| is_answered(&sampled, *sample))
+                let sampled = self.probe(&samples).replies(wait);
+                // Some proxies do not reply for devices that they know are on the LAN.
+                let is_proxy = samples.iter().all(|sample| has_reply(&sampled, *sample))
                     && 2 * sampled.iter().filter(|(_, by)| *by == mac).count() >= samples.len();
                 if !is_proxy {
-                    self.known.lock().proxies.remove(&key);
-                } else if self.known.lock().proxies.insert(key) {
+                    self.state.lock().proxies.remove(&key);
+                } else if self.state.lock().proxies.insert(key) {
                     let parent = &self.place.parent;
                     tracing::warn!(%parent, %mac, "ignoring a device that responds for every IP address (proxy ARP)");
                 }
@@ -279,20 +299,20 @@ impl Lan {
     }
 }
 
-impl Known {
-    fn hear(&mut self, owner: AddressOwner) {
-        if matches!(self.addresses.get(&owner.address), Some(Status::Left(_, mac)) if *mac == Some(owner.mac)) {
+impl State {
+    fn record_sender(&mut self, owner: AddressOwner) {
+        if matches!(self.addresses.get(&owner.address), Some(Status::Released(_, mac)) if *mac == Some(owner.mac)) {
             return;
         }
-        if self.senders.len() < SENDERS && !self.is_proxy(&owner) {
+        if self.senders.len() < MAX_SENDERS && !self.is_proxy(&owner) {
             self.senders.insert((owner.address, owner.mac));
         }
-        for (_, answers) in self.probes.values_mut().filter(|(asked, _)| asked.contains(&owner.address)) {
-            answers.insert(owner);
+        for (_, replies) in self.probes.values_mut().filter(|(probed, _)| probed.contains(&owner.address)) {
+            replies.insert(owner);
         }
-        if matches!(self.addresses.get(&owner.address), Some(Status::Silent | Status::Stale)) && !self.is_proxy(&owner)
+        if matches!(self.addresses.get(&owner.address), Some(Status::Unused | Status::Stale)) && !self.is_proxy(&owner)
         {
-            self.addresses.insert(owner.address, Status::Heard);
+            self.addresses.insert(owner.address, Status::InUse);
         }
     }
 
@@ -300,32 +320,33 @@ impl Known {
         self.proxies.contains(&(owner.mac, owner.address.is_ipv6()))
     }
 
-    fn answers(&self, probe: u64) -> impl Iterator<Item = AddressOwner> {
-        self.probes.get(&probe).into_iter().flat_map(|(_, answers)| answers).copied()
+    fn replies(&self, probe: u64) -> impl Iterator<Item = AddressOwner> {
+        self.probes.get(&probe).into_iter().flat_map(|(_, replies)| replies).copied()
     }
 
     fn owners(&self, probe: u64) -> impl Iterator<Item = AddressOwner> {
-        self.answers(probe).filter(|owner| !self.is_proxy(owner))
+        self.replies(probe).filter(|owner| !self.is_proxy(owner))
     }
 
-    fn has_just_left(&self, address: IpAddr) -> bool {
-        matches!(self.addresses.get(&address), Some(Status::Left(at, _)) if at.elapsed() < LEFT)
+    fn was_just_released(&self, address: IpAddr) -> bool {
+        matches!(self.addresses.get(&address), Some(Status::Released(at, _)) if at.elapsed() < RELEASE_GRACE)
     }
 
-    fn expire(&mut self, which: impl Fn(&IpAddr) -> bool) {
-        let silent = self.addresses.iter_mut().filter(|(address, status)| **status == Status::Silent && which(address));
-        silent.for_each(|(_, status)| *status = Status::Stale);
+    fn expire(&mut self, filter: impl Fn(&IpAddr) -> bool) {
+        let unused =
+            self.addresses.iter_mut().filter(|(address, status)| **status == Status::Unused && filter(address));
+        unused.for_each(|(_, status)| *status = Status::Stale);
     }
 }
 
 impl Probe {
-    /// Waits so long, and returns all answers so far.
-    pub(crate) fn answers(&self, wait: Duration) -> Answers {
+    /// Waits for `wait`, then returns all replies received so far.
+    pub(crate) fn replies(&self, wait: Duration) -> Replies {
         self.lan.prober.wait(wait);
-        self.lan.read().answers(self.number).map(|owner| (owner.address, owner.mac)).collect()
+        self.lan.read().replies(self.number).map(|owner| (owner.address, owner.mac)).collect()
     }
 
-    /// The same without those of known proxies.
+    /// Waits for `wait`, then returns the replies received so far, excluding those from known ARP proxies.
     pub(crate) fn owners(&self, wait: Duration) -> Vec<AddressOwner> {
         self.lan.prober.wait(wait);
         self.lan.read().owners(self.number).collect()
@@ -334,21 +355,21 @@ impl Probe {
 
 impl Drop for Probe {
     fn drop(&mut self) {
-        self.lan.known.lock().probes.remove(&self.number);
+        self.lan.state.lock().probes.remove(&self.number);
     }
 }
 
-pub(super) fn is_answered(answers: &Answers, address: IpAddr) -> bool {
-    answers.iter().any(|(answered, _)| *answered == address)
+pub(super) fn has_reply(replies: &Replies, address: IpAddr) -> bool {
+    replies.iter().any(|(answered, _)| *answered == address)
 }
 
-/// Host addresses at even distances over a subnet; none if it is too small to tell a proxy by them.
+/// Returns evenly spaced host addresses in `subnet`, or `None` if it is too small for proxy detection.
 fn samples(subnet: &IpNet) -> Option<Vec<IpAddr>> {
     let last = u128::MAX.checked_shr(128 - u32::from(subnet.max_prefix_len() - subnet.prefix_len()))?;
-    let step = Some(last.checked_sub(2)? / (SAMPLES - 1)).filter(|step| *step > 0)?;
+    let step = Some(last.checked_sub(2)? / (PROXY_SAMPLES - 1)).filter(|step| *step > 0)?;
     let at = |offset: u128| match subnet.network() {
         IpAddr::V4(first) => IpAddr::from(Ipv4Addr::from_bits(first.to_bits() + offset as u32)),
         IpAddr::V6(first) => IpAddr::from(Ipv6Addr::from_bits(first.to_bits() + offset)),
     };
-    Some((0..SAMPLES).map(|n| at(last - 1 - n * step)).collect())
+    Some((0..PROXY_SAMPLES).map(|n| at(last - 1 - n * step)).collect())
 }

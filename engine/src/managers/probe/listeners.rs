@@ -1,60 +1,60 @@
-//! The LANs that this host listens to, and the networks whose next addresses are to be probed.
+//! State shared with the background probe thread.
 
-use crate::managers::probe::lan::Lan;
+use crate::managers::probe::lan::LanListener;
 use model::{LinkName, NetworkId};
 use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The open LANs, and the work of the thread that probes ahead of time.
+/// The open listeners and the work queue of the probe thread.
 #[derive(Default)]
-pub(crate) struct Lans {
+pub(crate) struct Listeners {
     inner: Mutex<Inner>,
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct Inner {
-    open: BTreeMap<LinkName, Arc<Lan>>,
+    open: BTreeMap<LinkName, Arc<LanListener>>,
     due: VecDeque<NetworkId>,
     stopped: bool,
 }
 
-/// What that thread is to do.
+/// A unit of work for the probe thread.
 pub(crate) enum Task {
-    /// Probe the addresses that this network gives out next.
+    /// Probe the addresses that this network will allocate next.
     Probe(NetworkId),
-    /// Read what the open LANs have heard, and close the idle ones.
+    /// Process the frames that the listeners received, and close idle listeners.
     Review,
 }
 
-impl Lans {
-    /// The LAN of a parent, if it is open.
-    pub(crate) fn get(&self, parent: &LinkName) -> Option<Arc<Lan>> {
+impl Listeners {
+    pub(crate) fn get(&self, parent: &LinkName) -> Option<Arc<LanListener>> {
         self.inner.lock().open.get(parent).cloned()
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Lan>> {
+    pub(crate) fn all(&self) -> Vec<Arc<LanListener>> {
         self.inner.lock().open.values().cloned().collect()
     }
 
-    /// Keeps a LAN open. If another thread was quicker, returns that thread's.
-    pub(crate) fn keep(&self, lan: Lan) -> Arc<Lan> {
-        let kept = Arc::clone(self.inner.lock().open.entry(lan.place.parent.clone()).or_insert_with(|| Arc::new(lan)));
+    /// Registers and returns `lan`, or returns the existing listener if another thread registered one first.
+    pub(crate) fn insert(&self, lan: LanListener) -> Arc<LanListener> {
+        let listener =
+            Arc::clone(self.inner.lock().open.entry(lan.place.parent.clone()).or_insert_with(|| Arc::new(lan)));
         self.changed.notify_all();
-        kept
+        listener
     }
 
-    /// Closes these LANs, and forgets what was heard there. Returns whether there were any.
-    pub(crate) fn close(&self, which: impl Fn(&Lan) -> bool) -> bool {
+    /// Closes the listeners that match `filter`, discarding their results. Returns whether any matched.
+    pub(crate) fn close(&self, filter: impl Fn(&LanListener) -> bool) -> bool {
         let mut inner = self.inner.lock();
         let before = inner.open.len();
-        inner.open.retain(|_, lan| !which(lan));
+        inner.open.retain(|_, lan| !filter(lan));
         inner.open.len() < before
     }
 
-    /// Has the thread probe a network's next addresses.
+    /// Queues `network` for background probing, unless it is already queued.
     pub(crate) fn queue(&self, network: &NetworkId) {
         let mut inner = self.inner.lock();
         if !inner.due.contains(network) {
@@ -63,13 +63,13 @@ impl Lans {
         }
     }
 
-    /// Ends the thread.
+    /// Closes all listeners and makes the probe thread exit.
     pub(crate) fn stop(&self) {
         *self.inner.lock() = Inner { stopped: true, ..Inner::default() };
         self.changed.notify_all();
     }
 
-    /// Waits for the thread's next task; none at the end. Without an open LAN there is no review.
+    /// Blocks until a task is due, or returns `None` on shutdown. Reviews occur only while a listener is open.
     pub(crate) fn next(&self, review_at: Instant) -> Option<Task> {
         let mut inner = self.inner.lock();
         while !inner.stopped {

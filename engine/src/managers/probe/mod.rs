@@ -8,18 +8,18 @@ mod lan;
 pub(crate) mod listen;
 mod listeners;
 
-use crate::managers::probe::lan::Lan;
-use crate::managers::probe::listeners::Lans;
+use crate::managers::probe::lan::LanListener;
+use crate::managers::probe::listeners::Listeners;
 
 /// Owns the listeners on parent interfaces and their probe results.
 #[derive(Default)]
 pub(crate) struct ProbeManager {
-    lans: Lans,
+    listeners: Listeners,
 }
 
 impl ProbeManager {
     /// Closes the listeners that match `filter`, discarding their results. Returns whether any matched.
-    pub(crate) fn close_listeners(&self, filter: impl Fn(&Lan) -> bool) -> bool {
-        self.lans.close(filter)
+    pub(crate) fn close_listeners(&self, filter: impl Fn(&LanListener) -> bool) -> bool {
+        self.listeners.close(filter)
     }
 }

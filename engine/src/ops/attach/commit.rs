@@ -4,13 +4,13 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::links::{announce, watch_sandbox_of};
 use crate::intent::{Intent, Subject};
-use crate::managers::probe::addresses::{probe_last, refuse_answered};
+use crate::managers::probe::addresses::{check_final_probe, send_final_probe};
 use crate::managers::set::Managers;
 use crate::ops::attach::reserve::{Allocation, Reservation};
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::endpoint::links::{make_endpoint_links, remove_endpoint_links};
-use crate::ops::endpoint::teardown::withdraw_unclaimed;
-use crate::persist::{forget_handoff, set_handoff, write_bound_endpoint};
+use crate::ops::endpoint::links::{create_endpoint_links, remove_endpoint_links};
+use crate::ops::endpoint::teardown::teardown_unclaimed;
+use crate::persist::{delete_handoff, set_handoff, write_bound_endpoint};
 use crate::records::EndpointWrite;
 use crate::registry::phase::Phase;
 use crate::system::now;
@@ -27,7 +27,7 @@ pub(super) fn commit_reservation(
     reservation: &Reservation<'_>,
 ) -> Result<Option<LinkRef>, Error> {
     let Reservation { network, endpoint, revision, allocation } = reservation;
-    // This precedes all other changes, so that they can be found after a crash.
+    // Record the operation before changing anything else, so that recovery can undo it after a crash.
     match &workload.handoff {
         Some(handoff) => record_handoff(cx, handoff, reservation)?,
         None => cx.intents.write(&Intent::endpoint(network, endpoint))?,
@@ -45,7 +45,7 @@ pub(super) fn commit_reservation(
     let link =
         if workload.handoff.is_some() { None } else { create_link_and_record(cx, managers, reservation, write)? };
     managers.iter().try_for_each(|manager| manager.activate(cx, network, endpoint))?;
-    cx.intents.settle(Subject::Endpoint(endpoint.id.clone()))?;
+    cx.intents.clear(Subject::Endpoint(endpoint.id.clone()))?;
     Ok(link)
 }
 
@@ -60,7 +60,7 @@ fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservat
             stage: Stage::Reserved,
             sandbox: None,
             attachment: None,
-            leased: !bound.is_empty() || reused.as_ref().is_some_and(|(entry, _)| entry.lent.is_some()),
+            leased: !bound.is_empty() || reused.as_ref().is_some_and(|(entry, _)| entry.reservation.is_some()),
             since: now(),
         },
     )
@@ -84,9 +84,12 @@ fn create_link_and_record(
         Ok(())
     };
     // Replies arrive while the interface is created. A probe may precede the claims, because it has no source address.
-    let created = probe_last(&managers.probe, cx, network, &allocation.chosen).and_then(|probe| {
+    let created = send_final_probe(&managers.probe, cx, network, &allocation.chosen).and_then(|probe| {
         // The claims are awaited just before the interface can send, so a host that loses them has sent nothing.
-        Ok((make_endpoint_links(cx, managers, network, endpoint, allocation.link_attempts, &mut await_claims)?, probe))
+        Ok((
+            create_endpoint_links(cx, managers, network, endpoint, allocation.link_attempts, &mut await_claims)?,
+            probe,
+        ))
     });
     if let Ok((Some(_), _)) = &created {
         watch_sandbox_of(cx, endpoint);
@@ -100,7 +103,7 @@ fn create_link_and_record(
     }
     // Check for replies first, because the announcement would take the address from its owner.
     if let Some(probe) = probe {
-        refuse_answered(cx, network, &probe, endpoint.ep_iface.mac, Duration::ZERO)?;
+        check_final_probe(cx, network, &probe, endpoint.ep_iface.mac, Duration::ZERO)?;
     }
     Ok(link.inspect(|link| announce(cx, network, endpoint, link)))
 }
@@ -108,12 +111,12 @@ fn create_link_and_record(
 /// Undoes a failed commit. If this fails too, the intent remains and the audit retries.
 pub(super) fn roll_back(cx: &Context, managers: &Managers, reservation: &Reservation<'_>) -> Result<(), Error> {
     let Reservation { network, endpoint, allocation, .. } = reservation;
-    let Some((entry, _)) = &allocation.reused else { return withdraw_unclaimed(cx, managers, network, endpoint) };
+    let Some((entry, _)) = &allocation.reused else { return teardown_unclaimed(cx, managers, network, endpoint) };
     remove_endpoint_links(cx, managers, network, endpoint)?;
     cx.records.update_outbox(entry)?;
-    cx.registry.lock().forget_link(endpoint);
+    cx.registry.lock().remove_endpoint_keeping_addresses(endpoint);
     managers.teardown(cx, network, endpoint)?;
-    cx.intents.settle(Subject::Endpoint(endpoint.id.clone()))
+    cx.intents.clear(Subject::Endpoint(endpoint.id.clone()))
 }
 
 /// Undoes a failed commit of a handoff, and returns the runtime's reserved addresses to it.
@@ -126,9 +129,9 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
         cx.intents
             .write(&Intent::endpoint(network, endpoint))
             .inspect_err(|_| cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready))?;
-        return withdraw_unclaimed(cx, managers, network, endpoint);
+        return teardown_unclaimed(cx, managers, network, endpoint);
     }
-    registry.forget_link(endpoint);
+    registry.remove_endpoint_keeping_addresses(endpoint);
     allocation.release(&mut registry, network, endpoint);
     drop(registry);
     let unrecorded = match &allocation.reused {
@@ -136,7 +139,7 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
         None => cx.records.delete_local_copy(endpoint).map_err(Error::store("delete endpoint", &endpoint.name)),
     };
     // There is no intent to retry from, so every step runs even if an earlier one fails.
-    let mut result = unrecorded.and_then(|()| forget_handoff(cx, &endpoint.id));
+    let mut result = unrecorded.and_then(|()| delete_handoff(cx, &endpoint.id));
     for manager in managers.iter().rev() {
         result = result.and(manager.teardown(cx, network, endpoint));
     }

@@ -3,16 +3,16 @@
 use crate::Error;
 use crate::caller::Caller;
 use crate::context::Context;
-use crate::events::Notice;
-use crate::managers::dhcp::acquire::{hold_lease, return_lease};
+use crate::events::EventKind;
+use crate::managers::dhcp::acquire::{release_unused_lease, schedule_renewal};
 use crate::managers::probe::addresses::free_abandoned;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
 use crate::ops::attach::commit::{commit_reservation, roll_back, roll_back_handoff};
 use crate::ops::attach::prepare::{acquire_addresses, prepare};
 use crate::ops::attach::reserve::{Reservation, reserve};
-use crate::ops::attach::retry::{Failed, Retry, classify_failure};
-use crate::ops::endpoint::permission::check_named;
+use crate::ops::attach::retry::{AttachFailure, Retry, classify_failure};
+use crate::ops::endpoint::permission::authorize_target;
 use crate::ops::endpoint::target::locate;
 use crate::ops::network::define::ensure_network;
 use crate::ops::view::objects::endpoint_view;
@@ -25,11 +25,12 @@ use model::view::EndpointView;
 use model::{EndpointId, Runtime};
 use std::time::Duration;
 
-/// The last rank tried for a default route in a sandbox where somebody else has some.
-const LAST_RANK: u32 = 8;
-/// How often an attach that lost a race on a shared store is tried, and the pause before the next try.
-const TRIES: u32 = 32;
-const RACE: Duration = Duration::from_millis(5);
+/// The highest route priority value to try when a sandbox already has unmanaged default routes.
+const MAX_ROUTE_PRIORITY: u32 = 8;
+/// The maximum number of retries after a store or address conflict.
+const MAX_RETRIES: u32 = 32;
+/// The step by which the delay grows after each store conflict.
+const BACKOFF_STEP: Duration = Duration::from_millis(5);
 
 /// Attaches a namespace to a network.
 pub(crate) fn connect_for(
@@ -40,11 +41,11 @@ pub(crate) fn connect_for(
     request: &ConnectRequest,
 ) -> Result<EndpointView, Error> {
     if request.define.is_none() {
-        // Before the target: who mixes them up is told of the network, which comes first.
+        // Resolve the network first, so that a user who swaps the arguments gets an error about the first one.
         cx.registry.lock().network(network)?;
     }
     let attachment = locate(cx, &request.target)?;
-    check_named(cx, caller, &attachment)?;
+    authorize_target(cx, caller, &attachment)?;
     if let Some(definition) = &request.define {
         let mut definition = definition.clone();
         if request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni) {
@@ -64,18 +65,20 @@ pub(crate) fn attach(
 ) -> Result<EndpointView, Error> {
     let (mut priority, mut retries) = (0, 0);
     loop {
-        let Failed { error, retry } = match try_attach(cx, managers, network, workload, priority) {
+        let AttachFailure { error, retry } = match try_attach(cx, managers, network, workload, priority) {
             Ok(view) => return Ok(view),
             Err(failed) => failed,
         };
         match retry {
-            Retry::Rank(next) if next <= LAST_RANK => {
+            Retry::RoutePriority(next) if next <= MAX_ROUTE_PRIORITY => {
                 priority = next;
                 continue;
             }
-            Retry::Race if retries < TRIES => std::thread::sleep(RACE * (retries + 1).min(10)),
-            Retry::Taken if retries < TRIES => {}
-            _ if retries == 0 && matches!(error, Error::AwayAddress { .. }) && cx.records.await_first_contact() => {}
+            Retry::StoreConflict if retries < MAX_RETRIES => std::thread::sleep(BACKOFF_STEP * (retries + 1).min(10)),
+            Retry::AddressConflict if retries < MAX_RETRIES => {}
+            _ if retries == 0
+                && matches!(error, Error::NoOfflineAddress { .. })
+                && cx.records.await_first_contact() => {}
             _ if retries == 0 && error.is_network_full() => free_abandoned(&managers.probe, cx, network),
             _ => return Err(cx.records.map_store_error(network, error)),
         }
@@ -90,15 +93,15 @@ fn try_attach(
     reference: &str,
     workload: &Workload,
     priority: u32,
-) -> Result<EndpointView, Failed> {
+) -> Result<EndpointView, AttachFailure> {
     let network = prepare(cx, managers, reference, workload)?;
     let id = EndpointId::from_entropy(entropy()?);
     let _guard = cx.locks.endpoint(&id);
     let (request, lease) = acquire_addresses(cx, managers, &network, &id, workload)?;
     let reservation = reserve(cx, managers, &network.id, &id, workload, request, priority)
-        .inspect_err(|_| return_lease(&managers.dhcp, cx, &network, &id))?;
+        .inspect_err(|_| release_unused_lease(&managers.dhcp, cx, &network, &id))?;
     if let Some(lease) = lease {
-        hold_lease(&managers.dhcp, cx, &id, lease);
+        schedule_renewal(&managers.dhcp, cx, &id, lease);
     }
     let error = match commit_reservation(cx, managers, workload, &reservation) {
         Ok(link) => return Ok(publish(cx, managers, workload, &reservation, link)?),
@@ -138,7 +141,7 @@ fn publish(
     managers.iter().for_each(|manager| manager.on_attached(cx, network, endpoint));
     let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.to_string()).collect();
     let attributes = [("network", network.name.to_string()), ("addresses", addresses.join(" "))];
-    let kind = if workload.handoff.is_some() { Notice::EndpointReserve } else { Notice::EndpointConnect };
+    let kind = if workload.handoff.is_some() { EventKind::EndpointReserve } else { EventKind::EndpointConnect };
     cx.events.emit(kind, endpoint.id.as_str(), endpoint.name.as_str(), &attributes);
     endpoint_view(cx, managers, &endpoint.id)
 }

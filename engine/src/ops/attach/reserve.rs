@@ -4,15 +4,15 @@ use crate::context::Context;
 use crate::locks::LockGuard;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
-use crate::ops::endpoint::offline_ipam::entry_with;
+use crate::ops::endpoint::offline_ipam::lock_vacant_entry;
 use crate::registry::Registry;
-use crate::registry::allocate::{claim, free_route_priority, take_given};
+use crate::registry::allocate::{claim, claim_runtime_addresses, free_route_priority};
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::phase::Phase;
 use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::registry::reuse::reuse_addresses;
-use crate::registry::sticky::ask_for_former;
+use crate::registry::sticky::request_previous_addresses;
 use crate::system::entropy;
 use crate::{Error, schema};
 use ipnet::IpNet;
@@ -20,10 +20,10 @@ use model::{Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Name, N
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// How often a link is tried whose address another one has, which may be of a namespace that is closing.
-const PATIENCE: u32 = 100;
-/// The same for an address that nobody asked for: the next one will do.
-const SHORT_PATIENCE: u32 = 10;
+/// The number of attempts to create a link whose address is in use, possibly by a namespace that is being deleted.
+const LINK_ATTEMPTS: u32 = 100;
+/// The number of link creation attempts for a dynamic address. It is low because another address can be used instead.
+const DYNAMIC_LINK_ATTEMPTS: u32 = 10;
 
 /// An endpoint that exists in the registry, but not yet in the store or the kernel.
 pub(super) struct Reservation<'a> {
@@ -71,7 +71,7 @@ pub(super) fn reserve<'a>(
         Some(handoff) => allocate_for_handoff(cx, &mut registry, &network, &handoff.assigned, &request, random)?,
         None => allocate(cx, &mut registry, &network, &name, &mut request, random)?,
     };
-    request.aliases.extend(allocation.bound.values().find_map(|reserved| reserved.called.clone()));
+    request.aliases.extend(allocation.bound.values().find_map(|reserved| reserved.container_name.clone()));
     let mut endpoint =
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
     endpoint.fixed = allocation.is_static;
@@ -93,7 +93,7 @@ impl Allocation<'_> {
     /// Returns the outbox entry that records `endpoint` as the new user of reused addresses.
     pub(super) fn outbox_entry(&self, endpoint: &Endpoint) -> Option<OutboxEntry> {
         let (entry, _) = self.reused.as_ref()?;
-        Some(OutboxEntry { successor: Some(endpoint.clone()), lent: None, ..entry.clone() })
+        Some(OutboxEntry { successor: Some(endpoint.clone()), reservation: None, ..entry.clone() })
     }
 
     /// Returns the addresses of an unrecorded endpoint to their source. Reused ones stay with the outbox.
@@ -118,7 +118,8 @@ fn allocate<'a>(
     random: [u8; 6],
 ) -> Result<(EndpointInterface, Allocation<'a>), Error> {
     let requested = request.addresses();
-    let link_attempts = if requested.is_empty() && request.mac.is_none() { SHORT_PATIENCE } else { PATIENCE };
+    let link_attempts =
+        if requested.is_empty() && request.mac.is_none() { DYNAMIC_LINK_ATTEMPTS } else { LINK_ATTEMPTS };
     let mut allocation = Allocation {
         link_attempts,
         is_static: !requested.is_empty() && !network.settings.dhcp,
@@ -126,13 +127,13 @@ fn allocate<'a>(
     };
     if let Some(reason) = cx.records.outage() {
         let (interface, entry, guard) = reuse_addresses(registry, &cx.locks, network, request, name)
-            .ok_or_else(|| Error::AwayAddress { network: network.name.to_string(), reason })?;
+            .ok_or_else(|| Error::NoOfflineAddress { network: network.name.to_string(), reason })?;
         allocation.reused = Some((entry, guard));
         return Ok((interface, allocation));
     }
-    if ask_for_former(registry, network, name, request) {
+    if request_previous_addresses(registry, network, name, request) {
         // The container's previous namespace may still hold the addresses.
-        allocation.link_attempts = PATIENCE;
+        allocation.link_attempts = LINK_ATTEMPTS;
     }
     let interface = claim(registry, network, request, random)?;
     allocation.chosen = interface.addresses().map(|a| a.addr()).filter(|a| !requested.contains(a)).collect();
@@ -150,12 +151,16 @@ fn allocate_for_handoff<'a>(
 ) -> Result<(EndpointInterface, Allocation<'a>), Error> {
     let addresses: Vec<IpNet> = assigned.addresses().collect();
     let leased = request.ip.and_then(|ip| IpNet::new(ip.into(), request.prefix?).ok());
-    let reused =
-        entry_with(registry, &cx.locks, network, if addresses.is_empty() { leased.as_slice() } else { &addresses });
+    let reused = lock_vacant_entry(
+        registry,
+        &cx.locks,
+        network,
+        if addresses.is_empty() { leased.as_slice() } else { &addresses },
+    );
     let bound = match (&reused, cx.records.outage()) {
         (Some(_), _) => BTreeMap::new(),
-        (None, Some(reason)) => return Err(Error::AwayAddress { network: network.name.to_string(), reason }),
-        (None, None) => take_given(registry, network, &addresses)?,
+        (None, Some(reason)) => return Err(Error::NoOfflineAddress { network: network.name.to_string(), reason }),
+        (None, None) => claim_runtime_addresses(registry, network, &addresses)?,
     };
     let interface = match &reused {
         _ if !addresses.is_empty() => {
@@ -168,6 +173,6 @@ fn allocate_for_handoff<'a>(
         None => claim(registry, network, request, random)?,
     };
     let is_static = bound.values().any(|reserved| reserved.fixed)
-        || reused.as_ref().is_some_and(|(entry, _)| entry.is_lent_by_name());
+        || reused.as_ref().is_some_and(|(entry, _)| entry.has_static_reservation());
     Ok((interface, Allocation { bound, reused, is_static, ..Allocation::default() }))
 }

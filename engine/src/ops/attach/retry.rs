@@ -2,64 +2,72 @@
 
 use crate::context::Context;
 use crate::host::links::{ADDRESS_IN_USE, EXISTS};
-use crate::managers::probe::addresses::heard_among;
+use crate::managers::probe::addresses::filter_excluded;
 use crate::ops::attach::reserve::Reservation;
-use crate::ops::endpoint::sticky::is_former_taken;
+use crate::ops::endpoint::sticky::discard_conflicting_sticky;
 use crate::registry::request::EndpointRequest;
 use crate::{Error, reference, schema};
 use model::{Endpoint, ErrorCode, Network};
 
-/// What may help an attach that failed.
+/// How to retry a failed attach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Retry {
-    Nothing,
-    /// A default route of a later rank.
-    Rank(u32),
-    /// Another look at the address plan: another host was quicker.
-    Race,
-    /// Another address: somebody answered its last probe, or has a link with its MAC address on the parent.
-    Taken,
+    Never,
+    /// Retry with this route priority, because the previous one is in use.
+    RoutePriority(u32),
+    /// Retry after a delay, because another host changed the store first.
+    StoreConflict,
+    /// Retry with another address, because a device answered the final probe or the MAC address is in use.
+    AddressConflict,
 }
 
-pub(super) struct Failed {
+pub(super) struct AttachFailure {
     pub(super) error: Error,
     pub(super) retry: Retry,
 }
 
-impl From<Error> for Failed {
+impl From<Error> for AttachFailure {
     fn from(error: Error) -> Self {
-        Self { error, retry: Retry::Nothing }
+        Self { error, retry: Retry::Never }
     }
 }
 
-/// Whether the kernel refused a link because another one on the parent has its MAC address: that is made of the
-/// IPv4 address, by Docker's own driver too, so that the address is taken. It is not given out again.
-fn is_anothers(cx: &Context, network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
+/// Excludes the endpoint's IPv4 address from allocation if `error` shows that another link on the parent has the MAC
+/// address derived from it. Returns whether the address was excluded.
+///
+/// Docker's built-in driver derives MAC addresses the same way, so the IPv4 address is probably in use too.
+fn record_mac_conflict(cx: &Context, network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
     let Error::Kernel { source, .. } = error else { return false };
     let (Some(addr), Some(mac)) = (endpoint.ep_iface.addr, endpoint.ep_iface.mac) else { return false };
     if source.errno() != Some(ADDRESS_IN_USE) || mac != model::MacAddr::from_ipv4(addr.addr()) {
         return false;
     }
-    let parent = reference::words(network.parent.as_ref());
-    let who = format!("another interface on {parent} uses its MAC address {mac}");
-    tracing::info!(network = %network.name, address = %addr.addr(), reason = who, "skipping IP address");
-    cx.registry.lock().note_outsider(network, addr.addr().into(), who);
+    let parent = reference::display_or_empty(network.parent.as_ref());
+    let reason = format!("another interface on {parent} uses its MAC address {mac}");
+    tracing::info!(network = %network.name, address = %addr.addr(), reason, "skipping IP address");
+    cx.registry.lock().add_external_device(network, addr.addr().into(), reason);
     true
 }
 
-/// What a conflict on a shared store means: another host was quicker.
-fn lost_race(cx: &Context, network: &Network, endpoint: &Endpoint, error: Error, fixed: bool) -> Failed {
+/// Maps a write conflict on the shared store to a retry, or to a final error if a static address or the name is taken.
+fn classify_store_conflict(
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    error: Error,
+    is_static: bool,
+) -> AttachFailure {
     let Some(key) = cx.records.contended_key(&error).map(str::to_owned) else {
         return error.into();
     };
     if let Some(address) = schema::parse_claim(&key) {
         let mut registry = cx.registry.lock();
-        // What the watch has told already is noted, or over.
-        if error.conflicting_revision().is_none_or(|found| found > registry.sync.seen()) {
-            registry.addresses.note_others_claim(&key, &network.name, address);
+        // If the watch has passed this revision, the claim is already in the registry or has since been released.
+        if error.conflicting_revision().is_none_or(|found| found > registry.sync.revision()) {
+            registry.addresses.add_remote_claim(&key, &network.name, address);
         }
         drop(registry);
-        if fixed {
+        if is_static {
             return Error::Conflict(
                 ErrorCode::AddressInUse,
                 format!("network {}: address {address} is already in use on another host", network.name),
@@ -69,8 +77,8 @@ fn lost_race(cx: &Context, network: &Network, endpoint: &Endpoint, error: Error,
     } else if key == schema::endpoint_name_key(endpoint) {
         let holder = cx.store.get(&key).ok().flatten();
         if holder.is_none_or(|holder| cx.registry.lock().outbox.is_departed(&holder)) {
-            // The store is just receiving that its endpoint left.
-            return Failed { error, retry: Retry::Race };
+            // The name's previous holder was detached, and its removal is being written to the store.
+            return AttachFailure { error, retry: Retry::StoreConflict };
         }
         let (name, network) = (&endpoint.name, &network.name);
         return Error::Conflict(
@@ -79,20 +87,20 @@ fn lost_race(cx: &Context, network: &Network, endpoint: &Endpoint, error: Error,
         )
         .into();
     }
-    Failed { error, retry: Retry::Race }
+    AttachFailure { error, retry: Retry::StoreConflict }
 }
 
-/// Whether the kernel refused a default route because one of its metric is there already: not ours, for ours
-/// are known, but that of an engine or of the sandbox's owner.
-fn rank_is_taken(network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
+/// Returns whether the kernel rejected a default route because the runtime or the sandbox's owner has already added one
+/// with the same metric.
+fn is_route_priority_taken(network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
     let Error::Kernel { source, .. } = error else { return false };
     let (Some(step), Some(EXISTS)) = (source.step(), source.errno()) else { return false };
     // A gateway outside the subnet has a route of its own, with the default route's metric.
-    let ranked = |to: &ipnet::IpNet| to.prefix_len() == 0 || to.prefix_len() == to.max_prefix_len();
-    let first = plan::delta(&plan::endpoint(network, endpoint), None);
-    let second = plan::restore(&plan::overlay::egress(network, endpoint, &endpoint.egress), None);
-    let refused = [first.get(step), second.get(step)];
-    refused.iter().flatten().any(|op| matches!(op, plan::Op::AddRoute(route) if ranked(&route.destination)))
+    let uses_priority = |to: &ipnet::IpNet| to.prefix_len() == 0 || to.prefix_len() == to.max_prefix_len();
+    let link_ops = plan::delta(&plan::endpoint(network, endpoint), None);
+    let egress_ops = plan::restore(&plan::overlay::egress(network, endpoint, &endpoint.egress), None);
+    let failed_ops = [link_ops.get(step), egress_ops.get(step)];
+    failed_ops.iter().flatten().any(|op| matches!(op, plan::Op::AddRoute(route) if uses_priority(&route.destination)))
 }
 
 /// Determines whether another route priority or address could avoid `error`.
@@ -101,16 +109,17 @@ pub(super) fn classify_failure(
     request: &EndpointRequest,
     reservation: &Reservation<'_>,
     error: Error,
-) -> Failed {
+) -> AttachFailure {
     let Reservation { network, endpoint, allocation, .. } = reservation;
-    if rank_is_taken(network, endpoint, &error) {
-        return Failed { error, retry: Retry::Rank(endpoint.route_priority + 1) };
+    if is_route_priority_taken(network, endpoint, &error) {
+        return AttachFailure { error, retry: Retry::RoutePriority(endpoint.route_priority + 1) };
     }
     let is_dynamic = request.ip.is_none() && request.mac.is_none();
-    let has_mac_conflict =
-        || is_anothers(cx, network, endpoint, &error) || is_former_taken(cx, network, endpoint, &error);
-    if is_dynamic && has_mac_conflict() || !heard_among(cx, network, &allocation.chosen).is_empty() {
-        return Failed { error, retry: Retry::Taken };
+    let has_mac_conflict = || {
+        record_mac_conflict(cx, network, endpoint, &error) || discard_conflicting_sticky(cx, network, endpoint, &error)
+    };
+    if is_dynamic && has_mac_conflict() || !filter_excluded(cx, network, &allocation.chosen).is_empty() {
+        return AttachFailure { error, retry: Retry::AddressConflict };
     }
-    lost_race(cx, network, endpoint, error, !request.addresses().is_empty())
+    classify_store_conflict(cx, network, endpoint, error, !request.addresses().is_empty())
 }

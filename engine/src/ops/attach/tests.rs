@@ -5,8 +5,8 @@ use crate::managers::Manager;
 use crate::ops::attach::commit::roll_back_handoff;
 use crate::ops::attach::reserve::reserve;
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::docker::endpoint::{EngineEndpoint, on_host};
-use crate::ops::docker::network::EngineNetwork;
+use crate::ops::docker::endpoint::{RuntimeEndpoint, host_attachment};
+use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::reconcile::check::check_host;
 use crate::registry::Registry;
 use crate::registry::request::EndpointRequest;
@@ -65,12 +65,12 @@ impl Manager for FailingManager {
     }
 }
 
-/// Attaches to network `n` through the API call that `runtime` uses. `None` stands for `trunkline run`.
+/// Attaches to network `n` through the API call that `runtime` uses. `None` selects `trunkline run`.
 fn attach_as(host: &TestHost, runtime: Option<Runtime>, sandbox: &SandboxPath) -> Result<(), Error> {
     let endpoint = EndpointSpec { network: "n".into(), ..EndpointSpec::default() };
     match runtime {
         Some(Runtime::Docker) => {
-            host.engine.create_endpoint(Runtime::Docker, "bound", "container", &EngineEndpoint::default()).map(drop)
+            host.engine.create_endpoint(Runtime::Docker, "bound", "container", &RuntimeEndpoint::default()).map(drop)
         }
         Some(runtime) => {
             let owner = Some(Owner { engine: runtime, container: "container".into(), ifname: "eth0".into() });
@@ -99,7 +99,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
             host.add_manager(manager.clone());
             host.network(driver, "n", options);
             let spec = NetworkSpec { driver: driver.into(), ..NetworkSpec::default() };
-            let binding = EngineNetwork { id: "bound".into(), existing: Some("n".into()), spec };
+            let binding = RuntimeNetwork { id: "bound".into(), existing: Some("n".into()), spec };
             host.engine.bind_network(Runtime::Docker, &binding).unwrap();
             let sandbox = host.kernel.add_namespace(Path::new(&format!("/proc/{}/ns/net", std::process::id())));
             let snapshot = || {
@@ -107,7 +107,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
                 // The egress subnet is chosen once per host and is meant to outlive its endpoints.
                 keys.retain(|key| key != "gateway/");
                 let links = host.kernel.observe(&Netns::Sandbox(sandbox.clone()), None).unwrap();
-                (keys, links, host.made_links(), host.namespaces(), host.engine.network("n").unwrap())
+                (keys, links, host.created_links(), host.namespaces(), host.engine.network("n").unwrap())
             };
             let before = snapshot();
             for hook in [Hook::Prepare, Hook::Reserve, Hook::Setup, Hook::Activate] {
@@ -133,7 +133,8 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
     let id = EndpointId::from_entropy([7; 32]);
     let assigned = EndpointInterface { addr: None, addrv6: None, mac: None };
     let handoff = Some(HandoffRequest { network: "bound".into(), name: Name::of_endpoint(&id), assigned });
-    let workload = Workload { request: EndpointRequest::default(), namespace: on_host(&host.engine.cx), handoff };
+    let workload =
+        Workload { request: EndpointRequest::default(), namespace: host_attachment(&host.engine.cx), handoff };
     let reservation =
         reserve(&host.engine.cx, &host.engine.managers, &network.id, &id, &workload, EndpointRequest::default(), 0)
             .unwrap();

@@ -1,15 +1,15 @@
 //! Removes a host from the cluster, and releases this host's endpoints when it was removed.
 
 use crate::context::Context;
-use crate::events::Notice;
-use crate::managers::host_access::addresses::release_shims_of;
+use crate::events::EventKind;
+use crate::managers::host_access::addresses::release_host_access_for_host;
 use crate::managers::set::Managers;
 use crate::ops::cluster::liveness::answers_probe;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::view::hosts::list_hosts;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::local_copies::joined_at;
-use crate::registry::hosts::Removed;
+use crate::registry::hosts::Eviction;
 use crate::registry::sticky::departure;
 use crate::schema::access::{commit_to, stored_endpoints, stored_networks};
 use crate::schema::{NETWORK_HOLDS, Removal, sticky};
@@ -19,12 +19,12 @@ use model::ErrorCode;
 use model::view::{HostState as Standing, HostView};
 use store::{Entry, Txn};
 
-/// Releases everything that a host which will not come back holds: endpoints, addresses, its record.
+/// Removes a failed host from the cluster and releases its endpoints and addresses.
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     let view = find_host(cx, reference)?;
-    // It may have been cut off for a moment.
-    let is_back = || view.status == Standing::Failed && view.vtep.is_some_and(|vtep| answers_probe(cx, vtep));
-    if view.status == Standing::Unknown || is_back() {
+    // Probe a failed host again, because the outage may have been temporary.
+    let is_reachable = || view.status == Standing::Failed && view.vtep.is_some_and(|vtep| answers_probe(cx, vtep));
+    if view.status == Standing::Unknown || is_reachable() {
         return Err(Error::Conflict(
             ErrorCode::HostActive,
             format!(
@@ -43,7 +43,7 @@ fn find_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     Ok(reference::find(ObjectKind::Host, reference, all, "; hint: list hosts with `trunkline host ls`")?.clone())
 }
 
-/// The same of a host that may be there still, without its daemon.
+/// Removes a host whose daemon is down, even if its containers may still be running.
 pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     let view = find_host(cx, reference)?;
     if view.this {
@@ -63,55 +63,56 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
         ));
     }
     if let Some(reason) = cx.records.outage() {
-        return Err(Error::AwayHost { host: view.name, reason });
+        return Err(Error::HostRemovalOffline { host: view.name, reason });
     }
-    // The store's own list, not this host's view of it, which may be a moment old.
+    // Read from the store, because the registry may lag behind it.
     let (all, networks) = (stored_endpoints(&*cx.store)?, stored_networks(&*cx.store)?);
-    let mut held = Vec::new();
-    // Should it return, this tells it to let go of what it had.
+    let mut released = Vec::new();
+    // If the host reconnects, this tombstone makes it detach its endpoints.
     let nonce = entropy::<16>()?.iter().map(|byte| format!("{byte:02x}")).collect();
     let removal = Removal { nonce, by: cx.this_host.name.clone(), at: now() };
-    let word = schema::removed_key(&view.id);
+    let tombstone_key = schema::removed_key(&view.id);
     for endpoint in all.into_iter().filter(|e| e.host == view.id) {
         let Some(network) = networks.iter().find(|n| n.id == endpoint.network) else { continue };
-        // The host must not have come back.
+        // Abort if the host has registered again.
         let txn = schema::delete_endpoint(network, &endpoint).absent(schema::host_key(&view.id));
-        let txn = txn.put(word.clone(), schema::json(&removal));
-        // Its containers come back on other hosts.
+        let txn = txn.put(tombstone_key.clone(), schema::json(&removal));
+        // Remember the addresses, so that containers restarted on other hosts get them again.
         let departure = departure(&cx.registry.lock(), network, &endpoint, now());
         let txn = sticky::add(txn, &network.id, departure.as_ref());
-        release_of(cx, &view, txn)?;
-        held.push(endpoint);
+        commit_release(cx, &view, txn)?;
+        released.push(endpoint);
     }
-    release_shims_of(cx, &view.id, &networks)?;
+    release_host_access_for_host(cx, &view.id, &networks)?;
     for hold in cx.store.list(NETWORK_HOLDS).map_err(Error::store("list", NETWORK_HOLDS))?.0 {
         if hold.key.ends_with(&format!("/{}/", view.id)) {
-            release_of(cx, &view, Txn::new().delete(hold.key))?;
+            commit_release(cx, &view, Txn::new().delete(hold.key))?;
         }
     }
     let txn = Txn::new().absent(schema::host_key(&view.id)).delete(schema::known_key(&view.id));
-    release_of(cx, &view, txn.put(word, schema::json(&removal)))?;
+    commit_release(cx, &view, txn.put(tombstone_key, schema::json(&removal)))?;
     cx.registry.lock().remove_host(&view.id);
-    cx.events.emit(Notice::HostRemove, view.id.as_str(), &view.name, &[("endpoints", held.len().to_string())]);
+    cx.events.emit(EventKind::HostRemove, view.id.as_str(), &view.name, &[("endpoints", released.len().to_string())]);
     Ok(view)
 }
 
-fn release_of(cx: &Context, host: &HostView, txn: Txn) -> Result<(), Error> {
-    let back = schema::host_key(&host.id);
+fn commit_release(cx: &Context, host: &HostView, txn: Txn) -> Result<(), Error> {
+    let host_key = schema::host_key(&host.id);
     match cx.store.commit(txn).map_err(Error::store("remove host", &host.name)) {
-        Err(error) if error.conflicting_key() == Some(back.as_str()) => Err(Error::Conflict(
+        Err(error) if error.conflicting_key() == Some(host_key.as_str()) => Err(Error::Conflict(
             ErrorCode::HostActive,
             format!("host {} has reconnected; hint: stop its daemon before removing it", host.name),
         )),
-        // Released meanwhile.
+        // The resource was released concurrently.
         Err(error) if error.conflicting_key().is_some() => Ok(()),
         done => done.map(drop),
     }
 }
 
-/// This host was removed by another one: what it had goes, then the word of it.
-pub(super) fn honour_removal(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed: Removed) {
-    match give_up(cx, managers, cluster, &removed) {
+/// Detaches this host's endpoints after another host evicted it, then deletes the tombstone. On failure, the eviction
+/// stays pending and is retried.
+pub(super) fn handle_eviction(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed: Eviction) {
+    match apply_eviction(cx, managers, cluster, &removed) {
         Ok(()) => cx.registry.lock().sync.set_pending_eviction(None),
         Err(error) => {
             tracing::error!(%error, "failed to release all resources after this host was removed from the cluster");
@@ -120,13 +121,18 @@ pub(super) fn honour_removal(cx: &Context, managers: &Managers, cluster: &Cluste
     }
 }
 
-fn give_up(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed: &Removed) -> Result<(), Error> {
+fn apply_eviction(
+    cx: &Context,
+    managers: &Managers,
+    cluster: &ClusterRecords,
+    removed: &Eviction,
+) -> Result<(), Error> {
     let failed = || Error::store("process", "the removal of this host");
-    let known = schema::honoured_key(&removed.removal);
-    // One that an older copy of the store brought back was honoured long ago. One from before this host joined is
-    // about what it had then, and not about what it brought along.
+    let processed_key = schema::processed_eviction_key(&removed.removal);
+    // Ignore a tombstone that predates this host's joining, or that was already processed and reappeared when the store
+    // was restored.
     let is_new = removed.removal.at >= joined_at(cluster).map_err(failed())?;
-    if is_new && cx.local.get(&known).map_err(failed())?.is_none() {
+    if is_new && cx.local.get(&processed_key).map_err(failed())?.is_none() {
         tracing::warn!(by = %removed.removal.by, "this host was removed from the cluster; releasing its resources");
         let mut outcome = Ok(());
         for id in &removed.endpoints {
@@ -134,12 +140,12 @@ fn give_up(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed:
             outcome = outcome.and(detach(cx, managers, id));
         }
         outcome?;
-        commit_to(&*cx.local, "process", "the removal of this host", Txn::new().put(known, ""))?;
-        cx.events.emit(Notice::HostReleased, cx.this_host.id.as_str(), &cx.this_host.name, &[]);
+        commit_to(&*cx.local, "process", "the removal of this host", Txn::new().put(processed_key, ""))?;
+        cx.events.emit(EventKind::HostReleased, cx.this_host.id.as_str(), &cx.this_host.name, &[]);
     }
     let key = schema::removed_key(&cx.this_host.id);
     match cx.store.commit(Txn::new().unchanged(key.clone(), removed.revision).delete(key)) {
-        // A newer one is heard of in its turn.
+        // A conflict means that the tombstone changed. The watch will deliver the new one.
         Err(error) if !error.is_conflict() => {
             cx.records.report_failure(&error);
             Err(failed()(error))
@@ -148,10 +154,10 @@ fn give_up(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed:
     }
 }
 
-/// Whether the store has word of this host's removal that it has not honoured.
+/// Returns whether `entries` contains an unprocessed eviction tombstone for this host.
 pub(super) fn is_removed(cx: &Context, cluster: &ClusterRecords, entries: &[Entry]) -> Result<bool, store::Error> {
     let key = schema::removed_key(&cx.this_host.id);
     let Some(entry) = entries.iter().find(|e| e.key == key) else { return Ok(false) };
     let Ok(removal) = schema::read::<Removal>(&key, &entry.value) else { return Ok(false) };
-    Ok(removal.at >= joined_at(cluster)? && cx.local.get(&schema::honoured_key(&removal))?.is_none())
+    Ok(removal.at >= joined_at(cluster)? && cx.local.get(&schema::processed_eviction_key(&removal))?.is_none())
 }

@@ -11,10 +11,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use store::LeaseId;
 
+/// Registers this host and renews its lease three times per TTL, until shutdown.
 pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
     let signal = &cx.threads.signal;
     let mut lease: Option<LeaseId> = None;
-    let (mut next, mut told) = (Instant::now(), false);
+    let (mut next, mut warned) = (Instant::now(), false);
     loop {
         let wakes = signal.wakes();
         if cx.threads.is_stopping() {
@@ -24,26 +25,26 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
             (lease, next) = (None, Instant::now());
         }
         if Instant::now() >= next {
-            let kept = match lease {
-                Some(lease) if is_underlay_changed(cx) => put_this_host(cx, lease).map(|()| lease),
+            let renewal = match lease {
+                Some(lease) if underlay_mtu_changed(cx) => put_this_host(cx, lease).map(|()| lease),
                 Some(lease) => cx.store.keep_alive(lease).map(|()| lease),
                 None => register(cx),
             };
             next = Instant::now() + cx.this_host.lease_ttl / 3;
-            if let Err(error) = &kept {
+            if let Err(error) = &renewal {
                 cx.records.report_failure(error);
-                if !std::mem::replace(&mut told, true) {
+                if !std::mem::replace(&mut warned, true) {
                     tracing::warn!(%error, "failed to register this host in the store; will retry");
                 }
                 next = Instant::now() + (cx.this_host.lease_ttl / 6).min(Duration::from_millis(500));
             }
-            told &= kept.is_err();
-            lease = match kept {
+            warned &= renewal.is_err();
+            lease = match renewal {
                 Ok(lease) => Some(lease),
-                // The lease may live on while the store is away.
+                // Only this error proves that the lease expired. A lease can survive a store outage.
                 Err(store::Error::NoLease { .. }) => {
-                    // Nor may the store be the one that it was in.
-                    cluster.reachability.look_again();
+                    // The lease may be missing because the store was replaced, so list the store again.
+                    cluster.reachability.request_relist();
                     None
                 }
                 Err(_) => lease,
@@ -59,7 +60,7 @@ fn register(cx: &Context) -> Result<LeaseId, store::Error> {
     put_this_host(cx, lease).map(|()| lease)
 }
 
-/// Writes this host's record, which the lease holds; its renewal comes next.
+/// Writes this host's record under `lease`, plus a permanent copy. Does not renew the lease.
 fn put_this_host(cx: &Context, lease: LeaseId) -> Result<(), store::Error> {
     let host = local_host_record(cx);
     cx.store.commit(schema::put_host(&host, lease).put(schema::known_key(&host.id), schema::json(&host)))?;
@@ -67,17 +68,16 @@ fn put_this_host(cx: &Context, lease: LeaseId) -> Result<(), store::Error> {
     Ok(())
 }
 
-/// This host has another address on the underlay, such as after a DHCP renewal: the others are told, and its
-/// overlays send from there.
+/// Changes this host's underlay address, publishes it to the cluster and updates the local overlays.
 pub(crate) fn set_address(cx: &Context, managers: &Managers, vtep: IpAddr, gossip: Option<SocketAddr>) {
-    let old = cx.this_host.move_to(HostAddress { vtep: Some(vtep), gossip });
+    let old = cx.this_host.replace_address(HostAddress { vtep: Some(vtep), gossip });
     tracing::warn!(old = old.vtep.map(tracing::field::display), new = %vtep, "underlay address changed");
     cx.records.reregister();
     reconcile_all(cx, managers);
 }
 
-/// Whether this host's underlay has changed since it was registered.
-fn is_underlay_changed(cx: &Context) -> bool {
+/// Returns whether the underlay MTU differs from the one that this host registered.
+fn underlay_mtu_changed(cx: &Context) -> bool {
     let registered = cx.registry.lock().hosts().get(&cx.this_host.id).map(|h| h.host.underlay_mtu);
     registered.is_some_and(|mtu| mtu != underlay_mtu(cx))
 }

@@ -1,120 +1,120 @@
-//! Following a store that several hosts share: a list, then its watch, for ever. What others did becomes part of the
-//! state in memory, and of the kernel's tables where it concerns them. The last view is kept
-//! ([`crate::records::cluster::snapshot`]), for a start while the store is away.
+//! Lists and then watches the shared store, applying other hosts' changes to the registry and the kernel. A cached
+//! snapshot ([`crate::records::cluster::snapshot`]) lets the daemon start during a store outage.
 
 use crate::context::Context;
-use crate::events::Notice;
+use crate::events::EventKind;
 use crate::host::addresses::local_host_record;
 use crate::locks::Lock;
-use crate::managers::overlay::lazy::forget_unfounded;
+use crate::managers::overlay::lazy::prune_gossip_only_peers;
 use crate::managers::set::Managers;
-use crate::ops::cluster::eviction::honour_removal;
+use crate::ops::cluster::eviction::handle_eviction;
 use crate::ops::cluster::liveness::host_changed;
-use crate::ops::cluster::migration::{last_view, load_own_records};
+use crate::ops::cluster::migration::{load_own_records, load_snapshot};
 use crate::ops::cluster::resync::{
-    TURN, assert_for_absent, assert_unrecorded, count_anew, is_replaced, reassert, settle_down,
+    POLL_INTERVAL, is_replaced, reload_revisions, restore_absent_hosts, restore_local_records, restore_lost_endpoints,
+    wait_for_peer_resync,
 };
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::outbox::drain_outbox;
 use crate::ops::network::parent::chain_locks;
 use crate::ops::network::remove::await_endpoints;
-use crate::ops::network::teardown::withdraw_local;
-use crate::ops::reconcile::intents::settle_stale;
+use crate::ops::network::teardown::teardown_local_network;
+use crate::ops::reconcile::intents::roll_back_stale_intents;
 use crate::ops::reconcile::recover::watch_sandboxes;
 use crate::ops::reconcile::repair::reconcile_all;
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::gossip_key::make_gossip_key;
+use crate::records::cluster::gossip_key::ensure_gossip_key;
 use crate::records::cluster::locators::renew_locators;
 use crate::records::cluster::outbox::load_outbox;
 use crate::records::cluster::reachability::WatchScope;
-use crate::records::cluster::restore::{network_lost, record_lost};
-use crate::records::cluster::snapshot::{keep_changes, keep_view};
-use crate::records::cluster::watch::{list_followed, watch_followed};
+use crate::records::cluster::restore::{restore_lost_endpoint, restore_lost_network};
+use crate::records::cluster::snapshot::{save_snapshot, update_snapshot};
+use crate::records::cluster::watch::{list_watched, start_watch};
 use crate::registry::apply::{SyncActions, adopt, apply};
-use crate::registry::needed_networks::follows_too_much;
+use crate::registry::needed_networks::watches_unused_network;
 use crate::registry::phase::Phase;
-use crate::registry::watch_scope::{Followed, Listed};
+use crate::registry::watch_scope::{Listed, WatchSet};
 use crate::{Error, schema};
 use model::Network;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use store::{Batch, Entry, EventKind, Txn, Watch};
+use store::{Batch, Entry, Txn, Watch};
 
-/// The pause between two tries to reach the store, at first and at most.
-const PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// Initial delay between attempts to reach the store. It doubles after each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// A watch, and when what it does not tell was looked at.
-struct Following {
+/// An open store watch, with the times of the last full listing and the last consistency check.
+struct ActiveWatch {
     watch: Watch,
     listed: Instant,
     compared: Instant,
 }
 
-/// Lists and watches; holds the engine only while it works for it.
 /// Watches the shared store until shutdown.
 pub(crate) fn watch_store(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
-    let mut following: Option<Following> = None;
-    let mut pause = PAUSE;
+    let mut active: Option<ActiveWatch> = None;
+    let mut backoff = INITIAL_BACKOFF;
     while !cx.threads.is_stopping() {
-        let step = match following.take() {
+        let step = match active.take() {
             None => list_shared(cx, managers, cluster).map(|watch| {
                 let now = Instant::now();
-                watch.map(|watch| Following { watch, listed: now, compared: now })
+                watch.map(|watch| ActiveWatch { watch, listed: now, compared: now })
             }),
-            Some(following) => follow_shared(cx, managers, cluster, following),
+            Some(active) => poll_watch(cx, managers, cluster, active),
         };
         match step {
             Ok(next) => {
-                following = next;
-                pause = PAUSE;
+                active = next;
+                backoff = INITIAL_BACKOFF;
             }
             Err(error) => {
                 cx.records.report_failure(&error);
 
-                std::thread::sleep(pause);
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                std::thread::sleep(backoff);
+                backoff = (backoff * 2).min(MAX_BACKOFF);
             }
         }
     }
 }
 
-/// Takes over everything that the store has; the watch that goes on from there. None: look again.
+/// Loads the shared store and returns a watch for later changes. Returns `None` if the store was replaced and must be
+/// listed again.
 fn list_shared(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<Option<Watch>, store::Error> {
     let mut scope = cluster.reachability.scope();
-    let (listed, watch) = watch_followed(cluster, &mut scope)?;
+    let (listed, watch) = start_watch(cluster, &mut scope)?;
     if is_replaced(cx, &listed) {
         drop(scope);
         let (entries, revision) = cx.store.list("")?;
         tracing::warn!(revision, "shared store was restored or replaced; rewriting this host's records");
-        // Until that is over, attaches are refused on a host that has just started.
-        let why = "the store was restored or replaced, and hosts are rewriting their records";
-        cluster.reachability.explain(why);
-        reassert(cx, managers, cluster, &entries)?;
-        count_anew(cx)?;
-        // Others do the same: what they hold is in the tables until then.
-        settle_down(cx);
-        assert_for_absent(cx)?;
-        cx.registry.lock().sync.set_seen(0);
+        // A host that has just started rejects attaches with this reason until the resync finishes.
+        let reason = "the store was restored or replaced, and hosts are rewriting their records";
+        cluster.reachability.explain(reason);
+        restore_local_records(cx, managers, cluster, &entries)?;
+        reload_revisions(cx)?;
+        // Keep the other hosts' endpoints in the peer tables while those hosts rewrite their records.
+        wait_for_peer_resync(cx);
+        restore_absent_hosts(cx)?;
+        cx.registry.lock().sync.set_revision(0);
         return Ok(None);
     }
     let first = cx.registry.lock().sync.first_pending();
-    take_over(cx, managers, cluster, &listed, Some(scope))?;
+    apply_listing(cx, managers, cluster, &listed, Some(scope))?;
     if first {
-        // The start was without the store: only now it is known whose everything is.
+        // The daemon started without the store, so resource ownership was unknown until now.
         reconcile_all(cx, managers);
         watch_sandboxes(cx);
     }
     Ok(Some(watch))
 }
 
-/// Puts this host on record for good, before it has anything that others might have to release.
-fn make_known(cx: &Context) -> Result<(), store::Error> {
+/// Writes this host's permanent record, which other hosts need in order to release its resources.
+fn put_known_host(cx: &Context) -> Result<(), store::Error> {
     let host = local_host_record(cx);
     cx.store.commit(Txn::new().put(schema::known_key(&cx.this_host.id), schema::json(&host))).map(drop)
 }
 
-fn take_over(
+fn apply_listing(
     cx: &Context,
     managers: &Managers,
     cluster: &ClusterRecords,
@@ -124,119 +124,120 @@ fn take_over(
     let entries = &listed.entries;
     let known = schema::known_key(&cx.this_host.id);
     if !entries.iter().any(|e| e.key == known) {
-        make_known(cx)?;
+        put_known_host(cx)?;
     }
-    make_gossip_key(cluster, entries)?;
+    ensure_gossip_key(cluster, entries)?;
     let mut registry = cx.registry.lock();
     let changes = adopt(&mut registry, &cx.this_host.id, listed, false);
     registry.sync.finish_listing();
     drop(registry);
     managers.deliver_changes(cx);
     drop(scope);
-    let tell = || cx.events.emit(Notice::StoreReachable, "", &cx.this_host.store_name, &[]);
-    let back = cluster.reachability.note_back(tell);
-    follow_changes(cx, managers, cluster, changes);
-    keep_view(cluster, entries, listed.revision);
-    if back {
-        make_up(cx, managers);
+    let notify = || cx.events.emit(EventKind::StoreReachable, "", &cx.this_host.store_name, &[]);
+    let reconnected = cluster.reachability.mark_reachable(notify);
+    run_sync_actions(cx, managers, cluster, changes);
+    save_snapshot(cluster, entries, listed.revision);
+    if reconnected {
+        catch_up(cx, managers);
     }
     Ok(())
 }
 
-/// What had to wait for the store.
-fn make_up(cx: &Context, managers: &Managers) {
+/// Runs the work that was deferred while the store was unreachable.
+fn catch_up(cx: &Context, managers: &Managers) {
     drain_outbox(cx, managers);
-    forget_unfounded(&managers.overlay, cx);
-    if let Err(error) = settle_stale(cx, managers) {
+    prune_gossip_only_peers(&managers.overlay, cx);
+    if let Err(error) = roll_back_stale_intents(cx, managers) {
         tracing::warn!(%error, "failed to clean up an interrupted operation; will retry");
     }
 }
 
-/// The next changes, if there are any in a moment. None: the store is to be listed.
-fn follow_shared(
+/// Applies the next batch of changes, or runs periodic checks if the watch is idle. Returns `None` if the store must be
+/// listed again.
+fn poll_watch(
     cx: &Context,
     managers: &Managers,
     cluster: &ClusterRecords,
-    mut at: Following,
-) -> Result<Option<Following>, store::Error> {
+    mut active: ActiveWatch,
+) -> Result<Option<ActiveWatch>, store::Error> {
     if !cluster.reachability.is_reachable() {
-        // Somebody was refused: whether the store is back, a list tells.
+        // Another thread reported an outage. Listing the store shows whether it has recovered.
         return Ok(None);
     }
     // Other threads add to the registry when they start watching a network.
     managers.deliver_changes(cx);
-    let Some(mut batch) = at.watch.recv_timeout(TURN)? else {
-        if cluster.reachability.owes.swap(false, Ordering::SeqCst) {
+    let Some(mut batch) = active.watch.recv_timeout(POLL_INTERVAL)? else {
+        if cluster.reachability.flush_pending.swap(false, Ordering::SeqCst) {
             drain_outbox(cx, managers);
         }
-        // One of ours may have made room for a network that could not be taken over.
-        let refused = cx.registry.lock().sync.has_postponed_networks();
-        let tries = if refused { cluster.reachability.refusals.load(Ordering::SeqCst) } else { 0 };
-        cluster.reachability.refusals.store(tries, Ordering::SeqCst);
-        if refused && at.listed.elapsed() > PAUSE * (1 << tries.min(7)) {
-            cluster.reachability.refusals.store(tries + 1, Ordering::SeqCst);
+        // Retry postponed networks with backoff, because the conflicting local network may have been removed.
+        let postponed = cx.registry.lock().sync.has_postponed_networks();
+        let tries = if postponed { cluster.reachability.load_failures.load(Ordering::SeqCst) } else { 0 };
+        cluster.reachability.load_failures.store(tries, Ordering::SeqCst);
+        if postponed && active.listed.elapsed() > INITIAL_BACKOFF * (1 << tries.min(7)) {
+            cluster.reachability.load_failures.store(tries + 1, Ordering::SeqCst);
             return Ok(None);
         }
         if cluster.reachability.relist.swap(false, Ordering::SeqCst) {
             return Ok(None);
         }
-        if at.compared.elapsed() > cx.this_host.lease_ttl / 3 {
-            at.compared = Instant::now();
-            // The watches of a store that was restored or replaced are silent.
+        if active.compared.elapsed() > cx.this_host.lease_ttl / 3 {
+            active.compared = Instant::now();
+            // Poll the revision, because a watch does not report that the store was restored or replaced.
             let (entries, revision) = cx.store.list(schema::HOSTS)?;
-            if revision < cx.registry.lock().sync.seen()
-                || misses_hosts(cx, &entries)
-                || follows_too_much(&cx.registry.lock())
+            if revision < cx.registry.lock().sync.revision()
+                || is_live_host_missing(cx, &entries)
+                || watches_unused_network(&cx.registry.lock())
             {
                 return Ok(None);
             }
-            assert_unrecorded(cx, managers, cluster);
+            restore_lost_endpoints(cx, managers, cluster);
             renew_locators(cluster)?;
             let removed = cx.registry.lock().sync.pending_eviction();
-            removed.into_iter().for_each(|removed| honour_removal(cx, managers, cluster, removed));
+            removed.into_iter().for_each(|removed| handle_eviction(cx, managers, cluster, removed));
         }
-        return Ok(Some(at));
+        return Ok(Some(active));
     };
-    // What has come meanwhile is programmed together.
+    // Merge the queued batches to update the kernel in one pass.
     while batch.events.len() < 4096 {
-        let Some(more) = at.watch.try_recv()? else { break };
-        batch = joined(batch, more);
+        let Some(more) = active.watch.try_recv()? else { break };
+        batch = merge_batches(batch, more);
     }
     let last = batch.events.iter().rev().find(|e| e.key == schema::ADDRESS_SPACE);
-    if last.is_some_and(|e| e.kind == EventKind::Delete) {
-        // Nobody deletes this but whoever deletes everything: a list tells what is left.
+    if last.is_some_and(|e| e.kind == store::EventKind::Delete) {
+        // This key is deleted only when the store is wiped, so list the store to see what remains.
         return Ok(None);
     }
 
     let changes = apply(&mut cx.registry.lock(), &cx.this_host.id, &batch.events, batch.revision);
     managers.deliver_changes(cx);
     let relist = changes.relist;
-    follow_changes(cx, managers, cluster, changes);
-    keep_changes(cluster, &batch);
-    Ok((!relist).then_some(at))
+    run_sync_actions(cx, managers, cluster, changes);
+    update_snapshot(cluster, &batch);
+    Ok((!relist).then_some(active))
 }
 
-/// Whether a host that lives as far as this one has heard is not in the list of those that do.
-fn misses_hosts(cx: &Context, entries: &[Entry]) -> bool {
+/// Returns whether a host that the registry considers alive is missing from `entries`.
+fn is_live_host_missing(cx: &Context, entries: &[Entry]) -> bool {
     let registry = cx.registry.lock();
     let mut alive = registry.hosts().values().filter(|h| h.missing_since.is_none());
     alive.any(|h| !entries.iter().any(|e| e.key == schema::host_key(&h.host.id)))
 }
 
-/// Makes the kernel follow what others did.
-fn follow_changes(cx: &Context, managers: &Managers, cluster: &ClusterRecords, changes: SyncActions) {
+/// Runs the follow-up actions that result from applying store changes to the registry.
+fn run_sync_actions(cx: &Context, managers: &Managers, cluster: &ClusterRecords, changes: SyncActions) {
     if changes.unregistered {
         cx.records.reregister();
     }
-    if let Some(Err(error)) = changes.unknown.then(|| make_known(cx)) {
+    if let Some(Err(error)) = changes.unknown.then(|| put_known_host(cx)) {
         cx.records.report_failure(&error);
     }
-    if let Some(removed) = changes.removed_here {
-        honour_removal(cx, managers, cluster, removed);
+    if let Some(removed) = changes.eviction {
+        handle_eviction(cx, managers, cluster, removed);
     }
-    // Endpoints first: a network goes when nothing is on it.
+    // Handle endpoints first, because only an empty network can be removed.
     for id in &changes.lost {
-        record_lost(cluster, id, &|id| detach(cx, managers, id));
+        restore_lost_endpoint(cluster, id, &|id| detach(cx, managers, id));
     }
     for network in &changes.removed {
         network_removed_elsewhere(cx, managers, cluster, network);
@@ -247,9 +248,9 @@ fn follow_changes(cx: &Context, managers: &Managers, cluster: &ClusterRecords, c
     }
 }
 
-/// A network that another host removed: what this host made for it goes.
+/// Removes the local resources of a network that another host deleted.
 fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &ClusterRecords, network: &Network) {
-    // Nobody finds it any more; who found it before fails at the store, and is waited for.
+    // Hide the network from new attaches, then wait for those in progress, which will fail to commit.
     cx.registry.lock().networks.enter(&network.id, Phase::Removing);
     await_endpoints(cx, network);
     let is_used = {
@@ -261,8 +262,8 @@ fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &Cluste
         used
     };
     if is_used {
-        // Nobody removes a network that has endpoints: its record was lost.
-        return network_lost(cluster, network);
+        // A network with endpoints cannot be removed, so the store must have lost its record.
+        return restore_lost_network(cluster, network);
     }
     let locks = network.parent.iter().flat_map(|parent| chain_locks(cx, parent));
     let _guard = cx.locks.take(locks.chain([Lock::Network(network.id.clone())]).collect::<Vec<_>>());
@@ -275,42 +276,42 @@ fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &Cluste
         parents.reverse();
         parents
     };
-    if let Err(error) = withdraw_local(cx, managers, network, &parents) {
+    if let Err(error) = teardown_local_network(cx, managers, network, &parents) {
         tracing::error!(network = %network.name, %error, "failed to clean up a network that another host removed");
     }
-    cx.events.emit(Notice::NetworkRemove, network.id.as_str(), network.name.as_str(), &[]);
+    cx.events.emit(EventKind::NetworkRemove, network.id.as_str(), network.name.as_str(), &[]);
 }
 
-/// At the start: takes the shared store's content over, or the last view of it.
+/// Loads the cached snapshot at startup, then the shared store if it is reachable.
 pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<(), Error> {
-    let (entries, kept) = last_view(cx)?;
+    let (entries, revision) = load_snapshot(cx)?;
     let own = load_own_records(cx, cluster, &entries)?;
-    for (network, addresses) in own.shims {
+    for (network, addresses) in own.host_access {
         managers.host_access.set_addresses(cx, &network, Some(addresses));
     }
     {
         let mut registry = cx.registry.lock();
         registry.sync.await_first_listing(own.endpoints);
-        // The kernel is compared as a whole afterwards.
-        adopt(&mut registry, &cx.this_host.id, &Listed { entries, revision: 0, parts: Followed::default() }, true);
-        registry.sync.set_seen(kept);
+        // The returned actions can be ignored because a full reconciliation follows.
+        adopt(&mut registry, &cx.this_host.id, &Listed { entries, revision: 0, parts: WatchSet::default() }, true);
+        registry.sync.set_revision(revision);
     }
     load_outbox(cluster)?;
     managers.deliver_changes(cx);
-    let away = |error| {
+    let report_outage = |error| {
         cx.records.report_failure(&error);
         tracing::warn!(%error, "shared store is unreachable; using the cached snapshot");
     };
-    match list_followed(cluster, |_, _| Ok(())) {
-        // A store that was restored is for the follower's patience: until then the last view stands.
+    match list_watched(cluster, |_, _| Ok(())) {
+        // Resyncing a restored store is slow, so leave it to the watcher thread and use the snapshot until then.
         Ok(listed) if is_replaced(cx, &listed) => {}
-        Ok(listed) => take_over(cx, managers, cluster, &listed, None).unwrap_or_else(away),
-        Err(error) => away(error),
+        Ok(listed) => apply_listing(cx, managers, cluster, &listed, None).unwrap_or_else(report_outage),
+        Err(error) => report_outage(error),
     }
     Ok(())
 }
 
-fn joined(mut first: Batch, more: Batch) -> Batch {
+fn merge_batches(mut first: Batch, more: Batch) -> Batch {
     first.revision = more.revision;
     first.events.extend(more.events);
     first

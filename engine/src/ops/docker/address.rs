@@ -1,18 +1,20 @@
-//! Addresses that stand alone for a while: an engine asks for an address before it names the endpoint that is to have
-//! it, and gives it back after that endpoint is gone. Such a claim's value says whose it is: `docker <host> <ms>`,
-//! engine, host and since when; while an endpoint has the address it is `endpoint <id>` as any other. Both changes are
-//! part of the endpoint's own transaction. One that no endpoint took in time is swept: whoever asked is gone.
+//! Reserves IP addresses for Docker, which requests an address before it creates the endpoint and releases the address
+//! after it deletes the endpoint.
+//!
+//! The claim of a reserved address has the value `docker <host> <timestamp in ms>`. While an endpoint uses the address,
+//! the value is the usual `endpoint <id>`. Both transitions are part of the endpoint's transaction. Reservations that
+//! no endpoint uses within the grace period are garbage collected.
 
 use crate::context::Context;
-use crate::managers::dhcp::acquire::not_by_plan;
+use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::probe::addresses::{
-    free_abandoned, look_at_vacant, probe_last, probe_next, refuse_answered, refuse_taken,
+    check_final_probe, ensure_addresses_unused, free_abandoned, probe_next, probe_vacant_addresses, send_final_probe,
 };
 use crate::managers::set::Managers;
-use crate::ops::endpoint::detach::detach_ended;
-use crate::ops::endpoint::offline_ipam::lend;
-use crate::ops::endpoint::outbox::settle_outbox;
-use crate::registry::reserved_addresses::{ReservedAddress, Wanted, owner};
+use crate::ops::endpoint::detach::detach_stale;
+use crate::ops::endpoint::offline_ipam::reserve_offline;
+use crate::ops::endpoint::outbox::flush_network_outbox;
+use crate::registry::reserved_addresses::{AddressRequest, ReservedAddress, owner};
 use crate::system::now;
 use crate::{Error, schema};
 use ipnet::IpNet;
@@ -21,42 +23,42 @@ use std::net::IpAddr;
 use std::time::Duration;
 use store::Txn;
 
-/// How often a dynamic address that another host was quicker with is asked for.
-const TRIES: usize = 64;
-/// How long the last probe for an address waits: Docker asks for the address alone, so no link is made meanwhile.
-const LAST_PROBE: Duration = Duration::from_millis(2);
+/// The maximum number of dynamic addresses to try when other hosts claim them first.
+const MAX_ATTEMPTS: usize = 64;
+/// How long to wait for a reply to the final probe. Unlike in a direct attach, link creation cannot overlap the wait.
+const FINAL_PROBE_TIMEOUT: Duration = Duration::from_millis(2);
 
-/// Claims an address of a network for an endpoint to come; with its subnet's prefix length.
-pub(super) fn claim_alone(
+/// Reserves an address for a future endpoint, and returns it with its subnet's prefix length.
+pub(super) fn reserve_address(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
+    runtime: Runtime,
     network: &NetworkId,
-    wanted: Wanted,
+    request: AddressRequest,
 ) -> Result<IpNet, Error> {
-    let known = cx.registry.lock().network(network.as_str())?.clone();
-    if known.settings.dhcp {
-        return Err(not_by_plan(&known.name));
+    let record = cx.registry.lock().network(network.as_str())?.clone();
+    if record.settings.dhcp {
+        return Err(ipam_driver_error(&record.name));
     }
     if let Some(reason) = cx.records.outage() {
-        let by_name = if let Wanted::Address(address) = wanted { Some(address) } else { None };
-        look_at_vacant(&managers.probe, cx, &known, by_name.as_slice())?;
-        let name = known.name.to_string();
-        return lend(cx, network, wanted)?.ok_or(Error::AwayAddress { network: name, reason });
+        let static_address = if let AddressRequest::Address(address) = request { Some(address) } else { None };
+        probe_vacant_addresses(&managers.probe, cx, &record, static_address.as_slice())?;
+        let name = record.name.to_string();
+        return reserve_offline(cx, network, request)?.ok_or(Error::NoOfflineAddress { network: name, reason });
     }
-    settle_outbox(cx, managers, network);
-    let known = cx.registry.lock().network(network.as_str())?.clone();
-    cx.records.watch_network(&known)?;
-    if let Wanted::Address(address) = wanted {
-        // Of a container that ended while nobody could be told of it.
-        let holders = cx.registry.lock().holders(&known, address);
-        detach_ended(cx, managers, holders)?;
+    flush_network_outbox(cx, managers, network);
+    let record = cx.registry.lock().network(network.as_str())?.clone();
+    cx.records.watch_network(&record)?;
+    if let AddressRequest::Address(address) = request {
+        // The address may still belong to a container that exited without the daemon being notified.
+        let holders = cx.registry.lock().holders(&record, address);
+        detach_stale(cx, managers, holders)?;
     }
-    for tries in 0..TRIES {
-        match try_claim(cx, managers, engine, network, wanted) {
+    for attempt in 0..MAX_ATTEMPTS {
+        match try_claim(cx, managers, runtime, network, request) {
             Ok(Some(claimed)) => return Ok(claimed),
             Ok(None) => {}
-            Err(error) if tries == 0 && error.is_network_full() => {
+            Err(error) if attempt == 0 && error.is_network_full() => {
                 free_abandoned(&managers.probe, cx, network.as_str())
             }
             Err(error) => return Err(error),
@@ -64,74 +66,77 @@ pub(super) fn claim_alone(
     }
     Err(Error::Conflict(
         ErrorCode::Busy,
-        format!("failed to allocate an IP address: other hosts claimed all {TRIES} candidates first; hint: try again"),
+        format!(
+            "failed to allocate an IP address: other hosts claimed all {MAX_ATTEMPTS} candidates first; hint: try again"
+        ),
     ))
 }
 
-fn await_last_probe(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
-    let probe = probe_last(&managers.probe, cx, network, &[address])?;
-    probe.map_or(Ok(()), |probe| refuse_answered(cx, network, &probe, None, LAST_PROBE))
+fn await_final_probe(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
+    let probe = send_final_probe(&managers.probe, cx, network, &[address])?;
+    probe.map_or(Ok(()), |probe| check_final_probe(cx, network, &probe, None, FINAL_PROBE_TIMEOUT))
 }
 
-/// None: another host, or a machine on the LAN, was quicker.
+/// Makes one attempt to reserve an address. Returns `None` if another host or a LAN device took the dynamic candidate.
 fn try_claim(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
+    runtime: Runtime,
     network: &NetworkId,
-    wanted: Wanted,
+    request: AddressRequest,
 ) -> Result<Option<IpNet>, Error> {
-    if let Wanted::Address(address) = wanted
-        && let Some(again) = asked_again(cx, network, address)
+    if let AddressRequest::Address(address) = request
+        && let Some(renewed) = renew_reservation(cx, network, address)
     {
-        return Ok(Some(again));
+        return Ok(Some(renewed));
     }
-    let known = cx.registry.lock().network(network.as_str())?.clone();
-    match wanted {
-        Wanted::Address(address) => refuse_taken(&managers.probe, cx, &known, &[address])?,
-        Wanted::In(_) => probe_next(&managers.probe, cx, &known),
+    let record = cx.registry.lock().network(network.as_str())?.clone();
+    match request {
+        AddressRequest::Address(address) => ensure_addresses_unused(&managers.probe, cx, &record, &[address])?,
+        AddressRequest::In(_) => probe_next(&managers.probe, cx, &record),
     }
     let (network, claimed) = {
         let mut registry = cx.registry.lock();
         let network = registry.network(network.as_str())?.clone();
-        let claimed = match wanted {
-            Wanted::Address(address) => registry.addresses.claim(&network, address),
-            Wanted::In(subnet) => {
-                let claimed = registry.addresses.plan_mut().claim_dynamic_in(&network.name, &subnet);
+        let claimed = match request {
+            AddressRequest::Address(address) => registry.addresses.claim(&network, address),
+            AddressRequest::In(subnet) => {
+                let claimed = registry.addresses.allocator_mut().claim_dynamic_in(&network.name, &subnet);
                 claimed.map_err(Error::ipam(&network.name))
             }
         };
         (network, claimed?)
     };
-    if matches!(wanted, Wanted::In(_)) && await_last_probe(cx, managers, &network, claimed.address).is_err() {
-        let _ = cx.registry.lock().addresses.plan_mut().release(&network.name, claimed.address);
+    if matches!(request, AddressRequest::In(_)) && await_final_probe(cx, managers, &network, claimed.address).is_err() {
+        let _ = cx.registry.lock().addresses.allocator_mut().release(&network.name, claimed.address);
         return Ok(None);
     }
     let (key, since) = (schema::claim_key(&network, claimed.address), now());
     let txn = Txn::new().exists(schema::network_key(&network.id)).absent(key.clone());
-    let committed = cx.store.commit(txn.put(key.clone(), owner(engine, &cx.this_host.id, since)));
+    let committed = cx.store.commit(txn.put(key.clone(), owner(runtime, &cx.this_host.id, since)));
     let outcome =
         committed.inspect_err(|e| cx.records.report_failure(e)).map_err(Error::store("claim", claimed.address));
     let mut registry = cx.registry.lock();
     match outcome {
         Ok(commit) => {
             let (network, address) = (network.id, claimed.address);
-            let fixed = matches!(wanted, Wanted::Address(_));
-            let claim = ReservedAddress { network, address, revision: commit.revision, since, fixed, called: None };
+            let fixed = matches!(request, AddressRequest::Address(_));
+            let claim =
+                ReservedAddress { network, address, revision: commit.revision, since, fixed, container_name: None };
             registry.addresses.reserve(key, claim);
             Ok(Some(claimed.cidr()))
         }
         Err(error) => {
-            let _ = registry.addresses.plan_mut().release(&network.name, claimed.address);
+            let _ = registry.addresses.allocator_mut().release(&network.name, claimed.address);
             if error.conflicting_key() != Some(key.as_str()) {
                 return Err(error);
             }
-            if error.conflicting_revision().is_none_or(|found| found > registry.sync.seen()) {
-                registry.addresses.note_others_claim(&key, &network.name, claimed.address);
+            if error.conflicting_revision().is_none_or(|found| found > registry.sync.revision()) {
+                registry.addresses.add_remote_claim(&key, &network.name, claimed.address);
             }
-            match wanted {
-                Wanted::In(_) => Ok(None),
-                Wanted::Address(address) => Err(Error::Conflict(
+            match request {
+                AddressRequest::In(_) => Ok(None),
+                AddressRequest::Address(address) => Err(Error::Conflict(
                     ErrorCode::AddressInUse,
                     format!("network {}: address {address} is already in use on another host", network.name),
                 )),
@@ -140,12 +145,12 @@ fn try_claim(
     }
 }
 
-/// An address that this host claimed already and that no endpoint has: a client that lost the answer asks again,
-/// and so does an engine that was killed in between.
-fn asked_again(cx: &Context, network: &NetworkId, address: IpAddr) -> Option<IpNet> {
+/// Renews and returns this host's unused reservation of `address`, if there is one. A runtime repeats its request if it
+/// lost the response or was restarted.
+fn renew_reservation(cx: &Context, network: &NetworkId, address: IpAddr) -> Option<IpNet> {
     let mut registry = cx.registry.lock();
-    let known = registry.networks.get(network)?;
-    let (key, subnet) = (schema::claim_key(known, address), known.subnet_of(address)?.prefix);
+    let record = registry.networks.get(network)?;
+    let (key, subnet) = (schema::claim_key(record, address), record.subnet_of(address)?.prefix);
     registry.reserved_for(network, &key)?.since = now();
     IpNet::new(address, subnet.prefix_len()).ok()
 }

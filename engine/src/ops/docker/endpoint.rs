@@ -1,22 +1,22 @@
-//! Endpoints whose link an engine takes over (Docker): reserved, staged, live, returned, gone. Each step may come
-//! twice, and after a restart: an engine that lost an answer asks again.
+//! Handles Docker's endpoint callbacks, which move a handoff through its stages: reserved, staged, live and returned.
+//! Every callback is idempotent, even across a daemon restart, because Docker retries when it loses a response.
 //!
-//! The endpoint's record says the same all the time; how far it is stands in this host's own store (`handed/<eid>/`),
-//! so that joining and leaving need no shared store. That record comes before the first message to the kernel.
+//! The stage is saved in the local store (`handed/<eid>/`) instead of the endpoint record, so joining and leaving work
+//! without the shared store. It is saved before any change to the kernel.
 
 use crate::context::Context;
-use crate::events::Notice;
+use crate::events::EventKind;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
+use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::docker::link::{has_way_to, stage_link};
+use crate::ops::docker::link::{has_dns_route, stage_link};
 use crate::ops::docker::network::bound_network;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::remove_endpoint_links;
 use crate::ops::network::parent::ensure_parent;
 use crate::persist::{find_handoff, set_handoff};
-use crate::place::HOST;
 use crate::registry::request::EndpointRequest;
 use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -27,64 +27,64 @@ use model::{
 use plan::Route;
 use std::path::Path;
 
-/// What an engine says of an endpoint to come. Addresses that it gives were asked for beforehand, or chosen by itself.
+/// A runtime's parameters for a new endpoint. The runtime has either reserved the addresses or allocated them itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EngineEndpoint {
+pub struct RuntimeEndpoint {
     /// IPv4 address with its subnet's prefix length.
     pub addr: Option<Ipv4Net>,
     /// IPv6 address with its subnet's prefix length.
     pub addrv6: Option<Ipv6Net>,
     /// MAC address.
     pub mac: Option<MacAddr>,
-    /// What the link is to be called in its sandbox.
+    /// Requested interface name inside the sandbox.
     pub ifname: Option<LinkName>,
 }
 
-/// A link that waits for an engine, and what the engine is to do with it.
+/// A link that is ready to be moved into a sandbox, and the configuration that the runtime must apply to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedLink {
     /// The link's name in the host's namespace.
     pub link: String,
-    /// What it is to be called in its sandbox, if somebody said so.
+    /// Interface name inside the sandbox, if one was requested.
     pub ifname: Option<LinkName>,
-    /// The routes that it is to have, besides those of its addresses.
+    /// Routes to add, in addition to the connected routes of the link's addresses.
     pub routes: Vec<Route>,
-    /// Whether the engine may give a way out of its own where there is no default route among them.
-    pub lets_out: bool,
+    /// Whether the runtime may provide its own default gateway if `routes` has no default route.
+    pub allows_runtime_gateway: bool,
 }
 
-fn owner(engine: Runtime, endpoint: &str) -> Owner {
-    Owner { engine, container: endpoint.into(), ifname: String::new() }
+fn owner(runtime: Runtime, endpoint: &str) -> Owner {
+    Owner { engine: runtime, container: endpoint.into(), ifname: String::new() }
 }
 
-/// Makes the record of an engine's endpoint on a network of the engine's; what it has.
+/// Creates an endpoint without a link, and returns its addresses. `network` and `endpoint` are the runtime's IDs.
 pub(crate) fn create_endpoint(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
+    runtime: Runtime,
     network: &str,
     endpoint: &str,
-    wish: &EngineEndpoint,
+    request: &RuntimeEndpoint,
 ) -> Result<EndpointInterface, Error> {
-    let owner = owner(engine, endpoint);
-    let _turn = cx.locks.take([Lock::Owner(owner.clone())]);
-    if let Some(there) = handoff_to(cx, &owner) {
-        return same_or_conflict(&there, wish);
+    let owner = owner(runtime, endpoint);
+    let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
+    if let Some(existing) = find_by_owner(cx, &owner) {
+        return match_existing(&existing, request);
     }
-    let on = bound_network(cx, engine, network)?;
-    let name = Name::new(NameKind::Endpoint, &format!("{engine}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
-    let assigned = EndpointInterface { addr: wish.addr, addrv6: wish.addrv6, mac: None };
+    let record = bound_network(cx, runtime, network)?;
+    let name = Name::new(NameKind::Endpoint, &format!("{runtime}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
+    let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, mac: None };
     let workload = Workload {
         request: EndpointRequest {
             owner: Some(owner),
-            mac: wish.mac,
-            ifname: wish.ifname.clone(),
+            mac: request.mac,
+            ifname: request.ifname.clone(),
             ..EndpointRequest::default()
         },
-        namespace: on_host(cx),
+        namespace: host_attachment(cx),
         handoff: Some(HandoffRequest { network: network.into(), name, assigned }),
     };
-    let attached = attach(cx, managers, on.id.as_str(), &workload)?;
+    let attached = attach(cx, managers, record.id.as_str(), &workload)?;
     let mut interface = EndpointInterface { addr: None, addrv6: None, mac: attached.mac };
     for address in attached.addresses {
         match address {
@@ -95,27 +95,27 @@ pub(crate) fn create_endpoint(
     Ok(interface)
 }
 
-/// Makes an endpoint's link, for the engine to move it into the namespace of this file.
+/// Creates an endpoint's link on the host, for the runtime to move into the namespace at `sandbox`.
 pub(crate) fn join_endpoint(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
+    runtime: Runtime,
     endpoint: &str,
     sandbox: &Path,
 ) -> Result<JoinedLink, Error> {
-    let owner = owner(engine, endpoint);
-    let _turn = cx.locks.take([Lock::Owner(owner.clone())]);
+    let owner = owner(runtime, endpoint);
+    let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
-    let there = handoff_to(cx, &owner).ok_or_else(missing)?;
-    let on = cx.registry.lock().networks.get(&there.network).cloned().ok_or_else(missing)?;
-    // A parent's lock comes before an endpoint's.
-    ensure_parent(cx, &on)?;
-    let id = there.id;
+    let existing = find_by_owner(cx, &owner).ok_or_else(missing)?;
+    let record = cx.registry.lock().networks.get(&existing.network).cloned().ok_or_else(missing)?;
+    // Lock order: the parent must be locked before the endpoint.
+    ensure_parent(cx, &record)?;
+    let id = existing.id;
     let _guard = cx.locks.endpoint(&id);
     let (network, endpoint, handoff) = find_handoff(cx, &id).ok_or_else(missing)?;
     if endpoint.attachment.path != Path::new(HOST) {
-        // It left the sandbox that it was in without a word.
-        cx.registry.lock().endpoints.move_to(&id, on_host(cx));
+        // The endpoint left its previous sandbox without a `Leave` call.
+        cx.registry.lock().endpoints.move_to(&id, host_attachment(cx));
     }
     let staged = Handoff { stage: Stage::Staged, sandbox: Some(sandbox.into()), attachment: None, ..handoff.clone() };
     set_handoff(cx, staged)?;
@@ -133,61 +133,68 @@ pub(crate) fn join_endpoint(
         }
     };
     let attributes = [("network", network.name.to_string()), ("sandbox", sandbox.display().to_string())];
-    cx.events.emit(Notice::EndpointConnect, id.as_str(), endpoint.name.as_str(), &attributes);
+    cx.events.emit(EventKind::EndpointConnect, id.as_str(), endpoint.name.as_str(), &attributes);
     let driver = network.settings.driver;
-    // There is no way out by a dummy, and an engine has one default route to give, without a metric.
+    // A dummy parent has no external connectivity, so it must not take the container's only default route.
     let mut network = network;
     network.settings.internal |= network.has_own_dummy();
     let mut routes = plan::endpoint(&network, &endpoint).routes;
-    if let Some(server) = plan::dns::on_lan(&network).filter(|server| has_way_to(cx, *server, &id, sandbox)) {
-        // An engine's routes have no metric, and a second one to the same place would keep the container from
+    if let Some(server) = plan::dns::on_lan(&network).filter(|server| has_dns_route(cx, *server, &id, sandbox)) {
+        // Docker's routes have no metric, so a second route to the DNS server would prevent the container from
         // starting.
         routes.retain(|route| route.destination.addr() != server);
     }
-    routes.iter_mut().for_each(|route| give_next_hop(route, &network, &endpoint));
+    routes.iter_mut().for_each(|route| add_next_hop(route, &network, &endpoint));
     let ifname = endpoint.ifname;
-    Ok(JoinedLink { link, ifname, routes, lets_out: driver.is_overlay() && !network.settings.internal })
+    Ok(JoinedLink { link, ifname, routes, allows_runtime_gateway: driver.is_overlay() && !network.settings.internal })
 }
 
-/// The engine is about to bring an endpoint's link back. One that is not known was gone before.
-pub(crate) fn leave_endpoint(cx: &Context, engine: Runtime, endpoint: &str) -> Result<(), Error> {
-    let owner = owner(engine, endpoint);
-    let _turn = cx.locks.take([Lock::Owner(owner.clone())]);
-    let Some(id) = handoff_to(cx, &owner).map(|e| e.id) else { return Ok(()) };
+/// Records that the runtime is about to move an endpoint's link back to the host. Ignores unknown endpoints.
+pub(crate) fn leave_endpoint(cx: &Context, runtime: Runtime, endpoint: &str) -> Result<(), Error> {
+    let owner = owner(runtime, endpoint);
+    let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
+    let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
     let Some((_, endpoint, handoff)) = find_handoff(cx, &id) else { return Ok(()) };
     if handoff.stage != Stage::Reserved {
         set_handoff(cx, Handoff { stage: Stage::Returned, ..handoff })?;
-        cx.events.emit(Notice::EndpointDisconnect, id.as_str(), endpoint.name.as_str(), &[]);
+        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), endpoint.name.as_str(), &[]);
     }
     Ok(())
 }
 
-/// Takes an engine's endpoint away, wherever its link is. One that is not known was gone before.
-pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, engine: Runtime, endpoint: &str) -> Result<(), Error> {
-    let owner = owner(engine, endpoint);
-    let _turn = cx.locks.take([Lock::Owner(owner.clone())]);
-    let Some(id) = handoff_to(cx, &owner).map(|e| e.id) else { return Ok(()) };
+/// Deletes a runtime's endpoint and its link, in whichever namespace the link is. Ignores unknown endpoints.
+pub(crate) fn delete_endpoint(
+    cx: &Context,
+    managers: &Managers,
+    runtime: Runtime,
+    endpoint: &str,
+) -> Result<(), Error> {
+    let owner = owner(runtime, endpoint);
+    let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
+    let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
     detach(cx, managers, &id)
 }
 
-/// The endpoint of an owner on this host, but one that is going.
-fn handoff_to(cx: &Context, owner: &Owner) -> Option<Endpoint> {
+/// Returns the local handoff endpoint that belongs to `owner`.
+fn find_by_owner(cx: &Context, owner: &Owner) -> Option<Endpoint> {
     let registry = cx.registry.lock();
     let known = |id: &EndpointId| registry.endpoints.get(id).filter(|e| e.owner.as_ref() == Some(owner));
     registry.runtimes.handoffs().keys().find_map(known).cloned()
 }
 
-/// Where an endpoint stands that is in no sandbox.
-pub(crate) fn on_host(cx: &Context) -> Attachment {
+/// Returns the attachment of an endpoint that is in the host's namespace instead of a sandbox.
+pub(crate) fn host_attachment(cx: &Context) -> Attachment {
     Attachment { path: HOST.into(), namespace: cx.this_host.namespace.clone(), process: None, sandbox: None }
 }
 
-/// A routed link needs no next hop, as nobody on it answers ARP. But Docker sets a default route without one beside
-/// those of the container's other networks, which the kernel refuses; of those with one it sets one network's. Any
-/// address of the subnet will do, except the endpoint's own.
-fn give_next_hop(route: &mut Route, network: &Network, endpoint: &Endpoint) {
+/// Adds a next hop to a default route that has none.
+///
+/// A routed link does not use ARP and needs no next hop. However, Docker adds a default route without a next hop even
+/// if the container already has one, which the kernel rejects. Among routes with a next hop, Docker picks only one. Any
+/// address in the subnet works, except the endpoint's own.
+fn add_next_hop(route: &mut Route, network: &Network, endpoint: &Endpoint) {
     if route.destination.prefix_len() > 0 || route.via.is_some() {
         return;
     }
@@ -198,16 +205,16 @@ fn give_next_hop(route: &mut Route, network: &Network, endpoint: &Endpoint) {
     route.via = gateway.or_else(others);
 }
 
-/// What an endpoint that is there has, if that is what is asked for.
-fn same_or_conflict(there: &Endpoint, wish: &EngineEndpoint) -> Result<EndpointInterface, Error> {
-    let has = &there.ep_iface;
-    let mac = wish.mac.is_none_or(|mac| has.mac == Some(mac));
-    let given = wish.addr.is_some() || wish.addrv6.is_some();
-    if mac && (!given || (wish.addr == has.addr && wish.addrv6 == has.addrv6)) {
-        return Ok(has.clone());
+/// Handles a repeated create request: returns the existing endpoint's addresses, or fails if the request differs.
+fn match_existing(existing: &Endpoint, request: &RuntimeEndpoint) -> Result<EndpointInterface, Error> {
+    let current = &existing.ep_iface;
+    let mac = request.mac.is_none_or(|mac| current.mac == Some(mac));
+    let has_addresses = request.addr.is_some() || request.addrv6.is_some();
+    if mac && (!has_addresses || (request.addr == current.addr && request.addrv6 == current.addrv6)) {
+        return Ok(current.clone());
     }
     Err(Error::Conflict(
         ErrorCode::EndpointExists,
-        format!("endpoint {} already exists with different IP addresses", there.name),
+        format!("endpoint {} already exists with different IP addresses", existing.name),
     ))
 }

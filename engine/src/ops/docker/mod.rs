@@ -1,5 +1,7 @@
-//! Docker asks in steps and does much itself: pools before their network, addresses before their endpoint, and it moves
-//! the endpoint's link into the container. What other engines ask is one call ([`crate::ops::endpoint`]).
+//! Operations for Docker's multi-step plugin protocol.
+//!
+//! Docker requests pools before it creates a network, requests addresses before it creates an endpoint, and moves the
+//! link into the container itself. Other runtimes make a single call to [`crate::ops::attach`].
 
 mod address;
 pub(crate) mod endpoint;

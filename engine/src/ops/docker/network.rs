@@ -1,13 +1,14 @@
-//! An engine's networks: each stands for one of ours. One that was made for the engine says so by a label, and goes
-//! with the engine's; one that existed already is bound by a note in this host's own store
-//! (`engine-network/<engine>/<id>/`), and stays.
+//! Maps a container runtime's networks to Trunkline networks.
+//!
+//! A network that is created for the runtime carries a label and is removed with the runtime's network. An existing
+//! network is mapped by a binding in the local store (`engine-network/<runtime>/<id>/`) and outlives that binding.
 
 use crate::context::Context;
-use crate::events::Notice;
+use crate::events::EventKind;
 use crate::locks::Lock;
-use crate::managers::dhcp::acquire::not_by_plan;
+use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
-use crate::ops::docker::pending_pools::{forget_pools, forget_pools_of, restore_pools, take_pools};
+use crate::ops::docker::pending_pools::{delete_network_pool_records, delete_pool_records, restore_pools, take_pools};
 use crate::ops::endpoint::detach::detach;
 use crate::ops::network::create::create_network;
 use crate::ops::network::remove::force_remove_network;
@@ -21,91 +22,96 @@ use store::Txn;
 
 pub(crate) const PREFIX: &str = "engine-network/";
 
-/// What an engine says of a network of its own.
+/// A container runtime's description of one of its networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EngineNetwork {
-    /// The engine's identifier.
+pub struct RuntimeNetwork {
+    /// The runtime's ID for the network.
     pub id: String,
-    /// The network that it stands for, if that exists already; none: one is made.
+    /// The existing Trunkline network to bind to. If `None`, a network is created from `spec`.
     pub existing: Option<String>,
-    /// The network as it would be made. Its ranges are those that the engine asked pools for.
+    /// The requested configuration. IP ranges are taken from the pools that the runtime requested earlier.
     pub spec: NetworkSpec,
 }
 
-fn key(engine: Runtime, id: &str) -> String {
-    format!("{PREFIX}{engine}/{id}/")
+fn key(runtime: Runtime, id: &str) -> String {
+    format!("{PREFIX}{runtime}/{id}/")
 }
 
-/// Has an engine's network stand for one of ours, which is made unless it is to exist.
+/// Maps a runtime's network to an existing Trunkline network, or creates one for it. Idempotent.
 pub(crate) fn bind_network(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
-    asked: &EngineNetwork,
+    runtime: Runtime,
+    request: &RuntimeNetwork,
 ) -> Result<NetworkCreated, Error> {
-    let _turn = cx.locks.take([Lock::EngineNetwork(engine, asked.id.clone())]);
-    if let Ok(network) = bound_network(cx, engine, &asked.id) {
-        // A first try may have made the network and no more.
-        forget_pools_of(cx, &network)?;
+    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, request.id.clone())]);
+    if let Ok(network) = bound_network(cx, runtime, &request.id) {
+        // An earlier attempt may have created the network without deleting its pending pools.
+        delete_network_pool_records(cx, &network)?;
         return Ok(NetworkCreated { id: network.id, warnings: Vec::new() });
     }
-    match &asked.existing {
-        Some(name) => bind_existing(cx, engine, asked, name),
-        None => make_bound(cx, managers, engine, asked),
+    match &request.existing {
+        Some(name) => bind_existing(cx, runtime, request, name),
+        None => create_bound(cx, managers, runtime, request),
     }
 }
 
-fn bind_existing(cx: &Context, engine: Runtime, asked: &EngineNetwork, name: &str) -> Result<NetworkCreated, Error> {
+fn bind_existing(
+    cx: &Context,
+    runtime: Runtime,
+    request: &RuntimeNetwork,
+    name: &str,
+) -> Result<NetworkCreated, Error> {
     let network = cx.registry.lock().network(name)?.clone();
-    let (kind, wanted) = (network.settings.driver.kind(), &asked.spec.driver);
-    if kind.to_string() != *wanted {
+    let (kind, requested) = (network.settings.driver.kind(), &request.spec.driver);
+    if kind.to_string() != *requested {
         return Err(Error::Invalid(
             ErrorCode::NetworkMismatch,
-            format!("network {name} uses the {kind} driver, not {wanted}; hint: use -d trunkline-{kind}"),
+            format!("network {name} uses the {kind} driver, not {requested}; hint: use -d trunkline-{kind}"),
         ));
     }
-    for text in &asked.spec.subnets {
-        let known = |s: &model::Subnet| s.prefix.to_string() == *text;
+    for subnet in &request.spec.subnets {
+        let known = |s: &model::Subnet| s.prefix.to_string() == *subnet;
         if !network.subnets.iter().any(known) {
-            let own: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
+            let available: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
             return Err(Error::Invalid(
                 ErrorCode::NetworkMismatch,
                 format!(
-                    "Docker chose subnet {text}, but network {name} uses {}; hint: add --ipam-driver trunkline \
+                    "Docker chose subnet {subnet}, but network {name} uses {}; hint: add --ipam-driver trunkline \
                      --ipam-opt network={name}, and either omit --subnet or specify one of the network's subnets",
-                    own.join(", ")
+                    available.join(", ")
                 ),
             ));
         }
     }
-    if asked.spec.internal && !network.settings.internal {
+    if request.spec.internal && !network.settings.internal {
         return Err(Error::Invalid(
             ErrorCode::NetworkMismatch,
             format!("network {name} is not internal; hint: omit --internal"),
         ));
     }
-    note_binding(cx, engine, &asked.id, &network)?;
+    save_binding(cx, runtime, &request.id, &network)?;
     Ok(NetworkCreated { id: network.id, warnings: Vec::new() })
 }
 
-fn note_binding(cx: &Context, engine: Runtime, id: &str, network: &Network) -> Result<(), Error> {
-    let binding = Binding { engine, id: id.to_owned(), network: network.id.clone() };
-    let txn = Txn::new().put(key(engine, id), schema::json(&binding));
+fn save_binding(cx: &Context, runtime: Runtime, id: &str, network: &Network) -> Result<(), Error> {
+    let binding = Binding { engine: runtime, id: id.to_owned(), network: network.id.clone() };
+    let txn = Txn::new().put(key(runtime, id), schema::json(&binding));
     commit_to(&*cx.local, "save the Docker mapping of network", &network.name, txn)?;
-    cx.registry.lock().runtimes.bind(engine, id, network.id.clone());
-    tell_holds(cx);
-    let attributes = [("engine", engine.to_string()), ("engine_network", id.to_owned())];
-    cx.events.emit(Notice::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
+    cx.registry.lock().runtimes.bind(runtime, id, network.id.clone());
+    publish_holds(cx);
+    let attributes = [("engine", runtime.to_string()), ("engine_network", id.to_owned())];
+    cx.events.emit(EventKind::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
     Ok(())
 }
 
-/// The networks that Docker has here while it can't ask this daemon: none of their containers would start.
+/// Reports networks that Docker uses while the plugin is disabled, because their containers cannot start.
 pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
     if cx.this_host.serves_docker {
         return Vec::new();
     }
     let registry = cx.registry.lock();
-    let made_here = |network: &Network| {
+    let created_locally = |network: &Network| {
         network.labels.contains_key(&label(Runtime::Docker)) && originates_from(network, cx.records.origin())
     };
     let is_bound = |network: &Network| registry.runtimes.bindings().values().any(|id| *id == network.id);
@@ -113,32 +119,32 @@ pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
                    --docker`, or remove the Docker network";
     registry
         .ready_networks()
-        .filter(|n| made_here(n) || is_bound(n))
+        .filter(|n| created_locally(n) || is_bound(n))
         .map(|n| Finding::new(FindingCode::DockerPluginDisabled, "network", &n.name, problem))
         .collect()
 }
 
-fn tell_holds(cx: &Context) {
+fn publish_holds(cx: &Context) {
     if let Err(error) = cx.records.publish_holds() {
         tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
     }
 }
 
-fn make_bound(
+fn create_bound(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
-    asked: &EngineNetwork,
+    runtime: Runtime,
+    request: &RuntimeNetwork,
 ) -> Result<NetworkCreated, Error> {
-    let mut spec = asked.spec.clone();
-    spec.labels.insert(label(engine), asked.id.clone());
+    let mut spec = request.spec.clone();
+    spec.labels.insert(label(runtime), request.id.clone());
     if spec.name.is_empty() {
-        spec.name = format!("{engine}-{}", asked.id.get(..12).unwrap_or(&asked.id));
+        spec.name = format!("{runtime}-{}", request.id.get(..12).unwrap_or(&request.id));
     }
     if !spec.subnets.is_empty() && spec.resolve()?.settings.dhcp {
-        return Err(not_by_plan(&spec.name));
+        return Err(ipam_driver_error(&spec.name));
     }
-    // The LAN's router may have been named as one to be left out, before it was known that it is the gateway.
+    // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
     let pools = take_pools(cx, &mut spec)?;
     match create_network(cx, managers, &spec) {
@@ -146,7 +152,7 @@ fn make_bound(
             for warning in &created.warnings {
                 tracing::warn!(network = spec.name, "{warning}");
             }
-            forget_pools(cx, pools.iter().map(|pool| pool.id))?;
+            delete_pool_records(cx, pools.iter().map(|pool| pool.id))?;
             Ok(created)
         }
         Err(error) => {
@@ -156,40 +162,41 @@ fn make_bound(
     }
 }
 
-/// The network that stands for one of an engine's.
-pub(super) fn bound_network(cx: &Context, engine: Runtime, id: &str) -> Result<Network, Error> {
-    let (registry, label) = (cx.registry.lock(), label(engine));
-    let made = |n: &&Network| n.labels.get(&label).is_some_and(|l| l == id);
-    let found = match registry.runtimes.bindings().get(&(engine, id.to_owned())) {
+/// Returns the Trunkline network that the runtime's network `id` maps to.
+pub(super) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
+    let (registry, label) = (cx.registry.lock(), label(runtime));
+    let has_label = |n: &&Network| n.labels.get(&label).is_some_and(|l| l == id);
+    let found = match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
         Some(network) => registry.networks.get(network),
-        None => registry.networks.values().find(made),
+        None => registry.networks.values().find(has_label),
     };
-    let settled = found.filter(|n| registry.networks.is_ready(&n.id));
+    let ready = found.filter(|n| registry.networks.is_ready(&n.id));
     let hint = "; hint: the underlying Trunkline network was removed, so remove the Docker network with `docker \
                 network rm` and create it again";
-    settled.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
+    ready.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
 }
 
-/// An engine removes a network. What was made for it goes; one that is not known was gone before.
-pub(crate) fn unbind_network(cx: &Context, managers: &Managers, engine: Runtime, id: &str) -> Result<(), Error> {
-    let _turn = cx.locks.take([Lock::EngineNetwork(engine, id.to_owned())]);
-    // The engine has no endpoints on it any more, whatever we remember.
-    let left: Vec<EndpointId> = {
+/// Removes the mapping of a runtime's network, and the Trunkline network if it was created for the runtime. Ignores
+/// unknown networks.
+pub(crate) fn unbind_network(cx: &Context, managers: &Managers, runtime: Runtime, id: &str) -> Result<(), Error> {
+    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, id.to_owned())]);
+    // A runtime only removes empty networks, so any remaining endpoints are stale.
+    let stale: Vec<EndpointId> = {
         let registry = cx.registry.lock();
         registry.runtimes.handoffs().values().filter(|h| h.network == id).map(|h| h.endpoint.clone()).collect()
     };
-    for endpoint in left {
+    for endpoint in stale {
         let _guard = cx.locks.endpoint(&endpoint);
         detach(cx, managers, &endpoint)?;
     }
-    let bound = cx.registry.lock().runtimes.bindings().contains_key(&(engine, id.to_owned()));
+    let bound = cx.registry.lock().runtimes.bindings().contains_key(&(runtime, id.to_owned()));
     if bound {
-        commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(engine, id)))?;
-        cx.registry.lock().runtimes.unbind(engine, id);
-        tell_holds(cx);
+        commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(runtime, id)))?;
+        cx.registry.lock().runtimes.unbind(runtime, id);
+        publish_holds(cx);
         return Ok(());
     }
-    match bound_network(cx, engine, id) {
+    match bound_network(cx, runtime, id) {
         Ok(network) => force_remove_network(cx, managers, network.id.as_str()).map(drop),
         Err(Error::NotFound { .. }) => Ok(()),
         Err(error) => Err(error),
@@ -198,7 +205,7 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, engine: Runtime,
 
 pub(crate) fn load_bindings(cx: &Context) -> Result<(), Error> {
     let mut all: Vec<Binding> = schema::list(cx.local.as_ref(), PREFIX)?;
-    // An earlier version noted Podman's, too, and heard of no end of theirs.
+    // Earlier versions also saved Podman bindings. Skip them, because Podman does not report network removal.
     all.retain(|binding| binding.engine == Runtime::Docker);
     all.into_iter().for_each(|binding| cx.registry.lock().runtimes.bind(binding.engine, &binding.id, binding.network));
     Ok(())
@@ -210,7 +217,7 @@ mod tests {
     use crate::test_host::TestHost;
 
     #[test]
-    fn networks_of_docker_without_its_plugin_are_told() {
+    fn check_reports_docker_networks_when_plugin_is_disabled() {
         let mut host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         host.attach_docker(&network);
@@ -218,7 +225,7 @@ mod tests {
         assert_eq!(check_plugin(&host.engine.cx), []);
         host.serves_docker = false;
         host.restart();
-        let told: Vec<String> = check_plugin(&host.engine.cx).into_iter().map(|found| found.name).collect();
-        assert_eq!(told, ["n"]);
+        let reported: Vec<String> = check_plugin(&host.engine.cx).into_iter().map(|found| found.name).collect();
+        assert_eq!(reported, ["n"]);
     }
 }

@@ -8,55 +8,61 @@ use crate::schema::PENDING_POOLS;
 use crate::schema::access::commit_to;
 use crate::{Error, schema};
 use ipam::{Holder, PoolSpec};
-use ipnet::IpNet;
 use model::view::Finding;
 use model::{FindingCode, Name, Network, NetworkSpec};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use store::Txn;
 
-/// The network that has this subnet with this range.
-pub(super) fn network_of_pool(cx: &Context, subnet: &IpNet, range: Option<model::AddressRange>) -> Option<Network> {
-    let registry = cx.registry.lock();
-    let has = |n: &&Network| n.subnets.iter().any(|s| s.prefix == *subnet && s.range == range);
-    registry.ready_networks().filter(|n| !n.settings.dhcp).find(has).cloned()
+/// Returns whether `network` has exactly this pool. DHCP networks have no pools.
+///
+/// Pools must be unique, because Docker's address requests identify neither the network nor the parent.
+pub(super) fn has_pool(network: &Network, id: &PoolId) -> bool {
+    !network.settings.dhcp && network.subnets.iter().any(|s| s.prefix == id.subnet && s.range == id.range)
 }
 
-/// Makes room for a network: takes the pools of its subnets out of the plan. Ranges are theirs, not the request's.
+/// Returns the ready network that owns the pool, if any.
+pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
+    cx.registry.lock().ready_networks().find(|network| has_pool(network, id)).cloned()
+}
+
+/// Removes the pending pools for `spec`'s subnets from IPAM so that the new network can use them, and adds their ranges
+/// to `spec`. Returns the removed pools.
 pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<PendingPool>, Error> {
     let mut registry = cx.registry.lock();
     let mut taken: Vec<PendingPool> = Vec::new();
-    for text in &spec.subnets {
-        let here = |p: &&PendingPool| p.id.subnet.to_string() == *text;
-        // Of several with ranges of their own, the one whose addresses are those that come with the network.
-        let named: BTreeSet<IpAddr> =
+    for subnet in &spec.subnets {
+        let same_subnet = |p: &&PendingPool| p.id.subnet.to_string() == *subnet;
+        // If several pools share the subnet, prefer the one that reserved this network's gateway and auxiliary
+        // addresses.
+        let reserved: BTreeSet<IpAddr> =
             spec.gateways.iter().chain(spec.aux_addresses.values()).filter_map(|a| a.parse().ok()).collect();
-        let fits = |p: &&PendingPool| p.taken.iter().all(|a| named.contains(a));
-        let latest = |p: &&PendingPool| (fits(p), !p.taken.is_empty(), p.since);
-        taken.extend(registry.runtimes.pools().values().filter(here).max_by_key(latest).cloned());
+        let fits = |p: &&PendingPool| p.taken.iter().all(|a| reserved.contains(a));
+        let preference = |p: &&PendingPool| (fits(p), !p.taken.is_empty(), p.since);
+        taken.extend(registry.runtimes.pools().values().filter(same_subnet).max_by_key(preference).cloned());
     }
     for pool in &taken {
         registry.runtimes.remove_pool(&pool.id.to_string());
         let holder = pool.id.holder()?;
         for address in &pool.taken {
-            let _ = registry.addresses.plan_mut().release(&holder, *address);
+            let _ = registry.addresses.allocator_mut().release(&holder, *address);
         }
-        registry.addresses.plan_mut().remove_network(&holder).map_err(Error::ipam(pool.id))?;
+        registry.addresses.allocator_mut().remove_network(&holder).map_err(Error::ipam(pool.id))?;
         spec.ip_ranges.extend(pool.id.range.map(|r| r.to_string()));
     }
     Ok(taken)
 }
 
-/// After the network could not be made.
+/// Returns the pools that [`take_pools`] removed to IPAM after network creation has failed.
 pub(super) fn restore_pools(cx: &Context, pools: Vec<PendingPool>) {
     let mut registry = cx.registry.lock();
     for pool in pools {
-        add(&mut registry, pool);
+        register_pool(&mut registry, pool);
     }
 }
 
-/// After the network was made.
-pub(super) fn forget_pools(cx: &Context, pools: impl Iterator<Item = PoolId>) -> Result<(), Error> {
+/// Deletes the records of pending pools that now belong to a network.
+pub(super) fn delete_pool_records(cx: &Context, pools: impl Iterator<Item = PoolId>) -> Result<(), Error> {
     let mut pools = pools.peekable();
     if pools.peek().is_none() {
         return Ok(());
@@ -65,12 +71,12 @@ pub(super) fn forget_pools(cx: &Context, pools: impl Iterator<Item = PoolId>) ->
     commit_to(&*cx.local, "delete", "the network's address pools", txn)
 }
 
-/// The same, whatever is known of them.
-pub(super) fn forget_pools_of(cx: &Context, network: &Network) -> Result<(), Error> {
-    forget_pools(cx, network.subnets.iter().map(|s| PoolId { subnet: s.prefix, range: s.range }))
+/// Deletes any pending pool records for the subnets of `network`.
+pub(super) fn delete_network_pool_records(cx: &Context, network: &Network) -> Result<(), Error> {
+    delete_pool_records(cx, network.subnets.iter().map(|s| PoolId { subnet: s.prefix, range: s.range }))
 }
 
-pub(super) fn note_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
+pub(super) fn save_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
     let txn = Txn::new().put(pool.id.key(), schema::json(pool));
     commit_to(&*cx.local, "save pool", pool.id, txn)
 }
@@ -81,46 +87,47 @@ pub(super) fn drop_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
     let mut registry = cx.registry.lock();
     let Some(known) = registry.runtimes.remove_pool(&pool.id.to_string()) else { return Ok(()) };
     for address in known.taken {
-        let _ = registry.addresses.plan_mut().release(&holder, address);
+        let _ = registry.addresses.allocator_mut().release(&holder, address);
     }
-    registry.addresses.plan_mut().remove_network(&holder).map_err(Error::ipam(pool.id))
+    registry.addresses.allocator_mut().remove_network(&holder).map_err(Error::ipam(pool.id))
 }
 
-/// At the start, after the networks: those that a network has by now are its own.
+/// Loads pending pools at startup, and deletes those that now belong to a network. Networks must be loaded first.
 pub(crate) fn load_pools(cx: &Context) -> Result<(), Error> {
     let all: Vec<PendingPool> = schema::list(cx.local.as_ref(), PENDING_POOLS)?;
     for pool in all {
-        match network_of_pool(cx, &pool.id.subnet, pool.id.range) {
-            Some(_) => forget_pools(cx, std::iter::once(pool.id))?,
-            None => add(&mut cx.registry.lock(), pool),
+        match network_of_pool(cx, &pool.id) {
+            Some(_) => delete_pool_records(cx, std::iter::once(pool.id))?,
+            None => register_pool(&mut cx.registry.lock(), pool),
         }
     }
     Ok(())
 }
 
-/// Pools whose engine was killed before it made a network of them.
+/// Removes pending pools for which the runtime did not create a network within the grace period.
 pub(crate) fn sweep_pools(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
     let stale: Vec<PendingPool> =
         cx.registry.lock().runtimes.pools().values().filter(|p| is_stale(cx, p.since)).cloned().collect();
-    let mut done = Vec::new();
+    let mut findings = Vec::new();
     for pool in stale {
-        done.push(Finding::new(FindingCode::UnusedPool, "pool", pool.id, "unused address pool"));
+        findings.push(Finding::new(FindingCode::UnusedPool, "pool", pool.id, "unused address pool"));
         if !dry_run {
             drop_pool(cx, &pool)?;
         }
     }
-    Ok(done)
+    Ok(findings)
 }
 
-/// Takes an address that is asked for by name before there is a network: a gateway, or an auxiliary one. It is a
-/// machine's on the LAN, so that it may have been heard there, and other networks of the LAN may know it, too.
-pub(super) fn claim_named(
+/// Claims a gateway or auxiliary address in a pending pool.
+///
+/// Such an address belongs to a LAN device, so it is not a conflict if a probe found it or another network reserves it.
+pub(super) fn claim_static(
     registry: &mut Registry,
     holder: &Name,
     id: &PoolId,
     address: IpAddr,
 ) -> ipam::Result<ipam::Claim> {
-    match registry.addresses.plan_mut().claim(holder, address) {
+    match registry.addresses.allocator_mut().claim(holder, address) {
         Err(ipam::Error::InUse {
             by: Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::ExternalDevice(_),
             ..
@@ -129,15 +136,15 @@ pub(super) fn claim_named(
     }
 }
 
-/// Takes a pool into the plan, with the addresses that were asked for.
-fn add(registry: &mut Registry, pool: PendingPool) {
+/// Adds a pool and its reserved addresses to IPAM. Failures are logged.
+fn register_pool(registry: &mut Registry, pool: PendingPool) {
     let spec = PoolSpec { range: pool.id.range, ..PoolSpec::new(pool.id.subnet) };
     let Ok(holder) = pool.id.holder() else { return };
-    if let Err(error) = registry.addresses.plan_mut().add_network(holder.clone(), &[spec]) {
+    if let Err(error) = registry.addresses.allocator_mut().add_network(holder.clone(), &[spec]) {
         return tracing::warn!(pool = %pool.id, %error, "failed to restore an address pool");
     }
     for address in &pool.taken {
-        if let Err(error) = claim_named(registry, &holder, &pool.id, *address) {
+        if let Err(error) = claim_static(registry, &holder, &pool.id, *address) {
             tracing::warn!(pool = %pool.id, %address, %error, "failed to restore a pool's address reservation");
         }
     }

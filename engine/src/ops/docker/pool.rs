@@ -1,16 +1,17 @@
-//! Pools that an engine asks for before it makes a network. A pool is known by its subnet and range alone, so asking
-//! again changes nothing, and an identifier that an engine kept says all there is to know. While no network has it, it
-//! stands in this host's own store (`engine-pool/<id>/`), with the addresses that were asked for: a gateway, auxiliary
-//! ones. Then it is that network's.
+//! Handles Docker's IPAM requests for pools and addresses.
+//!
+//! A pool's ID consists of its subnet and range, so requests are idempotent and a pool can be recreated from its ID.
+//! Until a network takes it over, a pool is saved in the local store (`engine-pool/<id>/`) with its gateway and
+//! auxiliary addresses.
 
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
 use crate::managers::set::Managers;
-use crate::ops::docker::address::claim_alone;
-use crate::ops::docker::pending_pools::{claim_named, drop_pool, network_of_pool, note_pool};
-use crate::ops::endpoint::reservations::release_alone;
+use crate::ops::docker::address::reserve_address;
+use crate::ops::docker::pending_pools::{claim_static, drop_pool, has_pool, network_of_pool, save_pool};
+use crate::ops::endpoint::reservations::release_reservation;
 use crate::registry::pools::{PendingPool, PoolId, ula_prefix};
-use crate::registry::reserved_addresses::Wanted;
+use crate::registry::reserved_addresses::AddressRequest;
 use crate::registry::runtime_networks::is_reserved;
 use crate::system::{entropy, now};
 use crate::{Error, schema};
@@ -20,40 +21,43 @@ use model::{ErrorCode, Name, NameKind, Network, Runtime};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Tries an operation once more if it failed because the store has not answered since the daemon's start, when it
-/// does: after a boot it may be the last to come, and engines start their containers but once.
-fn with_late_store<T>(cx: &Context, operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+/// Runs `operation`. If it fails because the store has not responded since startup, waits for the store and retries
+/// once.
+///
+/// After a reboot the store may start last, and runtimes try to start their containers only once.
+fn retry_after_store_startup<T>(cx: &Context, operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     match operation() {
-        Err(Error::AwayAddress { .. }) if cx.records.await_first_contact() => operation(),
-        done => done,
+        Err(Error::NoOfflineAddress { .. }) if cx.records.await_first_contact() => operation(),
+        result => result,
     }
 }
 
-/// What an engine asks for.
+/// A container runtime's request for an address pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolRequest {
-    /// The network that has it already.
+    /// The existing network whose pool is requested, if any.
     pub network: Option<String>,
-    /// The subnet; none: any, or the network's first of the family.
+    /// Subnet in CIDR notation. If `None`, a free subnet is chosen, or the first one of `network` in the address
+    /// family.
     pub subnet: Option<String>,
-    /// The range.
+    /// The part of the subnet to allocate from. Requires `subnet`.
     pub range: Option<String>,
-    /// Whether an IPv6 subnet is wanted where none is given.
+    /// Whether to choose an IPv6 subnet when `subnet` is `None`.
     pub ipv6: bool,
 }
 
-/// A pool as it is given.
+/// An address pool granted to a container runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
-    /// Its identifier.
+    /// Pool ID, which consists of the subnet and range.
     pub id: PoolId,
-    /// The gateway that its network has already, if there is one.
+    /// The gateway, if the pool belongs to an existing network that has one.
     pub gateway: Option<IpNet>,
 }
 
-/// A pool for a network to come, or of one that exists.
+/// Reserves a pool for a future network, or returns the pool of an existing network.
 pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, Error> {
-    let given = match &request.subnet {
+    let requested = match &request.subnet {
         Some(subnet) => {
             let text = request.range.as_ref().map_or_else(|| subnet.clone(), |range| format!("{subnet},{range}"));
             Some(text.parse::<PoolId>()?)
@@ -65,18 +69,18 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
     };
     if let Some(name) = &request.network {
         let network = cx.registry.lock().network(name)?.clone();
-        return pool_of(&network, given, request.ipv6);
+        return pool_of(&network, requested, request.ipv6);
     }
-    let avoid = if given.is_none() { host_prefixes(cx)? } else { Vec::new() };
+    let avoid = if requested.is_none() { host_prefixes(cx)? } else { Vec::new() };
     let ula = ula_prefix(entropy()?);
     let mut registry = cx.registry.lock();
-    let id = match given {
+    let id = match requested {
         Some(id) => id,
         None => {
             let next = match request.ipv6 {
-                true => registry.addresses.plan().next_default_v6(ula, &avoid),
-                // Not of the pools that Docker gives its own networks from: it does not ask who has them.
-                false => registry.addresses.plan().next_default_global_v4(&avoid),
+                true => registry.addresses.allocator().next_default_v6(ula, &avoid),
+                // Avoid Docker's local default pools, because Docker allocates from them without consulting plugins.
+                false => registry.addresses.allocator().next_default_global_v4(&avoid),
             };
             PoolId { subnet: next.map_err(Error::ipam_in("failed to choose a default subnet"))?, range: None }
         }
@@ -87,45 +91,49 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
     let holder = id.holder()?;
     let spec = PoolSpec { range: id.range, ..PoolSpec::new(id.subnet) };
     if let Some(network) = registry.networks.values().find(|n| has_pool(n, &id)) {
-        return Err(shared_pool(&id, &network.name));
+        return Err(pool_in_use(&id, &network.name));
     }
-    registry.addresses.plan_mut().add_network(holder.clone(), &[spec]).map_err(Error::ipam_in(format!("pool {id}")))?;
+    registry
+        .addresses
+        .allocator_mut()
+        .add_network(holder.clone(), &[spec])
+        .map_err(Error::ipam_in(format!("pool {id}")))?;
     let pool = PendingPool { id, taken: BTreeSet::new(), since: now() };
     registry.runtimes.put_pool(pool.clone());
     drop(registry);
-    if let Err(error) = note_pool(cx, &pool) {
+    if let Err(error) = save_pool(cx, &pool) {
         let mut registry = cx.registry.lock();
         registry.runtimes.remove_pool(&id.to_string());
-        let _ = registry.addresses.plan_mut().remove_network(&holder);
+        let _ = registry.addresses.allocator_mut().remove_network(&holder);
         return Err(error);
     }
     Ok(Pool { id, gateway: None })
 }
 
-/// Gives a pool back. One that is a network's goes with the network.
+/// Releases a pending pool. Does nothing if the pool belongs to a network.
 pub(crate) fn release_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
-    let loose = cx.registry.lock().runtimes.pools().get(&id.to_string()).cloned();
-    loose.map_or(Ok(()), |pool| drop_pool(cx, &pool))
+    let pending = cx.registry.lock().runtimes.pools().get(&id.to_string()).cloned();
+    pending.map_or(Ok(()), |pool| drop_pool(cx, &pool))
 }
 
-/// An address of a pool, with the subnet's prefix length: this one, or any; for a gateway, or for an endpoint.
+/// Reserves `address`, or any free address in the pool, for a gateway or an endpoint. Returns it with the subnet's
+/// prefix length.
 pub(crate) fn request_address(
     cx: &Context,
     managers: &Managers,
-    engine: Runtime,
+    runtime: Runtime,
     id: &PoolId,
     address: Option<IpAddr>,
     gateway: bool,
 ) -> Result<IpNet, Error> {
-    let Some(network) = network_of_pool(cx, &id.subnet, id.range) else {
-        return take_pending(cx, id, address, gateway);
+    let Some(network) = network_of_pool(cx, id) else {
+        return reserve_in_pending_pool(cx, id, address, gateway);
     };
     let length = id.subnet.prefix_len();
-    let own = network.subnets.iter().find(|s| s.prefix == id.subnet).and_then(|s| s.gateway);
+    let configured = network.subnets.iter().find(|s| s.prefix == id.subnet).and_then(|s| s.gateway);
     if gateway && address.is_none() {
-        // A network without a gateway keeps it so. An engine that must have one is told of the subnet's own
-        // address, which nobody ever has.
-        return cidr(own.unwrap_or(id.subnet.addr()), length);
+        // Docker requires a gateway. If the network has none, return the subnet address, which is never assigned.
+        return cidr(configured.unwrap_or(id.subnet.addr()), length);
     }
     match address {
         Some(address) if gateway && is_reserved(&network, address) => cidr(address, length),
@@ -134,30 +142,30 @@ pub(crate) fn request_address(
             format!(
                 "the gateway of network {} is {}, not {address}; hint: omit --gateway",
                 network.name,
-                own.map_or_else(|| "none".into(), |g| g.to_string())
+                configured.map_or_else(|| "none".into(), |g| g.to_string())
             ),
         )),
-        wanted => {
-            let wanted = wanted.map_or(Wanted::In(id.subnet), Wanted::Address);
-            with_late_store(cx, || claim_alone(cx, managers, engine, &network.id, wanted))
+        request => {
+            let request = request.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
+            retry_after_store_startup(cx, || reserve_address(cx, managers, runtime, &network.id, request))
         }
     }
 }
 
-/// Notes what the container is called that an address was asked for: its endpoint comes without a name. What is no
-/// name is passed over, and so is one for an address that is not waiting for its endpoint.
+/// Records the container name for a reserved address, because the later endpoint request has no name. Ignores invalid
+/// names and addresses that are not reserved.
 pub(crate) fn name_address(cx: &Context, id: &PoolId, address: IpAddr, name: &str) {
-    let Some(network) = network_of_pool(cx, &id.subnet, id.range) else { return };
+    let Some(network) = network_of_pool(cx, id) else { return };
     let key = schema::claim_key(&network, address);
     if let Some(claim) = cx.registry.lock().addresses.reservation_mut(&key) {
-        claim.called = Name::new(NameKind::Endpoint, name).ok();
+        claim.container_name = Name::new(NameKind::Endpoint, name).ok();
     }
 }
 
-/// Gives an address back.
+/// Releases an address that [`request_address`] reserved.
 pub(crate) fn release_address(cx: &Context, id: &PoolId, address: IpAddr) -> Result<(), Error> {
-    if let Some(network) = network_of_pool(cx, &id.subnet, id.range) {
-        return if is_reserved(&network, address) { Ok(()) } else { release_alone(cx, &network, address) };
+    if let Some(network) = network_of_pool(cx, id) {
+        return if is_reserved(&network, address) { Ok(()) } else { release_reservation(cx, &network, address) };
     }
     let pool = {
         let mut registry = cx.registry.lock();
@@ -166,36 +174,36 @@ pub(crate) fn release_address(cx: &Context, id: &PoolId, address: IpAddr) -> Res
             return Ok(());
         }
         let pool = pool.clone();
-        let _ = registry.addresses.plan_mut().release(&id.holder()?, address);
+        let _ = registry.addresses.allocator_mut().release(&id.holder()?, address);
         pool
     };
-    note_pool(cx, &pool)
+    save_pool(cx, &pool)
 }
 
-/// An address of a pool that no network has.
-fn take_pending(cx: &Context, id: &PoolId, address: Option<IpAddr>, gateway: bool) -> Result<IpNet, Error> {
+/// Reserves an address in a pool that does not belong to a network yet.
+fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, gateway: bool) -> Result<IpNet, Error> {
     if !cx.registry.lock().runtimes.pools().contains_key(&id.to_string()) {
-        // Swept meanwhile, or the engine remembers it from before this host's state was lost.
+        // Recreate the pool, which was garbage collected or lost with this host's state.
         let (subnet, range) = (Some(id.subnet.to_string()), id.range.map(|r| r.to_string()));
         request_pool(cx, &PoolRequest { subnet, range, ..PoolRequest::default() })?;
     }
     if gateway && address.is_none() && id.subnet.addr().is_ipv6() && has_link_local_router(cx)? {
-        // An engine takes no gateway outside of its pool. Told of the subnet's own address, which nobody ever has,
-        // it leaves the gateway to the network.
+        // Docker rejects a gateway outside the pool. Return the subnet address, which is never assigned, as a
+        // placeholder so that the network can choose the gateway.
         return cidr(id.subnet.addr(), id.subnet.prefix_len());
     }
     let holder = id.holder()?;
     let (pool, claimed) = {
         let mut registry = cx.registry.lock();
-        // An engine that asks for any gateway means the LAN's router, which no endpoint is given the address of.
-        let router = || registry.addresses.outsiders().routers().iter().find(|router| id.subnet.contains(*router));
+        // If no gateway address was specified, use the LAN's router.
+        let router = || registry.addresses.excluded().routers().iter().find(|router| id.subnet.contains(*router));
         let address = address.or_else(|| router().copied().filter(|_| gateway));
-        let again =
+        let reserved =
             address.filter(|a| registry.runtimes.pools().get(&id.to_string()).is_some_and(|p| p.taken.contains(a)));
-        let claimed = match (again, address) {
-            (Some(again), _) => return cidr(again, id.subnet.prefix_len()),
-            (None, Some(address)) => claim_named(&mut registry, &holder, id, address),
-            (None, None) => registry.addresses.plan_mut().claim_dynamic_in(&holder, &id.subnet),
+        let claimed = match (reserved, address) {
+            (Some(reserved), _) => return cidr(reserved, id.subnet.prefix_len()),
+            (None, Some(address)) => claim_static(&mut registry, &holder, id, address),
+            (None, None) => registry.addresses.allocator_mut().claim_dynamic_in(&holder, &id.subnet),
         };
         let claimed = claimed.map_err(Error::ipam_in(format!("pool {id}")))?;
         let Some(pool) = registry.runtimes.pool_mut(&id.to_string()) else {
@@ -207,30 +215,30 @@ fn take_pending(cx: &Context, id: &PoolId, address: Option<IpAddr>, gateway: boo
         pool.taken.insert(claimed.address);
         (pool.clone(), claimed)
     };
-    note_pool(cx, &pool)?;
+    save_pool(cx, &pool)?;
     Ok(claimed.cidr())
 }
 
-/// Whether the host's own way out by IPv6 is a router's link-local address.
+/// Returns whether the host has an IPv6 default route through a link-local address.
 fn has_link_local_router(cx: &Context) -> Result<bool, Error> {
     let routes = cx.kernel.host_routes(None).map_err(Error::kernel("inspect", "the host's routes"))?;
     let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
     Ok(default.filter_map(|route| route.route.via).any(|via| via.is_ipv6() && plan::is_link_local(&via.into())))
 }
 
-/// The pool of a network that exists: the one asked for, or the first of its family.
-fn pool_of(network: &Network, given: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
-    let fits = |s: &&model::Subnet| match given {
+/// Returns the requested pool of an existing network, or its first pool in the address family.
+fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
+    let fits = |s: &&model::Subnet| match requested {
         Some(id) => s.prefix == id.subnet && (id.range.is_none() || s.range == id.range),
         None => s.is_ipv6() == ipv6,
     };
     let Some(subnet) = network.subnets.iter().find(fits) else {
-        let own: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
-        let asked = given
+        let configured: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
+        let missing = requested
             .map_or_else(|| format!("no {} subnet", if ipv6 { "IPv6" } else { "IPv4" }), |id| format!("no pool {id}"));
         return Err(Error::Invalid(
             ErrorCode::NetworkMismatch,
-            format!("network {} has {asked} (available: {})", network.name, own.join(", ")),
+            format!("network {} has {missing} (available: {})", network.name, configured.join(", ")),
         ));
     };
     let gateway = subnet.gateway.map(|g| cidr(g, subnet.prefix.prefix_len())).transpose()?;
@@ -241,8 +249,8 @@ fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {
     IpNet::new(address, length).map_err(|error| Error::Invalid(ErrorCode::InvalidSubnet, error.to_string()))
 }
 
-/// A pool that a network has, with the way to share it.
-fn shared_pool(id: &PoolId, network: &Name) -> Error {
+/// Builds the error for a pool that already belongs to `network`.
+fn pool_in_use(id: &PoolId, network: &Name) -> Error {
     Error::Conflict(
         ErrorCode::SubnetOverlap,
         format!(
@@ -252,18 +260,12 @@ fn shared_pool(id: &PoolId, network: &Name) -> Error {
     )
 }
 
-/// Whether a network has this very pool: the engine names neither network nor parent when it asks for addresses of it.
-/// One whose addresses come from a DHCP server has none.
-fn has_pool(network: &Network, id: &PoolId) -> bool {
-    !network.settings.dhcp && network.subnets.iter().any(|s| s.prefix == id.subnet && s.range == id.range)
-}
-
 #[cfg(test)]
 mod tests {
     use crate::registry::pools::PoolId;
 
     #[test]
-    fn identifiers_of_pools() {
+    fn pool_id_round_trips_and_rejects_invalid_input() {
         for text in ["10.1.0.0/24", "10.1.0.0/24,10.1.0.128/25", "fd00:1::/64", "fd00:1::/64,fd00:1::80/121"] {
             assert_eq!(text.parse::<PoolId>().unwrap().to_string(), text);
         }

@@ -1,22 +1,21 @@
-//! An endpoint's links, whatever its driver: what they must be, how they are made, mended and removed. An operation
-//! that depends on the driver asks for it here.
+//! Creates, finds and removes an endpoint's links, hiding the differences between drivers.
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
-use crate::managers::overlay::links::{make_overlay_links, remove_overlay_links, remove_port};
+use crate::managers::overlay::links::{create_overlay_links, remove_overlay_links, remove_port};
 use crate::managers::set::Managers;
+use crate::netns::netns_of;
 use crate::persist::find_handoff;
-use crate::place::place;
 use kernel::{LinkRef, Netns, SandboxPath};
 use model::{Endpoint, Handoff, Network};
 use plan::{LinkTag, Op};
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Where an endpoint's link may be, besides the host's namespace.
-pub(crate) fn whereabouts(cx: &Context, handoff: &Handoff) -> Vec<SandboxPath> {
+/// Returns the sandboxes into which the runtime may have moved a handoff's link.
+pub(crate) fn candidate_sandboxes(cx: &Context, handoff: &Handoff) -> Vec<SandboxPath> {
     let known = handoff.attachment.iter().map(|a| SandboxPath { path: a.path.clone(), id: a.namespace.clone() });
     let named = handoff.sandbox.iter().filter_map(|path| {
         let id = cx.kernel.namespace(path).ok().filter(|id| *id != cx.this_host.namespace)?;
@@ -27,7 +26,7 @@ pub(crate) fn whereabouts(cx: &Context, handoff: &Handoff) -> Vec<SandboxPath> {
     all
 }
 
-/// Deletes the link wherever it is.
+/// Deletes a handoff's link from the host and from every sandbox that may contain it.
 fn remove_handoff_links(
     cx: &Context,
     managers: &Managers,
@@ -37,41 +36,48 @@ fn remove_handoff_links(
 ) -> Result<(), kernel::Error> {
     let tag = LinkTag::of(endpoint.id.as_str());
     remove_port(&managers.overlay, cx, network, endpoint)?;
-    for sandbox in whereabouts(cx, handoff) {
+    for sandbox in candidate_sandboxes(cx, handoff) {
         cx.kernel.apply(&Netns::Sandbox(sandbox), tag, &[Op::DelLink])?;
     }
     cx.kernel.apply(&Netns::Host, tag, &[Op::DelLink]).map(drop)
 }
 
-/// Makes an endpoint's links. `claimed` returns when it may send from its addresses: before that, there is at most
-/// a bare link. `patience`: how often a link is tried whose address another one has.
-pub(crate) fn make_endpoint_links(
+/// Creates an endpoint's links.
+///
+/// `await_claims` must block until the address claims are committed. No link can send before it returns. `max_attempts`
+/// limits the attempts while the kernel reports that the address is in use.
+pub(crate) fn create_endpoint_links(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
-    patience: u32,
-    claimed: impl FnOnce() -> Result<(), Error>,
+    max_attempts: u32,
+    await_claims: impl FnOnce() -> Result<(), Error>,
 ) -> Result<Option<LinkRef>, Error> {
     if network.settings.driver.is_overlay() {
-        return make_overlay_links(&managers.overlay, cx, network, endpoint, claimed);
+        return create_overlay_links(&managers.overlay, cx, network, endpoint, await_claims);
     }
-    claimed()?;
-    make_link(cx, network, endpoint, patience)
+    await_claims()?;
+    create_link(cx, network, endpoint, max_attempts)
 }
 
-fn make_link(cx: &Context, network: &Network, endpoint: &Endpoint, patience: u32) -> Result<Option<LinkRef>, Error> {
+fn create_link(
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    max_attempts: u32,
+) -> Result<Option<LinkRef>, Error> {
     let plan = plan::endpoint(network, endpoint);
-    let (place, tag) = (place(&endpoint.attachment), plan.link.tag);
+    let (place, tag) = (netns_of(&endpoint.attachment), plan.link.tag);
     let ops = plan::delta(&plan, None);
     let failed = |error| Error::kernel("attach to network", &network.name)(error);
     for attempt in 1.. {
         match cx.kernel.apply(&place, tag, &ops) {
-            Err(error) if error.errno() == Some(ADDRESS_IN_USE) && attempt < patience => {
+            Err(error) if error.errno() == Some(ADDRESS_IN_USE) && attempt < max_attempts => {
                 cx.kernel.apply(&place, tag, &[Op::DelLink]).map_err(failed)?;
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(RETRY_DELAY);
             }
-            made => return made.map_err(failed),
+            result => return result.map_err(failed),
         }
     }
     Ok(None)
@@ -93,19 +99,20 @@ pub(crate) fn remove_endpoint_links(
         return remove_overlay_links(cx, endpoint).map_err(failed);
     }
     let tag = LinkTag::of(endpoint.id.as_str());
-    cx.kernel.apply(&place(&endpoint.attachment), tag, &[Op::DelLink]).map(drop).map_err(failed)
+    cx.kernel.apply(&netns_of(&endpoint.attachment), tag, &[Op::DelLink]).map(drop).map_err(failed)
 }
 
-/// Whether an endpoint's path leads to a namespace of the right identity, and that has its link or is to have it.
-pub(crate) fn has_its_link(cx: &Context, endpoint: &Endpoint) -> bool {
-    // In this order, because an attach may end between the two.
+/// Returns whether the endpoint's namespace exists and contains its link. Also returns `true` during an attach or
+/// detach.
+pub(crate) fn endpoint_has_link(cx: &Context, endpoint: &Endpoint) -> bool {
+    // Check the phase before the kernel, because an attach may finish between the two checks.
     if cx.registry.lock().endpoints.is_changing(&endpoint.id) {
         return true;
     }
     let tag = plan::LinkTag::of(endpoint.id.as_str());
-    match cx.kernel.observe(&place(&endpoint.attachment), Some(&[tag])) {
-        Ok(seen) => !seen.is_empty(),
-        // What can't be told is no end.
+    match cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])) {
+        Ok(links) => !links.is_empty(),
+        // If the lookup fails for another reason, assume that the link still exists.
         Err(error) => !error.is_namespace_gone(),
     }
 }

@@ -4,19 +4,20 @@ use crate::context::Context;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
-use crate::ops::endpoint::offline_ipam::end_loans;
+use crate::ops::endpoint::offline_ipam::release_offline_reservations;
 use model::NetworkId;
 
-/// The same, for a network that is to be removed: the store counts such endpoints among the network's.
-pub(crate) fn drain_outbox_of(cx: &Context, managers: &Managers, network: &NetworkId) {
-    match end_loans(cx, Some(network)) {
-        Ok(()) => settle_outbox(cx, managers, network),
+/// Releases a network's offline reservations and flushes its queued changes. This must precede the network's removal,
+/// because the store still lists the detached endpoints.
+pub(crate) fn drain_outbox_for_removal(cx: &Context, managers: &Managers, network: &NetworkId) {
+    match release_offline_reservations(cx, Some(network)) {
+        Ok(()) => flush_network_outbox(cx, managers, network),
         Err(error) => tracing::error!(%error, "failed to release offline address reservations; will retry"),
     }
 }
 
-/// Sends what the store missed of a network, if anything. What another thread is sending just now is waited for.
-pub(crate) fn settle_outbox(cx: &Context, managers: &Managers, network: &NetworkId) {
+/// Flushes the outbox if it has changes for `network`, and waits for those that another thread is writing.
+pub(crate) fn flush_network_outbox(cx: &Context, managers: &Managers, network: &NetworkId) {
     let queued: Vec<Lock> = {
         let registry = cx.registry.lock();
         let entries = registry.outbox.values().filter(|entry| entry.network.id == *network);

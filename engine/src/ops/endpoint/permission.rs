@@ -1,4 +1,4 @@
-//! What callers other than root may name.
+//! Restricts non-root callers to their own processes and sandboxes.
 
 use crate::Error;
 use crate::caller::Caller;
@@ -7,23 +7,23 @@ use crate::ops::endpoint::target::start_time;
 use model::{Attachment, Sandbox};
 use std::fs;
 
-/// Fails if a caller names a process, a namespace or a sandbox that is another user's.
-pub(crate) fn check_named(cx: &Context, caller: Caller, at: &Attachment) -> Result<(), Error> {
+/// Fails unless the caller is root or owns the attachment's process or sandbox.
+pub(crate) fn authorize_target(cx: &Context, caller: Caller, attachment: &Attachment) -> Result<(), Error> {
     if caller.is_root() {
         return Ok(());
     }
-    if let Some(id) = &at.sandbox {
+    if let Some(id) = &attachment.sandbox {
         let sandbox = cx.registry.lock().sandboxes.get(id).cloned();
-        return sandbox.map_or_else(|| Err(caller.refused(id.short())), |s| check_sandbox_owner(caller, &s));
+        return sandbox.map_or_else(|| Err(caller.permission_denied(id.short())), |s| check_sandbox_owner(caller, &s));
     }
-    let Some(process) = at.process else {
-        // A path says nothing of who made the namespace.
-        return Err(caller.refused(at.path.display()));
+    let Some(process) = attachment.process else {
+        // A path does not identify the namespace's owner.
+        return Err(caller.permission_denied(attachment.path.display()));
     };
-    // In this order: a process that has the same start time afterwards was there all the time, so the pid was not
-    // used again in between.
-    let same = is_of(process.pid, caller.uid) && start_time(process.pid).ok().flatten() == Some(process.started);
-    if same { Ok(()) } else { Err(caller.refused(format_args!("process {}", process.pid))) }
+    // Check the start time after the owner, to detect a PID that was reused in between.
+    let is_owner =
+        is_owned_by(process.pid, caller.uid) && start_time(process.pid).ok().flatten() == Some(process.started);
+    if is_owner { Ok(()) } else { Err(caller.permission_denied(format_args!("process {}", process.pid))) }
 }
 
 /// Fails if the sandbox was registered by another user.
@@ -31,12 +31,12 @@ pub(crate) fn check_sandbox_owner(caller: Caller, sandbox: &Sandbox) -> Result<(
     if caller.is_root() || caller.uid == sandbox.uid {
         return Ok(());
     }
-    Err(caller.refused(format_args!("sandbox {}", sandbox.name)))
+    Err(caller.permission_denied(format_args!("sandbox {}", sandbox.name)))
 }
 
-/// Whether all of a process's user ids (real, effective, saved, file system: proc_pid_status(5)) are this one. A
-/// set-uid program that the user started is not his.
-fn is_of(pid: u32, uid: u32) -> bool {
+/// Returns whether the real, effective, saved and filesystem UIDs of a process all equal `uid` (proc_pid_status(5)).
+/// This excludes setuid programs that the user started.
+fn is_owned_by(pid: u32, uid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let ids = status.lines().find_map(|line| line.strip_prefix("Uid:")).unwrap_or_default();
     let mut ids = ids.split_ascii_whitespace().peekable();
@@ -48,10 +48,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_users_of_processes() {
+    fn process_is_owned_only_by_its_uid() {
         let own = std::os::unix::fs::MetadataExt::uid(&fs::metadata("/proc/self").unwrap());
-        assert!(is_of(std::process::id(), own));
-        assert!(!is_of(std::process::id(), own + 1));
-        assert!(!is_of(0, own), "there is no such process");
+        assert!(is_owned_by(std::process::id(), own));
+        assert!(!is_owned_by(std::process::id(), own + 1));
+        assert!(!is_owned_by(0, own), "there is no such process");
     }
 }

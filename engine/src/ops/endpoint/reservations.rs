@@ -1,7 +1,7 @@
 //! Releases the addresses that a runtime has reserved and no endpoint uses.
 
 use crate::context::Context;
-use crate::ops::endpoint::offline_ipam::{end_loans, is_stale, take_back};
+use crate::ops::endpoint::offline_ipam::{is_stale, release_offline, release_offline_reservations};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::{Error, schema};
 use model::view::Finding;
@@ -10,21 +10,21 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use store::Txn;
 
-/// Gives an address back that stands alone. What an endpoint has goes with the endpoint.
-pub(crate) fn release_alone(cx: &Context, network: &Network, address: IpAddr) -> Result<(), Error> {
-    if take_back(cx, &network.id, address)? {
+/// Releases a reserved address. If an endpoint still uses it, it is released when that endpoint is removed.
+pub(crate) fn release_reservation(cx: &Context, network: &Network, address: IpAddr) -> Result<(), Error> {
+    if release_offline(cx, &network.id, address)? {
         return Ok(());
     }
     let key = schema::claim_key(network, address);
     let claim = {
         let mut registry = cx.registry.lock();
-        let has = |e: &&model::Endpoint| e.ep_iface.addresses().any(|a| a.addr() == address);
-        let holder = registry.endpoints.on(&network.id).into_iter().find(has).map(|e| e.id.clone());
+        let has_address = |e: &&model::Endpoint| e.ep_iface.addresses().any(|a| a.addr() == address);
+        let holder = registry.endpoints.on(&network.id).into_iter().find(has_address).map(|e| e.id.clone());
         if let Some(id) = holder {
             registry.runtimes.end_lease(&id);
         }
         let Some(claim) = registry.addresses.reservation_mut(&key) else { return Ok(()) };
-        // Where the store is away the sweep comes back to it.
+        // Mark the reservation as expired, so that garbage collection releases it if the store is unreachable now.
         claim.since = Timestamp(0);
         claim.clone()
     };
@@ -37,7 +37,7 @@ fn drop_claim(cx: &Context, key: &str, claim: &ReservedAddress) -> Result<(), Er
             cx.records.report_failure(&error);
             return Err(Error::store("release", claim.address)(error));
         }
-        // Somebody else released it.
+        // A conflict means that the claim has already been released.
         _ => {}
     }
     let mut registry = cx.registry.lock();
@@ -48,10 +48,10 @@ fn drop_claim(cx: &Context, key: &str, claim: &ReservedAddress) -> Result<(), Er
     Ok(())
 }
 
-/// Releases the claims that nobody has come for, and those of networks that are gone.
+/// Releases reservations that have expired or whose network no longer exists.
 pub(crate) fn sweep_claims(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
     if !dry_run {
-        end_loans(cx, None)?;
+        release_offline_reservations(cx, None)?;
     }
     if cx.records.outage().is_some() {
         return Ok(Vec::new());
@@ -62,9 +62,9 @@ pub(crate) fn sweep_claims(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, 
         let all = registry.addresses.reserved().iter().filter(|(_, claim)| stale(claim));
         all.map(|(key, claim)| (key.clone(), claim.clone())).collect()
     };
-    let mut done = Vec::new();
+    let mut findings = Vec::new();
     for (key, claim) in old {
-        done.push(Finding::new(
+        findings.push(Finding::new(
             FindingCode::UnusedReservation,
             "claim",
             &key,
@@ -74,15 +74,15 @@ pub(crate) fn sweep_claims(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, 
             drop_claim(cx, &key, &claim)?;
         }
     }
-    Ok(done)
+    Ok(findings)
 }
 
-/// Releases what stands alone on a network that is to go.
-pub(crate) fn release_all_alone(cx: &Context, network: &NetworkId) -> Result<(), Error> {
+/// Releases all reserved addresses of a network that is being removed.
+pub(crate) fn release_network_reservations(cx: &Context, network: &NetworkId) -> Result<(), Error> {
     let all: Vec<_> = {
         let registry = cx.registry.lock();
-        let here = registry.addresses.reserved().iter().filter(|(_, c)| c.network == *network);
-        here.map(|(key, claim)| (key.clone(), claim.clone())).collect()
+        let on_network = registry.addresses.reserved().iter().filter(|(_, c)| c.network == *network);
+        on_network.map(|(key, claim)| (key.clone(), claim.clone())).collect()
     };
     all.iter().try_for_each(|(key, claim)| drop_claim(cx, key, claim))
 }

@@ -1,4 +1,4 @@
-//! Finding the namespace that a request means.
+//! Resolves the target of a request to a network namespace or an endpoint.
 
 use crate::context::Context;
 use crate::registry::in_use;
@@ -9,10 +9,10 @@ use std::io;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// ESRCH.
-const NO_PROCESS: i32 = 3;
+/// The errno for "no such process".
+const ESRCH: i32 = 3;
 
-/// The namespace behind a target, with its identity. Never the host's own.
+/// Resolves `target` to a network namespace. Fails if it is the host's namespace.
 pub(crate) fn locate(cx: &Context, target: &Target) -> Result<Attachment, Error> {
     let attachment = match target {
         Target::Sandbox(reference) => {
@@ -52,7 +52,7 @@ fn locate_path(cx: &Context, path: &Path) -> Result<Attachment, Error> {
     Ok(Attachment { path: path.to_owned(), namespace, process: None, sandbox: None })
 }
 
-/// The process that was registered: another one that has its pid by now does not count.
+/// Returns the namespace of a sandbox's process. Fails if the process has exited, even if its PID was reused.
 pub(crate) fn locate_registered(cx: &Context, sandbox: &Sandbox) -> Result<Attachment, Error> {
     let found = locate_process(cx, sandbox.process.pid)?;
     if found.process != Some(sandbox.process) {
@@ -88,7 +88,7 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     };
     if let Target::Sandbox(reference) = target {
         let known = cx.registry.lock().network(network)?.clone();
-        // Whoever asks for what is on another host is told so.
+        // Load remote endpoints, so that the error can report an endpoint that is on another host.
         cx.records.watch_network(&known)?;
         let registry = cx.registry.lock();
         let network = registry.network(network)?;
@@ -101,7 +101,7 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
         let found = registry.endpoints.on(&network.id).into_iter().find(matches);
         let elsewhere = || registry.remote.on(&network.id).into_iter().find(matches);
         if found.is_none()
-            && let Some(reason) = elsewhere().and_then(|e| in_use::of(&registry, network, &[e]))
+            && let Some(reason) = elsewhere().and_then(|e| in_use::describe(&registry, network, &[e]))
         {
             return Err(Error::Conflict(ErrorCode::EndpointRemote, reason));
         }
@@ -116,7 +116,7 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
         return found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {owner} on network {}", network.name)));
     }
     let namespace = match target {
-        // The namespace may be gone: then its path names it still.
+        // If the namespace was deleted, find the endpoint by its recorded path.
         Target::Path(path) => locate(cx, target).map(|a| a.namespace).or_else(|error| {
             let registry = cx.registry.lock();
             let known = registry.endpoints.values().find(|e| e.attachment.path == *path);
@@ -130,19 +130,20 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {namespace} on network {}", network.name)))
 }
 
-/// When a process started, in clock ticks since boot: field 22 of `/proc/PID/stat`, counted after the
-/// command's closing parenthesis, for the command itself may have blanks and parentheses (proc(5)).
-/// None: it is gone, or a zombie. An error if that can't be told.
+/// Returns the start time of a process in clock ticks since boot, or `None` if it has exited or is a zombie.
+///
+/// This is field 22 of `/proc/PID/stat` (proc(5)). Fields are counted from the last closing parenthesis, because the
+/// command name can contain spaces and parentheses.
 pub(super) fn start_time(pid: u32) -> io::Result<Option<u64>> {
     let stat = match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
-        // ESRCH: it ended while it was read.
-        Err(error) if error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(NO_PROCESS) => {
+        // `ESRCH` means that the process exited during the read.
+        Err(error) if error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(ESRCH) => {
             return Ok(None);
         }
         stat => stat?,
     };
     let mut fields = stat.rsplit_once(')').map(|(_, fields)| fields).unwrap_or_default().split_ascii_whitespace();
-    if fields.next().is_none_or(|registry| matches!(registry, "Z" | "X" | "x")) {
+    if fields.next().is_none_or(|state| matches!(state, "Z" | "X" | "x")) {
         return Ok(None);
     }
     Ok(fields.nth(18).and_then(|field| field.parse().ok()))

@@ -1,65 +1,67 @@
-//! The one way out: a detach, a removal, a failed creation and an operation that a crash cut short all
-//! end here. Each withdrawal may be repeated; its intent goes when all of it is done.
+//! Tears down an endpoint after a detach, a failed attach or a crash. Teardown is idempotent, and the intent is cleared
+//! only after every step has succeeded.
 
 use crate::Error;
 use crate::context::Context;
 use crate::intent::Subject;
-use crate::managers::probe::addresses::note_left;
+use crate::managers::probe::addresses::record_released;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::links::remove_endpoint_links;
-use crate::persist::forget_handoff;
+use crate::persist::delete_handoff;
 use crate::records::EndpointRemoval;
 use crate::registry::reserved_addresses;
 use crate::registry::sticky::departure;
 use crate::system::now;
 use model::{Endpoint, Network, Timestamp};
 
-/// Takes an endpoint out of the kernel, the store and the address plan. Its addresses are free only when its links
-/// are gone. Where this host alone gives addresses out, the plan in memory sees to that, and the store is written
-/// while the kernel works. On a shared store the claim alone keeps other hosts from them, and is released last.
-pub(super) fn withdraw_endpoint(
+/// Removes an endpoint from the kernel, the store and IPAM.
+///
+/// Its addresses must not be reused until its links are deleted. On a single host, the in-memory IPAM state ensures
+/// this, so the store write overlaps the kernel work. In a cluster only the claims do, so they are released last.
+pub(super) fn teardown_endpoint(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<(), Error> {
-    withdraw(cx, managers, network, endpoint, true)
+    teardown(cx, managers, network, endpoint, true)
 }
 
-/// The same for an attach that failed, whose claims may never have been this host's.
-pub(crate) fn withdraw_unclaimed(
+/// Tears down the endpoint of a failed attach, whose address claims may belong to another host.
+pub(crate) fn teardown_unclaimed(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<(), Error> {
-    withdraw(cx, managers, network, endpoint, false)
+    teardown(cx, managers, network, endpoint, false)
 }
 
-fn withdraw(
+fn teardown(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
     claimed: bool,
 ) -> Result<(), Error> {
-    let reservation = kept_for(cx, endpoint);
-    // One that never came to be leaves what was remembered before.
+    let reservation = runtime_reservation(cx, endpoint);
+    // A failed attach must not overwrite the previous sticky assignment.
     let departure = claimed.then(|| departure(&cx.registry.lock(), network, endpoint, now())).flatten();
-    let comes_back = departure.is_some();
+    let is_sticky = departure.is_some();
     let removal = EndpointRemoval { network, endpoint, reservation, claimed, departure };
     cx.records.remove_endpoint(removal, &|| remove_endpoint_links(cx, managers, network, endpoint))?;
-    if comes_back {
-        note_left(&managers.probe, network, endpoint);
+    if is_sticky {
+        record_released(&managers.probe, network, endpoint);
     }
     managers.teardown(cx, network, endpoint)?;
-    forget_handoff(cx, &endpoint.id)?;
-    cx.intents.settle(Subject::Endpoint(endpoint.id.clone()))
+    delete_handoff(cx, &endpoint.id)?;
+    cx.intents.clear(Subject::Endpoint(endpoint.id.clone()))
 }
 
-/// The value that an endpoint's claims get when it goes, and since when, if its engine gives them back itself.
-fn kept_for(cx: &Context, endpoint: &Endpoint) -> Option<(String, Timestamp)> {
+/// Returns the claim value and timestamp that keep a removed endpoint's addresses reserved for its runtime. Returns
+/// `None` unless the runtime releases the addresses itself.
+fn runtime_reservation(cx: &Context, endpoint: &Endpoint) -> Option<(String, Timestamp)> {
     let leased = cx.registry.lock().runtimes.handoffs().get(&endpoint.id).is_some_and(|h| h.leased);
-    let (engine, since) = (endpoint.owner.as_ref().filter(|_| leased)?.engine, now());
-    Some((reserved_addresses::owner(engine, &cx.this_host.id, since), since))
+    let (runtime, since) = (endpoint.owner.as_ref().filter(|_| leased)?.engine, now());
+    Some((reserved_addresses::owner(runtime, &cx.this_host.id, since), since))
 }

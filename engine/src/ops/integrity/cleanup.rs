@@ -9,7 +9,7 @@ use crate::ops::integrity::validate::{kind, subject};
 use crate::ops::orphans::refresh_unknown_links;
 use crate::records::cluster::outbox;
 use crate::schema::keys::network_id;
-use crate::schema::{VIEW, host_addresses, validate};
+use crate::schema::{SNAPSHOT, host_addresses, validate};
 use crate::{Error, schema};
 use kernel::Netns;
 use model::view::Finding;
@@ -26,7 +26,7 @@ const NEWER: &str = ": kept because a newer version wrote it; hint: upgrade Trun
 /// Rewrites each invalid record whose correct value is known, and removes the others unless they are in use.
 pub(crate) fn collect_invalid(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
     let invalid = scan_all(cx)?;
-    // Without the shared store there is no telling what is in use.
+    // The shared store is needed to determine which records are in use.
     if invalid.is_empty() || cx.records.outage().is_some() || cx.registry.lock().sync.first_pending() {
         return Ok(Vec::new());
     }
@@ -112,9 +112,9 @@ fn known_values(cx: &Context, managers: &Managers, entries: &[Entry]) -> BTreeMa
 }
 
 fn reason_to_keep(cx: &Context, record: &InvalidRecord, entries: &[Entry]) -> Option<&'static str> {
-    let key = record.entry.key.trim_start_matches(VIEW);
+    let key = record.entry.key.trim_start_matches(SNAPSHOT);
     let (registry, subject) = (cx.registry.lock(), subject(key));
-    let unknown = registry.unknown_links.links();
+    let unknown = registry.orphans.links();
     let in_use = match kind(key) {
         schema::NETWORKS => {
             let endpoints = format!("{}{subject}/", schema::ENDPOINTS);
@@ -132,7 +132,7 @@ fn reason_to_keep(cx: &Context, record: &InvalidRecord, entries: &[Entry]) -> Op
     };
     // A running host writes its own records again when they are deleted. An unreachable one cannot.
     let owner_may_be_down = record.shared
-        && matches!(kind(key), schema::ENDPOINTS | schema::SHIMS)
+        && matches!(kind(key), schema::ENDPOINTS | schema::HOST_ACCESS)
         && registry.hosts().values().any(|host| host.missing_since.is_some() && host.host.id != cx.this_host.id);
     in_use.then_some(IN_USE).or(owner_may_be_down.then_some(HOST_DOWN))
 }
@@ -153,14 +153,14 @@ fn remove_dependents(cx: &Context, record: &InvalidRecord, entries: &[Entry]) ->
             schema::CLAIMS | schema::VNIS | "network-name/" | "endpoint-name/" => {
                 String::from_utf8_lossy(&entry.value).rsplit(' ').next() == Some(id)
             }
-            schema::SHIMS => entry.key.split('/').nth(1) == Some(id),
+            schema::HOST_ACCESS => entry.key.split('/').nth(1) == Some(id),
             key if is_lease_key(key) => subject(&entry.key) == id,
             _ => false,
         };
         if is_dependent {
             let txn = Txn::new().unchanged(entry.key.clone(), entry.revision).delete(entry.key.clone());
             commit(cx.store.as_ref(), txn)?;
-            cx.registry.lock().addresses.forget_others_claim(&entry.key);
+            cx.registry.lock().addresses.remove_remote_claim(&entry.key);
         }
     }
     // A key in a shared store is untrusted, and must not select a host interface for deletion.

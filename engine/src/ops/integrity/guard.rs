@@ -3,7 +3,7 @@
 use crate::ops::integrity::validate::{kind, validate_record};
 use crate::registry::quarantine::reason;
 use crate::schema;
-use crate::schema::VIEW;
+use crate::schema::SNAPSHOT;
 use crate::schema::export::is_shared_record;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +23,15 @@ pub(crate) fn wrap(store: Arc<dyn Store>) -> Arc<dyn Store> {
 
 fn is_visible(entry: &Entry) -> bool {
     is_shared_record(&entry.key)
-        || matches!(kind(&entry.key), VIEW | schema::HOSTS | schema::GOSSIP_KEY)
+        || matches!(kind(&entry.key), SNAPSHOT | schema::HOSTS | schema::GOSSIP_KEY)
         || validate_record(&entry.key, &entry.value).is_ok()
 }
 
-/// Checks a record before it is written to a store.
+/// Validates a record before it is written to a store.
 ///
 /// # Errors
-/// The daemon would fail to load the record.
+///
+/// Fails if the daemon would be unable to load the record.
 pub fn validate_write(key: &str, value: &[u8]) -> Result<(), Error> {
     validate_record(key, value).map_err(|error| Error::Invalid {
         object: key.escape_debug().to_string(),
@@ -40,8 +41,8 @@ pub fn validate_write(key: &str, value: &[u8]) -> Result<(), Error> {
 
 fn validate(txn: &Txn) -> Result<(), Error> {
     txn.changes.iter().try_for_each(|change| match change {
-        // The cached view mirrors whatever other hosts wrote.
-        Change::Put { key, value, .. } if kind(key) != VIEW => validate_write(key, value),
+        // The cached snapshot is exempt because it mirrors what other hosts wrote.
+        Change::Put { key, value, .. } if kind(key) != SNAPSHOT => validate_write(key, value),
         _ => Ok(()),
     })
 }
@@ -100,7 +101,7 @@ mod tests {
     use crate::test_host::TestHost;
 
     #[test]
-    fn the_engine_cannot_commit_an_invalid_record() {
+    fn commit_rejects_invalid_record() {
         let host = TestHost::new();
         let mut network = crate::schema::tests::network(1, "n", "192.168.0.0/24");
         network.subnets[0].gateway = Some([192, 168, 0, 255].into());

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::ops::integrity::validate::validate_record;
 use crate::registry::quarantine::reason;
-use crate::schema::VIEW;
+use crate::schema::SNAPSHOT;
 use crate::this_host::ID;
 use crate::{Error, schema};
 use model::view::Finding;
@@ -13,7 +13,7 @@ use store::{Entry, Store, Txn};
 /// A record that failed validation or loading.
 pub(super) struct InvalidRecord {
     pub(super) entry: Entry,
-    /// Whether it is in the shared store rather than the embedded one.
+    /// Whether the record is in the shared store rather than the embedded one.
     pub(super) shared: bool,
     reason: String,
 }
@@ -68,7 +68,8 @@ pub(crate) fn invalid_record_findings(cx: &Context) -> Result<Vec<Finding>, Erro
     Ok(scan_all(cx)?.iter().map(|record| record.finding("; hint: run `trunkline gc` to repair or remove it")).collect())
 }
 
-/// Restores an invalid host ID from this host's endpoints. Without endpoints, deletes it so that a new one is made.
+/// Recovers a corrupted host ID from this host's endpoint records. If there are none, deletes the ID so that a new one
+/// is generated.
 pub(crate) fn restore_host_id(local: &dyn Store) -> Result<(), Error> {
     let stored = local.get(ID).map_err(Error::store("read", ID))?;
     if stored.is_none_or(|entry| String::from_utf8_lossy(&entry.value).parse::<HostId>().is_ok()) {
@@ -76,7 +77,7 @@ pub(crate) fn restore_host_id(local: &dyn Store) -> Result<(), Error> {
     }
     let host = entries(local)?
         .iter()
-        .filter(|entry| entry.key.trim_start_matches(VIEW).starts_with(schema::ENDPOINTS))
+        .filter(|entry| entry.key.trim_start_matches(SNAPSHOT).starts_with(schema::ENDPOINTS))
         .filter_map(|entry| schema::read::<Endpoint>(&entry.key, &entry.value).ok())
         .find(|endpoint| endpoint.attachment != Attachment::remote())
         .map(|endpoint| endpoint.host);

@@ -8,7 +8,7 @@ use crate::registry::outbox::OutboxEntry;
 use crate::registry::pools::PendingPool;
 use crate::registry::runtime_networks::Binding;
 use crate::registry::{network_record, reserved_addresses};
-use crate::schema::{VIEW, host_addresses, read, sticky, validate};
+use crate::schema::{SNAPSHOT, host_addresses, read, sticky, validate};
 use crate::{Error, schema};
 use model::{EndpointId, Handoff, NetworkId, ProvisionedLink, Sandbox};
 
@@ -35,7 +35,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::ENDPOINTS => validate::endpoint(key, value).map(drop),
         schema::HOSTS | schema::KNOWN_HOSTS => validate::host(key, value).map(drop),
         schema::REMOVED_HOSTS => validate::removal(key, value).map(drop),
-        schema::SHIMS => host_addresses::addresses(key, value).map(drop),
+        schema::HOST_ACCESS => host_addresses::addresses(key, value).map(drop),
         schema::GOSSIP_KEY => require(read_key(value).is_some(), "expected 64 hexadecimal digits"),
         schema::VNIS | "network-name/" => require(text().parse::<NetworkId>().is_ok(), "expected a network ID"),
         "endpoint-name/" => require(text().parse::<EndpointId>().is_ok(), "expected an endpoint ID"),
@@ -45,15 +45,15 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         }
         schema::PARENTS => matches_key(read::<ProvisionedLink>(key, value)?.name.as_str()),
         schema::SANDBOXES => matches_key(read::<Sandbox>(key, value)?.id.as_str()),
-        sticky::FORMER => sticky::read(key, value).map(drop),
+        sticky::PREVIOUS_ASSIGNMENTS => schema::read::<sticky::PreviousAssignment>(key, value).map(drop),
         schema::HANDOFFS => matches_key(read::<Handoff>(key, value)?.endpoint.as_str()),
         network::PREFIX | schema::NETWORK_HOLDS => read::<Binding>(key, value).map(drop),
         schema::PENDING_POOLS => read::<PendingPool>(key, value).map(drop),
         outbox::PREFIX => matches_key(read::<OutboxEntry>(key, value)?.departed.id.as_str()),
 
-        VIEW => key
-            .strip_prefix(VIEW)
-            .filter(|cached| matches!(kind(cached), schema::NETWORKS | schema::ENDPOINTS | schema::SHIMS))
+        SNAPSHOT => key
+            .strip_prefix(SNAPSHOT)
+            .filter(|cached| matches!(kind(cached), schema::NETWORKS | schema::ENDPOINTS | schema::HOST_ACCESS))
             .map_or(Ok(()), |cached| validate_record(cached, value)),
         _ => validate_manager_record(key, value),
     }

@@ -1,25 +1,31 @@
-//! Networks that come with a request: made by the first, and the same for all that follow. One that a CNI configuration
-//! made gives way to a later text of it, or to another configuration on its parent, once nothing is attached to it: its
-//! own next request brings it back.
+//! Creates networks from definitions that are embedded in attach requests.
+//!
+//! The first request creates the network, and later requests must match it. An unused network that came from a CNI
+//! configuration can be replaced by a new version of that configuration, or by another one that needs its parent. This
+//! is safe because the next request for the old network recreates it.
 
 use crate::context::Context;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::ops::network::create::create_network;
-use crate::ops::network::first_use::note_defined_here;
-use crate::ops::network::inspect::with_real_parent;
+use crate::ops::network::first_use::trust_local_definition;
+use crate::ops::network::inspect::resolve_parent_altname;
 use crate::ops::network::remove::remove_network;
 use crate::registry::{Registry, runtime_networks};
 use crate::{Error, reference};
-use model::{ErrorCode, LinkName, Network, NetworkId, NetworkSpec, Parent, Resolved, Runtime, Subnet};
+use model::{
+    Advertise, ErrorCode, LinkName, MacPolicy, Network, NetworkId, NetworkSpec, Parent, Resolved, Runtime, Settings,
+    Subnet,
+};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How often a network that is being made or removed by somebody else is looked for, and the pause in between.
-const TRIES: u32 = 200;
-const PAUSE: Duration = Duration::from_millis(10);
+/// The maximum number of checks for a network that is being created or removed concurrently.
+const MAX_ATTEMPTS: u32 = 200;
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Makes the network of this definition, unless it is there and as defined.
+/// Creates the network that `spec` defines, unless a matching one exists. Fails if a different network has the name and
+/// cannot be replaced.
 pub(crate) fn ensure_network(
     cx: &Context,
     managers: &Managers,
@@ -36,58 +42,58 @@ pub(crate) fn ensure_network(
             ),
         ));
     }
-    let spec = &with_real_parent(cx, spec)?;
+    let spec = &resolve_parent_altname(cx, spec)?;
     let resolved = spec.resolve()?;
-    if let Ok(Some(network)) = as_defined(cx, &resolved) {
-        return note_defined_here(cx, &network, &resolved);
+    if let Ok(Some(network)) = find_matching(cx, &resolved) {
+        return trust_local_definition(cx, &network, &resolved);
     }
-    // Many may come at once: one makes it.
+    // Serialize concurrent requests so that only one creates the network.
     let _guard = cx.locks.take([Lock::Definition(spec.name.clone())]);
-    for _ in 0..TRIES {
-        match as_defined(cx, &resolved) {
-            Ok(Some(network)) => return note_defined_here(cx, &network, &resolved),
-            Err(Error::DefinedOtherwise { .. }) if replace(cx, managers, |n| n.name == resolved.name) => {}
+    for _ in 0..MAX_ATTEMPTS {
+        match find_matching(cx, &resolved) {
+            Ok(Some(network)) => return trust_local_definition(cx, &network, &resolved),
+            Err(Error::NetworkMismatch { .. }) if remove_replaceable(cx, managers, |n| n.name == resolved.name) => {}
             outcome => drop(outcome?),
         }
         match create_network(cx, managers, spec) {
-            Err(Error::Plan(refused)) if makes_room(cx, managers, &refused) => {}
-            // Made meanwhile, by another host or by somebody's hand.
-            Err(Error::Conflict(..)) if knows(cx, &spec.name) => std::thread::sleep(PAUSE),
-            made => return made.map(drop),
+            Err(Error::Plan(error)) if free_parent(cx, managers, &error) => {}
+            // Another host or a user created the network concurrently.
+            Err(Error::Conflict(..)) if network_exists(cx, &spec.name) => std::thread::sleep(RETRY_DELAY),
+            created => return created.map(drop),
         }
     }
     Err(Error::Conflict(ErrorCode::Busy, format!("network {} is being created or removed; hint: try again", spec.name)))
 }
 
-/// The first such network that may give way.
-fn idle_definition(cx: &Context, wanted: impl Fn(&Network) -> bool) -> Option<NetworkId> {
+/// Returns the first replaceable network that matches `predicate`.
+fn find_replaceable(cx: &Context, predicate: impl Fn(&Network) -> bool) -> Option<NetworkId> {
     let idle: Vec<Network> = {
         let registry = cx.registry.lock();
-        registry.ready_networks().filter(|n| wanted(n) && gives_way(&registry, n)).cloned().collect()
+        registry.ready_networks().filter(|n| predicate(n) && is_replaceable(&registry, n)).cloned().collect()
     };
-    // Another host may have endpoints on it.
-    let is_idle = |n: &&Network| cx.records.watch_network(n).is_ok() && gives_way(&cx.registry.lock(), n);
+    // Watch the network and check again, because another host may have endpoints on it.
+    let is_idle = |n: &&Network| cx.records.watch_network(n).is_ok() && is_replaceable(&cx.registry.lock(), n);
     idle.iter().find(is_idle).map(|n| n.id.clone())
 }
 
-pub(crate) fn may_give_way(cx: &Context, wanted: impl Fn(&Network) -> bool) -> bool {
-    idle_definition(cx, wanted).is_some()
+pub(crate) fn has_replaceable_network(cx: &Context, predicate: impl Fn(&Network) -> bool) -> bool {
+    find_replaceable(cx, predicate).is_some()
 }
 
-/// Whether a parent that is taken can be had, for only a network that may give way is on it.
-pub(crate) fn may_make_room(cx: &Context, refused: &plan::Error) -> bool {
-    matches!(refused, plan::Error::ParentTaken { parent, .. }
-        if may_give_way(cx, |n| n.parent.as_ref() == Some(parent)))
+/// Returns whether `error` is a conflict on a parent interface that a replaceable network uses.
+pub(crate) fn can_free_parent(cx: &Context, error: &plan::Error) -> bool {
+    matches!(error, plan::Error::ParentTaken { parent, .. }
+        if has_replaceable_network(cx, |n| n.parent.as_ref() == Some(parent)))
 }
 
-fn makes_room(cx: &Context, managers: &Managers, refused: &plan::Error) -> bool {
-    matches!(refused, plan::Error::ParentTaken { parent, .. }
-        if replace(cx, managers, |n| n.parent.as_ref() == Some(parent)))
+fn free_parent(cx: &Context, managers: &Managers, error: &plan::Error) -> bool {
+    matches!(error, plan::Error::ParentTaken { parent, .. }
+        if remove_replaceable(cx, managers, |n| n.parent.as_ref() == Some(parent)))
 }
 
-/// Removes the first such network that may give way; whether it is gone.
-fn replace(cx: &Context, managers: &Managers, wanted: impl Fn(&Network) -> bool) -> bool {
-    let Some(id) = idle_definition(cx, wanted) else { return false };
+/// Removes the first replaceable network that matches `predicate`. Returns whether one was removed.
+fn remove_replaceable(cx: &Context, managers: &Managers, predicate: impl Fn(&Network) -> bool) -> bool {
+    let Some(id) = find_replaceable(cx, predicate) else { return false };
     let removed = remove_network(cx, managers, id.as_str());
     removed
         .inspect_err(|error| {
@@ -99,44 +105,43 @@ fn replace(cx: &Context, managers: &Managers, wanted: impl Fn(&Network) -> bool)
         .is_ok()
 }
 
-fn knows(cx: &Context, name: &str) -> bool {
+fn network_exists(cx: &Context, name: &str) -> bool {
     cx.registry.lock().networks.named(name).is_some()
 }
 
-/// Whether the network is there, which then must be as defined.
-pub(crate) fn is_as_defined(cx: &Context, definition: &Resolved) -> Result<bool, Error> {
-    as_defined(cx, definition).map(|network| network.is_some())
+/// Returns whether the defined network exists. Fails if it exists but differs from `definition`.
+pub(crate) fn matches_definition(cx: &Context, definition: &Resolved) -> Result<bool, Error> {
+    find_matching(cx, definition).map(|network| network.is_some())
 }
 
-/// The network, if it is there.
-fn as_defined(cx: &Context, definition: &Resolved) -> Result<Option<Network>, Error> {
+/// Returns the defined network if it exists. Fails if it differs from `definition`.
+fn find_matching(cx: &Context, definition: &Resolved) -> Result<Option<Network>, Error> {
     let known = {
         let registry = cx.registry.lock();
         let known = registry.networks.named(definition.name.as_str());
         known.filter(|n| registry.networks.is_ready(&n.id)).cloned()
     };
     let Some(network) = known else { return Ok(None) };
-    let mut parent = asked_parent(definition).cloned();
-    if let Some(asked) = parent.as_ref().filter(|_| network.parent != parent)
-        && let Ok(Some(link)) = cx.kernel.host_link(asked)
+    let mut parent = requested_parent(definition).cloned();
+    if let Some(requested) = parent.as_ref().filter(|_| network.parent != parent)
+        && let Ok(Some(link)) = cx.kernel.host_link(requested)
     {
-        // By another name of the link's.
+        // The definition may use an alternative name of the interface.
         parent = link.name.parse().ok();
     }
     match difference(&network, definition, parent.as_ref()) {
         None => Ok(Some(network)),
-        Some(difference) => Err(Error::DefinedOtherwise { network: network.name.to_string(), difference }),
+        Some(difference) => Err(Error::NetworkMismatch { network: network.name.to_string(), difference }),
     }
 }
 
-/// Whether a network is a CNI configuration's, and nothing is attached to it on any host.
-fn gives_way(registry: &Registry, network: &Network) -> bool {
-    let made = network.labels.contains_key(&runtime_networks::label(Runtime::Cni));
-    made && registry.endpoints.on(&network.id).is_empty() && registry.remote.on(&network.id).is_empty()
+/// Returns whether a network was created from a CNI configuration and has no endpoints on any host.
+fn is_replaceable(registry: &Registry, network: &Network) -> bool {
+    let created = network.labels.contains_key(&runtime_networks::label(Runtime::Cni));
+    created && registry.endpoints.on(&network.id).is_empty() && registry.remote.on(&network.id).is_empty()
 }
 
-/// The parent's name, as the definition has it.
-fn asked_parent(definition: &Resolved) -> Option<&LinkName> {
+fn requested_parent(definition: &Resolved) -> Option<&LinkName> {
     match &definition.parent {
         Parent::None => None,
         Parent::Named { name, .. } => Some(name),
@@ -144,23 +149,24 @@ fn asked_parent(definition: &Resolved) -> Option<&LinkName> {
     }
 }
 
-/// The first in which a network is another than defined, in words. What a definition leaves open may be anything.
-/// `parent` is the defined one, by the name that it goes by.
+/// Describes the first difference between `network` and `definition`, ignoring values that the definition leaves to be
+/// chosen automatically. `parent` is the primary name of the definition's parent interface.
 fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName>) -> Option<String> {
-    let (has, asked) = (&network.settings, &definition.settings);
-    if has.driver != asked.driver {
-        return Some(format!("its driver is {}, not {}", has.driver, asked.driver));
+    let (actual, requested) = (&network.settings, &definition.settings);
+    if actual.driver != requested.driver {
+        return Some(format!("its driver is {}, not {}", actual.driver, requested.driver));
     }
     let mtu =
         |mtu: Option<u32>| mtu.map_or_else(|| "inherited from the parent interface".to_owned(), |mtu| mtu.to_string());
-    if has.mtu != asked.mtu {
-        return Some(format!("its MTU is {}, not {}", mtu(has.mtu), mtu(asked.mtu)));
+    if actual.mtu != requested.mtu {
+        return Some(format!("its MTU is {}, not {}", mtu(actual.mtu), mtu(requested.mtu)));
     }
-    if has.internal != asked.internal {
-        return Some(format!("it is {}internal", if has.internal { "" } else { "not " }));
+    if actual.internal != requested.internal {
+        return Some(format!("it is {}internal", if actual.internal { "" } else { "not " }));
     }
-    if has != asked {
-        return Some("its options differ".into());
+    let mut options = option_values(actual).into_iter().zip(option_values(requested));
+    if let Some(((option, actual), (_, requested))) = options.find(|(actual, requested)| actual != requested) {
+        return Some(format!("its {option} option is {actual}, not {requested}"));
     }
     let own_dummy = parent.is_none() && network.has_own_dummy();
     if network.parent.as_ref() != parent && !own_dummy {
@@ -168,36 +174,61 @@ fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName
         return Some(format!("its parent interface is {}, not {}", name(network.parent.as_ref()), name(parent)));
     }
     if let Some(vni) = definition.vni.filter(|vni| network.vni != Some(*vni)) {
-        return Some(format!("its VNI is {}, not {vni}", reference::words(network.vni.as_ref())));
+        return Some(format!("its VNI is {}, not {vni}", reference::display_or_empty(network.vni.as_ref())));
     }
     subnets_difference(network, definition)
 }
 
+/// Returns the name and effective value of each option that [`difference`] does not compare individually.
+fn option_values(settings: &Settings) -> [(&'static str, String); 9] {
+    // The patterns are exhaustive so that a new setting cannot be left out of the comparison.
+    let Settings { driver: _, mtu: _, internal: _, mac, host_access, advertise, accept_ra, dad, probe, dhcp, names } =
+        settings;
+    let Advertise { count, interval_ms } = advertise;
+    let mac = match mac {
+        MacPolicy::Ipv4 => "ipv4",
+        MacPolicy::Random => "random",
+    };
+    [
+        ("mac", mac.to_owned()),
+        ("host_access", host_access.to_string()),
+        ("advertise_addr_nmsgs", count.to_string()),
+        ("advertise_addr_ms", interval_ms.to_string()),
+        ("accept_ra", accept_ra.to_string()),
+        ("dad", dad.to_string()),
+        ("probe", probe.to_string()),
+        ("dhcp", dhcp.to_string()),
+        ("dns", names.to_string()),
+    ]
+}
+
 fn subnets_difference(network: &Network, definition: &Resolved) -> Option<String> {
     let listed = |subnets: &[Subnet]| subnets.iter().map(|s| s.prefix.to_string()).collect::<Vec<_>>().join(", ");
-    // Those that it chose itself are not in its definition.
+    // Automatically chosen subnets do not appear in the definition.
     let chosen = |s: &&Subnet| match s.is_ipv6() {
         true => definition.default_ipv6,
         false => definition.default_ipv4 || definition.learns_ipv4(),
     };
     let given = network.subnets.iter().filter(|s| !chosen(s)).count();
-    let same = |s: &Subnet| network.subnets.iter().find(|has| has.prefix == s.prefix);
+    let same = |s: &Subnet| network.subnets.iter().find(|actual| actual.prefix == s.prefix);
     if given != definition.subnets.len() || !definition.subnets.iter().all(|s| same(s).is_some()) {
         return Some(format!("its subnets are {}, not {}", listed(&network.subnets), listed(&definition.subnets)));
     }
-    for asked in &definition.subnets {
-        let Some(has) = same(asked) else { continue };
-        if has.range != asked.range {
+    for requested in &definition.subnets {
+        let Some(actual) = same(requested) else { continue };
+        if actual.range != requested.range {
             let range = |s: &Subnet| s.range.map_or_else(|| s.prefix.to_string(), |r| r.to_string());
-            return Some(format!("its IP range is {}, not {}", range(has), range(asked)));
+            return Some(format!("its IP range is {}, not {}", range(actual), range(requested)));
         }
-        if asked.gateway.is_some() && has.gateway != asked.gateway {
-            let words = reference::words;
-            let (has, asked) = (words(has.gateway.as_ref()), words(asked.gateway.as_ref()));
-            return Some(format!("its gateway is {has}, not {asked}"));
+        if requested.gateway.is_some() && actual.gateway != requested.gateway {
+            let display_or_empty = reference::display_or_empty;
+            let (actual, requested) =
+                (display_or_empty(actual.gateway.as_ref()), display_or_empty(requested.gateway.as_ref()));
+            return Some(format!("its gateway is {actual}, not {requested}"));
         }
-        let kept = |address: &IpAddr| has.gateway == Some(*address) || has.aux.values().any(|aux| aux == address);
-        if let Some((name, address)) = asked.aux.iter().find(|(_, address)| !kept(address)) {
+        let is_reserved =
+            |address: &IpAddr| actual.gateway == Some(*address) || actual.aux.values().any(|aux| aux == address);
+        if let Some((name, address)) = requested.aux.iter().find(|(_, address)| !is_reserved(address)) {
             return Some(format!("it does not reserve {address} ({name})"));
         }
     }
@@ -256,41 +287,42 @@ mod tests {
             ensure_network(&host.engine.cx, &host.engine.managers, "n", &spec("true")).unwrap();
             assert!(matches!(
                 ensure_network(&host.engine.cx, &host.engine.managers, "n", &spec("false")),
-                Err(Error::DefinedOtherwise { .. })
+                Err(Error::NetworkMismatch { .. })
             ));
         }
     }
 
     #[test]
-    fn every_difference_is_told() {
-        let there = network(&definition());
-        let told = |change: &dyn Fn(&mut NetworkSpec)| {
+    fn difference_describes_each_mismatch() {
+        let existing = network(&definition());
+        let describe = |change: &dyn Fn(&mut NetworkSpec)| {
             let mut spec = definition();
             change(&mut spec);
             let resolved = spec.resolve().unwrap();
-            difference(&there, &resolved, asked_parent(&resolved)).unwrap_or_default()
+            difference(&existing, &resolved, requested_parent(&resolved)).unwrap_or_default()
         };
-        assert_eq!(told(&|_| {}), "");
-        assert_eq!(told(&|s| s.gateways.clear()), "", "left open");
-        assert_eq!(told(&|s| s.subnets.reverse()), "");
+        assert_eq!(describe(&|_| {}), "");
+        assert_eq!(describe(&|s| s.gateways.clear()), "", "an unspecified gateway matches any gateway");
+        assert_eq!(describe(&|s| s.subnets.reverse()), "");
         let option = |s: &mut NetworkSpec, key: &str, value: &str| drop(s.options.insert(key.into(), value.into()));
-        assert_eq!(told(&|s| option(s, "mtu", "1400")), "its MTU is inherited from the parent interface, not 1400");
+        assert_eq!(describe(&|s| option(s, "mtu", "1400")), "its MTU is inherited from the parent interface, not 1400");
         assert_eq!(
-            told(&|s| option(s, "macvlan_mode", "vepa")),
+            describe(&|s| option(s, "macvlan_mode", "vepa")),
             "its driver is macvlan mode bridge, not macvlan mode vepa"
         );
-        assert_eq!(told(&|s| option(s, "parent", "eth1")), "its parent interface is eth0, not eth1");
-        assert_eq!(told(&|s| option(s, "dad", "true")), "its options differ");
-        assert_eq!(told(&|s| s.internal = true), "it is not internal");
-        assert_eq!(told(&|s| s.gateways = vec!["10.1.0.2".into()]), "its gateway is 10.1.0.1, not 10.1.0.2");
-        assert_eq!(told(&|s| s.ip_ranges.clear()), "its IP range is 10.1.0.10-10.1.0.20, not 10.1.0.0/24");
-        assert_eq!(told(&|s| drop(s.subnets.pop())), "its subnets are 10.1.0.0/24, fd00:1::/64, not 10.1.0.0/24");
+        assert_eq!(describe(&|s| option(s, "parent", "eth1")), "its parent interface is eth0, not eth1");
+        assert_eq!(describe(&|s| option(s, "dad", "true")), "its dad option is false, not true");
+        assert_eq!(describe(&|s| option(s, "mac", "random")), "its mac option is ipv4, not random");
+        assert_eq!(describe(&|s| s.internal = true), "it is not internal");
+        assert_eq!(describe(&|s| s.gateways = vec!["10.1.0.2".into()]), "its gateway is 10.1.0.1, not 10.1.0.2");
+        assert_eq!(describe(&|s| s.ip_ranges.clear()), "its IP range is 10.1.0.10-10.1.0.20, not 10.1.0.0/24");
+        assert_eq!(describe(&|s| drop(s.subnets.pop())), "its subnets are 10.1.0.0/24, fd00:1::/64, not 10.1.0.0/24");
         let aux = |s: &mut NetworkSpec| drop(s.aux_addresses.insert("r".into(), "10.1.0.9".into()));
-        assert_eq!(told(&aux), "it does not reserve 10.1.0.9 (r)");
+        assert_eq!(describe(&aux), "it does not reserve 10.1.0.9 (r)");
         let router = |s: &mut NetworkSpec| {
             s.gateways.clear();
             s.aux_addresses.insert("router".into(), "10.1.0.1".into());
         };
-        assert_eq!(told(&router), "", "it is the gateway");
+        assert_eq!(describe(&router), "", "the gateway counts as reserved");
     }
 }

@@ -1,8 +1,8 @@
-//! A network about to be made: what is decided on, in the state alone, after the host was looked at.
+//! Builds the record of a new network from its specification and facts about the host, without performing I/O.
 
 use crate::records::Records;
-use crate::reference::words;
-use crate::registry::address_space::Newcomer;
+use crate::reference::display_or_empty;
+use crate::registry::address_space::NetworkPlacement;
 use crate::registry::phase::Phase;
 use crate::registry::pools::ula_prefix;
 use crate::registry::{Registry, address_space};
@@ -14,30 +14,30 @@ use plan::parent;
 use plan::parent::Tenant;
 use std::net::IpAddr;
 
-/// A network about to be made.
+/// A network that exists in the registry, but not yet in the store or the kernel.
 pub(crate) struct Draft {
     pub(crate) network: Network,
-    /// The parents to make for it, the lowest first.
-    pub(crate) make: Vec<ProvisionedLink>,
+    /// The parent interfaces to create, lowest first.
+    pub(crate) new_parents: Vec<ProvisionedLink>,
     pub(crate) warnings: Vec<String>,
     /// The revision of the shared address space that the subnets were chosen in.
-    pub(crate) space: Option<u64>,
+    pub(crate) space_revision: Option<u64>,
 }
 
-/// What the host shows of the parent that was chosen.
+/// The observed state of a new network's parent interface.
 #[derive(Default)]
 pub(crate) struct ParentFacts {
     pub(crate) addresses: Vec<IpNet>,
-    /// Those of them that a DHCP server or a router gave.
+    /// The parent's addresses that were assigned by DHCP or IPv6 autoconfiguration.
     pub(crate) leased: Vec<IpAddr>,
     pub(crate) gateways: Vec<IpAddr>,
-    /// Whether it is a bridge without a network card, as container engines have them.
-    pub(crate) is_inner: bool,
-    /// The link, or the one below those to be made, if it is down.
+    /// Whether the parent is a bridge without a NIC, such as `docker0`.
+    pub(crate) is_local_bridge: bool,
+    /// The name of the parent, or of the existing link below it, if that link is down.
     pub(crate) down: Option<String>,
 }
 
-/// What was seen before the state was locked.
+/// The inputs for a new network that are gathered before the registry is locked.
 pub(crate) struct HostFacts {
     pub(crate) id: NetworkId,
     pub(crate) choice: parent::ParentChoice,
@@ -46,26 +46,28 @@ pub(crate) struct HostFacts {
     pub(crate) ula: [u8; 5],
 }
 
-/// Decides on name, sharing and subnets, and takes them in `state`. On an error nothing is taken.
-pub(super) fn settle_on(
+/// Validates a network's name and parent, chooses its VNI and subnets, and adds it to `registry`. Reserves nothing on
+/// failure.
+pub(super) fn build_draft(
     registry: &mut Registry,
     records: &dyn Records,
-    looked: HostFacts,
+    host: HostFacts,
     resolved: Resolved,
     spec: &NetworkSpec,
 ) -> Result<Draft, Error> {
-    let space = registry.addresses.revision();
+    let space_revision = registry.addresses.revision();
     let Resolved { name, settings, mut subnets, mut warnings, default_ipv4, default_ipv6, .. } = resolved;
-    reference::refuse_id_as_name("network", &name)?;
+    reference::reject_id_as_name("network", &name)?;
     if registry.networks.named(name.as_str()).is_some() {
         return Err(Error::Conflict(ErrorCode::NetworkExists, format!("network {name} already exists")));
     }
-    if let Some(parent) = &looked.choice.name {
+    if let Some(parent) = &host.choice.name {
         let on_parent: Vec<&Network> =
             registry.networks.values().filter(|n| n.parent.as_ref() == Some(parent)).collect();
-        let has_names = |n: &&&Network| n.settings.names && matches!(n.settings.driver, model::Driver::Ipvlan { .. });
-        // ipvlan refuses an address that another link of the parent has (ipvlan_main.c, `ipvlan_addr_busy`).
-        if let Some(other) = on_parent.iter().find(has_names).filter(|_| settings.names) {
+        let has_ipvlan_dns =
+            |n: &&&Network| n.settings.names && matches!(n.settings.driver, model::Driver::Ipvlan { .. });
+        // ipvlan rejects an address that another link on the parent has (ipvlan_main.c, `ipvlan_addr_busy`).
+        if let Some(other) = on_parent.iter().find(has_ipvlan_dns).filter(|_| settings.names) {
             return Err(Error::Conflict(
                 ErrorCode::ParentInUse,
                 format!(
@@ -78,55 +80,55 @@ pub(super) fn settle_on(
         let tenant = |n: &Network| Tenant { network: n.name.to_string(), driver: n.settings.driver };
         parent::check_sharing(parent, settings.driver, &on_parent.into_iter().map(tenant).collect::<Vec<_>>())?;
     }
-    let vni = choose_vni(registry, &settings, resolved.vni, records.first_vni(&looked.id))?;
+    let vni = choose_vni(registry, &settings, resolved.vni, records.first_vni(&host.id))?;
     if default_ipv4 {
         let next = match settings.driver.has_stored_peers() {
-            true => registry.addresses.plan().next_default_global_v4(&looked.avoid),
-            false => registry.addresses.plan().next_default_v4(&looked.avoid),
+            true => registry.addresses.allocator().next_default_global_v4(&host.avoid),
+            false => registry.addresses.allocator().next_default_v4(&host.avoid),
         };
         subnets.insert(0, Subnet::bare(next.map_err(Error::ipam(&name))?));
     }
     if default_ipv6 {
-        let ula = ula_prefix(looked.ula);
+        let ula = ula_prefix(host.ula);
         subnets.push(Subnet::bare(
-            registry.addresses.plan().next_default_v6(ula, &looked.avoid).map_err(Error::ipam(&name))?,
+            registry.addresses.allocator().next_default_v6(ula, &host.avoid).map_err(Error::ipam(&name))?,
         ));
     }
     if settings.driver.is_overlay() {
-        warnings.extend(subnets.iter().filter_map(|subnet| hides(&subnet.prefix, &looked.avoid)));
+        warnings.extend(subnets.iter().filter_map(|subnet| overlap_warning(&subnet.prefix, &host.avoid)));
     }
     if settings.driver.has_stored_peers() {
         subnets.iter_mut().for_each(Subnet::assign_default_gateway);
     }
     let takes_gateway = !settings.driver.is_routed() && !settings.driver.is_overlay() && !settings.internal;
-    if let Some(link) = &looked.facts.down {
+    if let Some(link) = &host.facts.down {
         warnings.push(format!("{link} is down, so the network has no connectivity; hint: run `ip link set {link} up`"));
     }
     if subnets.is_empty() {
-        warnings.push(no_addresses(&looked.facts));
+        warnings.push(no_subnet_warning(&host.facts, &settings));
     }
     if takes_gateway {
-        warnings.extend(beside_the_lan(&looked, &subnets));
+        warnings.extend(subnet_mismatch_warning(&host, &subnets));
     }
     if settings.driver.traits().takes_parent {
-        warnings.extend(loses_parent(&looked));
+        warnings.extend(passthru_warning(&host));
     }
-    warnings.extend(from_the_pool(&looked.facts, &subnets).filter(|_| !settings.dhcp));
-    warnings.extend(beside_containers(&looked, &subnets));
-    adopt(&looked, takes_gateway, &mut subnets, &mut warnings);
-    let newcomer = Newcomer {
+    warnings.extend(dhcp_pool_warning(&host.facts, &subnets).filter(|_| !settings.dhcp));
+    warnings.extend(local_bridge_warning(&host, &subnets));
+    inherit_from_parent(&host, takes_gateway, &mut subnets, &mut warnings);
+    let candidate = NetworkPlacement {
         name: name.as_str(),
         settings: &settings,
-        parent: looked.choice.name.as_ref(),
-        isolated: looked.choice.to_create.first().is_some_and(|first| first.lower().is_none()),
+        parent: host.choice.name.as_ref(),
+        isolated: host.choice.to_create.first().is_some_and(|first| first.lower().is_none()),
     };
-    address_space::choose(registry, records.origin(), &newcomer, &mut subnets)?;
+    address_space::choose(registry, records.origin(), &candidate, &mut subnets)?;
     let requires = settings.dhcp.then(|| Network::DHCP.to_owned()).into_iter().collect();
     let network = Network {
         schema: Network::SCHEMA,
-        id: looked.id,
+        id: host.id,
         name,
-        parent: looked.choice.name,
+        parent: host.choice.name,
         vni,
         settings,
         subnets,
@@ -138,64 +140,65 @@ pub(super) fn settle_on(
         created: now(),
     };
     registry.add_network(&network, Phase::Creating)?;
-    Ok(Draft { network, make: looked.choice.to_create, warnings, space })
+    Ok(Draft { network, new_parents: host.choice.to_create, warnings, space_revision })
 }
 
-/// What to know of an overlay's subnet that this host has a route to already: the host reaches each endpoint by a route
-/// of its own, which is more specific.
-fn hides(subnet: &IpNet, reached: &[IpNet]) -> Option<String> {
-    let other = reached.iter().find(|other| other.contains(subnet) || subnet.contains(*other))?;
+/// Warns if an overlay subnet overlaps a prefix that the host already routes. The host's routes to endpoints are more
+/// specific and would take precedence.
+fn overlap_warning(subnet: &IpNet, routed: &[IpNet]) -> Option<String> {
+    let other = routed.iter().find(|other| other.contains(subnet) || subnet.contains(*other))?;
     Some(format!(
         "subnet {subnet} overlaps {other}, which this host already uses, so containers may be unable to reach devices \
          there; hint: omit --subnet to select a free subnet automatically"
     ))
 }
 
-/// What to know of a network on a LAN that no subnet was named for.
-fn no_addresses(facts: &ParentFacts) -> String {
+/// Returns the warning for a network without subnets, suggesting the parent's subnet if it has one.
+fn no_subnet_warning(facts: &ParentFacts, settings: &model::Settings) -> String {
     let on_lan = facts.addresses.iter().find(|a| !plan::is_link_local(a)).map(IpNet::trunc);
     let subnet = on_lan.map_or_else(|| "CIDR".to_owned(), |subnet| subnet.to_string());
-    format!("no subnet specified, so containers will not get IP addresses; hint: add --subnet {subnet}")
+    // Routed modes and host access cannot be combined with DHCP.
+    let dhcp = if settings.driver.is_routed() || settings.host_access { "" } else { " or -o dhcp=true" };
+    format!("no subnet specified, so containers will not get IP addresses; hint: add --subnet {subnet}{dhcp}")
 }
 
-/// What to know of passthru on a link by which the host itself is reached.
-fn loses_parent(looked: &HostFacts) -> Option<String> {
-    let parent = looked.choice.name.as_ref()?;
-    let own = looked.facts.addresses.iter().find(|address| !plan::is_link_local(address))?.addr();
+/// Warns if passthru mode would take over an interface on which the host has an address.
+fn passthru_warning(host: &HostFacts) -> Option<String> {
+    let parent = host.choice.name.as_ref()?;
+    let own = host.facts.addresses.iter().find(|address| !plan::is_link_local(address))?.addr();
     Some(format!(
         "passthru mode takes over {parent}, so this host will be unreachable at {own} while a container is attached"
     ))
 }
 
-/// What to know of subnets in which the parent itself has no address: one of them may be mistyped.
-fn beside_the_lan(looked: &HostFacts, subnets: &[Subnet]) -> Option<String> {
-    let parent = looked.choice.name.as_ref()?;
-    let asked = subnets.iter().map(|subnet| subnet.prefix).find(|prefix| prefix.addr().is_ipv4())?;
-    let mut own = looked.facts.addresses.iter().filter(|a| a.addr().is_ipv4() && !plan::is_link_local(a)).peekable();
+/// Warns if none of the parent's IPv4 addresses is in the network's subnets, which suggests a typo.
+fn subnet_mismatch_warning(host: &HostFacts, subnets: &[Subnet]) -> Option<String> {
+    let parent = host.choice.name.as_ref()?;
+    let requested = subnets.iter().map(|subnet| subnet.prefix).find(|prefix| prefix.addr().is_ipv4())?;
+    let mut own = host.facts.addresses.iter().filter(|a| a.addr().is_ipv4() && !plan::is_link_local(a)).peekable();
     let lan = own.peek()?.trunc();
-    let beside = !own.any(|own| subnets.iter().any(|subnet| subnet.prefix.contains(&own.addr())));
-    beside.then(|| {
-        format!("{parent} is in subnet {lan}, not {asked}, so containers can only reach its LAN through a router")
-    })
+    let mismatch = !own.any(|own| subnets.iter().any(|subnet| subnet.prefix.contains(&own.addr())));
+    mismatch
+        .then(|| format!("{parent} is in subnet {lan}, not {requested}, so containers probably cannot reach the LAN"))
 }
 
-/// Warns of a range that the LAN's DHCP server gives addresses from, too: this host's own leased address lies in it.
-fn from_the_pool(facts: &ParentFacts, subnets: &[Subnet]) -> Option<String> {
-    let is_given = |own: &IpAddr, subnet: &Subnet| match &subnet.range {
+/// Warns if the allocation range contains this host's DHCP address, and therefore overlaps the DHCP server's pool.
+fn dhcp_pool_warning(facts: &ParentFacts, subnets: &[Subnet]) -> Option<String> {
+    let in_range = |own: &IpAddr, subnet: &Subnet| match &subnet.range {
         Some(range) => range.contains(own),
         None => subnet.prefix.contains(own),
     };
-    let own = facts.leased.iter().filter(|own| own.is_ipv4()).find(|own| subnets.iter().any(|s| is_given(own, s)))?;
+    let own = facts.leased.iter().filter(|own| own.is_ipv4()).find(|own| subnets.iter().any(|s| in_range(own, s)))?;
     Some(format!(
         "this host got {own} from a DHCP server, which may also lease container addresses to other devices; hint: set \
          --ip-range to a range outside the DHCP pool"
     ))
 }
 
-/// Warns of a network on a bridge such as Docker's: Docker gives out the same addresses, and asks nobody.
-fn beside_containers(looked: &HostFacts, subnets: &[Subnet]) -> Option<String> {
-    let parent = looked.choice.name.as_ref().filter(|_| looked.facts.is_inner)?;
-    let has_own = |subnet: &&Subnet| looked.facts.addresses.iter().any(|own| subnet.prefix.contains(&own.addr()));
+/// Warns if the parent is a local bridge, such as Docker's, whose owner may allocate the same addresses.
+fn local_bridge_warning(host: &HostFacts, subnets: &[Subnet]) -> Option<String> {
+    let parent = host.choice.name.as_ref().filter(|_| host.facts.is_local_bridge)?;
+    let has_own = |subnet: &&Subnet| host.facts.addresses.iter().any(|own| subnet.prefix.contains(&own.addr()));
     let shared = subnets.iter().find(|subnet| subnet.range.is_none() && has_own(subnet))?.prefix;
     Some(format!(
         "{parent} is a bridge for local containers or virtual machines, and its owner may also allocate addresses from \
@@ -203,28 +206,28 @@ fn beside_containers(looked: &HostFacts, subnets: &[Subnet]) -> Option<String> {
     ))
 }
 
-/// Takes over what the parent itself has in the subnets: its gateway, and its own addresses, which no
-/// endpoint may have.
-fn adopt(looked: &HostFacts, takes_gateway: bool, subnets: &mut [Subnet], warnings: &mut Vec<String>) {
-    let Some(parent) = &looked.choice.name else { return };
-    let own = |prefix: &IpNet| looked.facts.addresses.iter().any(|a| prefix.contains(&a.addr()));
+/// Reserves the parent's addresses in `subnets`. If `takes_gateway` is set, subnets without a gateway inherit the
+/// parent's.
+fn inherit_from_parent(host: &HostFacts, takes_gateway: bool, subnets: &mut [Subnet], warnings: &mut Vec<String>) {
+    let Some(parent) = &host.choice.name else { return };
+    let own = |prefix: &IpNet| host.facts.addresses.iter().any(|a| prefix.contains(&a.addr()));
     for subnet in subnets {
-        // An IPv6 router goes by its link-local address; it is the subnet's if it is the host's there.
+        // IPv6 routers use link-local addresses. Accept such a gateway if the host has an address in the subnet.
         let link_local = |a: &IpAddr| {
             subnet.is_ipv6() && a.is_ipv6() && plan::is_link_local(&IpNet::from(*a)) && own(&subnet.prefix)
         };
-        let here = |a: &&IpAddr| subnet.prefix.contains(*a) || link_local(a);
+        let serves_subnet = |a: &&IpAddr| subnet.prefix.contains(*a) || link_local(a);
         let unset = takes_gateway && subnet.gateway.is_none();
-        if let Some(gateway) = looked.facts.gateways.iter().find(here).copied().filter(|_| unset) {
+        if let Some(gateway) = host.facts.gateways.iter().find(serves_subnet).copied().filter(|_| unset) {
             warnings.push(format!("using gateway {gateway} from the default route on {parent}"));
             subnet.gateway = Some(gateway);
-            // Kept free already, perhaps as `router`: it is now, as the gateway.
+            // The address is now reserved as the gateway, so drop any auxiliary entry for it.
             subnet.aux.retain(|_, aux| *aux != gateway);
         }
-        let addresses: Vec<IpAddr> = looked.facts.addresses.iter().map(IpNet::addr).collect();
+        let addresses: Vec<IpAddr> = host.facts.addresses.iter().map(IpNet::addr).collect();
         for address in addresses.iter().filter(|a| subnet.prefix.contains(*a)) {
             if subnet.gateway != Some(*address) && !subnet.aux.values().any(|a| a == address) {
-                // Somebody may have called another address by the link's name.
+                // The user may already have named another auxiliary address after the parent.
                 let names = [parent.to_string()].into_iter().chain((1..).map(|n| format!("{parent}-{n}")));
                 let free = names.into_iter().find(|name| !subnet.aux.contains_key(name));
                 free.map(|name| subnet.aux.insert(name, *address));
@@ -233,29 +236,30 @@ fn adopt(looked: &HostFacts, takes_gateway: bool, subnets: &mut [Subnet], warnin
     }
 }
 
-/// An overlay's VNI: the one asked for, or the next that is free: from the first on where hosts share a store, and else
-/// from one that follows from the network's identifier, so that hosts with stores of their own can join a shared one.
+/// Returns the requested VNI, or the next free one starting at `first`. Returns `None` for non-overlay networks.
+///
+/// A standalone host derives `first` from the network ID, so that VNIs are unlikely to collide if it joins a cluster.
 fn choose_vni(
     registry: &Registry,
     settings: &model::Settings,
-    asked: Option<Vni>,
+    requested: Option<Vni>,
     first: Vni,
 ) -> Result<Option<Vni>, Error> {
     if !settings.driver.is_overlay() {
         return Ok(None);
     }
-    if let Some(other) = registry.networks.values().find(|n| asked.is_some() && n.vni == asked) {
+    if let Some(other) = registry.networks.values().find(|n| requested.is_some() && n.vni == requested) {
         return Err(Error::Conflict(
             ErrorCode::VniInUse,
             format!(
                 "VNI {} is already used by network {}; hint: choose another VNI, or omit it to allocate one \
                  automatically",
-                words(asked.as_ref()),
+                display_or_empty(requested.as_ref()),
                 other.name
             ),
         ));
     }
-    if let Some(vni) = asked.filter(|vni| registry.unknown_links.vnis().contains(vni)) {
+    if let Some(vni) = requested.filter(|vni| registry.orphans.vnis().contains(vni)) {
         return Err(Error::Conflict(
             ErrorCode::VniInUse,
             format!(
@@ -266,7 +270,7 @@ fn choose_vni(
     }
 
     let free = || registry.free_vni(first).or_else(|| registry.free_vni(Vni::FIRST));
-    match asked.or_else(free) {
+    match requested.or_else(free) {
         Some(vni) => Ok(Some(vni)),
         None => Err(Error::Conflict(ErrorCode::PoolExhausted, "no free VNI is available".into())),
     }

@@ -1,16 +1,16 @@
-//! The first use of a network of the shared store on this host. Whoever can write to the store has chosen all that its
-//! record says, and may have put it in the place of another one of the same name. So it is refused here what would
-//! take something from the host itself, unless root made the network on this host: a link, an address that the host
-//! sends to, the card by which it is reached.
+//! Validates a network from the shared store before this host first uses it.
+//!
+//! Anyone who can write to the store can forge or replace a network record. Unless root created the network on this
+//! host, it must not take over the host's links, redirect the host's traffic, or claim a NIC that the host needs.
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::addresses::look_at_own_addresses;
-use crate::managers::probe::addresses::probe_next_anew;
+use crate::host::addresses::refresh_host_addresses;
+use crate::managers::probe::addresses::reprobe_next;
 use crate::managers::set::Managers;
 use crate::ops::network::parent::ensure_parent;
 use crate::schema::access::commit_to;
-use crate::schema::origin::{is_passthru, made_here_key, note_made_here, takes_from_host};
+use crate::schema::origin::{affects_host_networking, is_passthru, origin_marker_key, put_origin_marker};
 use ipnet::IpNet;
 use kernel::Netns;
 use model::{ErrorCode, LinkName, Network, Resolved};
@@ -18,68 +18,72 @@ use plan::LinkInfo;
 use std::collections::BTreeSet;
 use store::Txn;
 
-/// Makes a network ready for an endpoint here: checks it before its first use, and makes its parent.
-pub(crate) fn begin_use(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {
+/// Prepares a cluster network for a local endpoint: validates it on first use, and creates its parent if necessary.
+pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {
     if !cx.records.provisions_on_first_use() || network.parent.is_none() {
         return Ok(());
     }
     if !cx.registry.lock().endpoints.on(&network.id).is_empty() {
         return ensure_parent(cx, network);
     }
-    check_marks(cx, managers, network)?;
-    let claims_of_others = takes_from_host(network) && !is_made_here(cx, network)?;
-    if claims_of_others && is_passthru(network) {
-        check_spare(cx, network)?;
+    check_tags(cx, managers, network)?;
+    let is_untrusted = affects_host_networking(network) && !is_created_locally(cx, network)?;
+    if is_untrusted && is_passthru(network) {
+        check_parent_unused(cx, network)?;
     }
-    if claims_of_others && network.settings.host_access {
+    if is_untrusted && network.settings.host_access {
         check_subnets(cx, network)?;
     }
     ensure_parent(cx, network)?;
-    if claims_of_others && network.settings.host_access {
-        // The host sends to the network's addresses by another link from now on: none may be a neighbour's.
-        look_at_own_addresses(cx)?;
-        // Whatever the record says, because a stranger may have written it.
+    if is_untrusted && network.settings.host_access {
+        // Host access reroutes the host's traffic to endpoint addresses, so none may belong to a LAN neighbor.
+        refresh_host_addresses(cx)?;
+        // Probe even if the record disables probing, because the record is untrusted.
         let mut probing = network.clone();
         probing.settings.probe = true;
-        probe_next_anew(&managers.probe, cx, &probing);
+        reprobe_next(&managers.probe, cx, &probing);
     }
     Ok(())
 }
 
-/// A configuration on this host defines a network as it is: that is as good as making it here. Not where it leaves
-/// the subnets open to which the host is to have access.
-pub(super) fn note_defined_here(cx: &Context, network: &Network, definition: &Resolved) -> Result<(), Error> {
-    let open = network.settings.host_access && (definition.default_ipv4 || definition.default_ipv6);
-    if !cx.records.provisions_on_first_use() || !takes_from_host(network) || open || is_made_here(cx, network)? {
+/// Marks a network as trusted because a local configuration matches it. Does nothing if the configuration enables host
+/// access without specifying the subnets.
+pub(super) fn trust_local_definition(cx: &Context, network: &Network, definition: &Resolved) -> Result<(), Error> {
+    let has_unspecified_subnets = network.settings.host_access && (definition.default_ipv4 || definition.default_ipv6);
+    if !cx.records.provisions_on_first_use()
+        || !affects_host_networking(network)
+        || has_unspecified_subnets
+        || is_created_locally(cx, network)?
+    {
         return Ok(());
     }
-    commit_to(&*cx.local, "record the origin of network", &network.name, note_made_here(Txn::new(), network))
+    commit_to(&*cx.local, "record the origin of network", &network.name, put_origin_marker(Txn::new(), network))
 }
 
-/// Whether root made the network on this host.
-fn is_made_here(cx: &Context, network: &Network) -> Result<bool, Error> {
-    let key = made_here_key(&network.id);
+/// Returns whether root created or defined the network on this host.
+fn is_created_locally(cx: &Context, network: &Network) -> Result<bool, Error> {
+    let key = origin_marker_key(&network.id);
     Ok(cx.local.get(&key).map_err(Error::store("read", &key))?.is_some())
 }
 
-/// No link of the host but the network's own may have one of its marks. Links are found by them, changed and
-/// removed.
-fn check_marks(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {
-    let seen = cx.kernel.observe(&Netns::Host, Some(&plan::host_tags(&network.id)));
-    let seen = seen.map_err(Error::kernel("list the interfaces of network", &network.name))?;
+/// Fails if an unrelated host link has one of the network's tags. Links are found by tag, so that link could be
+/// modified or deleted.
+fn check_tags(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {
+    let observed = cx.kernel.observe(&Netns::Host, Some(&plan::host_tags(&network.id)));
+    let observed = observed.map_err(Error::kernel("list the interfaces of network", &network.name))?;
     let registry = cx.registry.lock();
-    let is_own = |link: &&LinkInfo| {
+    let is_managed = |link: &&LinkInfo| {
         if link.has_tag(plan::host_access_tag(&network.id)) {
             return link.name == plan::host_access_name(network) && managers.host_access.has_record(&network.id);
         }
-        // A parent that is provisioned here already keeps its mark.
+        // Parents that this host has already provisioned are allowed to have the tag.
         let mut chain = network.parent.as_ref().and_then(|parent| registry.parents().get(parent));
         while let Some(record) = chain.filter(|record| record.name.as_str() != link.name) {
             chain = record.lower().and_then(|lower| registry.parents().get(lower));
         }
         chain.is_some()
     };
-    match seen.iter().map(|link| &link.info).find(|link| !is_own(link)) {
+    match observed.iter().map(|link| &link.info).find(|link| !is_managed(link)) {
         None => Ok(()),
         Some(link) => Err(Error::Conflict(
             ErrorCode::InterfaceConflict,
@@ -92,26 +96,27 @@ fn check_marks(cx: &Context, managers: &Managers, network: &Network) -> Result<(
     }
 }
 
-/// passthru takes a link for one container: the host must not need it.
-fn check_spare(cx: &Context, network: &Network) -> Result<(), Error> {
+/// Fails if the host has an address that depends on the parent, because passthru mode gives the parent to one
+/// container.
+fn check_parent_unused(cx: &Context, network: &Network) -> Result<(), Error> {
     let Some(parent) = &network.parent else { return Ok(()) };
     let failed = || Error::kernel("inspect parent interface", parent);
     let links = cx.kernel.host_links().map_err(failed())?;
-    let mut concerned: BTreeSet<u32> =
+    let mut affected: BTreeSet<u32> =
         links.iter().filter(|link| link.name == parent.as_str()).map(|link| link.index).collect();
-    // What lies on the parent, and the bridge or bond that it is a port of.
+    // Collect the links stacked on the parent, and any bridge or bond that they belong to.
     loop {
-        let is_on = |link: &LinkInfo| !link.lower_elsewhere && link.lower.is_some_and(|l| concerned.contains(&l));
+        let is_on = |link: &LinkInfo| !link.lower_elsewhere && link.lower.is_some_and(|l| affected.contains(&l));
         let above = links.iter().filter(|link| is_on(link)).map(|link| link.index);
-        let masters = links.iter().filter(|link| concerned.contains(&link.index)).filter_map(|link| link.master);
-        let more: Vec<u32> = above.chain(masters).filter(|index| !concerned.contains(index)).collect();
+        let masters = links.iter().filter(|link| affected.contains(&link.index)).filter_map(|link| link.master);
+        let more: Vec<u32> = above.chain(masters).filter(|index| !affected.contains(index)).collect();
         if more.is_empty() {
             break;
         }
-        concerned.extend(more);
+        affected.extend(more);
     }
     let addresses = cx.kernel.host_addresses(None).map_err(failed())?;
-    let own = addresses.iter().find(|own| concerned.contains(&own.link) && !plan::is_link_local(&own.address));
+    let own = addresses.iter().find(|own| affected.contains(&own.link) && !plan::is_link_local(&own.address));
     let Some(own) = own.map(|own| own.address) else { return Ok(()) };
     Err(Error::Conflict(
         ErrorCode::ParentInUse,
@@ -124,7 +129,8 @@ fn check_spare(cx: &Context, network: &Network) -> Result<(), Error> {
     ))
 }
 
-/// With `host_access` the host sends to the network's addresses by a link of the network's: it must be on that LAN.
+/// Fails unless every subnet is on the parent's LAN or allowed by `--host-access`, because host access reroutes the
+/// host's traffic for these subnets.
 fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     let on_lan = match &network.parent {
         Some(parent) => prefixes_on(cx, parent)?,
@@ -146,10 +152,10 @@ fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     ))
 }
 
-/// The prefixes that the host reaches by this link without a router.
+/// Returns the prefixes that are directly connected to `parent`.
 fn prefixes_on(cx: &Context, parent: &LinkName) -> Result<Vec<IpNet>, Error> {
     let failed = || Error::kernel("inspect parent interface", parent);
     let Some(link) = cx.kernel.host_link(parent).map_err(failed())? else { return Ok(Vec::new()) };
     let addresses = cx.kernel.host_addresses(Some(link.index)).map_err(failed())?;
-    Ok(addresses.into_iter().map(|seen| seen.address.trunc()).collect())
+    Ok(addresses.into_iter().map(|observed| observed.address.trunc()).collect())
 }

@@ -1,4 +1,4 @@
-//! What this host says about the parent that a network asks for.
+//! Inspects and validates the parent interface of a new network.
 
 use crate::Error;
 use crate::context::Context;
@@ -13,12 +13,14 @@ use plan::{LinkInfo, ObservedKind, parent};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The MTU of a fresh dummy (net/ethernet/eth.c, `ether_setup`).
+/// The default MTU of a dummy interface, in bytes (net/ethernet/eth.c, `ether_setup`).
 const DUMMY_MTU: u32 = 1500;
 
-/// The request with its parent's real name, if it has an alternative one that is longer than names may be: one
-/// configuration then fits hosts whose cards have different names. Behind a dot may stand VLANs.
-pub(crate) fn with_real_parent(cx: &Context, spec: &NetworkSpec) -> Result<NetworkSpec, Error> {
+/// Returns `spec` with the parent's primary name in place of an alternative name longer than [`LinkName::MAX`]. VLAN
+/// suffixes such as `.10` are preserved.
+///
+/// Alternative names let one configuration work on hosts whose NICs are named differently.
+pub(crate) fn resolve_parent_altname(cx: &Context, spec: &NetworkSpec) -> Result<NetworkSpec, Error> {
     let mut spec = spec.clone();
     for key in ["parent", "link"] {
         let Some(given) = spec.options.get_mut(key).filter(|name| name.len() > LinkName::MAX) else { continue };
@@ -35,7 +37,7 @@ pub(crate) fn with_real_parent(cx: &Context, spec: &NetworkSpec) -> Result<Netwo
     Ok(spec)
 }
 
-/// Looks at the host for the parent, without the state's lock.
+/// Chooses and validates the parent, and gathers facts about the host. The caller must not hold the registry lock.
 pub(super) fn inspect_host(
     cx: &Context,
     id: NetworkId,
@@ -43,10 +45,10 @@ pub(super) fn inspect_host(
     resolved: &Resolved,
 ) -> Result<HostFacts, Error> {
     let provisioned = cx.registry.lock().parents().clone();
-    let host = HostNow::new(cx.kernel.as_ref());
+    let host = HostLinkCache::new(cx.kernel.as_ref());
     let driver = resolved.settings.driver;
     let choice = parent::choose(&resolved.parent, driver.kind(), &id, &host, &provisioned);
-    // The parent, or what is there of it: the link below those to be made.
+    // Find the parent or, if it has yet to be created, the existing link below it.
     let lowest = choice.as_ref().ok().and_then(|choice| match choice.to_create.first() {
         Some(first) => host.link(first.lower()?),
         None => host.link(choice.name.as_ref()?),
@@ -56,43 +58,43 @@ pub(super) fn inspect_host(
     }
     let choice = choice?;
     let own_dummy = choice.to_create.first().is_some_and(|first| first.lower().is_none());
-    // A parent of ours that is away is not looked at.
+    // Skip the check if a provisioned parent is currently missing.
     if lowest.is_some() || own_dummy {
-        look_below(cx, lowest.as_ref(), resolved)?;
+        check_lower_link(cx, lowest.as_ref(), resolved)?;
     }
     if resolved.settings.host_access {
-        refuse_bridged(cx, &resolved.subnets, lowest.as_ref())?;
+        check_bridge_overlap(cx, &resolved.subnets, lowest.as_ref())?;
     }
     let down = lowest.as_ref().filter(|link| !link.up).map(|link| link.name.clone());
     let mut facts = match (&choice.name, lowest.filter(|_| choice.to_create.is_empty())) {
-        (Some(name), Some(link)) => look_at_parent(cx, name, &link, resolved, &provisioned)?,
+        (Some(name), Some(link)) => inspect_parent(cx, name, &link, resolved, &provisioned)?,
         _ => ParentFacts::default(),
     };
     facts.down = down;
-    let chooses = resolved.default_ipv4 || resolved.default_ipv6;
-    let avoid = match chooses || resolved.settings.driver.is_overlay() {
+    let needs_default_subnet = resolved.default_ipv4 || resolved.default_ipv6;
+    let avoid = match needs_default_subnet || resolved.settings.driver.is_overlay() {
         true => host_prefixes(cx)?,
         false => Vec::new(),
     };
     Ok(HostFacts { id, choice, facts, avoid, ula: entropy()? })
 }
 
-/// Refuses host access to subnets that are behind a bridge of this host, such as Docker's: the host would take an
-/// address there that one of its containers has, and look for others on the parent.
-fn refuse_bridged(cx: &Context, subnets: &[Subnet], parent: Option<&LinkInfo>) -> Result<(), Error> {
+/// Rejects host access to subnets that overlap a local bridge, such as Docker's. The host could take the address of a
+/// container on the bridge, and would route traffic for the others to the parent.
+fn check_bridge_overlap(cx: &Context, subnets: &[Subnet], parent: Option<&LinkInfo>) -> Result<(), Error> {
     let failed = || Error::kernel("inspect", "the host's bridges");
     let links = cx.kernel.host_links().map_err(failed())?;
     let addresses = cx.kernel.host_addresses(None).map_err(failed())?;
-    // One with a network card in it is on a LAN, which may be the parent's.
-    let is_inner = |link: &&LinkInfo| {
+    // A bridge that contains a NIC is allowed, because it may be on the parent's LAN.
+    let is_local_bridge = |link: &&LinkInfo| {
         link.kind == ObservedKind::Bridge
             && parent.is_none_or(|parent| parent.index != link.index)
             && !links.iter().any(|port| port.master == Some(link.index) && port.is_nic())
     };
     for HostAddress { link: index, address, .. } in addresses {
-        let bridge = links.iter().filter(is_inner).find(|link| link.index == index);
-        let meets = |prefix: &IpNet| prefix.contains(&address.trunc()) || address.contains(prefix);
-        if let (Some(bridge), Some(subnet)) = (bridge, subnets.iter().find(|subnet| meets(&subnet.prefix))) {
+        let bridge = links.iter().filter(is_local_bridge).find(|link| link.index == index);
+        let overlaps = |prefix: &IpNet| prefix.contains(&address.trunc()) || address.contains(prefix);
+        if let (Some(bridge), Some(subnet)) = (bridge, subnets.iter().find(|subnet| overlaps(&subnet.prefix))) {
             return Err(Error::Conflict(
                 ErrorCode::SubnetOverlap,
                 format!(
@@ -108,40 +110,39 @@ fn refuse_bridged(cx: &Context, subnets: &[Subnet], parent: Option<&LinkInfo>) -
     Ok(())
 }
 
-/// Whether the link at the bottom of a parent can carry the network; none: the network's own dummy.
-fn look_below(cx: &Context, lowest: Option<&LinkInfo>, resolved: &Resolved) -> Result<(), Error> {
-    let (carries, whose) = match lowest {
+/// Checks that the underlying link supports the network's MTU and driver. `lowest` is `None` for a new dummy parent.
+fn check_lower_link(cx: &Context, lowest: Option<&LinkInfo>, resolved: &Resolved) -> Result<(), Error> {
+    let (max_mtu, detail) = match lowest {
         Some(link) => (
-            mtu_below(cx, link)?,
+            max_parent_mtu(cx, link)?,
             format!("parent interface {0}; hint: lower the mtu option, or run: ip link set {0} mtu", link.name),
         ),
         None => (DUMMY_MTU, "a network without a parent interface; hint: set mtu to at most".to_owned()),
     };
-    if let Some(mtu) = resolved.settings.mtu.filter(|mtu| *mtu > carries) {
-        let most = if lowest.is_some() { mtu } else { carries };
+    if let Some(mtu) = resolved.settings.mtu.filter(|mtu| *mtu > max_mtu) {
+        let suggested = if lowest.is_some() { mtu } else { max_mtu };
         return Err(Error::Invalid(
             ErrorCode::InvalidOption,
-            format!("mtu {mtu} exceeds the MTU ({carries}) of {whose} {most}"),
+            format!("mtu {mtu} exceeds the MTU ({max_mtu}) of {detail} {suggested}"),
         ));
     }
     let Some(link) = lowest.filter(|_| !resolved.settings.driver.is_overlay()) else { return Ok(()) };
-    let card = card_below(cx, link)?;
-    if !parent::may_be_nic(&card.kind) {
+    let nic = underlying_nic(cx, link)?;
+    if !parent::may_be_nic(&nic.kind) {
         return Ok(());
     }
-    let hardware = card.name.parse().map(|name| cx.kernel.hardware(&name)).unwrap_or_default();
-    Ok(parent::check_nic(&card.name, resolved.settings.driver, &hardware)?)
+    let hardware = nic.name.parse().map(|name| cx.kernel.hardware(&name)).unwrap_or_default();
+    Ok(parent::check_nic(&nic.name, resolved.settings.driver, &hardware)?)
 }
 
-/// What a parent can carry. A VLAN that was made here has the MTU that its lower link had then, and gets a larger
-/// one with the first network that asks for it.
-fn mtu_below(cx: &Context, link: &LinkInfo) -> Result<u32, Error> {
-    let own = link.name.parse().is_ok_and(|name: LinkName| cx.registry.lock().parents().contains_key(&name));
-    Ok(if own { card_below(cx, link)?.mtu.max(link.mtu) } else { link.mtu })
+/// Returns the largest MTU that a parent supports. A VLAN that Trunkline created can be raised to the MTU of its NIC.
+fn max_parent_mtu(cx: &Context, link: &LinkInfo) -> Result<u32, Error> {
+    let is_provisioned = link.name.parse().is_ok_and(|name: LinkName| cx.registry.lock().parents().contains_key(&name));
+    Ok(if is_provisioned { underlying_nic(cx, link)?.mtu.max(link.mtu) } else { link.mtu })
 }
 
-/// What VLANs lie on in the end.
-fn card_below(cx: &Context, link: &LinkInfo) -> Result<LinkInfo, Error> {
+/// Returns the link at the bottom of a VLAN stack, or `link` itself if it is not a VLAN.
+fn underlying_nic(cx: &Context, link: &LinkInfo) -> Result<LinkInfo, Error> {
     if !matches!(link.kind, ObservedKind::Vlan(_)) {
         return Ok(link.clone());
     }
@@ -149,7 +150,7 @@ fn card_below(cx: &Context, link: &LinkInfo) -> Result<LinkInfo, Error> {
     Ok(parent::underlying_nic(link, &links).clone())
 }
 
-fn look_at_parent(
+fn inspect_parent(
     cx: &Context,
     parent: &LinkName,
     link: &LinkInfo,
@@ -159,15 +160,15 @@ fn look_at_parent(
     let driver = resolved.settings.driver;
     let failed = || Error::kernel("inspect parent interface", parent);
     if !provisioned.contains_key(parent) {
-        // Everything else would have to be described to us too: only for a link that has a master.
+        // Avoid listing all host links unless the parent has a master to look up.
         let others = link.master.map(|_| cx.kernel.host_links().map_err(failed())).transpose()?;
         let master = others.iter().flatten().find(|l| Some(l.index) == link.master && !is_vrf(l));
         let mut uppers = cx.kernel.host_uppers(link.index).map_err(failed())?;
-        // The shims of networks on it are those networks' affair.
+        // Ignore host-access interfaces, because conflicts with their networks are checked separately.
         let registry = cx.registry.lock();
-        let is_shim =
+        let is_host_access =
             |upper: &LinkInfo| registry.ready_networks().any(|n| plan::host_access_tag(&n.id).0 == upper.group);
-        uppers.retain(|upper| !is_shim(upper));
+        uppers.retain(|upper| !is_host_access(upper));
         drop(registry);
         parent::check_link(link, driver, &uppers, master)?;
     }
@@ -178,8 +179,8 @@ fn look_at_parent(
 fn parent_facts(cx: &Context, link: &LinkInfo) -> Result<ParentFacts, Error> {
     let failed = || Error::kernel("inspect parent interface", &link.name);
     let addresses = cx.kernel.host_addresses(Some(link.index)).map_err(failed())?;
-    let leased = addresses.iter().filter(|seen| seen.leased).map(|seen| seen.address.addr()).collect();
-    let addresses: Vec<IpNet> = addresses.into_iter().map(|seen| seen.address).collect();
+    let leased = addresses.iter().filter(|observed| observed.leased).map(|observed| observed.address.addr()).collect();
+    let addresses: Vec<IpNet> = addresses.into_iter().map(|observed| observed.address).collect();
     // Without an address of its own on the LAN the host has no gateway there.
     let on_lan = |a: &IpNet| matches!(a, IpNet::V4(_)) || !plan::is_link_local(a);
     let routes = match addresses.iter().any(on_lan) {
@@ -187,12 +188,12 @@ fn parent_facts(cx: &Context, link: &LinkInfo) -> Result<ParentFacts, Error> {
         false => Vec::new(),
     };
     let default = |r: &kernel::HostRoute| r.route.destination.prefix_len() == 0;
-    let leads_out = || -> Result<bool, Error> {
+    let has_nic = || -> Result<bool, Error> {
         let links = cx.kernel.host_links().map_err(failed())?;
         Ok(links.iter().any(|port| port.master == Some(link.index) && port.is_nic()))
     };
     Ok(ParentFacts {
-        is_inner: link.kind == ObservedKind::Bridge && !leads_out()?,
+        is_local_bridge: link.kind == ObservedKind::Bridge && !has_nic()?,
         addresses,
         leased,
         gateways: routes.iter().filter(|r| default(r)).filter_map(|r| r.route.via).collect(),
@@ -200,34 +201,34 @@ fn parent_facts(cx: &Context, link: &LinkInfo) -> Result<ParentFacts, Error> {
     })
 }
 
-/// A VRF is a master too, but a routing table, not a switch: its ports can be parents.
+/// Returns whether `link` is a VRF. Unlike bridge or bond ports, members of a VRF can be parents.
 fn is_vrf(link: &LinkInfo) -> bool {
     matches!(&link.kind, ObservedKind::Other(kind) if kind == "vrf")
 }
 
-/// The host's links, each looked at once.
-pub(crate) struct HostNow<'a> {
+/// Looks up host links by name and caches the results. The last lookup failure is saved in `error`.
+pub(crate) struct HostLinkCache<'a> {
     kernel: &'a dyn Kernel,
-    seen: RefCell<BTreeMap<LinkName, Option<LinkInfo>>>,
+    observed: RefCell<BTreeMap<LinkName, Option<LinkInfo>>>,
     pub(crate) error: RefCell<Option<kernel::Error>>,
 }
 
-impl<'a> HostNow<'a> {
+impl<'a> HostLinkCache<'a> {
     pub(crate) fn new(kernel: &'a dyn Kernel) -> Self {
-        Self { kernel, seen: RefCell::default(), error: RefCell::default() }
+        Self { kernel, observed: RefCell::default(), error: RefCell::default() }
     }
 }
 
-impl HostLinks for HostNow<'_> {
+impl HostLinks for HostLinkCache<'_> {
     fn link(&self, name: &LinkName) -> Option<LinkInfo> {
-        if let Some(seen) = self.seen.borrow().get(name) {
-            return seen.clone();
+        if let Some(observed) = self.observed.borrow().get(name) {
+            return observed.clone();
         }
         let found = self.kernel.host_link(name).unwrap_or_else(|error| {
             self.error.replace(Some(error));
             None
         });
-        self.seen.borrow_mut().insert(name.clone(), found.clone());
+        self.observed.borrow_mut().insert(name.clone(), found.clone());
         found
     }
 }

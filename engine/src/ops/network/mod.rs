@@ -1,4 +1,4 @@
-//! Making and removing networks.
+//! Creates and removes networks.
 
 pub(crate) mod create;
 pub(crate) mod define;

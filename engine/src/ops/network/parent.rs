@@ -1,18 +1,18 @@
-//! Links that are made as parents: VLANs and dummies.
+//! Provisions VLAN and dummy interfaces as network parents.
 
 use crate::context::Context;
 use crate::locks::Lock;
-use crate::ops::network::inspect::HostNow;
+use crate::ops::network::inspect::HostLinkCache;
 use crate::ops::network::teardown::remove_parents;
 use crate::{Error, schema};
 use kernel::Netns;
 use model::{LinkName, Network, NetworkSpec, Parent, ProvisionedLink};
 use plan::parent;
 
-/// ENETDOWN.
-const NETWORK_DOWN: i32 = 100;
+/// The errno for "network is down".
+const ENETDOWN: i32 = 100;
 
-/// The parent of a network that another host made, provisioned here as it was there.
+/// Creates the parent of a cluster network if it does not exist on this host yet.
 pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error> {
     let Some(parent) = network.parent.as_ref().filter(|_| cx.records.provisions_on_first_use()) else { return Ok(()) };
     let failed = || Error::kernel("inspect parent interface", parent);
@@ -25,24 +25,24 @@ pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error
         options: network.options.clone(),
         ..NetworkSpec::default()
     };
-    let asked = spec.resolve()?.parent;
-    let _guard = cx.locks.take(parent_locks(cx, &asked));
+    let requested = spec.resolve()?.parent;
+    let _guard = cx.locks.take(parent_locks(cx, &requested));
     if cx.registry.lock().parents().contains_key(parent) {
         return Ok(());
     }
     let provisioned = cx.registry.lock().parents().clone();
-    let host = HostNow::new(cx.kernel.as_ref());
-    let choice = parent::choose(&asked, network.settings.driver.kind(), &network.id, &host, &provisioned);
+    let host = HostLinkCache::new(cx.kernel.as_ref());
+    let choice = parent::choose(&requested, network.settings.driver.kind(), &network.id, &host, &provisioned);
     if let Some(error) = host.error.into_inner() {
         return Err(failed()(error));
     }
-    let make = choice?.to_create;
-    let txn = schema::put_parents(store::Txn::new(), &make);
+    let parents = choice?.to_create;
+    let txn = schema::put_parents(store::Txn::new(), &parents);
     cx.local.commit(txn).map_err(Error::store("record the parent interfaces of network", &network.name))?;
-    cx.registry.lock().add_parents(&make);
-    make_parents(cx, network, &make).inspect_err(|_| {
-        // Nothing stands on them: the next attach begins anew.
-        if let Err(undo) = remove_parents(cx, &make) {
+    cx.registry.lock().add_parents(&parents);
+    create_parents(cx, network, &parents).inspect_err(|_| {
+        // Nothing uses these parents yet, so remove them and let the next attach start over.
+        if let Err(undo) = remove_parents(cx, &parents) {
             tracing::error!(
                 network = %network.name, error = %undo,
                 "failed to remove partially created parent interfaces"
@@ -51,11 +51,11 @@ pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error
     })
 }
 
-pub(super) fn make_parents(cx: &Context, network: &Network, make: &[ProvisionedLink]) -> Result<(), Error> {
-    for plan in make.iter().map(plan::provisioned) {
+pub(super) fn create_parents(cx: &Context, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error> {
+    for plan in parents.iter().map(plan::provisioned) {
         match cx.kernel.apply(&Netns::Host, plan.link.tag, &plan::delta(&plan, None)) {
-            // The link below is down. The kernel sets its VLANs up with it (net/8021q/vlan.c, NETDEV_UP).
-            Err(error) if error.errno() == Some(NETWORK_DOWN) => {
+            // The lower link is down. The kernel brings its VLANs up with it (net/8021q/vlan.c, `NETDEV_UP`).
+            Err(error) if error.errno() == Some(ENETDOWN) => {
                 tracing::warn!(
                     network = %network.name, interface = %plan.link.alias,
                     "VLAN interface will stay down until its underlying interface is up"
@@ -64,16 +64,16 @@ pub(super) fn make_parents(cx: &Context, network: &Network, make: &[ProvisionedL
             Err(error) if network.has_own_dummy() => {
                 return Err(Error::IsolatedNetwork { network: network.name.to_string(), source: Box::new(error) });
             }
-            made => {
-                made.map_err(Error::kernel("create the host interfaces for network", &network.name))?;
+            result => {
+                result.map_err(Error::kernel("create the host interfaces for network", &network.name))?;
             }
         }
     }
     Ok(())
 }
 
-/// Has the VLANs that were made for a network's parent carry its MTU, the lowest first.
-pub(super) fn widen_parents(cx: &Context, network: &Network) -> Result<(), Error> {
+/// Raises the MTU of the network's provisioned parents to the network's MTU, lowest link first.
+pub(super) fn raise_parent_mtus(cx: &Context, network: &Network) -> Result<(), Error> {
     let Some(mtu) = network.settings.mtu else { return Ok(()) };
     let mut chain = Vec::new();
     {
@@ -94,8 +94,10 @@ pub(super) fn widen_parents(cx: &Context, network: &Network) -> Result<(), Error
     Ok(())
 }
 
-/// The keys under which the links that a request may make are reserved. Not the link below them, which
-/// is left as it is, for VLANs of one trunk are made side by side; but one that goes with its last network.
+/// Returns the locks for the links that creating `parent` may add.
+///
+/// An unmanaged lower link is not locked, so VLANs on one trunk can be created concurrently. A provisioned lower link
+/// is locked, because it is deleted with its last network.
 pub(super) fn parent_locks(cx: &Context, parent: &Parent) -> Vec<Lock> {
     let key = |name: &LinkName| Lock::Parent(name.clone());
     match parent {
@@ -108,7 +110,7 @@ pub(super) fn parent_locks(cx: &Context, parent: &Parent) -> Vec<Lock> {
     }
 }
 
-/// The locks by which a parent and the provisioned links below it are reserved.
+/// Returns the locks for `parent` and the links below it in its provisioned chain.
 pub(crate) fn chain_locks(cx: &Context, parent: &LinkName) -> Vec<Lock> {
     let registry = cx.registry.lock();
     let mut locks = vec![Lock::Parent(parent.clone())];

@@ -3,19 +3,19 @@
 use crate::context::Context;
 use crate::host::links::remove_host_link;
 use crate::intent::Subject;
-use crate::managers::host_access::addresses::release_shims;
-use crate::managers::probe::listen::close_unused_lan;
+use crate::managers::host_access::addresses::release_host_access_for_network;
+use crate::managers::probe::listen::close_unused_listener;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::sticky::forget_former_of;
+use crate::ops::endpoint::sticky::delete_sticky_records;
 use crate::records::removed_at;
 use crate::registry::excluded_addresses;
 use crate::{Error, schema};
 use model::{Network, ProvisionedLink};
 use plan::LinkTag;
 
-/// Removes provisioned parents that nothing stands on: from the kernel, from the store, from memory.
+/// Removes unused provisioned parents from the kernel, the store and the registry.
 pub(crate) fn remove_parents(cx: &Context, parents: &[ProvisionedLink]) -> Result<(), Error> {
-    // The uppermost first: a lower link would take it along, unannounced.
+    // Delete from the top down, because deleting a lower link implicitly deletes the links above it.
     parents.iter().rev().try_for_each(|link| remove_host_link(cx, LinkTag(link.group), link.name.as_str()))?;
     let txn = schema::delete_parents(store::Txn::new(), parents);
     cx.local.commit(txn).map_err(Error::store("delete", "the records of unused parent interfaces"))?;
@@ -23,31 +23,30 @@ pub(crate) fn remove_parents(cx: &Context, parents: &[ProvisionedLink]) -> Resul
     Ok(())
 }
 
-/// Takes a network without endpoints, and the parents that were made for it, out of the kernel and
-/// the store.
-pub(crate) fn withdraw_network(
+/// Removes an empty network and its provisioned `parents` from the kernel and the store.
+pub(crate) fn teardown_network(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     parents: &[ProvisionedLink],
 ) -> Result<(), Error> {
     let failed = || Error::store("remove network", &network.name);
-    release_shims(&managers.host_access, cx, network)?;
+    release_host_access_for_network(&managers.host_access, cx, network)?;
     let pending = cx.records.submit_network_removal(network, parents);
-    let gone = remove_links(cx, managers, network, parents);
+    let links_removed = remove_links(cx, managers, network, parents);
     let deleted = pending.wait();
-    gone?;
-    let removed = deleted.as_ref().map_or(0, |commit| commit.revision);
+    links_removed?;
+    let revision = deleted.as_ref().map_or(0, |commit| commit.revision);
     removed_at(deleted).map_err(failed())?;
     cx.records.delete_local_records(network, parents)?;
-    forget_network(cx, network, parents, removed);
-    forget_former_of(cx, &network.id);
-    leave_parent(cx, managers, network);
-    cx.intents.settle(Subject::Network(network.id.clone()))
+    forget_network(cx, network, parents, revision);
+    delete_sticky_records(cx, &network.id);
+    release_parent(cx, managers, network);
+    cx.intents.clear(Subject::Network(network.id.clone()))
 }
 
-/// What this host has of a network that is no more.
-pub(crate) fn withdraw_local(
+/// Removes this host's links and local records for a network that is no longer in the store.
+pub(crate) fn teardown_local_network(
     cx: &Context,
     managers: &Managers,
     network: &Network,
@@ -56,26 +55,27 @@ pub(crate) fn withdraw_local(
     remove_links(cx, managers, network, parents)?;
     cx.records.delete_local_records(network, parents)?;
     forget_network(cx, network, parents, 0);
-    leave_parent(cx, managers, network);
+    release_parent(cx, managers, network);
     Ok(())
 }
 
-/// After a parent's last network: whatever comes to the parent next finds no link of ours there.
-fn leave_parent(cx: &Context, managers: &Managers, network: &Network) {
+/// Stops probing on a parent after its last network is removed, and waits until the temporary links on it are deleted
+/// so that they cannot conflict with its next user.
+fn release_parent(cx: &Context, managers: &Managers, network: &Network) {
     if let Some(parent) = excluded_addresses::lan(network)
-        && close_unused_lan(&managers.probe, cx, parent)
+        && close_unused_listener(&managers.probe, cx, parent)
     {
         cx.kernel.await_temp_links(parent);
     }
 }
 
-fn forget_network(cx: &Context, network: &Network, parents: &[ProvisionedLink], removed: u64) {
+fn forget_network(cx: &Context, network: &Network, parents: &[ProvisionedLink], revision: u64) {
     let mut registry = cx.registry.lock();
     registry.remove_parents(parents);
     if registry.networks.contains_key(&network.id) {
-        registry.forget_network(network);
+        registry.remove_network(network);
     }
-    cx.records.confirm_network_removal(&mut registry, &network.id, removed);
+    cx.records.confirm_network_removal(&mut registry, &network.id, revision);
 }
 
 fn remove_links(
@@ -85,27 +85,28 @@ fn remove_links(
     parents: &[ProvisionedLink],
 ) -> Result<(), Error> {
     managers.iter().rev().try_for_each(|manager| manager.remove_network(cx, network))?;
-    // The uppermost first: a lower link would take it along, unannounced.
+    // Delete from the top down, because deleting a lower link implicitly deletes the links above it.
     parents.iter().rev().try_for_each(|link| remove_host_link(cx, LinkTag(link.group), link.name.as_str()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::host_access::link::refresh_shim;
+    use crate::managers::host_access::link::ensure_host_access_link;
     use crate::registry::phase::Phase;
     use crate::test_host::TestHost;
 
-    /// A network can be removed as soon as its last endpoint is forgotten, before the detach updates the shim.
+    /// A network can be removed as soon as its last endpoint leaves the registry, before the detach updates the
+    /// host-access interface.
     #[test]
-    fn a_late_detach_does_not_make_the_shim_of_a_removed_network_again() {
+    fn late_detach_does_not_recreate_host_access_link_of_removed_network() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("host_access", "true")]);
-        let made = host.made_links();
-        assert_eq!(made.len(), 1, "{made:?}");
+        let links = host.created_links();
+        assert_eq!(links.len(), 1, "{links:?}");
         host.engine.cx.registry.lock().networks.enter(&network.id, Phase::Removing);
         remove_links(&host.engine.cx, &host.engine.managers, &network, &[]).unwrap();
-        refresh_shim(&host.engine.managers.host_access, &host.engine.cx, &network).unwrap();
-        assert!(host.made_links().is_empty(), "{:?}", host.made_links());
+        ensure_host_access_link(&host.engine.managers.host_access, &host.engine.cx, &network).unwrap();
+        assert!(host.created_links().is_empty(), "{:?}", host.created_links());
     }
 }

@@ -4,41 +4,41 @@ use crate::Error;
 use crate::context::Context;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
+use crate::netns::netns_of;
 use crate::ops::docker::link::sweep_handoff;
 use crate::ops::docker::pending_pools::sweep_pools;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::reservations::sweep_claims;
 use crate::ops::integrity::cleanup::collect_invalid;
 use crate::ops::network::teardown::remove_parents;
-use crate::ops::orphans::collect_left_links;
+use crate::ops::orphans::collect_orphaned_links;
 use crate::ops::reconcile::claims::collect_orphans;
-use crate::ops::reconcile::intents::{interrupted_operation, settle_all, stale_intents};
+use crate::ops::reconcile::intents::{interrupted_operation, roll_back_all, stale_intents};
 use crate::ops::reconcile::repair::reconcile_all;
 use crate::ops::sandbox::check_sandbox;
-use crate::place::place;
 use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, LinkName, ProvisionedLink};
 
-/// Takes away what nobody owns any more: endpoints of sandboxes that are gone, and what unfinished
-/// operations left. Also repairs or removes invalid records. With `dry_run` only tells.
+/// Removes orphaned resources, rolls back interrupted operations, and repairs or removes invalid records. With
+/// `dry_run`, only reports what it would do.
 pub(crate) fn gc(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
-    // First what is left of unfinished operations: claims go after their links.
-    let own = collect_own(cx, managers, dry_run);
+    // Clean up locally first, so that interfaces are removed before their addresses are released.
+    let local = collect_local(cx, managers, dry_run);
     let orphans = collect_orphans(cx, dry_run)?;
     let invalid = collect_invalid(cx, managers, dry_run)?;
-    own.map(|own| own.into_iter().chain(orphans).chain(invalid).collect())
+    local.map(|local| local.into_iter().chain(orphans).chain(invalid).collect())
 }
 
-/// The same as far as it is this host's own: what it costs does not grow with the cluster.
-fn collect_own(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
+/// Removes this host's unused resources. The cost is independent of the cluster size.
+fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
     let stale = stale_intents(cx)?;
     let mut done: Vec<Finding> = stale.iter().map(interrupted_operation).collect();
-    // One that can't be settled yet must not keep the others.
-    let mut settled = if dry_run { Ok(()) } else { settle_all(cx, managers, &stale) };
+    // Defer a rollback error, so that the remaining cleanup still runs.
+    let mut outcome = if dry_run { Ok(()) } else { roll_back_all(cx, managers, &stale) };
     done.extend(collect_parents(cx, dry_run)?);
     done.extend(managers.findings(|manager| manager.collect(cx, dry_run))?);
-    done.extend(collect_left_links(cx, dry_run)?);
+    done.extend(collect_orphaned_links(cx, dry_run)?);
     done.extend(sweep_handoff(cx, managers, dry_run)?);
     done.extend(sweep_claims(cx, dry_run)?);
     done.extend(sweep_pools(cx, dry_run)?);
@@ -48,14 +48,15 @@ fn collect_own(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<F
     }
     let endpoints: Vec<Endpoint> = cx.registry.lock().endpoints.values().cloned().collect();
     for endpoint in endpoints {
-        let Netns::Sandbox(at) = place(&endpoint.attachment) else { continue };
+        let Netns::Sandbox(at) = netns_of(&endpoint.attachment) else { continue };
         match cx.kernel.sandbox_exists(&at) {
             Ok(true) => continue,
             Ok(false) => {}
-            // What can't be told, for want of descriptors perhaps, is no end, and keeps none of the others.
+            // A failed lookup (out of file descriptors, for example) does not prove that the namespace was deleted.
+            // Keep this endpoint and continue.
             Err(error) => {
                 let error = Error::kernel("look up the sandbox of endpoint", &endpoint.name)(error);
-                settled = settled.and(Err(error));
+                outcome = outcome.and(Err(error));
                 continue;
             }
         }
@@ -70,15 +71,15 @@ fn collect_own(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<F
             detach(cx, managers, &endpoint.id)?;
         }
     }
-    settled.map(|()| done)
+    outcome.map(|()| done)
 }
 
-/// Provisioned parents that no network stands on: where the store is shared they are recorded apart from it, and
-/// what comes between leaves one.
+/// Removes managed parent interfaces that no network uses. In a cluster, parents and networks are in different stores,
+/// so an interruption between the two writes can orphan a parent.
 pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
     let mut done = Vec::new();
-    // What a dry run has told of, and takes for removed.
-    let mut told: Vec<LinkName> = Vec::new();
+    // A dry run treats the parents that it has already reported as removed.
+    let mut reported: Vec<LinkName> = Vec::new();
     if cx.registry.lock().sync.first_pending() {
         return Ok(done);
     }
@@ -89,11 +90,12 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
                 return Ok(done);
             }
             let needed = |name: &LinkName| {
-                let stands = |upper: &ProvisionedLink| upper.lower() == Some(name) && !told.contains(&upper.name);
+                let depends_on_it =
+                    |upper: &ProvisionedLink| upper.lower() == Some(name) && !reported.contains(&upper.name);
                 registry.networks.values().any(|n| n.parent.as_ref() == Some(name))
-                    || registry.parents().values().any(stands)
+                    || registry.parents().values().any(depends_on_it)
             };
-            let mut idle = registry.parents().values().filter(|p| !needed(&p.name) && !told.contains(&p.name));
+            let mut idle = registry.parents().values().filter(|p| !needed(&p.name) && !reported.contains(&p.name));
             idle.find_map(|p| Some((p.clone(), cx.locks.try_take(Lock::Parent(p.name.clone()))?)))
         };
         let Some((link, _guard)) = unneeded else { return Ok(done) };
@@ -102,16 +104,16 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
         }
         done.push(Finding::new(FindingCode::UnusedParent, "link", &link.name, "unused parent interface"));
         if dry_run {
-            told.push(link.name);
+            reported.push(link.name);
             continue;
         }
         remove_parents(cx, std::slice::from_ref(&link))?;
     }
 }
 
-/// What the watch does now and then: settle, collect, mend.
+/// Runs the periodic audit, which removes unused resources and repairs drift.
 pub(super) fn audit(cx: &Context, managers: &Managers) {
-    let mut collected = collect_own(cx, managers, false);
+    let mut collected = collect_local(cx, managers, false);
     if cx.records.is_cleanup_leader() {
         collected = collect_orphans(cx, false).and(collected);
     }
@@ -130,13 +132,13 @@ mod tests {
     use crate::test_host::TestHost;
 
     #[test]
-    fn a_dry_run_tells_of_all_parents_that_would_go() {
+    fn gc_dry_run_reports_all_stacked_unused_parents() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0.100.10")]);
-        host.engine.cx.registry.lock().forget_network(&network);
-        let told = host.engine.gc(true).unwrap();
-        assert_eq!(told.iter().map(|f| &*f.name).collect::<Vec<_>>(), ["eth0.100.10", "eth0.100"]);
-        assert_eq!(host.engine.gc(false).unwrap(), told);
+        host.engine.cx.registry.lock().remove_network(&network);
+        let reported = host.engine.gc(true).unwrap();
+        assert_eq!(reported.iter().map(|f| &*f.name).collect::<Vec<_>>(), ["eth0.100.10", "eth0.100"]);
+        assert_eq!(host.engine.gc(false).unwrap(), reported);
         assert!(host.engine.gc(true).unwrap().is_empty());
     }
 }

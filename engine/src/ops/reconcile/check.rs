@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::{changes_here, changes_inside, with_gc_hint};
+use crate::findings::{container_drift_problem, host_drift_problem, with_gc_hint};
 use crate::host::drift::host_drift;
 use crate::managers::dns::check::check_names;
 use crate::managers::set::Managers;
@@ -10,22 +10,22 @@ use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::network::check_plugin;
 use crate::ops::integrity::scan::invalid_record_findings;
 use crate::ops::orphans;
-use crate::ops::orphans::{check_left_links, check_unknown_links};
+use crate::ops::orphans::{check_orphaned_links, check_unknown_links};
 use crate::ops::reconcile::claims::{check_claims, check_orphans};
 use crate::ops::reconcile::intents::{interrupted_operation, stale_intents};
-use crate::ops::reconcile::repair::{endpoint_drift, parent_plans, ready_networks, standing_trouble};
+use crate::ops::reconcile::repair::{dependency_problem, endpoint_drift, parent_plans, ready_networks};
 use crate::ops::view::hosts::check_hosts;
 use crate::persist::handoff_stage;
 use model::FindingCode;
 use model::view::Finding;
 use std::collections::BTreeSet;
 
-/// What differs between the store, the address plan and the kernel. Changes nothing.
+/// Reports inconsistencies between the store, IPAM and the kernel without repairing them.
 pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     let found = check_all(cx, managers);
     let Err(Error::Store { source, .. }) = &found else { return found };
     cx.records.report_failure(source);
-    // It went away just now: the second look tells so, with all that is found without it.
+    // If the store just became unreachable, run again to report the outage along with the local findings.
     if cx.records.outage().is_some() { check_all(cx, managers) } else { found }
 }
 
@@ -37,21 +37,21 @@ fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     Ok(found)
 }
 
-/// The same as far as it is about this host: what it costs does not grow with the cluster.
+/// Runs the checks that concern only this host. The cost is independent of the cluster size.
 pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     let (networks, mut found) = (ready_networks(cx), Vec::new());
-    // A parent that is down is told once, with its networks and what helps.
-    let mut told = BTreeSet::new();
+    // Report a down parent with its networks, and not again as interface drift.
+    let mut reported = BTreeSet::new();
     for network in &networks {
-        if let Some(reason) = standing_trouble(cx, network) {
+        if let Some(reason) = dependency_problem(cx, network) {
             found.push(reason.into_finding("network", &network.name));
-            told.extend(network.parent.as_ref().map(|parent| format!("trunkline parent {parent}")));
+            reported.extend(network.parent.as_ref().map(|parent| format!("trunkline parent {parent}")));
         }
     }
     for (_, drift) in
-        host_drift(cx, parent_plans(cx))?.into_iter().filter(|(_, drift)| !told.contains(&drift.plan.link.alias))
+        host_drift(cx, parent_plans(cx))?.into_iter().filter(|(_, drift)| !reported.contains(&drift.plan.link.alias))
     {
-        found.push(changes_here(&drift.ops).into_finding("link", &drift.plan.link.alias));
+        found.push(host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias));
     }
     for network in networks {
         let endpoints = cx.registry.lock().ready_endpoints(&network.id);
@@ -64,7 +64,9 @@ pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Findin
 
             match endpoint_drift(cx, managers, &network, &endpoint, plan::delta) {
                 Ok(None) => {}
-                Ok(Some(drift)) => found.push(changes_inside(&drift.ops).into_finding("endpoint", &endpoint.name)),
+                Ok(Some(drift)) => {
+                    found.push(container_drift_problem(&drift.ops).into_finding("endpoint", &endpoint.name))
+                }
                 Err(error) => {
                     found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
                 }
@@ -77,13 +79,13 @@ pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Findin
     found.extend(check_claims(cx, managers)?);
     found.extend(unknown_links(cx)?);
     found.extend(check_unknown_links(cx));
-    found.extend(check_left_links(cx)?);
+    found.extend(check_orphaned_links(cx)?);
     found.extend(stale_intents(cx)?.iter().map(interrupted_operation).map(with_gc_hint));
     Ok(found)
 }
 
-/// Links of the host that say they are ours but that no record knows. Told, never touched: an alias can
-/// be forged.
+/// Reports host interfaces that have a Trunkline alias but no record. They are never removed automatically, because an
+/// alias can be forged.
 fn unknown_links(cx: &Context) -> Result<Vec<Finding>, Error> {
     let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
     let registry = cx.registry.lock();
@@ -91,14 +93,14 @@ fn unknown_links(cx: &Context) -> Result<Vec<Finding>, Error> {
     tags.extend(registry.networks.values().map(|n| plan::host_access_tag(&n.id).0));
     tags.insert(plan::overlay::GATEWAY_TAG.0);
     tags.extend(registry.endpoints.values().map(|e| plan::overlay::egress_tag(e).0));
-    // Those that wait for their engine.
+    // Include interfaces that are waiting for a container runtime to move them.
     tags.extend(registry.runtimes.handoffs().keys().map(|id| plan::LinkTag::of(id.as_str()).0));
-    tags.extend(registry.unknown_links.links().iter().map(|link| link.tag.0));
-    let ours = |l: &&plan::LinkInfo| {
+    tags.extend(registry.orphans.links().iter().map(|link| link.tag.0));
+    let is_managed = |l: &&plan::LinkInfo| {
         let marked = l.alias.as_deref().is_some_and(|a| a.starts_with("trunkline "));
-        marked && !orphans::is_left(l)
+        marked && !orphans::is_parked(l)
     };
-    let unknown = links.iter().filter(ours).filter(|l| !tags.contains(&l.group));
+    let unknown = links.iter().filter(is_managed).filter(|l| !tags.contains(&l.group));
     Ok(unknown
         .map(|l| {
             Finding::new(

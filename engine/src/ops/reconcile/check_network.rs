@@ -1,37 +1,39 @@
-//! What an engine wants to know of one network: whether it could attach to it now, whether an endpoint is as it was
-//! told, and that what the engine no longer has is gone.
+//! Per-network operations for container runtimes: checking readiness, verifying an endpoint and removing stale
+//! endpoints.
 
 use crate::context::Context;
-use crate::findings::{changes_inside, parent_down};
+use crate::findings::{container_drift_problem, parent_down};
 use crate::managers::overlay::check::check_overlay;
 use crate::managers::overlay::links::{endpoint_plan, segment_of};
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::target::find_endpoint;
 use crate::ops::network::create::plan_network;
-use crate::ops::network::define::{is_as_defined, may_give_way, may_make_room};
-use crate::ops::network::inspect::with_real_parent;
-use crate::ops::reconcile::repair::parent_trouble;
+use crate::ops::network::define::{can_free_parent, has_replaceable_network, matches_definition};
+use crate::ops::network::inspect::resolve_parent_altname;
+use crate::ops::reconcile::repair::parent_problem;
 use crate::ops::view::objects::endpoint_view;
-use crate::{Error, ObjectKind, place, reference};
+use crate::{Error, ObjectKind, netns, reference};
 use ipnet::IpNet;
 use model::request::{CheckRequest, CollectRequest};
 use model::view::{Collected, Finding, NetworkCheck};
 use model::{Endpoint, EndpointId, FindingCode, Network, NetworkSpec, Parent};
 
-/// Compares a network, and one endpoint of it if asked for, with the kernel.
+/// Compares a network, and optionally one of its endpoints, with the kernel.
 pub(crate) fn check_network(
     cx: &Context,
     managers: &Managers,
     reference: &str,
     request: &CheckRequest,
 ) -> Result<NetworkCheck, Error> {
-    let definition = request.define.as_ref().map(|definition| with_real_parent(cx, definition)).transpose()?;
+    let definition = request.define.as_ref().map(|definition| resolve_parent_altname(cx, definition)).transpose()?;
     if let Some(definition) = &definition {
-        let found = match is_as_defined(cx, &definition.resolve()?) {
+        let found = match matches_definition(cx, &definition.resolve()?) {
             Ok(true) => None,
             Ok(false) => Some(check_definition(cx, managers, definition)),
-            Err(Error::DefinedOtherwise { .. }) if may_give_way(cx, |n| n.name.as_str() == definition.name) => {
+            Err(Error::NetworkMismatch { .. })
+                if has_replaceable_network(cx, |n| n.name.as_str() == definition.name) =>
+            {
                 Some(check_defined_parent(cx, definition))
             }
             Err(error) => return Err(error),
@@ -44,7 +46,7 @@ pub(crate) fn check_network(
     let mut findings = check_attachable(cx, &network);
     let Some(target) = &request.target else { return Ok(NetworkCheck { endpoint: None, findings }) };
     let id = find_endpoint(cx, reference, target)?;
-    // An attach, a detach or a repair that is under way would look like a fault.
+    // Wait for any attach, detach or repair in progress, which would otherwise be reported as drift.
     let _guard = cx.locks.endpoint(&id);
     let found = cx.registry.lock().endpoints.get(&id).cloned();
     let endpoint = found.ok_or_else(|| missing(&id))?;
@@ -52,10 +54,10 @@ pub(crate) fn check_network(
     Ok(NetworkCheck { endpoint: Some(endpoint_view(cx, managers, &id)?), findings })
 }
 
-/// Whether a network that is not there could be made.
+/// Reports the problems that would prevent creating a network from `definition`.
 fn check_definition(cx: &Context, managers: &Managers, definition: &NetworkSpec) -> Vec<Finding> {
     match plan_network(cx, managers, definition) {
-        Err(Error::Plan(refused)) if may_make_room(cx, &refused) => {}
+        Err(Error::Plan(error)) if can_free_parent(cx, &error) => {}
         Err(error) => {
             return vec![Finding::new(FindingCode::NetworkDefinitionRejected, "network", &definition.name, error)];
         }
@@ -64,7 +66,7 @@ fn check_definition(cx: &Context, managers: &Managers, definition: &NetworkSpec)
     check_defined_parent(cx, definition)
 }
 
-/// Whether the parent of a definition is up.
+/// Reports a problem if the parent interface in `definition` is down.
 fn check_defined_parent(cx: &Context, definition: &NetworkSpec) -> Vec<Finding> {
     let parent = definition.resolve().ok().and_then(|resolved| match resolved.parent {
         Parent::Named { name, .. } => Some(name),
@@ -81,7 +83,7 @@ fn check_defined_parent(cx: &Context, definition: &NetworkSpec) -> Vec<Finding> 
     }
 }
 
-/// What keeps endpoints from attaching to a network.
+/// Reports the problems that prevent endpoints from attaching to `network`.
 fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
     let mut found = Vec::new();
     if network.in_delete {
@@ -95,53 +97,54 @@ fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
             format!("store is unreachable: {reason}"),
         ));
     }
-    let parent = reference::words(network.parent.as_ref());
-    found.extend(parent_trouble(cx, network).map(|reason| reason.into_finding("parent", &parent)));
+    let parent = reference::display_or_empty(network.parent.as_ref());
+    found.extend(parent_problem(cx, network).map(|reason| reason.into_finding("parent", &parent)));
     let registry = cx.registry.lock();
-    for (ipv6, word) in [(false, "IPv4"), (true, "IPv6")] {
+    for (ipv6, family) in [(false, "IPv4"), (true, "IPv6")] {
         let pools = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6);
-        let left = |prefix: &IpNet| {
-            registry.addresses.plan().counts(&network.name, prefix).map_or(0, |counts| counts.dynamic_available)
+        let available = |prefix: &IpNet| {
+            registry.addresses.allocator().counts(&network.name, prefix).map_or(0, |counts| counts.dynamic_available)
         };
-        let mut pools = pools.map(|s| left(&s.prefix)).peekable();
-        if pools.peek().is_some() && pools.all(|left| left == 0) {
+        let mut pools = pools.map(|s| available(&s.prefix)).peekable();
+        if pools.peek().is_some() && pools.all(|available| available == 0) {
             found.push(Finding::new(
                 FindingCode::PoolExhausted,
                 "pool",
                 &network.name,
-                format!("network {} has no free {word} addresses", network.name),
+                format!("network {} has no free {family} addresses", network.name),
             ));
         }
     }
     found
 }
 
-/// How an endpoint differs from its record.
+/// Reports the differences between an endpoint's interface and its record.
 fn check_endpoint(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<Vec<Finding>, Error> {
-    let about = |code, problem: String| Finding::new(code, "endpoint", &endpoint.name, problem);
+    let finding = |code, problem: String| Finding::new(code, "endpoint", &endpoint.name, problem);
     let plan = endpoint_plan(network, endpoint, segment_of(&managers.overlay, network).as_ref());
-    let here = place::place(&endpoint.attachment);
-    let seen = match cx.kernel.observe(&here, Some(&[plan.link.tag])) {
-        Ok(seen) => seen,
-        Err(error) => return Ok(vec![about(FindingCode::InspectionFailed, error.to_string())]),
+    let netns = netns::netns_of(&endpoint.attachment);
+    let observed = match cx.kernel.observe(&netns, Some(&[plan.link.tag])) {
+        Ok(observed) => observed,
+        Err(error) => return Ok(vec![finding(FindingCode::InspectionFailed, error.to_string())]),
     };
-    let seen = seen.first();
+    let observed = observed.first();
     let mut found = Vec::new();
-    let mut ops = plan::delta(&plan, seen);
-    // Plugins that come after ours in a chain set MTU and MAC address: the engine compares them with its own
+    let mut ops = plan::delta(&plan, observed);
+    // Later plugins in a CNI chain may change the MTU and MAC address, so the caller verifies those against the chain's
     // result.
     ops.retain(|op| !matches!(op, plan::Op::SetMtu(_)));
     if !ops.is_empty() {
-        found.push(changes_inside(&ops).into_finding("endpoint", &endpoint.name));
+        found.push(container_drift_problem(&ops).into_finding("endpoint", &endpoint.name));
     }
-    if let Some(link) = seen.map(|seen| &seen.info) {
+    if let Some(link) = observed.map(|observed| &observed.info) {
         if let Some(name) = plan.link.title.exact().filter(|name| name.as_str() != link.name) {
-            found.push(about(FindingCode::InterfaceRenamed, format!("interface {name} was renamed to {}", link.name)));
+            found
+                .push(finding(FindingCode::InterfaceRenamed, format!("interface {name} was renamed to {}", link.name)));
         }
         cx.registry.lock().endpoints.set_link(&endpoint.id, link.into());
     }
@@ -149,27 +152,27 @@ fn check_endpoint(
     Ok(found)
 }
 
-/// Detaches the endpoints of an engine on a network of this host that it does not name. One that can't be
-/// detached keeps none of the others; what went, and what is still to go with the reason.
+/// Detaches a container runtime's local endpoints on a network, except for those in `request.keep`. Continues after a
+/// failure and reports it in the result.
 pub(crate) fn collect_endpoints(
     cx: &Context,
     managers: &Managers,
     reference: &str,
     request: &CollectRequest,
 ) -> Result<Collected, Error> {
-    let stray: Vec<EndpointId> = {
+    let stale: Vec<EndpointId> = {
         let registry = cx.registry.lock();
         let network = registry.network(reference)?;
-        let stray = |e: &&&Endpoint| {
+        let stale = |e: &&&Endpoint| {
             let of = e.owner.as_ref().filter(|owner| owner.engine == request.engine);
             of.is_some_and(|owner| !request.keep.contains(owner)) && !registry.endpoints.is_changing(&e.id)
         };
-        registry.endpoints.on(&network.id).iter().filter(stray).map(|e| e.id.clone()).collect()
+        registry.endpoints.on(&network.id).iter().filter(stale).map(|e| e.id.clone()).collect()
     };
     let (mut gone, mut failed) = (Vec::new(), Vec::new());
-    for id in stray {
+    for id in stale {
         let _guard = cx.locks.endpoint(&id);
-        // It may have gone in the meantime.
+        // The endpoint may have been detached concurrently.
         let Ok(view) = endpoint_view(cx, managers, &id) else { continue };
         match detach(cx, managers, &id) {
             Ok(()) => gone.push(view),

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::findings::with_gc_hint;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::sticky::forget_stray_former;
+use crate::ops::endpoint::sticky::delete_orphaned_sticky_records;
 use crate::ops::integrity::validate::validate_record;
 use crate::registry::reserved_addresses;
 use crate::schema::host_addresses;
@@ -13,13 +13,13 @@ use model::{Endpoint, FindingCode, Network};
 use std::collections::{BTreeMap, BTreeSet};
 use store::{Entry, Txn};
 
-/// A record of the shared store that nobody stands for.
+/// A stored record that has no owner, and the transaction that removes it.
 pub(crate) struct Orphan {
     pub(crate) found: Finding,
     pub(crate) remove: Txn,
 }
 
-/// Whose addresses on this host lack their claim.
+/// Reports addresses that are in use on this host but have no claim in the store.
 pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     if let Some(reason) = cx.records.outage() {
         return Ok(vec![Finding::new(
@@ -29,8 +29,8 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Find
             format!("store is unreachable, so IP allocations were not verified: {reason}"),
         )]);
     }
-    // First what is known, then what is stored: what is attached in between is not known, and missed by nobody.
-    let known = own_claims(cx, managers);
+    // Read the registry before the store, so that a concurrent attach is not reported as a missing claim.
+    let known = local_claims(cx, managers);
     let prefixes: BTreeSet<String> = {
         let registry = cx.registry.lock();
         let used =
@@ -42,7 +42,7 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Find
         let (claims, _) = cx.store.list(&prefix).map_err(Error::store("list", "IP allocations"))?;
         stored.extend(claims.into_iter().map(|claim| claim.key));
     }
-    let now = own_claims(cx, managers);
+    let now = local_claims(cx, managers);
     let missing = known.iter().filter(|(key, owner)| !stored.contains(*key) && now.get(*key) == Some(owner));
     let found = |(key, _)| {
         Finding::new(
@@ -55,7 +55,7 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Find
     Ok(missing.map(found).collect())
 }
 
-/// Claims and records in the store that nobody stands for, whichever host wrote them.
+/// Reports orphaned claims from any host, and orphaned endpoint records from this host.
 pub(super) fn check_orphans(cx: &Context) -> Result<Vec<Finding>, Error> {
     if cx.records.outage().is_some() {
         return Ok(Vec::new());
@@ -64,13 +64,13 @@ pub(super) fn check_orphans(cx: &Context) -> Result<Vec<Finding>, Error> {
     Ok(orphans(cx, &entries)?.into_iter().map(|orphan| with_gc_hint(orphan.found)).collect())
 }
 
-/// The claims of this host's endpoints and networks that stand, with their owners.
-fn own_claims(cx: &Context, managers: &Managers) -> BTreeMap<String, String> {
+/// Maps the claim keys of this host's ready endpoints and host-access addresses to their owners' IDs.
+fn local_claims(cx: &Context, managers: &Managers) -> BTreeMap<String, String> {
     let registry = cx.registry.lock();
     let mut all = BTreeMap::new();
     for network in registry.ready_networks() {
-        let shim = managers.host_access.addresses(network);
-        all.extend(shim.iter().map(|a| (schema::claim_key(network, *a), network.id.to_string())));
+        let addresses = managers.host_access.addresses(network);
+        all.extend(addresses.iter().map(|a| (schema::claim_key(network, *a), network.id.to_string())));
     }
     for endpoint in registry.endpoints.values() {
         let Some(network) = registry.networks.get(&endpoint.network) else { continue };
@@ -82,8 +82,8 @@ fn own_claims(cx: &Context, managers: &Managers) -> BTreeMap<String, String> {
     all
 }
 
-/// Of everything in the store, at one moment: claims without the record of their owner, and this host's records
-/// without their endpoints.
+/// Searches a full store listing for claims without an owner record, and for records of local endpoints that no longer
+/// exist.
 fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
     let below = |prefix: &'static str| entries.iter().filter(move |e| e.key.starts_with(prefix));
     let last = |key: &str| key.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
@@ -91,7 +91,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
         .map(|e| format!("endpoint {}", last(&e.key)))
         .chain(below(schema::NETWORKS).map(|e| format!("host {}", last(&e.key))))
         .chain(
-            below(schema::SHIMS)
+            below(schema::HOST_ACCESS)
                 .filter_map(|e| host_addresses::parse_key(&e.key))
                 .map(|(n, host)| host_addresses::owner(&n, &host)),
         )
@@ -99,14 +99,14 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
     let mut found = Vec::new();
     let hosts: BTreeSet<&str> =
         below(schema::KNOWN_HOSTS).filter_map(|e| e.key.trim_end_matches('/').rsplit('/').next()).collect();
-    // One that stands alone is its host's to release, as long as that may come back.
-    let alone = |claim: &Entry| {
+    // A reserved address has no endpoint yet. Its host releases it, unless that host has left the cluster.
+    let is_reserved = |claim: &Entry| {
         reserved_addresses::read_owner(&claim.value).is_some_and(|(host, _)| match host == cx.this_host.id {
             true => cx.registry.lock().addresses.reserved().contains_key(&claim.key),
             false => hosts.contains(host.as_str()),
         })
     };
-    let owned = |claim: &Entry| owners.contains(&*String::from_utf8_lossy(&claim.value)) || alone(claim);
+    let owned = |claim: &Entry| owners.contains(&*String::from_utf8_lossy(&claim.value)) || is_reserved(claim);
     // An invalid record may belong to a running container. `integrity::cleanup` handles those.
     let is_valid = |entry: &Entry| validate_record(&entry.key, &entry.value).is_ok();
     for claim in below(schema::CLAIMS).filter(|e| !owned(e) && is_valid(e)) {
@@ -120,12 +120,12 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
         let network = {
             let registry = cx.registry.lock();
             let known = registry.outbox.has_departed(&endpoint.id) || registry.endpoints.contains_key(&endpoint.id);
-            let running = endpoint.ep_iface.addresses().any(|a| registry.unknown_links.use_address(a.addr()));
+            let running = endpoint.ep_iface.addresses().any(|a| registry.orphans.use_address(a.addr()));
             let known = known || running || registry.quarantine.contains(&entry.key);
             registry.networks.get(&endpoint.network).filter(|_| !known && endpoint.host == cx.this_host.id).cloned()
         };
         let Some(network) = network.filter(|_| is_valid(entry)) else { continue };
-        // It may have been detached since the list.
+        // The endpoint may have been detached since the store was listed.
         if cx.store.get(&entry.key).map_err(Error::store("read", &entry.key))?.is_some() {
             found.push(Orphan {
                 found: Finding::new(
@@ -141,14 +141,14 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
     Ok(found)
 }
 
-/// Releases what nobody stands for.
+/// Deletes orphaned claims and endpoint records. With `dry_run`, only reports them.
 pub(super) fn collect_orphans(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
     if cx.records.outage().is_some() || cx.registry.lock().sync.first_pending() {
         return Ok(Vec::new());
     }
     let (entries, _) = cx.store.list("").map_err(Error::store("list", "IP allocations"))?;
     if !dry_run {
-        forget_stray_former(cx, &entries)?;
+        delete_orphaned_sticky_records(cx, &entries)?;
     }
     let mut done = Vec::new();
     for orphan in orphans(cx, &entries)? {

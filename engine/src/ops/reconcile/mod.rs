@@ -1,4 +1,4 @@
-//! Kernel and records beside each other: at the start, when the kernel tells of a change, now and then, and on request.
+//! Reconciles the kernel with the records at startup, on kernel events, periodically and on request.
 
 pub(crate) mod audit;
 pub(crate) mod check;

@@ -1,4 +1,4 @@
-//! The start: reading the records, settling what a crash cut short, and making the kernel follow.
+//! Startup recovery: rolls back interrupted operations and reconciles the kernel with the loaded records.
 
 use crate::context::Context;
 use crate::host::test_link::remove_test_links;
@@ -9,7 +9,7 @@ use crate::ops::reconcile::audit::collect_parents;
 use crate::ops::reconcile::intents::{intent_kind, intent_name, roll_back_intent};
 use crate::ops::reconcile::repair::reconcile_all;
 use crate::ops::sandbox::check_sandbox;
-use crate::{Error, place};
+use crate::{Error, netns};
 use model::Sandbox;
 
 pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
@@ -32,21 +32,21 @@ pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
         }
     }
     managers.iter().try_for_each(|manager| manager.recover(cx))?;
-    // Not before: a network whose making was cut short has given its pools back.
+    // Load pools after the rollback, which releases the pools of partly created networks.
     load_pools(cx)?;
     if let Err(error) = collect_parents(cx, false) {
         tracing::error!(%error, "failed to remove unused parent interfaces; will retry");
     }
     remove_test_links(cx);
-    find_sandboxes(cx, managers);
+    reap_sandboxes(cx, managers);
     find_unknown_links(cx)?;
     reconcile_all(cx, managers);
     watch_sandboxes(cx);
     Ok(())
 }
 
-/// Which of the sandboxes that ran when the daemon was last here still run.
-fn find_sandboxes(cx: &Context, managers: &Managers) {
+/// Records the exit of sandboxes that stopped while the daemon was down.
+fn reap_sandboxes(cx: &Context, managers: &Managers) {
     let running: Vec<Sandbox> = cx.registry.lock().sandboxes.running().cloned().collect();
     for sandbox in running {
         if let Err(error) = check_sandbox(cx, managers, &sandbox) {
@@ -56,10 +56,10 @@ fn find_sandboxes(cx: &Context, managers: &Managers) {
 }
 
 pub(crate) fn watch_sandboxes(cx: &Context) {
-    let places: std::collections::BTreeSet<_> =
-        cx.registry.lock().endpoints.values().map(|e| place::place(&e.attachment)).collect();
-    for place in places {
-        let kernel::Netns::Sandbox(sandbox) = place else { continue };
+    let namespaces: std::collections::BTreeSet<_> =
+        cx.registry.lock().endpoints.values().map(|e| netns::netns_of(&e.attachment)).collect();
+    for namespace in namespaces {
+        let kernel::Netns::Sandbox(sandbox) = namespace else { continue };
         if let Err(error) = cx.kernel.watch_sandbox(&sandbox) {
             tracing::warn!(
                 path = %sandbox.path.display(), %error,

@@ -1,19 +1,19 @@
-//! Making the kernel what the records say. What is as declared is left alone.
+//! Repairs kernel state that differs from the records. Interfaces that already match are not touched.
 
 use crate::context::Context;
-use crate::events::Notice;
+use crate::events::EventKind;
 use crate::findings::{parent_down, repair_failed};
-use crate::host::drift::{Drift, host_drift, repaired};
+use crate::host::drift::{Drift, host_drift, log_repair};
 use crate::host::links::watch_and_announce;
 use crate::locks::Lock;
 use crate::managers::host_access::link::repair_host_access_links;
 use crate::managers::overlay::links::{endpoint_plan, segment_of};
 use crate::managers::set::Managers;
+use crate::netns::netns_of;
 use crate::ops::docker::link::reconcile_handoff;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::orphans::refresh_unknown_links;
 use crate::persist::handoff_stage;
-use crate::place::place;
 use crate::registry::Registry;
 use crate::registry::request::unsupported;
 use kernel::Netns;
@@ -21,17 +21,17 @@ use model::{Endpoint, FindingCode, LinkName, Network, Problem, ProvisionedLink};
 use plan::{LinkPlan, ObservedLink};
 use std::collections::BTreeMap;
 
-const NETWORK: HealthEvents = HealthEvents { degraded: Notice::NetworkDegraded, ready: Notice::NetworkReady };
-const ENDPOINT: HealthEvents = HealthEvents { degraded: Notice::EndpointDegraded, ready: Notice::EndpointReady };
+const NETWORK: HealthEvents = HealthEvents { degraded: EventKind::NetworkDegraded, ready: EventKind::NetworkReady };
+const ENDPOINT: HealthEvents = HealthEvents { degraded: EventKind::EndpointDegraded, ready: EventKind::EndpointReady };
 
-/// What tells of an object's health.
+/// The events to emit when an object's health changes.
 #[derive(Clone, Copy)]
 struct HealthEvents {
-    degraded: Notice,
-    ready: Notice,
+    degraded: EventKind,
+    ready: EventKind,
 }
 
-/// Everything: the host's links, then the networks' health, then the endpoints.
+/// Reconciles the parent interfaces, each manager's resources, and then every network and its endpoints.
 pub(crate) fn reconcile_all(cx: &Context, managers: &Managers) {
     refresh_unknown_links(cx);
     managers.deliver_changes(cx);
@@ -47,19 +47,19 @@ pub(crate) fn ready_networks(cx: &Context) -> Vec<Network> {
     cx.registry.lock().ready_networks().cloned().collect()
 }
 
-/// One network: its parents and shim, its health, its endpoints.
+/// Reconciles a network's resources and endpoints, and updates its health.
 pub(super) fn reconcile_network(cx: &Context, managers: &Managers, network: &Network) {
-    let mut reason = standing_trouble(cx, network);
+    let mut reason = dependency_problem(cx, network);
     if unsupported(network).is_none() {
         let result = managers.run_all(|manager| manager.reconcile_network(cx, network, reason.is_none()));
         reason = reason.or(result.err().map(repair_failed));
     }
-    if cx.registry.lock().networks.set_fault(&network.id, reason.clone()) {
-        tell_health(cx, NETWORK, network.id.as_str(), network.name.as_str(), reason);
+    if cx.registry.lock().networks.set_problem(&network.id, reason.clone()) {
+        emit_health_event(cx, NETWORK, network.id.as_str(), network.name.as_str(), reason);
     }
     if unsupported(network).is_some() {
-        // After a downgrade. Its endpoints stay as the later version made them: a repair would undo what it
-        // requires.
+        // A newer version created this network. Repairing its endpoints could undo settings that this version does not
+        // understand.
         return;
     }
     let endpoints = cx.registry.lock().ready_endpoints(&network.id);
@@ -68,26 +68,26 @@ pub(super) fn reconcile_network(cx: &Context, managers: &Managers, network: &Net
     }
 }
 
-/// What is wrong with what a network stands on.
-pub(super) fn standing_trouble(cx: &Context, network: &Network) -> Option<Problem> {
+/// Returns a problem if the network needs an unsupported feature or its parent is missing, down or without carrier.
+pub(super) fn dependency_problem(cx: &Context, network: &Network) -> Option<Problem> {
     unsupported(network)
         .map(|reason| Problem::new(FindingCode::NetworkUnsupported, reason))
-        .or_else(|| parent_trouble(cx, network))
-        .or_else(|| carrier_trouble(cx, network))
+        .or_else(|| parent_problem(cx, network))
+        .or_else(|| carrier_problem(cx, network))
 }
 
-/// Endpoints attach to a parent without a carrier, and reach each other. Nobody else hears them.
-fn carrier_trouble(cx: &Context, network: &Network) -> Option<Problem> {
+/// Reports a parent without carrier. Endpoints can still attach and reach each other, but not the LAN.
+fn carrier_problem(cx: &Context, network: &Network) -> Option<Problem> {
     let parent = network.parent.as_ref().filter(|_| !network.has_own_dummy())?;
     let link = cx.kernel.host_link(parent).ok()??;
     let reason = || format!("parent interface {parent} has no carrier; hint: check the cable and the switch port");
     (link.up && !link.carrier).then(|| Problem::new(FindingCode::ParentNoCarrier, reason()))
 }
 
-/// What keeps endpoints from attaching, if anything.
-pub(super) fn parent_trouble(cx: &Context, network: &Network) -> Option<Problem> {
+/// Reports a missing or down parent interface, which prevents endpoints from attaching.
+pub(super) fn parent_problem(cx: &Context, network: &Network) -> Option<Problem> {
     let parent = network.parent.as_ref()?;
-    // A network of a shared store that this host has no endpoint of may have its parent elsewhere.
+    // In a cluster, the parent only needs to exist on hosts that have endpoints on the network.
     if cx.records.provisions_on_first_use() && cx.registry.lock().endpoints.on(&network.id).is_empty() {
         return None;
     }
@@ -105,36 +105,36 @@ pub(super) fn parent_trouble(cx: &Context, network: &Network) -> Option<Problem>
     }
 }
 
-/// An endpoint's drift, as `way_back` has it (`plan::delta`: all that is not as declared; `plan::restore`: what is
-/// done about it); none if there is none.
+/// Compares an endpoint's interface with its desired state, and returns `None` if they match. As `diff`, pass
+/// `plan::delta` to get all differences or `plan::restore` to get only those that the daemon repairs.
 pub(super) fn endpoint_drift(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
-    way_back: impl FnOnce(&LinkPlan, Option<&ObservedLink>) -> Vec<plan::Op>,
+    diff: impl FnOnce(&LinkPlan, Option<&ObservedLink>) -> Vec<plan::Op>,
 ) -> Result<Option<Drift>, kernel::Error> {
     let plan = endpoint_plan(network, endpoint, segment_of(&managers.overlay, network).as_ref());
-    let seen = cx.kernel.observe(&place(&endpoint.attachment), Some(&[plan.link.tag]))?;
-    if let Some(link) = seen.first() {
+    let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[plan.link.tag]))?;
+    if let Some(link) = observed.first() {
         cx.registry.lock().endpoints.set_link(&endpoint.id, (&link.info).into());
     }
-    let ops = way_back(&plan, seen.first());
+    let ops = diff(&plan, observed.first());
     Ok((!ops.is_empty()).then_some(Drift { plan, ops }))
 }
 
-/// One endpoint: its link is made anew if it is gone from its sandbox; released if the sandbox is gone.
+/// Recreates an endpoint's interface if it is missing, or detaches the endpoint if its namespace no longer exists.
 pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Network, endpoint: &Endpoint) {
     let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { return };
     if !cx.registry.lock().endpoints.contains_key(&endpoint.id) {
         return;
     }
     if handoff_stage(cx, &endpoint.id).is_some() {
-        return note_fault(cx, endpoint, reconcile_handoff(cx, managers, &endpoint.id));
+        return update_endpoint_health(cx, endpoint, reconcile_handoff(cx, managers, &endpoint.id));
     }
-    if place(&endpoint.attachment) == Netns::Host {
-        // A container engine's, and the note of where it has the link is gone. Made anew, the link would give this
-        // host the container's address and routes.
+    if netns_of(&endpoint.attachment) == Netns::Host {
+        // This container runtime endpoint has lost its handoff record. Recreating the interface would give the host the
+        // container's addresses and routes.
         tracing::warn!(endpoint = %endpoint.name, "releasing endpoint that belongs to no container");
         if let Err(error) = detach(cx, managers, &endpoint.id) {
             tracing::error!(endpoint = %endpoint.name, %error, "failed to release endpoint; will retry");
@@ -158,52 +158,52 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
     let reason = reason.or_else(|| {
         managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint)).err().map(repair_failed)
     });
-    note_fault(cx, endpoint, reason);
+    update_endpoint_health(cx, endpoint, reason);
 }
 
-/// Notes what is wrong with an endpoint, or that nothing is.
-fn note_fault(cx: &Context, endpoint: &Endpoint, reason: Option<Problem>) {
-    if cx.registry.lock().endpoints.set_fault(&endpoint.id, reason.clone()) {
-        tell_health(cx, ENDPOINT, endpoint.id.as_str(), endpoint.name.as_str(), reason);
+/// Sets or clears an endpoint's problem, and emits an event if its health changed.
+fn update_endpoint_health(cx: &Context, endpoint: &Endpoint, reason: Option<Problem>) {
+    if cx.registry.lock().endpoints.set_problem(&endpoint.id, reason.clone()) {
+        emit_health_event(cx, ENDPOINT, endpoint.id.as_str(), endpoint.name.as_str(), reason);
     }
 }
 
-fn tell_health(cx: &Context, kinds: HealthEvents, id: &str, name: &str, reason: Option<Problem>) {
+fn emit_health_event(cx: &Context, kinds: HealthEvents, id: &str, name: &str, reason: Option<Problem>) {
     let kind = if reason.is_some() { kinds.degraded } else { kinds.ready };
     let attributes = reason.map(Problem::into_attributes).unwrap_or_default();
     cx.events.emit(kind, id, name, &attributes);
 }
 
 fn repair_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, drift: &Drift) -> Option<Problem> {
-    let remade = drift.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
-    match cx.kernel.apply(&place(&endpoint.attachment), drift.plan.link.tag, &drift.ops) {
+    let recreated = drift.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
+    match cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, &drift.ops) {
         Ok(link) => {
             if let Some(link) = link {
                 cx.registry.lock().endpoints.set_link(&endpoint.id, link.clone());
-                if remade {
+                if recreated {
                     watch_and_announce(cx, network, endpoint, &link);
                 }
             }
-            cx.events.emit(Notice::EndpointRepaired, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
+            cx.events.emit(EventKind::EndpointRepaired, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
             None
         }
         Err(error) => {
-            if remade {
-                // A link without its addresses would look whole to nobody but would be in the way.
-                let _ = cx.kernel.apply(&place(&endpoint.attachment), drift.plan.link.tag, &[plan::Op::DelLink]);
+            if recreated {
+                // Delete the partly configured interface, so that it does not block the next repair.
+                let _ = cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, &[plan::Op::DelLink]);
             }
             Some(repair_failed(error))
         }
     }
 }
 
-/// Whether a settled network stands on a provisioned link, directly or not.
-fn needed(registry: &Registry, link: &ProvisionedLink) -> bool {
+/// Returns whether a ready network depends on `link`, directly or through other managed parents.
+fn is_in_use(registry: &Registry, link: &ProvisionedLink) -> bool {
     registry.ready_networks().any(|n| n.parent.as_ref() == Some(&link.name))
-        || registry.parents().values().any(|upper| upper.lower() == Some(&link.name) && needed(registry, upper))
+        || registry.parents().values().any(|upper| upper.lower() == Some(&link.name) && is_in_use(registry, upper))
 }
 
-/// How many provisioned links lie below.
+/// Returns the number of managed parent interfaces stacked under `link`.
 fn depth(all: &BTreeMap<LinkName, ProvisionedLink>, link: &ProvisionedLink) -> usize {
     link.lower().and_then(|lower| all.get(lower)).map_or(0, |lower| 1 + depth(all, lower))
 }
@@ -211,7 +211,7 @@ fn depth(all: &BTreeMap<LinkName, ProvisionedLink>, link: &ProvisionedLink) -> u
 /// Returns the desired state of the parent interfaces that Trunkline created, lowest first.
 pub(super) fn parent_plans(cx: &Context) -> Vec<(Lock, LinkPlan)> {
     let registry = cx.registry.lock();
-    let mut parents: Vec<&ProvisionedLink> = registry.parents().values().filter(|p| needed(&registry, p)).collect();
+    let mut parents: Vec<&ProvisionedLink> = registry.parents().values().filter(|p| is_in_use(&registry, p)).collect();
     parents.sort_by_key(|p| depth(registry.parents(), p));
     parents.into_iter().map(|p| (Lock::Parent(p.name.clone()), plan::provisioned(p))).collect()
 }
@@ -224,7 +224,7 @@ fn repair_parents(cx: &Context) {
         let Some(_guard) = cx.locks.try_take(lock) else { continue };
         let tag = drift.plan.link.tag;
         if parent_plans(cx).iter().any(|(_, plan)| plan.link.tag == tag) {
-            repaired(&drift, cx.kernel.apply(&Netns::Host, tag, &drift.ops));
+            log_repair(&drift, cx.kernel.apply(&Netns::Host, tag, &drift.ops));
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Following the kernel: a parent that comes or goes, a link that somebody deleted, a sandbox's end.
+//! Handles kernel events, such as changes to parent interfaces and the deletion of interfaces or namespaces.
 
 use crate::context::Context;
-use crate::host::addresses::look_at_own_addresses;
-use crate::host::links::waiting_name;
+use crate::host::addresses::refresh_host_addresses;
+use crate::host::links::staged_link_name;
 use crate::managers::Repair;
 use crate::managers::overlay::namespace::reconcile_overlay;
 use crate::managers::probe::background::probe_after_outage;
@@ -18,25 +18,25 @@ use model::{LinkName, Network, Stage};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-/// How often the watcher looks whether the engine stops, once the kernel tells nothing any more.
-const TICK: Duration = Duration::from_millis(50);
-/// How often published ports are tried again that other programs have.
-const PORTS: Duration = Duration::from_secs(2);
+/// Interval between shutdown checks after the kernel event stream has closed.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between attempts to reserve published ports that another process is using.
+const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A link is gone from the host's namespace: an engine may have taken it.
+/// Reconciles the endpoint whose staged interface left the host namespace, usually because the runtime moved it.
 fn link_left_host(cx: &Context, managers: &Managers, name: &str) {
     let waiting = {
         let registry = cx.registry.lock();
         let staged = registry.runtimes.handoffs().values().filter(|h| h.stage == Stage::Staged);
-        staged.map(|h| h.endpoint.clone()).find(|id| waiting_name(id) == name)
+        staged.map(|h| h.endpoint.clone()).find(|id| staged_link_name(id) == name)
     };
     if let Some((network, endpoint, _)) = waiting.and_then(|id| find_handoff(cx, &id)) {
         reconcile_endpoint(cx, managers, &network, &endpoint);
     }
 }
 
-/// Tries again to keep the ports that other programs had: nobody tells when such a program ends. False: there are
-/// none.
+/// Retries reserving published ports that were in use. Polling is needed because no event signals that a port is free.
+/// Returns `false` if no endpoint was waiting.
 fn retry_ports(cx: &Context, managers: &Managers) -> bool {
     let waiting = managers.egress.endpoints_awaiting_ports();
     for id in &waiting {
@@ -50,17 +50,17 @@ fn retry_ports(cx: &Context, managers: &Managers) -> bool {
 }
 
 /// Handles kernel events and runs the periodic audit, until shutdown.
-pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, audit_every: Duration) {
-    let (mut audit_at, mut deaf) = (Instant::now() + audit_every, false);
-    // The recovery may have found some taken.
-    let mut ports_at = Some(Instant::now() + PORTS);
+pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, audit_interval: Duration) {
+    let (mut audit_at, mut disconnected) = (Instant::now() + audit_interval, false);
+    // Startup recovery may have found published ports in use.
+    let mut ports_at = Some(Instant::now() + PORT_RETRY_INTERVAL);
     loop {
         let next = ports_at.map_or(audit_at, |at| audit_at.min(at));
         let left = next.saturating_duration_since(Instant::now());
-        let event = match deaf {
+        let event = match disconnected {
             false => events.recv_timeout(left),
             true => {
-                std::thread::sleep(left.min(TICK));
+                std::thread::sleep(left.min(SHUTDOWN_POLL_INTERVAL));
                 Err(RecvTimeoutError::Timeout)
             }
         };
@@ -68,41 +68,41 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
             return;
         }
         match event {
-            Ok(event) => hear_all(cx, managers, event, events),
+            Ok(event) => handle_events(cx, managers, event, events),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
                 tracing::error!("kernel event stream closed; falling back to periodic checks");
-                deaf = true;
+                disconnected = true;
             }
         }
         if Instant::now() >= audit_at {
             audit(cx, managers);
-            audit_at = Instant::now() + audit_every;
+            audit_at = Instant::now() + audit_interval;
         }
         if ports_at.is_none_or(|at| Instant::now() >= at) {
-            ports_at = retry_ports(cx, managers).then(|| Instant::now() + PORTS);
+            ports_at = retry_ports(cx, managers).then(|| Instant::now() + PORT_RETRY_INTERVAL);
         }
     }
 }
 
-/// What has come by now: of the same change told several times the last, and what packets wait for before the
-/// host's links, whose changes the kernel's thread has kept for a bundle.
-fn hear_all(cx: &Context, managers: &Managers, first: KernelEvent, events: &Events) {
-    let (mut patient, mut urgent) = (Vec::new(), Vec::new());
+/// Handles all queued events, keeping only the latest of any duplicates. Changes to host interfaces go last, because
+/// the other events may be holding up packets.
+fn handle_events(cx: &Context, managers: &Managers, first: KernelEvent, events: &Events) {
+    let (mut deferred, mut urgent) = (Vec::new(), Vec::new());
     for event in [first].into_iter().chain(events.try_iter()) {
-        let heard = if can_wait(&event) { &mut patient } else { &mut urgent };
-        heard.retain(|earlier| !supersedes(&event, earlier));
-        heard.push(event);
+        let queue = if can_wait(&event) { &mut deferred } else { &mut urgent };
+        queue.retain(|earlier| !supersedes(&event, earlier));
+        queue.push(event);
     }
-    urgent.into_iter().chain(patient).for_each(|event| hear(cx, managers, event));
+    urgent.into_iter().chain(deferred).for_each(|event| handle_event(cx, managers, event));
 }
 
-fn hear(cx: &Context, managers: &Managers, event: KernelEvent) {
+fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
     match &event {
         KernelEvent::LinkChanged(link) => link_changed(cx, managers, link),
         KernelEvent::LinkGone { name, .. } => link_gone(cx, managers, name),
         KernelEvent::AddressesChanged => {
-            if let Err(error) = look_at_own_addresses(cx) {
+            if let Err(error) = refresh_host_addresses(cx) {
                 tracing::warn!(%error, "failed to read the host's IP addresses");
             }
             reconcile_host(cx, managers);
@@ -114,7 +114,7 @@ fn hear(cx: &Context, managers: &Managers, event: KernelEvent) {
             tracing::warn!("kernel events were dropped; running a full resync");
             managers.probe.close_listeners(|_| true);
             audit(cx, managers);
-            // The end of a namespace may be among them, and its number given to another.
+            // A dropped event may have been the deletion of a namespace whose ID has since been reused.
             watch_sandboxes(cx);
         }
         _ => {}
@@ -133,33 +133,35 @@ fn hear(cx: &Context, managers: &Managers, event: KernelEvent) {
     }
 }
 
-/// A link that some degraded network waits for, or one that went down or lost its carrier under a network.
+/// Reconciles the networks that depend on `link` if they are degraded, or if it went down or lost carrier.
 fn link_changed(cx: &Context, managers: &Managers, link: &plan::LinkInfo) {
-    // Of a short loss of the carrier the kernel may tell only the end (net/core/link_watch.c).
+    // After a brief carrier loss, the kernel may report only the recovery (net/core/link_watch.c).
     let lan_closed = managers.probe.close_listeners(|lan| lan.is_outdated_by(link));
 
-    let concerned: Vec<Network> = {
+    let affected: Vec<Network> = {
         let registry = cx.registry.lock();
-        let waits = |n: &&Network| registry.networks.fault(&n.id).is_some();
+        let is_degraded = |n: &&Network| registry.networks.problem(&n.id).is_some();
         registry
             .ready_networks()
-            .filter(|n| rests_on(&registry, n, &link.name) && (waits(n) || lan_closed || !link.up || !link.carrier))
+            .filter(|n| {
+                depends_on(&registry, n, &link.name) && (is_degraded(n) || lan_closed || !link.up || !link.carrier)
+            })
             .cloned()
             .collect()
     };
-    repair_networks(cx, managers, &concerned);
+    repair_networks(cx, managers, &affected);
 }
 
 fn link_gone(cx: &Context, managers: &Managers, name: &str) {
     managers.probe.close_listeners(|lan| lan.place.parent.as_str() == name);
     link_left_host(cx, managers, name);
 
-    let concerned: Vec<Network> = {
+    let affected: Vec<Network> = {
         let registry = cx.registry.lock();
 
-        registry.ready_networks().filter(|n| rests_on(&registry, n, name)).cloned().collect()
+        registry.ready_networks().filter(|n| depends_on(&registry, n, name)).cloned().collect()
     };
-    repair_networks(cx, managers, &concerned);
+    repair_networks(cx, managers, &affected);
 }
 
 fn repair_networks(cx: &Context, managers: &Managers, networks: &[Network]) {
@@ -181,7 +183,7 @@ fn reconcile_sandbox(cx: &Context, managers: &Managers, namespace: &model::Names
         endpoints.iter().filter(|e| !registry.endpoints.is_changing(&e.id)).filter_map(pair).collect()
     };
     for (network, endpoint) in found {
-        // The other end of its link may have gone with the overlay's namespace.
+        // Repair the overlay first, because the veth pair may have been deleted along with the overlay's namespace.
         if let Err(error) = reconcile_overlay(&managers.overlay, cx, &network) {
             tracing::warn!(network = %network.name, %error, "failed to repair overlay");
         }
@@ -189,12 +191,12 @@ fn reconcile_sandbox(cx: &Context, managers: &Managers, namespace: &model::Names
     }
 }
 
-/// Whether nothing is lost if an event is heard a moment later: nobody's packet waits for it.
+/// Returns whether handling `event` can be deferred without delaying packets.
 fn can_wait(event: &KernelEvent) -> bool {
     matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. })
 }
 
-/// Whether an event says all that an earlier one said.
+/// Returns whether `event` makes `earlier` redundant.
 fn supersedes(event: &KernelEvent, earlier: &KernelEvent) -> bool {
     match (event, earlier) {
         (KernelEvent::LinkChanged(now), KernelEvent::LinkChanged(before)) => {
@@ -204,8 +206,8 @@ fn supersedes(event: &KernelEvent, earlier: &KernelEvent) -> bool {
     }
 }
 
-/// Whether a network's parent is this link, or a provisioned one above it.
-fn rests_on(registry: &Registry, network: &Network, link: &str) -> bool {
+/// Returns whether `link` is the network's parent or lies under it in a stack of managed parents.
+fn depends_on(registry: &Registry, network: &Network, link: &str) -> bool {
     let mut next: Option<&LinkName> = network.parent.as_ref();
     while let Some(name) = next {
         if name.as_str() == link {

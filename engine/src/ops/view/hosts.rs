@@ -8,24 +8,24 @@ use model::view::{Finding, HostState as Standing, HostView};
 use model::{FindingCode, HostId, Problem};
 use std::time::Duration;
 
-/// How long hosts may take to hear each other's gossip.
-const TO_MEET: Duration = Duration::from_secs(15);
+/// Time after a host registers or loses its lease before its silence is reported as a problem.
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-pub(crate) fn gossip_calls_alive(cx: &Context, host: &str) -> bool {
+pub(crate) fn is_alive_in_gossip(cx: &Context, host: &str) -> bool {
     cx.gossip.get().is_some_and(|gossip| gossip.is_alive(host))
 }
 
-/// Hosts whose daemon is away, and those that are registered but not heard.
+/// Reports hosts whose daemon is unreachable, and registered hosts that send no gossip heartbeat.
 pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
     let hosts: Vec<HostState> = cx.registry.lock().hosts().values().cloned().collect();
-    // Both have had the time to meet.
-    let is_settled = |h: &HostState| now().0.saturating_sub(h.host.registered.0) > TO_MEET.as_millis() as u64;
-    let too_early = !cx.gossip.is_attached() || hosts.iter().any(|h| h.host.id == cx.this_host.id && !is_settled(h));
+    // Expect a heartbeat only after both hosts have been registered for the grace period.
+    let is_past_grace = |h: &HostState| now().0.saturating_sub(h.host.registered.0) > GRACE_PERIOD.as_millis() as u64;
+    let too_early = !cx.gossip.is_attached() || hosts.iter().any(|h| h.host.id == cx.this_host.id && !is_past_grace(h));
     let problem = |h: &HostState| {
         let is_ambiguous = hosts.iter().any(|other| other.host.name == h.host.name && other.host.id != h.host.id);
         let name = if is_ambiguous { h.host.id.short() } else { h.host.name.as_str() };
         match h.missing_since {
-            Some(_) if h.withdrawn => {
+            Some(_) if h.failed => {
                 return Some(Problem::new(
                     FindingCode::HostUnreachable,
                     format!(
@@ -34,7 +34,7 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
                     ),
                 ));
             }
-            Some(since) if since.elapsed() > TO_MEET => {
+            Some(since) if since.elapsed() > GRACE_PERIOD => {
                 return Some(Problem::new(
                     FindingCode::HostDaemonUnreachable,
                     format!(
@@ -47,7 +47,7 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
         }
         let port = h.host.gossip?.port();
         let is_silent = h.missing_since.is_none() && h.host.id != cx.this_host.id;
-        (is_silent && !too_early && is_settled(h) && !gossip_calls_alive(cx, &h.host.name)).then(|| {
+        (is_silent && !too_early && is_past_grace(h) && !is_alive_in_gossip(cx, &h.host.name)).then(|| {
             Problem::new(
                 FindingCode::HostHeartbeatMissing,
                 format!(
@@ -60,21 +60,21 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
     hosts.iter().filter_map(|h| Some(problem(h)?.into_finding("host", &h.host.name))).collect()
 }
 
-/// The hosts that share the store, by name.
+/// Lists the hosts of the cluster, sorted by name.
 pub(crate) fn list_hosts(cx: &Context) -> Vec<HostView> {
     let alive = |h: &HostState| h.missing_since.is_none();
-    let elsewhere = cx.records.unwatched_endpoints();
+    let unwatched = cx.records.unwatched_endpoints();
     let mut views: Vec<HostView> = {
         let registry = cx.registry.lock();
         let count = |id: &HostId| match *id == cx.this_host.id {
             true => registry.endpoints.len(),
-            false => registry.remote.values().chain(elsewhere.iter()).filter(|e| e.host == *id).count(),
+            false => registry.remote.values().chain(unwatched.iter()).filter(|e| e.host == *id).count(),
         };
         let view = |h: &HostState| HostView {
             id: h.host.id.clone(),
             name: h.host.name.clone(),
             this: h.host.id == cx.this_host.id,
-            status: match (alive(h), h.withdrawn) {
+            status: match (alive(h), h.failed) {
                 (true, _) => Standing::Alive,
                 (false, false) => Standing::Unknown,
                 (false, true) => Standing::Failed,
@@ -112,11 +112,11 @@ mod tests {
     use crate::test_host::TestHost;
     use model::{Host, Timestamp};
 
-    /// A gossip in which nobody is heard.
+    /// A gossip transport that reports no live members.
     #[derive(Debug)]
-    struct Silence;
+    struct SilentGossip;
 
-    impl Gossip for Silence {
+    impl Gossip for SilentGossip {
         fn user_event(&self, _: &str, _: &[u8]) {}
 
         fn is_alive(&self, _: &str) -> bool {
@@ -129,20 +129,20 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_registered_but_not_heard_is_told() {
-        let here = TestHost::new();
+    fn check_reports_registered_host_without_heartbeat() {
+        let local = TestHost::new();
         let known = |name: &str, registered| {
             let id = HostId::from_entropy([name.len() as u8; 32]);
             let gossip = Some("192.0.2.1:7946".parse().unwrap());
-            let host = Host { id, name: name.into(), gossip, registered, ..local_host_record(&here.engine.cx) };
-            HostState { host, missing_since: None, withdrawn: false }
+            let host = Host { id, name: name.into(), gossip, registered, ..local_host_record(&local.engine.cx) };
+            HostState { host, missing_since: None, failed: false }
         };
         for host in [known("b", Timestamp(0)), known("new", now())] {
-            here.engine.cx.registry.lock().put_host(host);
+            local.engine.cx.registry.lock().put_host(host);
         }
-        assert_eq!(check_hosts(&here.engine.cx), []);
-        here.engine.attach_gossip(Box::new(Silence));
-        let told: Vec<String> = check_hosts(&here.engine.cx).into_iter().map(|found| found.name).collect();
-        assert_eq!(told, ["b"]);
+        assert_eq!(check_hosts(&local.engine.cx), []);
+        local.engine.attach_gossip(Box::new(SilentGossip));
+        let reported: Vec<String> = check_hosts(&local.engine.cx).into_iter().map(|found| found.name).collect();
+        assert_eq!(reported, ["b"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What the engine shows.
+//! Builds the read-only views that the API returns.
 
 pub(crate) mod hosts;
 pub(crate) mod objects;

@@ -1,11 +1,11 @@
-//! What the engine shows.
+//! Builds the API views of networks, endpoints and sandboxes.
 
 use crate::context::Context;
-use crate::host::links::waiting_name;
-use crate::managers::dhcp::ipv6_autoconf::look_at_advertised;
+use crate::host::links::staged_link_name;
+use crate::managers::dhcp::ipv6_autoconf::refresh_slaac_addresses;
 use crate::managers::overlay::limits::mtu_warnings;
 use crate::managers::set::Managers;
-use crate::place::place;
+use crate::netns::netns_of;
 use crate::registry::Registry;
 use crate::registry::in_use::host_name;
 use crate::{Error, ObjectKind};
@@ -14,56 +14,57 @@ use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, Su
 use model::{Endpoint, EndpointId, EndpointRoute, Network, Problem, Sandbox, Stage};
 use plan::LinkTag;
 
-/// An engine renames a link after it has moved it, of which nobody tells: those that still have their first name
-/// are looked at before they are shown.
-fn learn_link_names(cx: &Context) {
+/// Refreshes the cached names of interfaces that still have their temporary name. A container runtime renames an
+/// interface after moving it, without notifying the daemon.
+fn refresh_link_names(cx: &Context) {
     let unnamed: Vec<Endpoint> = {
         let registry = cx.registry.lock();
         let live = registry.runtimes.handoffs().values().filter(|h| h.stage == Stage::Live);
-        let first = |id: &&EndpointId| registry.endpoints.link(id).is_some_and(|link| link.name == waiting_name(id));
+        let first =
+            |id: &&EndpointId| registry.endpoints.link(id).is_some_and(|link| link.name == staged_link_name(id));
         live.map(|h| &h.endpoint).filter(first).filter_map(|id| registry.endpoints.get(id).cloned()).collect()
     };
     for endpoint in unnamed {
         let tag = LinkTag::of(endpoint.id.as_str());
-        // What can't be looked at now keeps its name till the next audit.
-        for link in cx.kernel.observe(&place(&endpoint.attachment), Some(&[tag])).unwrap_or_default() {
+        // If the lookup fails, keep the cached name until the next audit.
+        for link in cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).unwrap_or_default() {
             cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
         }
     }
 }
 
-/// All networks, by name.
+/// Lists all networks, sorted by name.
 pub(crate) fn list_networks(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
-    let elsewhere = cx.records.unwatched_endpoints();
-    learn_link_names(cx);
+    let unwatched = cx.records.unwatched_endpoints();
+    refresh_link_names(cx);
     let registry = cx.registry.lock();
-    registry.networks.ready_by_name().map(|n| whole_view(cx, managers, &registry, n, &elsewhere)).collect()
+    registry.networks.ready_by_name().map(|n| full_network_view(cx, managers, &registry, n, &unwatched)).collect()
 }
 
-/// A network by its name or identifier.
+/// Looks up a network by name or ID.
 pub(crate) fn get_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
-    look_at_advertised(&managers.dhcp, cx);
-    let elsewhere = cx.records.unwatched_endpoints();
-    learn_link_names(cx);
+    refresh_slaac_addresses(&managers.dhcp, cx);
+    let unwatched = cx.records.unwatched_endpoints();
+    refresh_link_names(cx);
     let registry = cx.registry.lock();
-    Ok(whole_view(cx, managers, &registry, registry.network(reference)?, &elsewhere))
+    Ok(full_network_view(cx, managers, &registry, registry.network(reference)?, &unwatched))
 }
 
-fn whole_view(
+fn full_network_view(
     cx: &Context,
     managers: &Managers,
     registry: &Registry,
     network: &Network,
-    elsewhere: &[Endpoint],
+    unwatched: &[Endpoint],
 ) -> NetworkView {
     let mut view = network_view(cx, managers, registry, network);
-    for other in elsewhere.iter().filter(|e| e.network == network.id) {
-        add_unfollowed(managers, &mut view, registry, other);
+    for other in unwatched.iter().filter(|e| e.network == network.id) {
+        add_unwatched_endpoint(managers, &mut view, registry, other);
     }
     view
 }
 
-/// A network, with the endpoints of other hosts if this one follows them.
+/// Builds a network's view. Remote endpoints are included only if this host watches the network.
 pub(crate) fn network_view(cx: &Context, managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
     let overlay = network.settings.driver.is_overlay();
     let mut view = base_network_view(managers, registry, network);
@@ -76,15 +77,15 @@ pub(crate) fn network_view(cx: &Context, managers: &Managers, registry: &Registr
     view
 }
 
-/// All endpoints, of every host that shares the store, the oldest first.
+/// Lists the endpoints of all hosts, oldest first.
 pub(crate) fn list_endpoints(cx: &Context, managers: &Managers) -> Vec<EndpointView> {
-    look_at_advertised(&managers.dhcp, cx);
-    let elsewhere = cx.records.unwatched_endpoints();
-    learn_link_names(cx);
+    refresh_slaac_addresses(&managers.dhcp, cx);
+    let unwatched = cx.records.unwatched_endpoints();
+    refresh_link_names(cx);
     let registry = cx.registry.lock();
     let mut all: Vec<&Endpoint> = registry.endpoints.values().chain(registry.remote.values()).collect();
-    // Its network may be followed since.
-    all.extend(elsewhere.iter().filter(|e| registry.remote.get(&e.id).is_none()));
+    // Skip duplicates, because this host may have started watching a network since the store was read.
+    all.extend(unwatched.iter().filter(|e| registry.remote.get(&e.id).is_none()));
     all.retain(|e| !registry.endpoints.is_changing(&e.id));
     all.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
     all.into_iter().filter_map(|e| build_endpoint_view(managers, &registry, e)).collect()
@@ -96,7 +97,7 @@ pub(crate) fn endpoint_view(cx: &Context, managers: &Managers, id: &EndpointId) 
     found.ok_or_else(|| Error::NotFound { object: ObjectKind::Endpoint, name: id.short().into(), hint: "" })
 }
 
-/// All sandboxes, the oldest first.
+/// Lists all sandboxes, oldest first.
 pub(crate) fn list_sandboxes(cx: &Context, managers: &Managers) -> Vec<SandboxView> {
     let registry = cx.registry.lock();
     let mut all: Vec<&Sandbox> = registry.sandboxes.ready().collect();
@@ -104,7 +105,7 @@ pub(crate) fn list_sandboxes(cx: &Context, managers: &Managers) -> Vec<SandboxVi
     all.into_iter().map(|s| sandbox_view(cx, managers, &registry, s)).collect()
 }
 
-/// A sandbox by its name or identifier.
+/// Looks up a sandbox by name or ID.
 pub(crate) fn get_sandbox(cx: &Context, managers: &Managers, reference: &str) -> Result<SandboxView, Error> {
     let registry = cx.registry.lock();
     Ok(sandbox_view(cx, managers, &registry, registry.sandbox(reference)?))
@@ -134,7 +135,7 @@ fn health(fault: Option<&Problem>) -> Health {
 
 fn base_network_view(managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
     let usage = |subnet: &model::Subnet| {
-        let counts = registry.addresses.plan().counts(&network.name, &subnet.prefix).ok();
+        let counts = registry.addresses.allocator().counts(&network.name, &subnet.prefix).ok();
         SubnetUse {
             subnet: subnet.clone(),
             ips_in_use: counts.as_ref().map_or(0, |c| c.in_use),
@@ -142,7 +143,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         }
     };
     let endpoints = registry.endpoints.on(&network.id);
-    let settled = endpoints.into_iter().filter(|e| !registry.endpoints.is_changing(&e.id));
+    let ready = endpoints.into_iter().filter(|e| !registry.endpoints.is_changing(&e.id));
     NetworkView {
         id: network.id.clone(),
         name: network.name.to_string(),
@@ -163,14 +164,14 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         options: model::option::from_stored(&network.options),
         host_addresses: Vec::new(),
         name_servers: plan::dns::servers(network),
-        endpoints: settled.filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
-        health: health(registry.networks.fault(&network.id)),
+        endpoints: ready.filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
+        health: health(registry.networks.problem(&network.id)),
         created: network.created,
     }
 }
 
-/// Adds an endpoint of another host to the view of a network that this host does not follow.
-fn add_unfollowed(managers: &Managers, view: &mut NetworkView, registry: &Registry, other: &Endpoint) {
+/// Adds a remote endpoint to the view of a network that this host does not watch.
+fn add_unwatched_endpoint(managers: &Managers, view: &mut NetworkView, registry: &Registry, other: &Endpoint) {
     if registry.remote.get(&other.id).is_some() {
         return;
     }
@@ -211,18 +212,18 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),
         published: endpoint.published.clone(),
-        egress: way_out(network, endpoint),
+        egress: egress_view(network, endpoint),
         lease: None,
         advertised: Vec::new(),
         lease6: None,
-        health: health(registry.endpoints.fault(&endpoint.id)),
+        health: health(registry.endpoints.problem(&endpoint.id)),
         created: endpoint.created,
     };
     managers.iter().for_each(|manager| manager.describe_endpoint(&mut view));
     Some(view)
 }
 
-/// What its link is to have, whatever the host: an overlay's way out is another link's.
+/// Returns the desired routes of an endpoint's primary interface, which exclude an overlay's egress routes.
 fn routes(network: &Network, endpoint: &Endpoint) -> Vec<EndpointRoute> {
     plan::routes(network, endpoint).into_iter().map(route).collect()
 }
@@ -231,7 +232,7 @@ fn route(planned: plan::Route) -> EndpointRoute {
     EndpointRoute { destination: planned.destination, gateway: planned.via, metric: planned.metric }
 }
 
-fn way_out(network: &Network, endpoint: &Endpoint) -> Option<EgressView> {
+fn egress_view(network: &Network, endpoint: &Endpoint) -> Option<EgressView> {
     if endpoint.egress.is_empty() {
         return None;
     }

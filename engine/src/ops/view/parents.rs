@@ -1,4 +1,4 @@
-//! The host's links as parents.
+//! Describes the host interfaces that can serve as parents.
 
 use crate::Error;
 use crate::context::Context;
@@ -7,7 +7,7 @@ use model::view::ParentView;
 use plan::parent::Tenant;
 use plan::{LinkInfo, ObservedKind, parent};
 
-/// The host's links that could be parents, by name.
+/// Lists the host interfaces that can serve as parents, sorted by name.
 pub(crate) fn list_parents(cx: &Context) -> Result<Vec<ParentView>, Error> {
     let failed = || Error::kernel("list", "host interfaces");
     let links = cx.kernel.host_links().map_err(failed())?;
@@ -16,10 +16,11 @@ pub(crate) fn list_parents(cx: &Context) -> Result<Vec<ParentView>, Error> {
     let candidates = links.iter().filter(|l| is_candidate(l));
     let mut views: Vec<ParentView> = candidates
         .map(|link| {
-            let mine = addresses.iter().filter(|seen| seen.link == link.index);
+            let assigned = addresses.iter().filter(|observed| observed.link == link.index);
             let default = routes.iter().filter(|r| r.link == link.index && r.route.destination.prefix_len() == 0);
             let mut view = parent_view(cx, link, &links);
-            view.subnets = mine.map(|seen| seen.address.trunc()).filter(|p| !plan::is_link_local(p)).collect();
+            view.subnets =
+                assigned.map(|observed| observed.address.trunc()).filter(|p| !plan::is_link_local(p)).collect();
             view.subnets.dedup();
             view.gateways = default.filter_map(|r| r.route.via).collect();
             view
@@ -31,8 +32,8 @@ pub(crate) fn list_parents(cx: &Context) -> Result<Vec<ParentView>, Error> {
 
 fn parent_view(cx: &Context, link: &LinkInfo, links: &[LinkInfo]) -> ParentView {
     let name = link.name.parse::<LinkName>().ok();
-    let card = parent::underlying_nic(link, links).name.parse();
-    let hardware = card.map(|card| cx.kernel.hardware(&card)).unwrap_or_default();
+    let nic = parent::underlying_nic(link, links).name.parse();
+    let hardware = nic.map(|nic| cx.kernel.hardware(&nic)).unwrap_or_default();
     let registry = cx.registry.lock();
     let mut tenants: Vec<Tenant> = registry
         .ready_networks()
@@ -49,7 +50,7 @@ fn parent_view(cx: &Context, link: &LinkInfo, links: &[LinkInfo]) -> ParentView 
     }
     ParentView {
         name: link.name.clone(),
-        kind: kind_word(&link.kind),
+        kind: kind_name(&link.kind),
         provisioned: name.is_some_and(|n| registry.parents().contains_key(&n)),
         up: link.up,
         carrier: link.carrier,
@@ -65,7 +66,7 @@ fn is_candidate(link: &LinkInfo) -> bool {
     !matches!(link.kind, ObservedKind::Loopback | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))
 }
 
-fn kind_word(kind: &ObservedKind) -> String {
+fn kind_name(kind: &ObservedKind) -> String {
     match kind {
         ObservedKind::Physical => "physical".into(),
         ObservedKind::Loopback => "loopback".into(),

@@ -1,20 +1,20 @@
 //! Implements [`Records`] for a cluster.
 
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::fence::close_network;
-use crate::records::cluster::holds::{held_elsewhere, sync_holds};
-use crate::records::cluster::local_copies::{forget_own, keep_own, stored_endpoint};
+use crate::records::cluster::fence::fence_network;
+use crate::records::cluster::holds::{remote_hold, sync_holds};
+use crate::records::cluster::local_copies::{delete_local_copy, save_local_copy, stored_endpoint};
 use crate::records::cluster::outage::{map_store_error, store_failed, store_outage};
 use crate::records::cluster::outbox::{flush, queue_departure, update};
-use crate::records::cluster::reachability::Reach;
-use crate::records::cluster::snapshot::keep_network;
-use crate::records::cluster::watch::{follow_network, unfollowed_endpoints};
+use crate::records::cluster::reachability::ConnectionState;
+use crate::records::cluster::snapshot::cache_network;
+use crate::records::cluster::watch::{unwatched_endpoints, watch_network};
 use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, removed_at, store_health, timestamp_of};
 use crate::registry::Registry;
 use crate::registry::hosts::HostState;
-use crate::registry::outbox::{Lent, OutboxEntry};
+use crate::registry::outbox::{OfflineReservation, OutboxEntry};
 use crate::schema::access::commit_to;
-use crate::schema::origin::{forget_made_here, note_made_here};
+use crate::schema::origin::{delete_origin_marker, put_origin_marker};
 use crate::{Error, schema};
 use model::view::StoreState;
 use model::{Endpoint, HostId, Network, NetworkId, ProvisionedLink, Vni};
@@ -28,9 +28,11 @@ impl Records for ClusterRecords {
     }
 
     fn store_state(&self) -> StoreState {
-        match self.reachability.reach() {
-            Reach::Away { since, reason, .. } => StoreState::Unreachable { since: timestamp_of(since), reason },
-            Reach::Reachable { .. } => store_health(&*self.store),
+        match self.reachability.state() {
+            ConnectionState::Unreachable { since, reason, .. } => {
+                StoreState::Unreachable { since: timestamp_of(since), reason }
+            }
+            ConnectionState::Reachable { .. } => store_health(&*self.store),
         }
     }
 
@@ -43,7 +45,7 @@ impl Records for ClusterRecords {
     }
 
     fn await_first_contact(&self) -> bool {
-        self.reachability.await_first_answer(self.this_host.late_store)
+        self.reachability.await_first_contact(self.this_host.store_startup_timeout)
     }
 
     fn contended_key<'a>(&self, error: &'a Error) -> Option<&'a str> {
@@ -51,15 +53,15 @@ impl Records for ClusterRecords {
     }
 
     fn watched_revision(&self) -> Option<u64> {
-        Some(self.registry.lock().sync.seen())
+        Some(self.registry.lock().sync.revision())
     }
 
     fn watch_network(&self, network: &Network) -> Result<(), Error> {
-        follow_network(self, network)
+        watch_network(self, network)
     }
 
     fn unwatched_endpoints(&self) -> Vec<Endpoint> {
-        unfollowed_endpoints(self)
+        unwatched_endpoints(self)
     }
 
     fn untrusted_entries(&self) -> Result<Vec<Entry>, Error> {
@@ -74,7 +76,7 @@ impl Records for ClusterRecords {
     fn is_cleanup_leader(&self) -> bool {
         let is_higher = |host: &HostState| host.missing_since.is_some() || host.host.id >= self.this_host.id;
         let is_lowest = self.registry.lock().hosts().values().all(is_higher);
-        self.reachability.note_tidied() || is_lowest
+        self.reachability.take_initial_cleanup() || is_lowest
     }
 
     fn reregister(&self) {
@@ -108,7 +110,7 @@ impl Records for ClusterRecords {
         parents: &[ProvisionedLink],
         space: Option<u64>,
     ) -> Result<Pending, Error> {
-        let local = schema::put_parents(note_made_here(Txn::new(), network), parents);
+        let local = schema::put_parents(put_origin_marker(Txn::new(), network), parents);
         if !local.changes.is_empty() {
             commit_to(&*self.local, "record network", &network.name, local)?;
         }
@@ -116,14 +118,14 @@ impl Records for ClusterRecords {
     }
 
     fn confirm_network(&self, network: &Network, revision: u64) {
-        keep_network(self, network);
+        cache_network(self, network);
         let mut registry = self.registry.lock();
         let known = registry.networks.revision(&network.id).unwrap_or_default();
         registry.networks.set_revision(&network.id, revision.max(known));
     }
 
     fn fence_network(&self, network: &Network) -> Result<(), Error> {
-        close_network(self, network)
+        fence_network(self, network)
     }
 
     fn submit_network_removal(&self, network: &Network, _parents: &[ProvisionedLink]) -> Pending {
@@ -131,7 +133,7 @@ impl Records for ClusterRecords {
     }
 
     fn delete_local_records(&self, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error> {
-        let txn = schema::delete_parents(forget_made_here(Txn::new(), network), parents);
+        let txn = schema::delete_parents(delete_origin_marker(Txn::new(), network), parents);
         if txn.changes.is_empty() {
             return Ok(());
         }
@@ -147,7 +149,7 @@ impl Records for ClusterRecords {
     }
 
     fn remote_hold(&self, network: &Network) -> Result<Option<String>, Error> {
-        held_elsewhere(self, network)
+        remote_hold(self, network)
     }
 
     fn stored_form<'a>(&self, endpoint: &'a Endpoint) -> Cow<'a, Endpoint> {
@@ -155,17 +157,17 @@ impl Records for ClusterRecords {
     }
 
     fn submit_endpoint(&self, network: &Network, endpoint: &Endpoint, revision: Option<u64>) -> EndpointWrite {
-        let local = keep_own(self, endpoint);
+        let local = save_local_copy(self, endpoint);
         let claims = self.store.submit(schema::put_endpoint(network, &stored_endpoint(endpoint), revision));
         EndpointWrite { claims: Some(claims), local: Some(local) }
     }
 
     fn save_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error> {
-        keep_own(self, endpoint).wait().map(drop)
+        save_local_copy(self, endpoint).wait().map(drop)
     }
 
     fn delete_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error> {
-        forget_own(self, endpoint).wait().map(drop)
+        delete_local_copy(self, endpoint).wait().map(drop)
     }
 
     fn remove_endpoint(
@@ -191,7 +193,7 @@ fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> R
     let EndpointRemoval { network, endpoint, mut claimed, .. } = removal;
     // An endpoint that is still in the outbox must also be removed through the outbox.
     let is_direct = store_outage(cluster).is_none() && !cluster.registry.lock().outbox.is_queued(&endpoint.id);
-    let local = forget_own(cluster, endpoint);
+    let local = delete_local_copy(cluster, endpoint);
     let removed = is_direct.then(|| removed_at(cluster.store.commit(removal.txn())));
     local.wait().map_err(Error::store("delete endpoint", &endpoint.name))?;
     match removed {
@@ -207,6 +209,6 @@ fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> R
         None => {}
     }
     let addresses = endpoint.ep_iface.addresses().map(|address| address.addr());
-    let reservation = removal.reservation.map(|(_, since)| Lent::new(addresses.collect(), since));
+    let reservation = removal.reservation.map(|(_, since)| OfflineReservation::new(addresses.collect(), since));
     queue_departure(cluster, network, endpoint, claimed, reservation)
 }

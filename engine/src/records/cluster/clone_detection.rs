@@ -1,8 +1,7 @@
-//! A state directory that was copied, as with a cloned machine: two hosts would have one identifier, and take each
-//! other's endpoints for their own.
+//! Detects a state directory that was copied from another host, for example by cloning a VM.
 //!
-//! It shows in the store: the host of this identifier lives, and runs elsewhere. The copy then begins anew, with an
-//! identifier of its own, before anything of what it remembers is acted upon.
+//! Both hosts would have the same ID and treat each other's endpoints as local. If the shared store shows that a host
+//! with this ID is running elsewhere, the clone clears its state before using it and gets a new ID.
 
 use crate::schema::validate;
 use crate::this_host::ID;
@@ -11,26 +10,33 @@ use model::{ErrorCode, Host, NamespaceId};
 use std::time::{Duration, Instant};
 use store::{Store, Txn};
 
-/// Where the daemon ran last, in this host's own store.
+/// Local store key that records the network namespace in which the daemon last ran.
 const RUNS_IN: &str = "runs-in/";
-/// How long a lease may live on after its time.
-const GRACE: Duration = Duration::from_secs(2);
-/// How often the store is asked whether an earlier life's lease is gone.
-const LOOK: Duration = Duration::from_millis(200);
-/// Records deleted at once.
-const AT_ONCE: usize = 64;
+/// Extra time allowed for the store to expire a lease.
+const EXPIRY_GRACE: Duration = Duration::from_secs(2);
+/// Interval between checks for the expiry of the previous daemon's lease.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum number of records deleted per transaction.
+const BATCH_SIZE: usize = 64;
 
-/// Looks whether the state is a copy of a host's that lives. Takes a lease's time if this host has just been restarted.
-pub(crate) fn look(shared: &dyn Store, local: &dyn Store, here: &NamespaceId, ttl: Duration) -> Result<(), Error> {
+/// Clears the local store if it was copied from a running host. After a reboot, blocks until the old lease expires.
+///
+/// Fails with `HostConflict` if this host is the original and the clone registered first.
+pub(crate) fn reset_if_cloned(
+    shared: &dyn Store,
+    local: &dyn Store,
+    here: &NamespaceId,
+    ttl: Duration,
+) -> Result<(), Error> {
     let failed = || Error::store("read", "the host ID");
     if let Some(id) = local.get(ID).map_err(failed())? {
         let id = String::from_utf8_lossy(&id.value).parse()?;
         let before = local.get(RUNS_IN).map_err(failed())?;
         let before = before.and_then(|entry| serde_json::from_slice::<NamespaceId>(&entry.value).ok());
-        if let Some(other) = living(shared, &schema::host_key(&id), here, ttl) {
+        if let Some(other) = running_elsewhere(shared, &schema::host_key(&id), here, ttl) {
             let (name, vtep) = (&other.name, other.vtep);
             if before.as_ref() == Some(here) {
-                // Its containers may run. The other one has the copy.
+                // This host is the original and may have running containers, so it must keep its state.
                 return Err(Error::Conflict(
                     ErrorCode::HostConflict,
                     format!(
@@ -47,31 +53,31 @@ pub(crate) fn look(shared: &dyn Store, local: &dyn Store, here: &NamespaceId, tt
     local.commit(txn).map(drop).map_err(Error::store("record", "the host location"))
 }
 
-/// The host of this record, if it runs elsewhere, and its lease outlives that of an earlier life of this one.
-fn living(shared: &dyn Store, key: &str, here: &NamespaceId, ttl: Duration) -> Option<Host> {
-    // Where changes are told one by one a lease ends in its time, elsewhere it may take twice as long.
-    let longest = if shared.capabilities().every_change { ttl } else { ttl * 2 };
+/// Returns the host registered at `key` if it runs in another namespace and keeps renewing its lease.
+fn running_elsewhere(shared: &dyn Store, key: &str, here: &NamespaceId, ttl: Duration) -> Option<Host> {
+    // Stores that report every change expire leases on time. Others may take twice the TTL.
+    let max_expiry = if shared.capabilities().every_change { ttl } else { ttl * 2 };
     let start = Instant::now();
     loop {
-        // A store that is away tells nothing; what it has to tell of this host's endpoints is not acted upon either.
+        // Skip the check if the store is unreachable, because its endpoint records cannot be applied either.
         let entry = shared.get(key).ok().flatten()?;
         let host = validate::host(key, &entry.value).ok()?;
         if host.runs_in.as_ref().is_none_or(|there| there == here) {
             return None;
         }
-        if start.elapsed() > longest + GRACE {
+        if start.elapsed() > max_expiry + EXPIRY_GRACE {
             return Some(host);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Forgets everything: none of it is about this host.
+/// Deletes every record in the local store.
 fn clear(local: &dyn Store) -> Result<(), Error> {
     let failed = || Error::store("clear", "the cloned host state");
     let (entries, _) = local.list("").map_err(failed())?;
-    for some in entries.chunks(AT_ONCE) {
-        let txn = some.iter().fold(Txn::new(), |txn, entry| txn.delete(entry.key.clone()));
+    for batch in entries.chunks(BATCH_SIZE) {
+        let txn = batch.iter().fold(Txn::new(), |txn, entry| txn.delete(entry.key.clone()));
         local.commit(txn).map_err(failed())?;
     }
     Ok(())
@@ -80,7 +86,7 @@ fn clear(local: &dyn Store) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::this_host::identity;
+    use crate::this_host::load_or_create_host_id;
     use model::{HostId, Timestamp};
     use store::Redb;
 
@@ -88,14 +94,14 @@ mod tests {
         NamespaceId { device: 4, inode, boot: "b".into() }
     }
 
-    /// A host that runs in namespace 1 is in the store; another one starts with a copy of its state.
+    /// The original host is registered in namespace 1, and the clone starts in namespace 2.
     #[test]
-    fn a_copy_begins_anew_and_the_original_does_not() {
+    fn clone_gets_new_id_and_original_keeps_its_state() {
         let (shared, local) = (Redb::in_memory().unwrap(), Redb::in_memory().unwrap());
         let ttl = Duration::from_millis(100);
-        let look = |here| look(&shared, &local, &namespace(here), ttl);
-        look(1).unwrap();
-        let id = identity(&local).unwrap();
+        let reset_if_cloned = |here| reset_if_cloned(&shared, &local, &namespace(here), ttl);
+        reset_if_cloned(1).unwrap();
+        let id = load_or_create_host_id(&local).unwrap();
         let host = |id: &HostId, runs_in| Host {
             schema: Host::SCHEMA,
             id: id.clone(),
@@ -110,20 +116,20 @@ mod tests {
         let register = |host: &Host| {
             shared.commit(Txn::new().put(schema::host_key(&host.id), schema::json(host))).unwrap();
         };
-        // An earlier version says nothing of where it runs; a restart finds itself.
+        // Neither a record from an older version (no `runs_in`) nor a restart counts as a clone.
         register(&host(&id, None));
-        look(1).unwrap();
+        reset_if_cloned(1).unwrap();
         register(&host(&id, Some(namespace(1))));
-        look(1).unwrap();
+        reset_if_cloned(1).unwrap();
         local.commit(Txn::new().put("sandbox/x/", "of the original")).unwrap();
-        look(2).unwrap();
-        let own = identity(&local).unwrap();
+        reset_if_cloned(2).unwrap();
+        let own = load_or_create_host_id(&local).unwrap();
         assert!(own != id && local.get("sandbox/x/").unwrap().is_none());
-        // The copy was there first by now: the other one may have containers, and forgets nothing.
+        // If a clone registers first, the original fails to start and keeps its state.
         register(&host(&own, Some(namespace(3))));
-        let error = look(2).unwrap_err();
+        let error = reset_if_cloned(2).unwrap_err();
         assert_eq!(error.code(), ErrorCode::HostConflict, "{error}");
         assert!(error.to_string().contains("original (192.0.2.1)"), "{error}");
-        assert_eq!(identity(&local).unwrap(), own);
+        assert_eq!(load_or_create_host_id(&local).unwrap(), own);
     }
 }

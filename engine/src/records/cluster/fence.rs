@@ -7,10 +7,12 @@ use crate::schema::rewrite::rewritten;
 use crate::{Error, schema};
 use model::{ErrorCode, Network};
 
-/// On a shared store: keeps others from joining the network, and makes sure that nobody has.
-pub(super) fn close_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
+/// Marks `network` as being removed, so that concurrent attaches fail.
+///
+/// If the network has endpoints, clears the mark and fails with `NetworkInUse`.
+pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
     if let Some(reason) = store_outage(cluster) {
-        return Err(Error::Away { network: network.name.to_string(), reason });
+        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
     }
     let failed = || {
         let failed = Error::store("remove network", &network.name);
@@ -22,7 +24,7 @@ pub(super) fn close_network(cluster: &ClusterRecords, network: &Network) -> Resu
     let key = schema::network_key(&network.id);
     let Some(mut entry) = cluster.store.get(&key).map_err(failed())? else { return Ok(()) };
     if network_record::validate(&key, &entry.value).is_err() {
-        // An invalid record could not be written back if the removal is refused.
+        // An invalid record could not be written back if the removal is rejected.
         entry.value = rewritten(&entry.value, network);
     }
     let marked = cluster.store.commit(schema::mark_network(network, &entry)).map_err(failed())?;
@@ -31,10 +33,10 @@ pub(super) fn close_network(cluster: &ClusterRecords, network: &Network) -> Resu
         return Ok(());
     }
     cluster.store.commit(schema::unmark_network(&entry, marked.revision)).map_err(failed())?;
-    let there: Vec<model::Endpoint> =
+    let endpoints: Vec<model::Endpoint> =
         joined.iter().filter_map(|entry| schema::read(&entry.key, &entry.value).ok()).collect();
     let registry = cluster.registry.lock();
-    let reason = in_use::of(&registry, network, &there.iter().collect::<Vec<_>>());
-    let unreadable = || format!("network {} has active endpoints ({})", network.name, joined.len());
-    Err(Error::Conflict(ErrorCode::NetworkInUse, reason.unwrap_or_else(unreadable)))
+    let reason = in_use::describe(&registry, network, &endpoints.iter().collect::<Vec<_>>());
+    let fallback = || format!("network {} has active endpoints ({})", network.name, joined.len());
+    Err(Error::Conflict(ErrorCode::NetworkInUse, reason.unwrap_or_else(fallback)))
 }

@@ -1,15 +1,15 @@
-//! The key by which the hosts of a shared store know each other's gossip: whoever can read the store is trusted with
-//! it. The first host makes it; each has it in its last view of the store, too, so also when it starts without the
-//! store.
+//! Creates the key that authenticates gossip between hosts.
+//!
+//! Every client that can read the shared store is trusted with the key. Each host also caches it in its snapshot, so
+//! gossip works after a restart during a store outage.
 
 use crate::records::cluster::ClusterRecords;
-use crate::registry::apply;
 use crate::schema;
 use crate::system::entropy;
 use store::{Entry, Txn};
 
-/// Makes the key if it is not among these entries. Of several hosts that do so the first one's stands.
-pub(crate) fn make_gossip_key(cluster: &ClusterRecords, entries: &[Entry]) -> Result<(), store::Error> {
+/// Generates the gossip key unless `entries` contains one. If several hosts race, all use the first key committed.
+pub(crate) fn ensure_gossip_key(cluster: &ClusterRecords, entries: &[Entry]) -> Result<(), store::Error> {
     if entries.iter().any(|entry| entry.key == schema::GOSSIP_KEY) {
         return Ok(());
     }
@@ -21,7 +21,7 @@ pub(crate) fn make_gossip_key(cluster: &ClusterRecords, entries: &[Entry]) -> Re
         _ => {}
     }
     if let Some(entry) = cluster.store.get(schema::GOSSIP_KEY)? {
-        apply::put_gossip_key(&mut cluster.registry.lock(), &entry.value);
+        cluster.registry.lock().sync.put_gossip_key(&entry.value);
     }
     Ok(())
 }

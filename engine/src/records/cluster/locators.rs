@@ -1,35 +1,36 @@
-//! An endpoint's record names its host's address on the underlay (`locator`), as libnetwork's records do. Hosts go by
-//! the host's own record; the address in its endpoints' records follows it, for those who read the store.
+//! Updates the underlay address (`locator`) in this host's endpoint records.
+//!
+//! Hosts prefer the address in the host record. The locator matches libnetwork's format, for tools that read the store.
 
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::local_copies::{keep_own, stored_endpoint};
+use crate::records::cluster::local_copies::{save_local_copy, stored_endpoint};
 use crate::schema;
 use crate::schema::rewrite::rewritten;
 use model::Endpoint;
 use std::net::IpAddr;
 use store::Txn;
 
-/// How many records are rewritten in one go: the thread that follows the store has other things to do.
-const AT_ONCE: usize = 64;
+/// Maximum number of records rewritten per call, to avoid stalling the store watcher.
+const BATCH_SIZE: usize = 64;
 
-/// After this host got another address: brings the records of its endpoints up to date, some at a time.
+/// Rewrites one batch of the endpoint records whose locator differs from this host's underlay address.
 pub(crate) fn renew_locators(cluster: &ClusterRecords) -> Result<(), store::Error> {
     let Some(vtep) = cluster.this_host.vtep() else { return Ok(()) };
     let outdated: Vec<Endpoint> = {
         let registry = cluster.registry.lock();
-        let recorded = |e: &&Endpoint| {
+        let is_outdated = |e: &&Endpoint| {
             registry.endpoints.written(&e.id).is_some()
                 && !registry.endpoints.is_changing(&e.id)
                 && e.locator != Some(vtep)
         };
-        registry.endpoints.values().filter(recorded).take(AT_ONCE).cloned().collect()
+        registry.endpoints.values().filter(is_outdated).take(BATCH_SIZE).cloned().collect()
     };
     outdated.into_iter().try_for_each(|endpoint| renew_locator(cluster, endpoint, vtep))
 }
 
 fn renew_locator(cluster: &ClusterRecords, mut endpoint: Endpoint, vtep: IpAddr) -> Result<(), store::Error> {
     let Some(_lock) = cluster.locks.try_endpoint(&endpoint.id) else { return Ok(()) };
-    // One that is missing is written again with this address, and one that changes meanwhile has its turn later.
+    // A missing record is restored with the new address. A concurrently modified one is retried on a later call.
     let Some(stored) = cluster.store.get(&schema::endpoint_key(&endpoint))? else { return Ok(()) };
     endpoint.locator = Some(vtep);
     let record = rewritten(&stored.value, stored_endpoint(&endpoint).as_ref());
@@ -39,7 +40,7 @@ fn renew_locator(cluster: &ClusterRecords, mut endpoint: Endpoint, vtep: IpAddr)
         Err(error) if error.is_conflict() => return Ok(()),
         Err(error) => return Err(error),
     };
-    keep_own(cluster, &endpoint).wait()?;
+    save_local_copy(cluster, &endpoint).wait()?;
     let mut registry = cluster.registry.lock();
     if let Some(known) = registry.endpoints.get_mut(&endpoint.id) {
         known.locator = Some(vtep);

@@ -1,19 +1,17 @@
-//! What the shared store has not received yet: endpoints of this host that left while it was unreachable, and endpoints
-//! that have their addresses since. Kept in the host's own store until the shared one has it.
+//! Queues endpoint changes in the local store during an outage and writes them to the shared store afterward.
 //!
-//! An address whose endpoint left stays claimed for this host until then, so it can be used again here, and nowhere
-//! else: that is the one case in which an attach is safe without the store.
+//! Each entry holds a *departed* endpoint, which was detached, and optionally a *successor* that reuses its addresses.
+//! The addresses stay claimed by this host until the entry is sent, which makes that reuse safe without the store.
 //!
-//! Each entry is sent by itself, in any order, and containers that were made anew have each other's old names and
-//! addresses. So a name is taken from whichever departed endpoint has it, and a departed endpoint takes only away what
-//! is still its own.
+//! Entries are sent independently and in any order, and recreated containers may have swapped names and addresses. A
+//! successor therefore takes its name from any departed endpoint, and a departure deletes only keys that it still owns.
 
 use crate::records::Detach;
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::local_copies::{forget_own, keep_own, stored_endpoint};
+use crate::records::cluster::local_copies::{delete_local_copy, save_local_copy, stored_endpoint};
 use crate::records::cluster::outage::{store_failed, store_outage};
-use crate::records::cluster::restore::record_lost;
-use crate::registry::outbox::{Lent, OutboxEntry};
+use crate::records::cluster::restore::restore_lost_endpoint;
+use crate::registry::outbox::{OfflineReservation, OutboxEntry};
 use crate::registry::phase::Phase;
 use crate::registry::sticky::{departure, remember};
 use crate::schema::access::merged_record;
@@ -24,59 +22,61 @@ use model::{Endpoint, EndpointId, Name, Network};
 use store::Txn;
 
 pub(crate) const PREFIX: &str = "outbox/";
-/// How often an entry is sent while others change the names that it needs.
-const TRIES: usize = 16;
+/// Maximum number of attempts to commit an entry that conflicts with concurrent writes.
+const MAX_ATTEMPTS: usize = 16;
 
 fn key(departed: &EndpointId) -> String {
     format!("{PREFIX}{departed}/")
 }
 
-/// Writes an entry to the host's own store.
+/// Writes `entry` to the local store and schedules a flush.
 fn save(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<(), Error> {
     let key = key(&entry.departed.id);
     let txn = Txn::new().put(key.clone(), merged_record(&*cluster.local, &key, entry));
     cluster.local.commit(txn).map_err(Error::store("queue the removal of endpoint", &entry.departed.name))?;
-    cluster.reachability.owe();
+    cluster.reachability.request_flush();
     Ok(())
 }
 
-/// Changes an entry here and in the host's own store. The caller has its departed endpoint reserved.
+/// Updates `entry` in the local store and the registry. The caller must hold the departed endpoint's lock.
 pub(super) fn update(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<(), Error> {
     save(cluster, entry)?;
     cluster.registry.lock().outbox.put(entry.clone());
     Ok(())
 }
 
-fn saved(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<OutboxEntry>, Error> {
+fn load(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<OutboxEntry>, Error> {
     let key = key(departed);
     let entry = cluster.local.get(&key).map_err(Error::store("read", &key))?;
     entry.map(|e| schema::read(&key, &e.value)).transpose()
 }
 
-fn all_saved(cluster: &ClusterRecords) -> Result<Vec<OutboxEntry>, Error> {
+fn load_all(cluster: &ClusterRecords) -> Result<Vec<OutboxEntry>, Error> {
     schema::list(cluster.local.as_ref(), PREFIX)
 }
 
-/// An endpoint left while the store is unreachable. Its addresses stay this host's until the store has received
-/// that. `lent`: its engine gives them back by itself.
+/// Queues the removal of an endpoint during a store outage. Its addresses stay allocated until the entry is sent.
+///
+/// `reservation` lists the addresses that the container runtime will release separately.
 pub(super) fn queue_departure(
     cluster: &ClusterRecords,
     network: &Network,
     endpoint: &Endpoint,
     claimed: bool,
-    lent: Option<Lent>,
+    reservation: Option<OfflineReservation>,
 ) -> Result<(), Error> {
-    // It may itself have the addresses of another one. The caller has this one reserved, not that one.
+    // If the endpoint is a successor, its entry is guarded by the predecessor's lock, which the caller does not hold.
     let predecessor = cluster.registry.lock().outbox.predecessor(&endpoint.id).cloned();
     let _lock = predecessor.as_ref().map(|id| cluster.locks.endpoint(id));
-    let earlier = predecessor.map(|id| saved(cluster, &id)).transpose()?.flatten();
+    let earlier = predecessor.map(|id| load(cluster, &id)).transpose()?.flatten();
     let entry = match earlier.filter(|entry| entry.is_successor(&endpoint.id)) {
-        Some(entry) => OutboxEntry { successor: None, lent, ..entry },
-        None => OutboxEntry { lent, ..OutboxEntry::new(network, endpoint, claimed) },
+        Some(entry) => OutboxEntry { successor: None, reservation, ..entry },
+        None => OutboxEntry { reservation, ..OutboxEntry::new(network, endpoint, claimed) },
     };
     save(cluster, &entry)?;
     let mut registry = cluster.registry.lock();
-    let known = registry.forget_link(endpoint) || registry.outbox.has_departed(&entry.departed.id);
+    let known =
+        registry.remove_endpoint_keeping_addresses(endpoint) || registry.outbox.has_departed(&entry.departed.id);
     if !known && registry.networks.contains_key(&network.id) {
         registry.addresses.occupy(network, endpoint);
     }
@@ -84,15 +84,15 @@ pub(super) fn queue_departure(
     Ok(())
 }
 
-/// At the start: what is still to be sent counts already.
+/// Loads the queued entries into the registry at startup.
 pub(crate) fn load_outbox(cluster: &ClusterRecords) -> Result<(), Error> {
-    for entry in all_saved(cluster)? {
+    for entry in load_all(cluster)? {
         let mut registry = cluster.registry.lock();
         if !registry.networks.contains_key(&entry.network.id) {
             continue;
         }
-        // Seen in the last view of the store as if it were there.
-        if !registry.forget_link(&entry.departed) {
+        // If the snapshot still listed the departed endpoint, its addresses are already allocated.
+        if !registry.remove_endpoint_keeping_addresses(&entry.departed) {
             registry.addresses.occupy(&entry.network, &entry.departed);
         }
         if let Some(successor) = &entry.successor {
@@ -103,43 +103,43 @@ pub(crate) fn load_outbox(cluster: &ClusterRecords) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sends the shared store what it missed.
+/// Writes the queued entries to the shared store. Stops at the first failure and schedules a retry.
 pub(super) fn flush(cluster: &ClusterRecords, detach: Detach<'_>) {
-    let entries = match all_saved(cluster) {
+    let entries = match load_all(cluster) {
         Ok(entries) => entries,
         Err(error) => return tracing::error!(%error, "failed to read pending store updates"),
     };
     for entry in entries {
         if store_outage(cluster).is_some() {
-            // A try would keep its address from being used again for as long as it takes to fail.
-            cluster.reachability.owe();
+            // An attempt would lock the entry, and block reuse of its addresses, until it timed out.
+            cluster.reachability.request_flush();
             return;
         }
         match send(cluster, &entry.departed.id) {
             Ok(None) => {}
-            Ok(Some(missing)) => record_lost(cluster, &missing, detach),
+            Ok(Some(missing)) => restore_lost_endpoint(cluster, &missing, detach),
             Err(error) => {
-                cluster.reachability.owe();
+                cluster.reachability.request_flush();
                 return tracing::warn!(%error, "failed to write pending updates to the store; will retry");
             }
         }
     }
 }
 
-/// Sends one entry. The successor, if the store does not have it even so.
+/// Sends one entry. Returns the successor's ID if its record is still missing and must be restored.
 fn send(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<EndpointId>, Error> {
-    // An attach may be taking the addresses over just now, or a detach be giving them back.
+    // A concurrent attach or detach may be changing this entry.
     let Some(_lock) = cluster.locks.try_endpoint(departed) else {
-        cluster.reachability.owe();
+        cluster.reachability.request_flush();
         return Ok(None);
     };
-    let Some(before) = saved(cluster, departed)? else { return Ok(None) };
-    if before.lent.is_some() {
-        // Sent as soon as the engine has named its endpoint, or given the addresses back.
+    let Some(before) = load(cluster, departed)? else { return Ok(None) };
+    if before.reservation.is_some() {
+        // Wait until the runtime creates an endpoint with the reserved addresses or releases them.
         return Ok(None);
     }
     let failed = || Error::store("sync endpoint", &before.departed.name);
-    // First of all: after a lost answer or a crash it may have taken effect, and what is released may be another's.
+    // Persist the attempt first. After a crash or a lost response, another host may own the released addresses.
     let mut entry = before.sending();
     update(cluster, &entry)?;
     let revision = match transmit(cluster, &entry) {
@@ -156,14 +156,14 @@ fn send(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<Endpoi
         }
     };
     if let Some(endpoint) = &entry.successor {
-        keep_own(cluster, endpoint).wait().map_err(failed())?;
+        save_local_copy(cluster, endpoint).wait().map_err(failed())?;
         let leaving = {
             let registry = cluster.registry.lock();
             registry.endpoints.is_changing(&endpoint.id) || !registry.endpoints.contains_key(&endpoint.id)
         };
         if leaving {
-            // Its detach took it out of the view before this brought it in.
-            forget_own(cluster, endpoint).wait().map_err(failed())?;
+            // A concurrent detach may have deleted the local copy just before the write above.
+            delete_local_copy(cluster, endpoint).wait().map_err(failed())?;
         }
     }
     cluster.local.commit(Txn::new().delete(key(departed))).map_err(failed())?;
@@ -183,21 +183,22 @@ fn send(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<Endpoi
                     registry.endpoints.set_written(&successor.id, revision);
                 }
             }
-            // Somebody released what this host held: the address may be free still.
+            // The departed endpoint's record was already deleted, but its addresses may still be free.
             None => return Ok(Some(successor.id.clone())),
         },
     }
     Ok(None)
 }
 
-/// Carries an entry out in the shared store: the revision at which the successor is recorded there, if it is, and
-/// the successor, whose name may be another's.
+/// Commits `entry` to the shared store, retrying on conflicts.
+///
+/// Returns the revision of the write (`None` if there was no record to replace) and the possibly renamed successor.
 fn transmit(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<(Option<u64>, Option<Endpoint>), store::Error> {
     let mut successor = entry.successor.clone();
     let mut outcome = Ok((None, None));
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let Some((recorded, revision)) = find_recorded(cluster, entry)? else {
-            // An earlier release, whose answer was lost, had taken effect; or somebody else removed it.
+            // Either an earlier attempt succeeded and its response was lost, or another client deleted the record.
             return Ok((None, successor));
         };
         if entry.is_successor(&recorded.id) {
@@ -214,7 +215,7 @@ fn transmit(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<(Option<u64
     outcome
 }
 
-/// Which of an entry's endpoints the store has, as it stands there, and its revision.
+/// Returns the stored record and revision of the departed endpoint, or of a successor that already replaced it.
 fn find_recorded(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<Option<(Endpoint, u64)>, store::Error> {
     for endpoint in std::iter::once(&entry.departed).chain(&entry.sent) {
         if let Some(record) = cluster.store.get(&schema::endpoint_key(endpoint))? {
@@ -225,7 +226,7 @@ fn find_recorded(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<Option
     Ok(None)
 }
 
-/// `departed` is the one that the store has.
+/// Builds the transaction that deletes the stored endpoint `departed` and transfers its claims to `successor`, if any.
 fn entry_txn(
     cluster: &ClusterRecords,
     entry: &OutboxEntry,
@@ -244,29 +245,29 @@ fn entry_txn(
         let departure = departure(&cluster.registry.lock(), &entry.network, &entry.departed, now());
         return Ok(sticky::add(claims.fold(txn, Txn::delete), &entry.network.id, departure.as_ref()));
     };
-    let mut wanted = schema::endpoint_name_key(successor);
-    let mut holder = cluster.store.get(&wanted)?;
+    let mut name_key = schema::endpoint_name_key(successor);
+    let mut holder = cluster.store.get(&name_key)?;
     let own = successor.id.as_str().as_bytes();
     if holder.as_ref().is_some_and(|holder| holder.value != own && !cluster.registry.lock().outbox.is_departed(holder))
     {
-        // Another host gave it to an endpoint meanwhile. This one runs, and keeps its network under another name.
+        // Another host took the name during the outage. Rename the endpoint so that its container stays connected.
         let name = Name::of_endpoint(&successor.id);
         tracing::warn!(
             endpoint = %successor.name, new_name = %name,
             "renaming endpoint because its name is in use"
         );
         successor.name = name;
-        wanted = schema::endpoint_name_key(successor);
-        holder = cluster.store.get(&wanted)?;
+        name_key = schema::endpoint_name_key(successor);
+        holder = cluster.store.get(&name_key)?;
     }
     txn = match holder {
-        Some(holder) => txn.unchanged(wanted.clone(), holder.revision),
-        None => txn.absent(wanted.clone()),
+        Some(holder) => txn.unchanged(name_key.clone(), holder.revision),
+        None => txn.absent(name_key.clone()),
     };
-    if let Some(own) = own_name.filter(|own| own.key != wanted) {
+    if let Some(own) = own_name.filter(|own| own.key != name_key) {
         txn = txn.unchanged(own.key.clone(), own.revision).delete(own.key);
     }
-    txn = txn.put(wanted, successor.id.as_str());
+    txn = txn.put(name_key, successor.id.as_str());
     txn = txn.put(schema::endpoint_key(successor), schema::json(&*stored_endpoint(successor)));
     let owner = format!("endpoint {}", successor.id);
     let reused = |a: &ipnet::IpNet| successor.ep_iface.addresses().any(|b| b.addr() == a.addr());

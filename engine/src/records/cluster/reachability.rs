@@ -1,5 +1,4 @@
-//! The shared store as this host sees it: whether it answers, and what its follower ([`crate::ops::cluster::sync`]) is
-//! to look at.
+//! Tracks whether the shared store is reachable, and the work requested from the store watcher.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::sync::Arc;
@@ -7,66 +6,67 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use store::Scope;
 
-/// Whether the shared store answers.
+/// The state of the connection to the shared store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// It does, since then.
+pub(crate) enum ConnectionState {
     Reachable {
-        /// Since when.
         since: Instant,
     },
-    /// It does not, since then.
-    Away {
-        /// Since when.
+    Unreachable {
         since: Instant,
-        /// Its last error.
+        /// The most recent error.
         reason: String,
-        /// Whether it has not answered yet since the daemon's start.
-        unheard: bool,
+        /// Whether the store has not responded since the daemon started.
+        awaiting_first_contact: bool,
     },
 }
 
-/// The right to decide what is followed. It is held until what was read is in the state, so that nobody takes a network
-/// for known whose endpoints are not there yet.
+/// The lock for changing which prefixes are watched.
+///
+/// Hold it until the listed records are in the registry, so that no thread uses a network with missing endpoints.
 pub(crate) type WatchScope<'a> = MutexGuard<'a, Option<Arc<dyn Scope>>>;
 
-/// The shared store as this host sees it.
+/// The shared store's connection state, and flags that request work from the background threads.
 #[derive(Debug)]
 pub(crate) struct Reachability {
-    reach: Mutex<Reach>,
-    /// Told of its first answer, and of the daemon's end.
-    heard: Condvar,
-    /// By which more of the store is followed; none while there is no watch.
+    state: Mutex<ConnectionState>,
+    /// Notified when the store becomes reachable and at shutdown.
+    connected: Condvar,
+    /// The handle for adding prefixes to the active watch, if there is one.
     scope: Mutex<Option<Arc<dyn Scope>>>,
-    /// Whether the outbox has something for it.
-    pub(crate) owes: AtomicBool,
-    /// Whether the store is to be listed: it may be another one.
+    /// Whether the outbox needs to be flushed.
+    pub(crate) flush_pending: AtomicBool,
+    /// Whether the store must be listed again, for example because it may have been replaced.
     pub(crate) relist: AtomicBool,
-    /// Whether this host's registration is gone.
+    /// Whether this host must register again.
     pub(crate) unregistered: AtomicBool,
-    /// How often in a row a network could not be taken over.
-    pub(crate) refusals: AtomicU32,
-    /// Whether this host has looked through all of it for what nobody stands for.
-    tidied: AtomicBool,
+    /// Number of consecutive failures to load a network created on another host.
+    pub(crate) load_failures: AtomicU32,
+    /// Whether this host has scanned the store for orphaned records since startup.
+    cleaned_up: AtomicBool,
 }
 
 impl Reachability {
     pub(crate) fn new() -> Self {
         let reason = "not contacted yet".to_owned();
         Self {
-            reach: Mutex::new(Reach::Away { since: Instant::now(), reason, unheard: true }),
-            heard: Condvar::new(),
+            state: Mutex::new(ConnectionState::Unreachable {
+                since: Instant::now(),
+                reason,
+                awaiting_first_contact: true,
+            }),
+            connected: Condvar::new(),
             scope: Mutex::default(),
-            owes: AtomicBool::new(false),
+            flush_pending: AtomicBool::new(false),
             relist: AtomicBool::new(false),
             unregistered: AtomicBool::new(false),
-            refusals: AtomicU32::new(0),
-            tidied: AtomicBool::new(false),
+            load_failures: AtomicU32::new(0),
+            cleaned_up: AtomicBool::new(false),
         }
     }
 
-    pub(crate) fn reach(&self) -> Reach {
-        self.reach.lock().clone()
+    pub(crate) fn state(&self) -> ConnectionState {
+        self.state.lock().clone()
     }
 
     pub(crate) fn scope(&self) -> WatchScope<'_> {
@@ -74,80 +74,85 @@ impl Reachability {
     }
 
     pub(crate) fn is_reachable(&self) -> bool {
-        matches!(self.reach(), Reach::Reachable { .. })
+        matches!(self.state(), ConnectionState::Reachable { .. })
     }
 
-    /// The outbox is to be looked through.
-    pub(crate) fn owe(&self) {
-        self.owes.store(true, Ordering::SeqCst);
+    pub(crate) fn request_flush(&self) {
+        self.flush_pending.store(true, Ordering::SeqCst);
     }
 
-    /// Notes that all of it is looked through. True the first time that it can be.
-    pub(crate) fn note_tidied(&self) -> bool {
-        self.is_reachable() && !self.tidied.swap(true, Ordering::SeqCst)
+    /// Returns `true` on the first call made while the store is reachable, so that each host cleans up once.
+    pub(crate) fn take_initial_cleanup(&self) -> bool {
+        self.is_reachable() && !self.cleaned_up.swap(true, Ordering::SeqCst)
     }
 
-    /// The store is to be listed.
-    pub(crate) fn look_again(&self) {
+    pub(crate) fn request_relist(&self) {
         self.relist.store(true, Ordering::SeqCst);
     }
 
-    /// Whether this host is to register again.
+    /// Returns whether this host must register again, and clears the flag.
     pub(crate) fn take_unregistered(&self) -> bool {
         self.unregistered.swap(false, Ordering::SeqCst)
     }
 
-    /// Notes that the store answered. True if that is news, which `tell` then tells: before anything newer is noted, or
-    /// the last event could say the opposite of what is.
-    pub(crate) fn note_back(&self, tell: impl FnOnce()) -> bool {
-        let mut reach = self.reach.lock();
-        let news = matches!(*reach, Reach::Away { .. });
-        if news {
-            *reach = Reach::Reachable { since: Instant::now() };
-            self.heard.notify_all();
-            tell();
+    /// Marks the store as reachable. If it was unreachable, calls `notify` and returns `true`.
+    ///
+    /// `notify` runs under the lock, so that events are emitted in the order of the state changes.
+    pub(crate) fn mark_reachable(&self, notify: impl FnOnce()) -> bool {
+        let mut state = self.state.lock();
+        let changed = matches!(*state, ConnectionState::Unreachable { .. });
+        if changed {
+            *state = ConnectionState::Reachable { since: Instant::now() };
+            self.connected.notify_all();
+            notify();
         }
-        news
+        changed
     }
 
-    /// Waits for the store's first answer, which may come so long after the daemon's start. Whether it answers then.
-    pub(crate) fn await_first_answer(&self, patience: Duration) -> bool {
-        let mut reach = self.reach.lock();
-        let left = match &*reach {
-            Reach::Away { since, unheard: true, .. } => patience.saturating_sub(since.elapsed()),
+    /// Waits for the store's first response, until `timeout` after startup. Returns whether the store is reachable.
+    pub(crate) fn await_first_contact(&self, timeout: Duration) -> bool {
+        let mut state = self.state.lock();
+        let remaining = match &*state {
+            ConnectionState::Unreachable { since, awaiting_first_contact: true, .. } => {
+                timeout.saturating_sub(since.elapsed())
+            }
             _ => Duration::ZERO,
         };
-        let unheard = |reach: &mut Reach| matches!(reach, Reach::Away { unheard: true, .. });
-        self.heard.wait_while_for(&mut reach, unheard, left);
-        matches!(*reach, Reach::Reachable { .. })
-    }
-
-    /// The daemon ends: nobody is to wait any longer.
-    pub(crate) fn close(&self) {
-        if let Reach::Away { unheard, .. } = &mut *self.reach.lock() {
-            *unheard = false;
-        }
-        self.heard.notify_all();
-    }
-
-    /// While it counts as away: says in words why that is so.
-    pub(crate) fn explain(&self, why: &str) {
-        let mut reach = self.reach.lock();
-        if let Reach::Away { reason, .. } = &mut *reach {
-            why.clone_into(reason);
-        }
-    }
-
-    /// Notes why the store did not answer. If that is news, `tell` tells it, likewise.
-    pub(crate) fn note_away(&self, why: &store::Error, tell: impl FnOnce()) {
-        let mut reach = self.reach.lock();
-        let (since, unheard, news) = match &*reach {
-            Reach::Away { since, unheard, .. } => (*since, *unheard, false),
-            Reach::Reachable { .. } => (Instant::now(), false, true),
+        let awaiting_first_contact = |state: &mut ConnectionState| {
+            matches!(state, ConnectionState::Unreachable { awaiting_first_contact: true, .. })
         };
-        *reach = Reach::Away { since, reason: why.to_string(), unheard };
-        if news {
-            tell();
+        self.connected.wait_while_for(&mut state, awaiting_first_contact, remaining);
+        matches!(*state, ConnectionState::Reachable { .. })
+    }
+
+    /// Wakes the threads that are waiting for the store's first response, for shutdown.
+    pub(crate) fn close(&self) {
+        if let ConnectionState::Unreachable { awaiting_first_contact, .. } = &mut *self.state.lock() {
+            *awaiting_first_contact = false;
+        }
+        self.connected.notify_all();
+    }
+
+    /// Replaces the reason reported for the current outage. Does nothing if the store is reachable.
+    pub(crate) fn explain(&self, cause: &str) {
+        let mut state = self.state.lock();
+        if let ConnectionState::Unreachable { reason, .. } = &mut *state {
+            cause.clone_into(reason);
+        }
+    }
+
+    /// Marks the store as unreachable. If it was reachable, calls `notify` under the lock.
+    pub(crate) fn mark_unreachable(&self, cause: &store::Error, notify: impl FnOnce()) {
+        let mut state = self.state.lock();
+        let (since, awaiting_first_contact, changed) = match &*state {
+            ConnectionState::Unreachable { since, awaiting_first_contact, .. } => {
+                (*since, *awaiting_first_contact, false)
+            }
+            ConnectionState::Reachable { .. } => (Instant::now(), false, true),
+        };
+        *state = ConnectionState::Unreachable { since, reason: cause.to_string(), awaiting_first_contact };
+        if changed {
+            notify();
         }
     }
 }
@@ -158,29 +163,28 @@ mod tests {
     use std::sync::Mutex;
     use std::sync::mpsc::channel;
 
-    /// However long it takes to tell that the store is away, that it is back is told later.
     #[test]
-    fn the_last_that_is_told_is_what_is() {
-        let (shared, told) = (Reachability::new(), Mutex::new(Vec::new()));
-        let tell = |word| told.lock().unwrap().push(word);
-        assert!(shared.note_back(|| tell("first")));
-        assert!(!shared.note_back(|| tell("again")));
-        let away = store::Error::Closed;
-        let (noted, heard) = channel();
+    fn notifications_stay_ordered_when_callback_is_slow() {
+        let (shared, events) = (Reachability::new(), Mutex::new(Vec::new()));
+        let notify = |event| events.lock().unwrap().push(event);
+        assert!(shared.mark_reachable(|| notify("first")));
+        assert!(!shared.mark_reachable(|| notify("again")));
+        let error = store::Error::Closed;
+        let (sender, receiver) = channel();
         std::thread::scope(|scope| {
             let shared = &shared;
             scope.spawn(move || {
-                heard.recv().unwrap();
-                shared.note_back(|| tell("back"))
+                receiver.recv().unwrap();
+                shared.mark_reachable(|| notify("reconnected"))
             });
-            shared.note_away(&away, || {
-                noted.send(()).unwrap();
-                // Time for the other thread to be quicker, if it may.
+            shared.mark_unreachable(&error, || {
+                sender.send(()).unwrap();
+                // Give the other thread time to overtake this notification if the lock does not prevent it.
                 std::thread::sleep(Duration::from_millis(50));
-                tell("away");
+                notify("unreachable");
             });
         });
-        assert_eq!(*told.lock().unwrap(), ["first", "away", "back"]);
+        assert_eq!(*events.lock().unwrap(), ["first", "unreachable", "reconnected"]);
         assert!(shared.is_reachable());
     }
 }

@@ -1,14 +1,12 @@
-//! Records of this host's endpoints that are missing from the shared store: deleted by hand or by a bug, or lost with
-//! the store that they were in. Running traffic is not cut for that: the records are asserted anew.
+//! Restores records of local endpoints that are missing from the shared store, without interrupting traffic.
 //!
-//! An endpoint is given up in two cases only: another one has its address by now, or this host was removed. Of the
-//! latter `host rm` leaves word in the store (`removed-host/<hid>/`), and the host that returns takes it away when it
-//! has released everything.
+//! An endpoint is detached only if its address was reassigned or this host was evicted. `host rm` records an eviction
+//! in `removed-host/<hid>/`, and the evicted host deletes that key after releasing its resources.
 
-use crate::events::Notice;
+use crate::events::EventKind;
 use crate::records::Detach;
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::local_copies::{endpoint_record, keep_own};
+use crate::records::cluster::local_copies::{endpoint_record, save_local_copy};
 use crate::records::cluster::outage::store_failed;
 use crate::records::cluster::snapshot::network_record;
 use crate::registry::reserved_addresses::read_owner;
@@ -16,32 +14,32 @@ use crate::{Error, schema};
 use model::{Endpoint, EndpointId, ErrorCode, Name, Network};
 use store::{Entry, Txn};
 
-/// How often a record is tried that others write at the same time.
-const TRIES: usize = 16;
+/// Maximum number of attempts to restore a record that conflicts with concurrent writes.
+const MAX_ATTEMPTS: usize = 16;
 
-/// How an assertion ended.
+/// The result of restoring a record and its associated keys.
 #[derive(Debug, PartialEq, Eq)]
-enum Asserted {
-    /// All of it is there.
-    Whole,
-    /// It was written, at this revision.
+enum RestoreOutcome {
+    /// No key was missing.
+    Intact,
+    /// The missing keys were written at this revision.
     Written(u64),
-    /// Somebody else has this key by right.
+    /// This key belongs to another owner.
     Taken(String),
-    /// It is not to be written: this host was removed.
-    Removed,
+    /// Nothing was written, because this host was evicted from the cluster.
+    Evicted,
 }
 
-/// Something of an endpoint of this host is missing from the store.
-pub(crate) fn record_lost(cluster: &ClusterRecords, id: &EndpointId, detach: Detach<'_>) {
+/// Restores a local endpoint's missing record, name or claims. On failure, marks the endpoint for a later retry.
+pub(crate) fn restore_lost_endpoint(cluster: &ClusterRecords, id: &EndpointId, detach: Detach<'_>) {
     let _guard = cluster.locks.endpoint(id);
     let known = {
         let registry = cluster.registry.lock();
-        let told = !registry.endpoints.is_changing(id) && !registry.outbox.is_queued(id);
-        registry.endpoint_with_network(id).filter(|_| told)
+        let is_committed = !registry.endpoints.is_changing(id) && !registry.outbox.is_queued(id);
+        registry.endpoint_with_network(id).filter(|_| is_committed)
     };
     let Some((network, endpoint)) = known else { return };
-    match assert_endpoint(cluster, &network, endpoint, detach) {
+    match try_restore_endpoint(cluster, &network, endpoint, detach) {
         Ok(true) => cluster.registry.lock().endpoints.set_found(id),
         Ok(false) => cluster.registry.lock().endpoints.set_lost(id),
         Err(error) => {
@@ -54,8 +52,10 @@ pub(crate) fn record_lost(cluster: &ClusterRecords, id: &EndpointId, detach: Det
     }
 }
 
-/// False: not now.
-fn assert_endpoint(
+/// Restores an endpoint, renaming it if its name is taken and detaching it if its address is taken.
+///
+/// Returns `false` if this host was evicted.
+fn try_restore_endpoint(
     cluster: &ClusterRecords,
     network: &Network,
     mut endpoint: Endpoint,
@@ -64,17 +64,17 @@ fn assert_endpoint(
     let failed = |error| Error::store("restore endpoint", &endpoint.id)(error);
     let fallback = Name::of_endpoint(&endpoint.id);
     loop {
-        match assert_record(cluster, network, &endpoint).map_err(failed)? {
-            Asserted::Whole => return Ok(true),
-            Asserted::Removed => return Ok(false),
-            Asserted::Written(revision) => {
+        match restore_endpoint_keys(cluster, network, &endpoint).map_err(failed)? {
+            RestoreOutcome::Intact => return Ok(true),
+            RestoreOutcome::Evicted => return Ok(false),
+            RestoreOutcome::Written(revision) => {
                 cluster.registry.lock().endpoints.set_written(&endpoint.id, revision);
-                keep_own(cluster, &endpoint).wait().map_err(failed)?;
+                save_local_copy(cluster, &endpoint).wait().map_err(failed)?;
                 tracing::warn!(endpoint = %endpoint.name, "restored missing endpoint record");
-                cluster.events.emit(Notice::EndpointAssert, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
+                cluster.events.emit(EventKind::EndpointAssert, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
                 return Ok(true);
             }
-            Asserted::Taken(key) if key == schema::endpoint_name_key(&endpoint) && endpoint.name != fallback => {
+            RestoreOutcome::Taken(key) if key == schema::endpoint_name_key(&endpoint) && endpoint.name != fallback => {
                 tracing::warn!(
                     endpoint = %endpoint.name, new_name = %fallback,
                     "renaming endpoint because its name is in use"
@@ -84,16 +84,16 @@ fn assert_endpoint(
                     known.name = fallback.clone();
                 }
             }
-            Asserted::Taken(key) if schema::parse_claim(&key).is_some() => {
+            RestoreOutcome::Taken(key) if schema::parse_claim(&key).is_some() => {
                 tracing::warn!(
                     endpoint = %endpoint.name, key,
                     "detaching endpoint because its IP address was reassigned"
                 );
-                // What is left of it; the claims are not its own any more.
+                // Leave the claims, which now belong to another endpoint.
                 release_record(cluster, &endpoint).map_err(failed)?;
                 return detach(&endpoint.id).map(|()| true);
             }
-            Asserted::Taken(key) => {
+            RestoreOutcome::Taken(key) => {
                 return Err(Error::Conflict(
                     ErrorCode::StoreConflict,
                     format!("{key} belongs to another owner, but endpoint {} is still running", endpoint.name),
@@ -103,8 +103,12 @@ fn assert_endpoint(
     }
 }
 
-/// Writes what is missing of an endpoint's record, name and claims, and of its network's.
-fn assert_record(cluster: &ClusterRecords, network: &Network, endpoint: &Endpoint) -> Result<Asserted, store::Error> {
+/// Writes the missing keys of an endpoint (record, name and claims) and of its network.
+fn restore_endpoint_keys(
+    cluster: &ClusterRecords,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<RestoreOutcome, store::Error> {
     let owner = format!("endpoint {}", endpoint.id);
     let mut keys = vec![
         (schema::endpoint_key(endpoint), endpoint_record(cluster, endpoint)),
@@ -113,12 +117,12 @@ fn assert_record(cluster: &ClusterRecords, network: &Network, endpoint: &Endpoin
     let claim = |a: ipnet::IpNet| (schema::claim_key(network, a.addr()), owner.clone().into_bytes());
     keys.extend(endpoint.ep_iface.addresses().map(claim));
     let removed = schema::removed_key(&cluster.this_host.id);
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         if cluster.store.get(&removed)?.is_some() {
-            return Ok(Asserted::Removed);
+            return Ok(RestoreOutcome::Evicted);
         }
-        if let Asserted::Taken(key) = assert_network(cluster, network)? {
-            return Ok(Asserted::Taken(key));
+        if let RestoreOutcome::Taken(key) = restore_network_keys(cluster, network)? {
+            return Ok(RestoreOutcome::Taken(key));
         }
         let guard = Txn::new().exists(schema::network_key(&network.id)).absent(removed.clone());
         match write_missing(cluster, guard, &keys)? {
@@ -126,15 +130,15 @@ fn assert_record(cluster: &ClusterRecords, network: &Network, endpoint: &Endpoin
             None => std::thread::yield_now(),
         }
     }
-    Ok(Asserted::Taken(schema::endpoint_key(endpoint)))
+    Ok(RestoreOutcome::Taken(schema::endpoint_key(endpoint)))
 }
 
-/// Writes what is missing of a network that this host has endpoints on.
-fn assert_network(cluster: &ClusterRecords, network: &Network) -> Result<Asserted, store::Error> {
+/// Rewrites a network's record, name and VNI keys if its record is missing.
+fn restore_network_keys(cluster: &ClusterRecords, network: &Network) -> Result<RestoreOutcome, store::Error> {
     let key = schema::network_key(&network.id);
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         if cluster.store.get(&key)?.is_some() {
-            return Ok(Asserted::Whole);
+            return Ok(RestoreOutcome::Intact);
         }
         let mut keys = vec![
             (key.clone(), network_record(cluster, &Network { in_delete: false, ..network.clone() })),
@@ -142,23 +146,23 @@ fn assert_network(cluster: &ClusterRecords, network: &Network) -> Result<Asserte
         ];
         keys.extend(network.vni.map(|vni| (schema::vni_key(vni), network.id.as_str().into())));
         match write_missing(cluster, Txn::new(), &keys)? {
-            Some(Asserted::Written(revision)) => {
+            Some(RestoreOutcome::Written(revision)) => {
                 cluster.registry.lock().networks.set_revision(&network.id, revision);
                 tracing::warn!(network = %network.name, "restored missing network record");
-                cluster.events.emit(Notice::NetworkAssert, network.id.as_str(), network.name.as_str(), &[]);
-                return Ok(Asserted::Written(revision));
+                cluster.events.emit(EventKind::NetworkAssert, network.id.as_str(), network.name.as_str(), &[]);
+                return Ok(RestoreOutcome::Written(revision));
             }
             Some(done) => return Ok(done),
             None => std::thread::yield_now(),
         }
     }
-    Ok(Asserted::Taken(key))
+    Ok(RestoreOutcome::Taken(key))
 }
 
-/// A network's record is gone from the store, but this host has endpoints on it.
-pub(crate) fn network_lost(cluster: &ClusterRecords, network: &Network) {
-    match assert_network(cluster, network) {
-        Ok(Asserted::Taken(key)) => {
+/// Restores the deleted record of a network that has local endpoints. Logs failures.
+pub(crate) fn restore_lost_network(cluster: &ClusterRecords, network: &Network) {
+    match restore_network_keys(cluster, network) {
+        Ok(RestoreOutcome::Taken(key)) => {
             tracing::error!(
                 network = %network.name, key,
                 "failed to restore the network record: key belongs to another network"
@@ -172,18 +176,18 @@ pub(crate) fn network_lost(cluster: &ClusterRecords, network: &Network) {
     }
 }
 
-/// Writes those of these keys that are missing, and those whose owner is gone. None: somebody was quicker.
+/// Writes each of `keys` that is missing or whose owner no longer exists. Returns `None` on a write conflict.
 fn write_missing(
     cluster: &ClusterRecords,
     guard: Txn,
     keys: &[(String, Vec<u8>)],
-) -> Result<Option<Asserted>, store::Error> {
+) -> Result<Option<RestoreOutcome>, store::Error> {
     let (mut txn, mut missing) = (guard, false);
     for (n, (key, value)) in keys.iter().enumerate() {
         txn = match cluster.store.get(key)? {
-            // The first is the record itself: whoever wrote it, it is this one's.
+            // The first key is the record itself. It contains the ID, so it cannot belong to another object.
             Some(found) if n == 0 || found.value == *value => continue,
-            Some(found) if has_owner(cluster, &found)? => return Ok(Some(Asserted::Taken(key.clone()))),
+            Some(found) if has_owner(cluster, &found)? => return Ok(Some(RestoreOutcome::Taken(key.clone()))),
             Some(found) => txn.unchanged(key.clone(), found.revision),
             None => txn.absent(key.clone()),
         };
@@ -191,19 +195,19 @@ fn write_missing(
         missing = true;
     }
     if !missing {
-        return Ok(Some(Asserted::Whole));
+        return Ok(Some(RestoreOutcome::Intact));
     }
     match cluster.store.commit(txn) {
-        Ok(commit) => Ok(Some(Asserted::Written(commit.revision))),
+        Ok(commit) => Ok(Some(RestoreOutcome::Written(commit.revision))),
         Err(error) if error.is_conflict() => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Whether the record that a claim, a name or a VNI stands for is there.
+/// Returns whether the owner of a claim, name or VNI key still exists.
 fn has_owner(cluster: &ClusterRecords, entry: &Entry) -> Result<bool, store::Error> {
     if cluster.registry.lock().outbox.is_departed(entry) {
-        // It left already; the store is still to receive that.
+        // The owner was detached, and its removal is still in the outbox.
         return Ok(false);
     }
     if read_owner(&entry.value).is_some() {

@@ -1,21 +1,20 @@
-//! Knowing who is on a network of a shared store: for good where this host has endpoints, for the moment where somebody
-//! asks ([`crate::registry::watch_scope`]).
+//! Lists and watches the parts of the shared store that this host needs. See [`crate::registry::watch_scope`].
 
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::outage::{store_failed, store_outage};
 use crate::records::cluster::reachability::WatchScope;
-use crate::records::cluster::snapshot::keep_changes;
+use crate::records::cluster::snapshot::update_snapshot;
 use crate::registry::apply::apply;
-use crate::registry::needed_networks::{is_dockers, needed_networks};
-use crate::registry::watch_scope::{Followed, Listed, of_all, of_network};
+use crate::registry::needed_networks::{is_local_docker_network, needed_networks};
+use crate::registry::watch_scope::{Listed, WatchSet, cluster_prefixes, network_prefixes};
 use crate::schema::access::stored_endpoints;
 use crate::schema::validate;
 use crate::{Error, schema};
 use model::{Endpoint, Network};
 use store::{Batch, Entry, Event, EventKind, Watch};
 
-/// Reads what this host follows, and watches it from then on.
-pub(crate) fn watch_followed(
+/// Lists the prefixes that this host needs and starts a watch on them.
+pub(crate) fn start_watch(
     cluster: &ClusterRecords,
     scope: &mut WatchScope<'_>,
 ) -> Result<(Listed, Watch), store::Error> {
@@ -23,78 +22,79 @@ pub(crate) fn watch_followed(
     if !cluster.store.capabilities().several_prefixes {
         let (entries, revision) = cluster.store.list("")?;
         let watch = cluster.store.watch("", Some(revision))?;
-        return Ok((Listed { entries, revision, parts: Followed::everything() }, watch));
+        return Ok((Listed { entries, revision, parts: WatchSet::everything() }, watch));
     }
     let mut watch: Option<Watch> = None;
-    let listed = list_followed(cluster, |prefix, revision| {
+    let listed = list_watched(cluster, |prefix, revision| {
         match &watch {
             None => watch = Some(cluster.store.watch(prefix, Some(revision))?),
             Some(watch) => watch.scope().ok_or(store::Error::Closed)?.add(prefix, revision),
         }
         Ok(())
     })?;
-    // There is always something that every host follows.
+    // The cluster-wide prefixes are always listed, so the watch exists.
     let watch = watch.ok_or(store::Error::Closed)?;
     **scope = watch.scope();
     Ok((listed, watch))
 }
 
-/// Reads what this host follows, part by part; `found` is told of each, and of its revision.
-pub(crate) fn list_followed(
+/// Lists the prefixes that this host needs. Calls `on_listed` with each prefix and its revision.
+pub(crate) fn list_watched(
     cluster: &ClusterRecords,
-    mut found: impl FnMut(&str, u64) -> Result<(), store::Error>,
+    mut on_listed: impl FnMut(&str, u64) -> Result<(), store::Error>,
 ) -> Result<Listed, store::Error> {
-    let mut listed = Listed { entries: Vec::new(), revision: u64::MAX, parts: Followed::default() };
+    let mut listed = Listed { entries: Vec::new(), revision: u64::MAX, parts: WatchSet::default() };
     let mut list = |listed: &mut Listed, prefix: &str| {
         if listed.parts.add(prefix) {
             let (entries, revision) = cluster.store.list(prefix)?;
-            found(prefix, revision)?;
+            on_listed(prefix, revision)?;
             listed.entries.extend(entries);
             listed.revision = listed.revision.min(revision);
         }
         Ok(())
     };
-    for prefix in of_all(&cluster.this_host.id, &cluster.subscriptions) {
+    for prefix in cluster_prefixes(&cluster.this_host.id, &cluster.subscriptions) {
         list(&mut listed, &prefix)?;
     }
     let needed = needed_networks(&cluster.registry.lock());
     let networks = listed.entries.iter().filter(|e| e.key.starts_with(schema::NETWORKS));
     let networks: Vec<Network> = networks.filter_map(|e| validate::network(&e.key, &e.value).ok()).collect();
-    for network in networks.iter().filter(|n| needed.contains(&n.id) || is_dockers(n, &cluster.this_host.id)) {
-        for prefix in of_network(network, &cluster.this_host.id, &cluster.subscriptions) {
+    for network in
+        networks.iter().filter(|n| needed.contains(&n.id) || is_local_docker_network(n, &cluster.this_host.id))
+    {
+        for prefix in network_prefixes(network, &cluster.this_host.id, &cluster.subscriptions) {
             list(&mut listed, &prefix)?;
         }
-        listed.parts.ask_for(&network.id);
+        listed.parts.touch(&network.id);
     }
     Ok(listed)
 }
 
-/// Sees to it that this host knows who is on a network and which addresses are taken there, and hears of changes.
-/// While the store is away it goes by what it knows.
-pub(super) fn follow_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
-    let is_known = || {
+/// Loads a network's endpoints and claims and adds them to the watch. Does nothing during a store outage.
+pub(super) fn watch_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
+    let is_watched = || {
         let mut registry = cluster.registry.lock();
-        let followed = registry.sync.followed_mut();
-        followed.ask_for(&network.id);
-        followed.covers_network(&network.id)
+        let watched = registry.sync.watched_mut();
+        watched.touch(&network.id);
+        watched.covers_network(&network.id)
     };
-    if is_known() || store_outage(cluster).is_some() {
+    if is_watched() || store_outage(cluster).is_some() {
         return Ok(());
     }
     let scope = cluster.reachability.scope();
-    if is_known() {
+    if is_watched() {
         return Ok(());
     }
     let failed = |error| {
         store_failed(cluster, &error);
         Error::store("list the endpoints of network", &network.name)(error)
     };
-    for prefix in of_network(network, &cluster.this_host.id, &cluster.subscriptions) {
-        if cluster.registry.lock().sync.followed().covers(&prefix) {
+    for prefix in network_prefixes(network, &cluster.this_host.id, &cluster.subscriptions) {
+        if cluster.registry.lock().sync.watched().covers(&prefix) {
             continue;
         }
         let (entries, revision) = cluster.store.list(&prefix).map_err(failed)?;
-        take_in(cluster, &prefix, entries);
+        load_prefix(cluster, &prefix, entries);
         if let Some(scope) = &*scope {
             scope.add(&prefix, revision);
         }
@@ -102,23 +102,22 @@ pub(super) fn follow_network(cluster: &ClusterRecords, network: &Network) -> Res
     Ok(())
 }
 
-/// Takes over a part of the store that was not followed before.
-fn take_in(cluster: &ClusterRecords, prefix: &str, entries: Vec<Entry>) {
+/// Adds the entries of a newly watched prefix to the registry and the cached snapshot.
+fn load_prefix(cluster: &ClusterRecords, prefix: &str, entries: Vec<Entry>) {
     let mut registry = cluster.registry.lock();
     let put = |e: Entry| Event { key: e.key, kind: EventKind::Put(e.value), revision: e.revision };
-    let batch = Batch { revision: registry.sync.seen(), events: entries.into_iter().map(put).collect() };
-    registry.sync.followed_mut().add(prefix);
+    let batch = Batch { revision: registry.sync.revision(), events: entries.into_iter().map(put).collect() };
+    registry.sync.watched_mut().add(prefix);
     apply(&mut registry, &cluster.this_host.id, &batch.events, batch.revision);
     drop(registry);
-    keep_changes(cluster, &batch);
+    update_snapshot(cluster, &batch);
 }
 
-/// The endpoints of other hosts on networks that this one does not follow, as they are in the store now. None
-/// while it is away.
-pub(super) fn unfollowed_endpoints(cluster: &ClusterRecords) -> Vec<Endpoint> {
+/// Reads the remote endpoints on networks that are not watched. Returns an empty list during a store outage.
+pub(super) fn unwatched_endpoints(cluster: &ClusterRecords) -> Vec<Endpoint> {
     let is_partial = || {
         let registry = cluster.registry.lock();
-        registry.ready_networks().any(|network| !registry.sync.followed().covers_network(&network.id))
+        registry.ready_networks().any(|network| !registry.sync.watched().covers_network(&network.id))
     };
     if store_outage(cluster).is_some() || !is_partial() {
         return Vec::new();
@@ -128,6 +127,6 @@ pub(super) fn unfollowed_endpoints(cluster: &ClusterRecords) -> Vec<Endpoint> {
         Vec::new()
     });
     let registry = cluster.registry.lock();
-    endpoints.retain(|e| e.host != cluster.this_host.id && !registry.sync.followed().covers_network(&e.network));
+    endpoints.retain(|e| e.host != cluster.this_host.id && !registry.sync.watched().covers_network(&e.network));
     endpoints
 }

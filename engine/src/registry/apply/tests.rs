@@ -2,7 +2,7 @@ use crate::registry::Registry;
 use crate::registry::apply::{SyncActions, adopt, apply, stale_records};
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::phase::Phase;
-use crate::registry::watch_scope::{Followed, Listed};
+use crate::registry::watch_scope::{Listed, WatchSet};
 use crate::schema;
 use crate::schema::Removal;
 use crate::schema::network::network_json;
@@ -11,11 +11,11 @@ use model::{Attachment, Endpoint, EndpointId, Host, HostId, Network, NetworkId};
 use std::net::IpAddr;
 use store::{Entry, Event, EventKind};
 
-fn me() -> HostId {
+fn local_host() -> HostId {
     HostId::from_entropy([1; 32])
 }
 
-fn other() -> HostId {
+fn remote_host() -> HostId {
     HostId::from_entropy([2; 32])
 }
 
@@ -61,9 +61,9 @@ fn put(key: String, value: Vec<u8>, revision: u64) -> Event {
     Event { key, kind: EventKind::Put(value), revision }
 }
 
-/// A list of everything.
-fn all(entries: &[Entry], revision: u64) -> Listed {
-    Listed { entries: entries.to_vec(), revision, parts: Followed::everything() }
+/// Builds a listing that covers the whole store.
+fn full_listing(entries: &[Entry], revision: u64) -> Listed {
+    Listed { entries: entries.to_vec(), revision, parts: WatchSet::everything() }
 }
 
 fn delete(key: String, revision: u64) -> Event {
@@ -74,7 +74,7 @@ fn network_event(revision: u64) -> Event {
     put(schema::network_key(&net().id), network_json(&net()), revision)
 }
 
-/// An endpoint's record and claim, as its transaction writes them.
+/// Returns the events that write an endpoint's record and claim.
 fn attached(endpoint: &Endpoint, revision: u64) -> Vec<Event> {
     let claim = schema::claim_key(&net(), endpoint.ep_iface.addr.unwrap().addr().into());
     let owner = format!("endpoint {}", endpoint.id).into_bytes();
@@ -85,97 +85,95 @@ fn detached(endpoint: &Endpoint, revision: u64) -> Vec<Event> {
     attached(endpoint, revision).into_iter().map(|e| delete(e.key, revision)).collect()
 }
 
-fn tell(registry: &mut Registry, events: &[Event]) -> SyncActions {
+fn apply_events(registry: &mut Registry, events: &[Event]) -> SyncActions {
     let revision = events.last().map_or(0, |e| e.revision);
-    apply(registry, &me(), events, revision)
+    apply(registry, &local_host(), events, revision)
 }
 
 fn is_free(registry: &Registry, last: u8) -> bool {
-    registry.addresses.plan.holder(IpAddr::from([192, 168, 0, last])).is_none()
+    registry.addresses.allocator().holder(IpAddr::from([192, 168, 0, last])).is_none()
 }
 
-/// This host's own attach: reserved, written, settled.
-fn own(registry: &mut Registry, endpoint: &Endpoint, revision: u64) {
+/// Simulates a local attach that was committed at `revision`.
+fn attach_local(registry: &mut Registry, endpoint: &Endpoint, revision: u64) {
     let address = endpoint.ep_iface.addr.unwrap().addr().into();
-    registry.addresses.plan.claim(&net().name, address).unwrap();
+    registry.addresses.allocator_mut().claim(&net().name, address).unwrap();
     registry.add_endpoint(endpoint, Phase::Ready);
     registry.endpoints.set_written(&endpoint.id, revision);
 }
 
-/// An endpoint that left while the store was unreachable.
+/// Builds the outbox entry of an endpoint that was detached during an outage.
 fn departed(departed: Endpoint, successor: Option<Endpoint>) -> OutboxEntry {
     OutboxEntry { successor, ..OutboxEntry::new(&net(), &departed, true) }
 }
 
-/// Nothing known yet of a store that hosts share.
-fn shared() -> Registry {
-    Registry::default()
-}
-
 #[test]
 fn remote_endpoint_holds_its_address_until_removed() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    let theirs = endpoint(7, other(), 9);
-    tell(&mut registry, &attached(&theirs, 2));
-    assert!(!is_free(&registry, 9) && registry.remote.len() == 1 && registry.sync.seen == 2);
-    tell(&mut registry, &detached(&theirs, 3));
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let remote = endpoint(7, remote_host(), 9);
+    apply_events(&mut registry, &attached(&remote, 2));
+    assert!(!is_free(&registry, 9) && registry.remote.len() == 1 && registry.sync.revision() == 2);
+    apply_events(&mut registry, &detached(&remote, 3));
     assert!(is_free(&registry, 9) && registry.remote.len() == 0);
 }
 
-/// The store has given the address on before this host has heard the answer to its own detach.
+/// The store reassigns the address before this host receives the response to its detach.
 #[test]
-fn an_address_that_went_on_to_another_host_stays_taken_when_ours_lets_go() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    let (mine, theirs) = (endpoint(3, me(), 9), endpoint(7, other(), 9));
-    own(&mut registry, &mine, 2);
-    registry.endpoints.enter(&mine.id, Phase::Removing);
-    tell(&mut registry, &[detached(&mine, 3), attached(&theirs, 4)].concat());
-    registry.forget_endpoint(&net(), &mine);
-    assert!(!is_free(&registry, 9), "the other host's");
-    tell(&mut registry, &detached(&theirs, 5));
+fn reassigned_address_stays_allocated_after_local_release() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let (local, remote) = (endpoint(3, local_host(), 9), endpoint(7, remote_host(), 9));
+    attach_local(&mut registry, &local, 2);
+    registry.endpoints.enter(&local.id, Phase::Removing);
+    apply_events(&mut registry, &[detached(&local, 3), attached(&remote, 4)].concat());
+    registry.remove_endpoint(&net(), &local);
+    assert!(!is_free(&registry, 9), "the remote endpoint must still hold the address");
+    apply_events(&mut registry, &detached(&remote, 5));
     assert!(is_free(&registry, 9));
 }
 
 #[test]
-fn a_list_that_is_older_than_an_own_commit_takes_nothing_away() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    let mine = endpoint(3, me(), 9);
-    own(&mut registry, &mine, 10);
+fn stale_listing_keeps_newer_local_records() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let local = endpoint(3, local_host(), 9);
+    attach_local(&mut registry, &local, 10);
     let entry = |e: Event| match e.kind {
         EventKind::Put(value) => Entry { key: e.key, value, revision: e.revision },
         EventKind::Delete => unreachable!(),
     };
     let list = [entry(network_event(1))];
-    assert!(adopt(&mut registry, &me(), &all(&list, 9), false).lost.is_empty());
-    assert_eq!(adopt(&mut registry, &me(), &all(&list, 10), false).lost, std::slice::from_ref(&mine.id));
-    // One whose record the outbox is still to write is not missed either.
-    registry.outbox.put(departed(endpoint(4, me(), 9), Some(mine.clone())));
-    assert!(adopt(&mut registry, &me(), &all(&list, 10), false).lost.is_empty());
-    // Nor is a network of a moment ago.
+    assert!(adopt(&mut registry, &local_host(), &full_listing(&list, 9), false).lost.is_empty());
+    assert_eq!(
+        adopt(&mut registry, &local_host(), &full_listing(&list, 10), false).lost,
+        std::slice::from_ref(&local.id)
+    );
+    // An endpoint that is still queued in the outbox is not lost.
+    registry.outbox.put(departed(endpoint(4, local_host(), 9), Some(local.clone())));
+    assert!(adopt(&mut registry, &local_host(), &full_listing(&list, 10), false).lost.is_empty());
+    // A network that is newer than the listing is not removed.
     registry.networks.set_revision(&net().id, 12);
-    assert!(adopt(&mut registry, &me(), &all(&[], 11), false).removed.is_empty());
-    assert_eq!(adopt(&mut registry, &me(), &all(&[], 12), false).removed.len(), 1);
+    assert!(adopt(&mut registry, &local_host(), &full_listing(&[], 11), false).removed.is_empty());
+    assert_eq!(adopt(&mut registry, &local_host(), &full_listing(&[], 12), false).removed.len(), 1);
 }
 
 #[test]
-fn the_echo_of_a_network_that_is_gone_brings_nothing_back() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    registry.forget_network(&net());
-    tell(&mut registry, &[network_event(1)]);
+fn late_event_does_not_restore_removed_network() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    registry.remove_network(&net());
+    apply_events(&mut registry, &[network_event(1)]);
     assert!(registry.networks.len() == 0);
 }
 
 #[test]
-fn an_older_copy_of_the_store_brings_nothing_back_either() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    let (mine, gone) = (endpoint(3, me(), 9), endpoint(4, me(), 10));
-    own(&mut registry, &mine, 2);
-    let entries: Vec<Entry> = [vec![network_event(1)], attached(&mine, 2), attached(&gone, 2)]
+fn stale_records_include_detached_endpoints_unless_queued() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let (local, gone) = (endpoint(3, local_host(), 9), endpoint(4, local_host(), 10));
+    attach_local(&mut registry, &local, 2);
+    let entries: Vec<Entry> = [vec![network_event(1)], attached(&local, 2), attached(&gone, 2)]
         .concat()
         .into_iter()
         .filter_map(|e| match e.kind {
@@ -183,67 +181,71 @@ fn an_older_copy_of_the_store_brings_nothing_back_either() {
             EventKind::Delete => None,
         })
         .collect();
-    assert_eq!(stale_records(&registry, &me(), &entries), [schema::delete_endpoint(&net(), &gone)]);
+    assert_eq!(stale_records(&registry, &local_host(), &entries), [schema::delete_endpoint(&net(), &gone)]);
     registry.outbox.put(departed(gone, None));
-    assert_eq!(stale_records(&registry, &me(), &entries), [], "that is the outbox's");
+    assert_eq!(stale_records(&registry, &local_host(), &entries), [], "the outbox deletes departed endpoints");
 }
 
 #[test]
-fn a_network_that_is_in_the_way_is_noted_for_another_try() {
-    let mut registry = shared();
-    let ours = network(9, "n", "192.168.0.0/25");
-    registry.add_network(&ours, Phase::Ready).unwrap();
-    tell(&mut registry, &[network_event(1)]);
-    assert_eq!((registry.networks.len(), registry.sync.postponed_networks.len()), (1, 1));
-    registry.forget_network(&ours);
-    registry.sync.postponed_networks.clear();
-    tell(&mut registry, &[network_event(1)]);
-    assert_eq!((registry.networks.len(), registry.sync.postponed_networks.len()), (1, 0));
+fn conflicting_network_is_postponed_for_retry() {
+    let mut registry = Registry::default();
+    let local = network(9, "n", "192.168.0.0/25");
+    registry.add_network(&local, Phase::Ready).unwrap();
+    apply_events(&mut registry, &[network_event(1)]);
+    assert_eq!((registry.networks.len(), registry.sync.has_postponed_networks()), (1, true));
+    registry.remove_network(&local);
+    registry.sync.cancel_postponed_network(&schema::network_key(&net().id));
+    apply_events(&mut registry, &[network_event(1)]);
+    assert_eq!((registry.networks.len(), registry.sync.has_postponed_networks()), (1, false));
 }
 
 #[test]
-fn a_claim_that_is_gone_for_no_reason_is_missed() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    let mine = endpoint(3, me(), 9);
-    own(&mut registry, &mine, 5);
+fn unexpected_claim_deletion_marks_endpoint_lost() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let local = endpoint(3, local_host(), 9);
+    attach_local(&mut registry, &local, 5);
     let claim = |revision| delete(schema::claim_key(&net(), [192, 168, 0, 9].into()), revision);
-    assert!(tell(&mut registry, &[claim(4)]).lost.is_empty(), "that of the one before it");
-    assert_eq!(tell(&mut registry, &[claim(6)]).lost, std::slice::from_ref(&mine.id));
-    assert_eq!(tell(&mut registry, &detached(&mine, 7)).lost, std::slice::from_ref(&mine.id), "once");
-    registry.endpoints.enter(&mine.id, Phase::Removing);
-    assert!(tell(&mut registry, &[claim(8)]).lost.is_empty(), "its own detach");
+    assert!(apply_events(&mut registry, &[claim(4)]).lost.is_empty(), "the deletion predates the endpoint");
+    assert_eq!(apply_events(&mut registry, &[claim(6)]).lost, std::slice::from_ref(&local.id));
+    assert_eq!(
+        apply_events(&mut registry, &detached(&local, 7)).lost,
+        std::slice::from_ref(&local.id),
+        "reported once"
+    );
+    registry.endpoints.enter(&local.id, Phase::Removing);
+    assert!(apply_events(&mut registry, &[claim(8)]).lost.is_empty(), "a local detach deleted the claim");
 }
 
 #[test]
-fn a_network_that_is_asserted_anew_comes_back() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1), delete(schema::vni_key(model::Vni::FIRST), 5)]);
-    registry.forget_network(&net());
-    assert!(!tell(&mut registry, &[network_event(5)]).relist && registry.networks.len() == 0);
-    assert!(tell(&mut registry, &[network_event(6)]).relist && registry.networks.len() == 1);
+fn removed_network_is_reloaded_when_record_is_newer_than_tombstone() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1), delete(schema::vni_key(model::Vni::FIRST), 5)]);
+    registry.remove_network(&net());
+    assert!(!apply_events(&mut registry, &[network_event(5)]).relist && registry.networks.len() == 0);
+    assert!(apply_events(&mut registry, &[network_event(6)]).relist && registry.networks.len() == 1);
 }
 
 #[test]
-fn word_of_a_removal_is_for_what_was_there_before() {
-    let mut registry = shared();
-    tell(&mut registry, &[network_event(1)]);
-    let (old, new) = (endpoint(3, me(), 9), endpoint(4, me(), 10));
-    own(&mut registry, &old, 2);
-    own(&mut registry, &new, 8);
+fn eviction_applies_only_to_older_endpoints() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let (old, new) = (endpoint(3, local_host(), 9), endpoint(4, local_host(), 10));
+    attach_local(&mut registry, &old, 2);
+    attach_local(&mut registry, &new, 8);
     let removal = Removal { nonce: "1".into(), by: "b".into(), at: model::Timestamp(1) };
-    let word = |host: HostId| put(schema::removed_key(&host), schema::json(&removal), 5);
-    assert_eq!(tell(&mut registry, &[word(other())]).removed_here, None, "another host's affair");
-    let removed = tell(&mut registry, &[word(me())]).removed_here.unwrap();
+    let eviction = |host: HostId| put(schema::removed_key(&host), schema::json(&removal), 5);
+    assert_eq!(apply_events(&mut registry, &[eviction(remote_host())]).eviction, None, "another host was evicted");
+    let removed = apply_events(&mut registry, &[eviction(local_host())]).eviction.unwrap();
     assert_eq!((removed.revision, removed.endpoints), (5, vec![old.id]));
 }
 
 #[test]
-fn a_host_that_lives_is_not_forgotten_with_its_lasting_record() {
-    let mut registry = shared();
+fn live_host_survives_deletion_of_its_persistent_record() {
+    let mut registry = Registry::default();
     let host = Host {
         schema: Host::SCHEMA,
-        id: other(),
+        id: remote_host(),
         name: "b".into(),
         vtep: [192, 168, 56, 12].into(),
         gossip: None,
@@ -253,10 +255,13 @@ fn a_host_that_lives_is_not_forgotten_with_its_lasting_record() {
         runs_in: None,
     };
     let (lease, known) = (schema::host_key(&host.id), schema::known_key(&host.id));
-    tell(&mut registry, &[put(lease.clone(), schema::json(&host), 1), put(known.clone(), schema::json(&host), 1)]);
-    tell(&mut registry, &[delete(known.clone(), 2)]);
+    apply_events(
+        &mut registry,
+        &[put(lease.clone(), schema::json(&host), 1), put(known.clone(), schema::json(&host), 1)],
+    );
+    apply_events(&mut registry, &[delete(known.clone(), 2)]);
     assert!(registry.hosts[&host.id].missing_since.is_none());
-    // Both at once: it was removed.
-    tell(&mut registry, &[delete(known, 3), delete(lease, 3)]);
+    // Deleting both records removes the host.
+    apply_events(&mut registry, &[delete(known, 3), delete(lease, 3)]);
     assert!(registry.hosts.is_empty());
 }

@@ -2,7 +2,7 @@ use super::*;
 use plan::Route;
 use serde_json::json;
 
-fn parse_network(body: Value) -> Result<EngineNetwork, Error> {
+fn parse_network(body: Value) -> Result<RuntimeNetwork, Error> {
     network(DriverKind::Macvlan, serde_json::from_value(body).unwrap())
 }
 
@@ -52,8 +52,9 @@ fn route(destination: &str, via: Option<&str>) -> Route {
     Route { destination: destination.parse().unwrap(), via, source: None, metric: None }
 }
 
-fn join_json(routes: Vec<Route>, lets_out: bool) -> Value {
-    serde_json::to_value(join_response(JoinedLink { link: "tl0".into(), ifname: None, routes, lets_out })).unwrap()
+fn join_json(routes: Vec<Route>, allows_runtime_gateway: bool) -> Value {
+    serde_json::to_value(join_response(JoinedLink { link: "tl0".into(), ifname: None, routes, allows_runtime_gateway }))
+        .unwrap()
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn join_response_uses_requested_interface_name() {
             link: "tl0".into(),
             ifname,
             routes: Vec::new(),
-            lets_out: false,
+            allows_runtime_gateway: false,
         }))
         .unwrap()
     };
