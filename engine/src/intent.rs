@@ -173,7 +173,10 @@ impl Intents {
 
     /// Reads all pending intents.
     pub(crate) fn intents(&self) -> Result<Vec<Intent<'static>>, Error> {
-        self.files.lock().values().filter_map(|path| read_intent(path).transpose()).collect()
+        let mut files = self.files.lock();
+        // An operator may have deleted the file of an intent that could not be rolled back.
+        files.retain(|_, path| path.try_exists().unwrap_or(true));
+        files.values().filter_map(|path| read_intent(path).transpose()).collect()
     }
 
     /// Returns the file to which a sandbox's monitor process writes the exit code.

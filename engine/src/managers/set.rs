@@ -71,9 +71,11 @@ impl Managers {
         Ok(findings)
     }
 
-    /// Runs [`Manager::teardown`] in reverse order, stopping at the first error.
+    /// Runs [`Manager::teardown`] in reverse order and returns the first error. Every manager runs, so that one
+    /// failure does not leave another feature's firewall rules or leases behind.
     pub(crate) fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        self.iter().rev().try_for_each(|manager| manager.teardown(cx, network, endpoint))
+        let results: Vec<_> = self.iter().rev().map(|manager| manager.teardown(cx, network, endpoint)).collect();
+        results.into_iter().collect()
     }
 
     /// Delivers all published changes to the managers. The caller must not hold the registry lock.

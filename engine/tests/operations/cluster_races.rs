@@ -79,7 +79,7 @@ fn contended_address_or_name_has_one_winner() {
         let losers: Vec<_> = results.iter().filter_map(|g| g.as_ref().err()).collect();
         assert_eq!(losers.len(), 2);
         for error in losers {
-            assert_error(&error, ErrorCode::AddressInUse, &["10.9.0.77"]);
+            assert_error(error, ErrorCode::AddressInUse, &["10.9.0.77"]);
         }
         cluster.assert_claims();
         cluster.converge("n");
@@ -95,7 +95,7 @@ fn contended_address_or_name_has_one_winner() {
         let results = concurrently(&cluster, |_, host| host.attach_as("n", &format!("w{round}"), requested.clone()));
         assert_eq!(results.iter().filter(|g| g.is_ok()).count(), 1);
         for error in results.iter().filter_map(|g| g.as_ref().err()) {
-            assert_error(&error, ErrorCode::EndpointExists, &["web"]);
+            assert_error(error, ErrorCode::EndpointExists, &["web"]);
         }
         for (host, _) in cluster.hosts.iter().zip(&results).filter(|(_, g)| g.is_ok()) {
             host.detach("n", &format!("w{round}")).unwrap();
@@ -117,7 +117,7 @@ fn concurrently_created_networks_have_unique_names_subnets_and_vnis() {
         concurrently(&cluster, |n, host| engine(host, spec("overlay", "same", &[&format!("10.{n}.0.0/16")], &[])));
     assert_eq!(results.iter().filter(|g| g.is_ok()).count(), 1);
     for error in results.iter().filter_map(|g| g.as_ref().err()) {
-        assert_error(&error, ErrorCode::NetworkExists, &["same"]);
+        assert_error(error, ErrorCode::NetworkExists, &["same"]);
     }
     cluster.await_network("same");
     cluster.hosts[0].engine().remove_network("same").unwrap();
@@ -128,7 +128,7 @@ fn concurrently_created_networks_have_unique_names_subnets_and_vnis() {
     });
     assert_eq!(results.iter().filter(|g| g.is_ok()).count(), 1);
     for error in results.iter().filter_map(|g| g.as_ref().err()) {
-        assert_error(&error, ErrorCode::SubnetOverlap, &[]);
+        assert_error(error, ErrorCode::SubnetOverlap, &[]);
     }
     // All hosts request the same VNI.
     let vni = [("com.docker.network.driver.overlay.vxlanid_list", "777")];
@@ -137,7 +137,7 @@ fn concurrently_created_networks_have_unique_names_subnets_and_vnis() {
     });
     assert_eq!(results.iter().filter(|g| g.is_ok()).count(), 1);
     for error in results.iter().filter_map(|g| g.as_ref().err()) {
-        assert_error(&error, ErrorCode::VniInUse, &["777"]);
+        assert_error(error, ErrorCode::VniInUse, &["777"]);
     }
     // With automatic allocation, every network gets a distinct subnet and VNI.
     let results = concurrently(&cluster, |n, host| {
@@ -173,7 +173,7 @@ fn racing_network_removal_and_attach_never_both_succeed() {
         });
         match (&results[0], &results[1]) {
             (Err(removal), Ok(())) => {
-                assert_error(&removal, ErrorCode::NetworkInUse, &[]);
+                assert_error(removal, ErrorCode::NetworkInUse, &[]);
                 cluster.converge(&name);
                 cluster.hosts[1].detach(&name, "c").unwrap();
                 until("the first host observes the detach", || cluster.hosts[0].engine().endpoints().is_empty());

@@ -113,11 +113,7 @@ fn lan_prober_finds_address_owners() {
         machine.ip("link set eth9p up");
         machine.ip("address add 10.0.0.3/24 dev eth9p");
         let open = |use_macvlan: bool| {
-            let place = LanInterface {
-                parent: "eth9".parse().unwrap(),
-                use_macvlan: use_macvlan,
-                mac: MacAddr([2, 0, 0, 0, 0, 9]),
-            };
+            let place = LanInterface { parent: "eth9".parse().unwrap(), use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
             kernel.probe_lan(&place).unwrap()
         };
         let probe = |use_macvlan: bool| {

@@ -246,7 +246,8 @@ fn partial_ids_and_misspelled_names_are_rejected() {
             fixture.assert_fails(&line, &["_not_found]"]);
         }
         fixture.assert_fails(&format!("run --net {network} true"), &["[network_not_found]"]);
-        fixture.assert_fails(&format!("network disconnect lan {process}"), &["[endpoint_not_found]"]);
+        // A prefix that has only digits is taken for a process ID.
+        fixture.assert_fails(&format!("network disconnect lan {process}"), &["_not_found]"]);
     }
     fixture.assert_fails("network rm lna", &["did you mean lan?"]);
     fixture.assert_fails("exec wbe true", &["did you mean web?"]);

@@ -67,6 +67,9 @@ pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error>
 
 /// Returns the Unix timestamp of the last commit, or 0 if Git cannot provide it.
 fn last_commit_time() -> String {
+    if !cargo::root().join(".git").exists() {
+        return "0".to_owned();
+    }
     let output =
         process::output(process::command("git").args(["log", "-1", "--format=%ct"]).current_dir(cargo::root()));
     output.ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).unwrap_or_else(|| "0".to_owned())

@@ -80,7 +80,7 @@ impl Tree {
     pub(super) fn manual(&self, program: &Path) -> Result<(), Error> {
         let staging = self.root.join("man-pages");
         fs::create_dir(&staging).map_err(Error::file("create", &staging))?;
-        process::output(process::command(&program).arg("man").arg(&staging))?;
+        process::output(process::command(program).arg("man").arg(&staging))?;
         for page in super::files(&staging)? {
             let section = page.extension().unwrap_or_default().to_string_lossy();
             compress(&self.copy(&page, &format!("usr/share/man/man{section}/{}", super::name(&page)), 0o644)?)?;

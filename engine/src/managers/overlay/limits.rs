@@ -23,7 +23,8 @@ pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &N
     let warning = |host: &model::Host| {
         let (name, remote_mtu) = (&host.name, host.underlay_mtu);
         format!(
-            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: recreate the network \
+            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: recreate the \
+             network \
              with -o mtu={fits}, or raise the MTU on {name}"
         )
     };

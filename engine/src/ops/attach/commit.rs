@@ -9,7 +9,7 @@ use crate::managers::set::Managers;
 use crate::ops::attach::reserve::{Allocation, Reservation};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::links::{create_endpoint_links, remove_endpoint_links};
-use crate::ops::endpoint::teardown::teardown_unclaimed;
+use crate::ops::endpoint::teardown::{teardown_endpoint, teardown_unclaimed};
 use crate::persist::{delete_handoff, set_handoff, write_bound_endpoint};
 use crate::records::EndpointWrite;
 use crate::registry::phase::Phase;
@@ -115,8 +115,8 @@ pub(super) fn roll_back(cx: &Context, managers: &Managers, reservation: &Reserva
     remove_endpoint_links(cx, managers, network, endpoint)?;
     cx.records.update_outbox(entry)?;
     cx.registry.lock().remove_endpoint_keeping_addresses(endpoint);
-    managers.teardown(cx, network, endpoint)?;
-    cx.intents.clear(Subject::Endpoint(endpoint.id.clone()))
+    // Clear the intent even if a manager fails, because a retry would queue a second release of the same addresses.
+    managers.teardown(cx, network, endpoint).and(cx.intents.clear(Subject::Endpoint(endpoint.id.clone())))
 }
 
 /// Undoes a failed commit of a handoff, and returns the runtime's reserved addresses to it.
@@ -129,7 +129,7 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
         cx.intents
             .write(&Intent::endpoint(network, endpoint))
             .inspect_err(|_| cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready))?;
-        return teardown_unclaimed(cx, managers, network, endpoint);
+        return teardown_endpoint(cx, managers, network, endpoint);
     }
     registry.remove_endpoint_keeping_addresses(endpoint);
     allocation.release(&mut registry, network, endpoint);
@@ -139,9 +139,5 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
         None => cx.records.delete_local_copy(endpoint).map_err(Error::store("delete endpoint", &endpoint.name)),
     };
     // There is no intent to retry from, so every step runs even if an earlier one fails.
-    let mut result = unrecorded.and_then(|()| delete_handoff(cx, &endpoint.id));
-    for manager in managers.iter().rev() {
-        result = result.and(manager.teardown(cx, network, endpoint));
-    }
-    result
+    unrecorded.and_then(|()| delete_handoff(cx, &endpoint.id)).and(managers.teardown(cx, network, endpoint))
 }

@@ -26,6 +26,7 @@ enum Hook {
     Reserve,
     Setup,
     Activate,
+    Teardown,
 }
 
 /// A manager that fails in one hook, and tracks the endpoints that it has set up and not torn down.
@@ -61,7 +62,7 @@ impl Manager for FailingManager {
 
     fn teardown(&self, _: &Context, _: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.active.lock().remove(&endpoint.id);
-        Ok(())
+        self.run(Hook::Teardown)
     }
 }
 
@@ -141,5 +142,16 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
     host.detach(&endpoint);
     assert_eq!(host.namespaces(), 1);
     roll_back_handoff(&host.engine.cx, &host.engine.managers, &reservation).unwrap();
+    assert_eq!(host.namespaces(), 0);
+}
+
+#[test]
+fn teardown_continues_after_a_manager_fails() {
+    let (mut host, manager) = (TestHost::new(), Arc::new(FailingManager::default()));
+    host.add_manager(manager.clone());
+    let endpoint = host.attach(&host.network("overlay", "n", &[]), "a");
+    *manager.fail_in.lock() = Some(Hook::Teardown);
+    let detached = crate::ops::endpoint::detach::detach(&host.engine.cx, &host.engine.managers, &endpoint.id);
+    assert!(detached.is_err());
     assert_eq!(host.namespaces(), 0);
 }

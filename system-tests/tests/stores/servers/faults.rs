@@ -92,7 +92,8 @@ pub(crate) fn watch_detects_restore_from_snapshot<'h, S: StoreServer<'h>>(
     restore(&mut server, &saved);
     let error = mirror.wait_for_error();
     assert!(
-        matches!(error, Error::RevisionRolledBack { observed, current } if observed >= last_revision && current < last_revision),
+        matches!(error, Error::RevisionRolledBack { observed, current }
+            if observed >= last_revision && current < last_revision),
         "{error}"
     );
     assert_eq!(store.list("new/").unwrap().0, []);
