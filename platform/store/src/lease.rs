@@ -95,7 +95,7 @@ impl Leases {
         }
     }
 
-    /// Reactivates leases whose keys could not be deleted, so that they expire again at `retry`.
+    /// Schedules another attempt, at time `retry`, to delete the keys of expired leases.
     pub(crate) fn postpone(&self, ids: &[LeaseId], retry: Instant) {
         let mut state = self.0.lock();
         for id in ids {

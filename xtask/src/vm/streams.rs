@@ -4,8 +4,7 @@
 
 use std::io::{Read, Write};
 
-/// Copies `from` to `to` until `trailer` or the end of `from`, whichever is first. Returns whether the trailer came.
-/// A byte is held back only while it could belong to a trailer.
+/// Copies a stream up to, but not including, `trailer`. Returns `false` if the stream ended without it.
 pub(super) fn copy_until(mut from: impl Read, to: &mut dyn Write, trailer: &[u8]) -> std::io::Result<bool> {
     let mut held: Vec<u8> = Vec::new();
     let mut buffer = [0; 16384];

@@ -39,7 +39,7 @@ pub(super) struct Reservation<'a> {
 pub(super) struct Allocation<'a> {
     /// The addresses that the engine chose, and can replace after a conflict.
     pub(super) chosen: Vec<IpAddr>,
-    /// The runtime's reservations that the endpoint takes over, by claim key.
+    /// Addresses that Docker reserved earlier for this endpoint. Each is identified by the store key of its claim.
     pub(super) bound: BTreeMap<String, ReservedAddress>,
     /// The outbox entry whose addresses the endpoint reuses during an outage, and the entry's lock.
     pub(super) reused: Option<(OutboxEntry, LockGuard<'a>)>,

@@ -30,7 +30,8 @@ pub(crate) fn renew_locators(cluster: &ClusterRecords) -> Result<(), store::Erro
 
 fn renew_locator(cluster: &ClusterRecords, mut endpoint: Endpoint, vtep: IpAddr) -> Result<(), store::Error> {
     let Some(_lock) = cluster.locks.try_endpoint(&endpoint.id) else { return Ok(()) };
-    // A missing record is restored with the new address. A concurrently modified one is retried on a later call.
+    // Skip a missing record, because the restore step writes it with the new address. The next call retries a record
+    // that was modified concurrently.
     let Some(stored) = cluster.store.get(&schema::endpoint_key(&endpoint))? else { return Ok(()) };
     endpoint.locator = Some(vtep);
     let record = rewritten(&stored.value, stored_endpoint(&endpoint).as_ref());

@@ -5,7 +5,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use testkit::{DhcpServer, Host, Machine, Output, Switch};
 
-/// Prefixes of the variables that Cargo needs in order to find the existing build of xtask up to date.
+/// Prefixes of the environment variables that are passed to the test host so that Cargo does not rebuild xtask.
 const BUILD_VARIABLES: [&str; 5] =
     ["CARGO_BUILD_", "CARGO_INCREMENTAL", "CARGO_PROFILE_", "CARGO_TARGET_", "RUSTFLAGS"];
 
@@ -33,7 +33,7 @@ impl Lan {
     }
 }
 
-/// A Debian machine on the LAN, with the working directory and environment of the reader's shell.
+/// A Debian machine on the LAN, with the shell state of a simulated user who follows the documentation.
 pub(super) struct Node<'h> {
     pub(super) name: &'h str,
     pub(super) machine: Machine<'h>,
