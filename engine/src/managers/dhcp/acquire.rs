@@ -244,9 +244,9 @@ pub(super) fn release_lease(
     }
     let same_client = |held: &HeldLease| held.lease.client.id == lease.client.id;
     // Concurrent attaches with the same name share a lease. Keep it if the other attach succeeded.
-    let is_shared =
+    let is_used_elsewhere =
         manager.leased(&cx.registry.lock()).iter().any(|(other, held)| other.id != *id && same_client(held));
-    if let Some(lan) = lan_interface(cx, network).filter(|_| !is_shared) {
+    if let Some(lan) = lan_interface(cx, network).filter(|_| !is_used_elsewhere) {
         send_message(cx, &lan, dhcp::release(&lease, xid()?));
     }
     commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(key))
