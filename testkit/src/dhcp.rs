@@ -116,7 +116,8 @@ impl DhcpServer {
     ) -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let mut command = host.command(program, arguments(directory.path())?);
-        command.env("KEA_PIDFILE_DIR", directory.path()).env("KEA_LOCKFILE_DIR", directory.path());
+        // Kea 2.6.3 and later reject lease files outside the data directory.
+        command.envs(["KEA_PIDFILE_DIR", "KEA_LOCKFILE_DIR", "KEA_DHCP_DATA_DIR"].map(|name| (name, directory.path())));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let server = Self { child: host.spawn(command)?, directory };
         let file = format!("/proc/thread-self/net/{protocol}");

@@ -45,6 +45,9 @@ mod supervisor;
 mod switch;
 mod wait;
 
+use std::env;
+use std::path::PathBuf;
+
 /// The environment variable that selects another Debian root file system to take Docker and Podman from.
 const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_ENGINES";
 
@@ -68,3 +71,10 @@ pub use server::{
 pub use service::Listener;
 pub use switch::{Port, Switch, SwitchPort};
 pub use wait::{until, wait_for};
+
+/// Returns the path of a file that `cargo xtask setup` puts in the cache.
+pub fn cached(path: &str) -> PathBuf {
+    let home = || Some(PathBuf::from(env::var_os("HOME")?).join(".cache"));
+    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
+    cache.unwrap_or_else(|| "/root/.cache".into()).join("trunkline").join(path)
+}

@@ -8,7 +8,7 @@ use std::{
 use tempfile::TempDir;
 
 /// The path of the Debian root file system, relative to the cache directory.
-const ROOTFS: &str = "trunkline/podman-trixie";
+const ROOTFS: &str = "podman-trixie";
 
 /// A script that prepares Podman's chroot as a temporary overlay of the Debian root file system.
 ///
@@ -120,7 +120,5 @@ impl<'h> Podman<'h> {
 
 /// Returns the path of the root file system that `cargo xtask setup` creates.
 pub(crate) fn rootfs() -> PathBuf {
-    let home = || Some(PathBuf::from(env::var_os("HOME")?).join(".cache"));
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
-    cache.unwrap_or_else(|| "/root/.cache".into()).join(ROOTFS)
+    crate::cached(ROOTFS)
 }

@@ -144,9 +144,7 @@ fn program() -> PathBuf {
     if let Some(Some(path)) = in_path {
         return path;
     }
-    let home = || Some(PathBuf::from(env::var_os("HOME")?).join(".cache"));
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
-    cache.unwrap_or_else(|| "/root/.cache".into()).join("trunkline/consul-1.8/consul")
+    crate::cached("consul-1.8/consul")
 }
 
 /// A cluster of Consul servers.

@@ -48,6 +48,7 @@ pub(crate) fn require_namespaces() -> Result<(), Error> {
 pub(crate) fn for_tests() -> Result<(), Error> {
     install_peers()?;
     unpacked::firewalld()?;
+    unpacked::podman_with_cni()?;
     vm::install_programs()?;
     vm::download_kernels()?;
     cargo_tools::NEXTEST.install().map(drop)
