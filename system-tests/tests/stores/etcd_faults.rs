@@ -114,12 +114,14 @@ fn watch_fails_after_failover_to_compacted_server() {
     later.pause().unwrap();
     let store = open(&format!("etcd://{},{}", server.address(), later.address()), &options());
     let mut mirror = Mirror::start(&*store, true);
-    until("connected", || is_reachable(&*store));
+    let compacted = mirror.last + 10;
+    // The watch connects in the background. Receiving an event proves that it uses the first server.
+    server.ctl(&["put", "trunkline/v1/connected", "x"]).unwrap();
+    mirror.catch_up(&*store);
     later.resume().unwrap();
     for i in 0..10 {
         later.ctl(&["put", &format!("trunkline/v1/b/{i}"), "x"]).unwrap();
     }
-    let compacted = mirror.last + 10;
     later.ctl(&["compact", &compacted.to_string()]).unwrap();
     server.kill9().unwrap();
     assert_eq!(mirror.wait_for_error(), Error::Compacted { oldest: compacted });

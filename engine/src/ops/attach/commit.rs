@@ -9,7 +9,7 @@ use crate::managers::set::Managers;
 use crate::ops::attach::reserve::{Allocation, Reservation};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::links::{create_endpoint_links, remove_endpoint_links};
-use crate::ops::endpoint::teardown::{teardown_endpoint, teardown_unclaimed};
+use crate::ops::endpoint::teardown::teardown_unclaimed;
 use crate::persist::{delete_handoff, set_handoff, write_bound_endpoint};
 use crate::records::EndpointWrite;
 use crate::registry::phase::Phase;
@@ -129,7 +129,7 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
         cx.intents
             .write(&Intent::endpoint(network, endpoint))
             .inspect_err(|_| cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready))?;
-        return teardown_endpoint(cx, managers, network, endpoint);
+        return teardown_unclaimed(cx, managers, network, endpoint);
     }
     registry.remove_endpoint_keeping_addresses(endpoint);
     allocation.release(&mut registry, network, endpoint);

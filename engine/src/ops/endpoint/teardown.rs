@@ -18,7 +18,7 @@ use model::{Endpoint, Network, Timestamp};
 ///
 /// Its addresses must not be reused until its links are deleted. On a single host, the in-memory IPAM state ensures
 /// this, so the store write overlaps the kernel work. In a cluster only the claims do, so they are released last.
-pub(crate) fn teardown_endpoint(
+pub(super) fn teardown_endpoint(
     cx: &Context,
     managers: &Managers,
     network: &Network,
