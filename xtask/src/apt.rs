@@ -145,6 +145,8 @@ pub(crate) fn private_lists(suite: &str, cache: &Path) -> Result<Vec<String>, Er
     Ok(vec![
         format!("Dir::Etc::SourceList={}", list.display()),
         "Dir::Etc::SourceParts=/dev/null".to_owned(),
+        // Hide the installed packages, whose versions apt would prefer if they are newer.
+        "Dir::State::status=/dev/null".to_owned(),
         format!("Dir::State::Lists={dir}/lists"),
         format!("Dir::Cache={dir}"),
     ])

@@ -190,7 +190,7 @@ fn kea_lease_is_renewed_and_released() {
     // The pool has one address, so the second container starts only if the first released it.
     let pool = json!({ "pool": "192.168.1.200 - 192.168.1.200" });
     let router_option = json!({ "name": "routers", "data": "192.168.1.1" });
-    let subnet = json!({ "subnet": "192.168.1.0/24", "pools": [pool], "option-data": [router_option] });
+    let subnet = json!({ "id": 1, "subnet": "192.168.1.0/24", "pools": [pool], "option-data": [router_option] });
     let _server = DhcpServer::kea(&router, 20, &json!([subnet]).to_string()).unwrap();
     let fixture = TestHost::start(&host);
     fixture.create_with_warning(NETWORK);

@@ -13,21 +13,21 @@ pub(super) fn consul() -> Result<(), Error> {
     if process::find("consul").is_some() {
         return Ok(());
     }
-    unpack("consul-1.8", &["consul"], "bullseye", "usr/bin")
+    unpack("consul-1.8", &["consul"], Some("bullseye"), "usr/bin")
 }
 
-/// Unpacks Debian 12's firewalld. Installing it would start the service and firewall this machine.
+/// Unpacks firewalld. Installing it would start the service and firewall this machine.
 pub(super) fn firewalld() -> Result<(), Error> {
-    unpack("firewalld", &["firewalld", "python3-firewall"], "bookworm", "")
+    unpack("firewalld", &["firewalld", "python3-firewall"], None, "")
 }
 
 /// Unpacks Podman 4 from Debian 12, with the libraries that Debian 13 lacks. Podman 5 has no CNI backend.
 pub(super) fn podman_with_cni() -> Result<(), Error> {
-    unpack("podman-4", &["podman", "libassuan0", "libdevmapper1.02.1", "libsubid4"], "bookworm", "")
+    unpack("podman-4", &["podman", "libassuan0", "libdevmapper1.02.1", "libsubid4"], Some("bookworm"), "")
 }
 
-/// Makes `subdirectory` of the packages from Debian release `suite` available as `name` in the cache.
-fn unpack(name: &str, packages: &[&str], suite: &str, subdirectory: &str) -> Result<(), Error> {
+/// Makes `subdirectory` of the packages available as `name` in the cache. `suite` defaults to this machine's release.
+fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str) -> Result<(), Error> {
     let cache = apt::cache()?;
     let destination = cache.join(name);
     let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
@@ -36,7 +36,7 @@ fn unpack(name: &str, packages: &[&str], suite: &str, subdirectory: &str) -> Res
         return Ok(());
     }
     let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
-    let options = apt::private_lists(suite, &cache)?;
+    let options = suite.map(|suite| apt::private_lists(suite, &cache)).transpose()?.unwrap_or_default();
     progress::phase(&format!("Downloading {name}"), || extract(&options, packages, scratch.path()))?;
     let extracted = scratch.path().join("root").join(subdirectory);
     fs::rename(extracted, &destination).map_err(Error::file("create", &destination))
