@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::servers::{Load, Mirror, faults, is_reachable, open, options};
+use crate::servers::{Load, Mirror, faults, open, options};
 use store::{Error, Options, Txn};
-use testkit::{EtcdCluster, EtcdOptions, EtcdServer, ServerLocation, StoreServer, TestCa, until};
+use testkit::{EtcdCluster, EtcdOptions, EtcdServer, ServerLocation, StoreServer, TestCa};
 
 #[test]
 fn commits_survive_server_restarts_under_load() {
