@@ -1,7 +1,7 @@
 //! Endpoint records. An endpoint attaches a network namespace to a network.
 
 use crate::{
-    EndpointId, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts, SandboxId,
+    Container, EndpointId, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts, SandboxId,
     SandboxProcess, Timestamp,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -114,6 +114,9 @@ pub struct Endpoint {
     /// Additional DNS names. Several endpoints can share an alias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<Name>,
+    /// ID and names of the container, as reported by its runtime.
+    #[serde(default, skip_serializing_if = "Container::is_empty")]
+    pub container: Container,
     /// Whether the address is static. During a store outage, the host does not reuse it for dynamic allocation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod code;
+mod container;
 pub mod dns;
 mod driver;
 mod endpoint;
@@ -37,6 +38,7 @@ mod vlan;
 mod vni;
 
 pub use code::{ErrorCode, FindingCode, join_hint, split_hint};
+pub use container::Container;
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacvlanMode};
 pub use endpoint::{Attachment, Endpoint, EndpointInterface, EndpointRoute};
 pub use error::Error;

@@ -28,6 +28,7 @@ impl NameKind {
 
 /// A name: a letter or digit, then letters, digits, `_`, `.` or `-`; at most 128 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String")]
 // Names are cloned into IPAM entries, indexes and views, so the string is reference-counted.
 pub struct Name(Arc<str>);

@@ -1,6 +1,6 @@
 //! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
-use crate::{EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
+use crate::{Container, EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
@@ -37,6 +37,9 @@ pub struct EndpointSpec {
     /// Additional DNS names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+    /// ID and names of the container, as reported by its runtime.
+    #[serde(default, skip_serializing_if = "Container::is_empty")]
+    pub container: Container,
 }
 
 /// Deserializes the routes in a request, rejecting unknown fields.

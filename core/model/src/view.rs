@@ -1,8 +1,8 @@
 //! API response types, also used for the CLI's JSON output. Field names are stable across versions.
 
 use crate::{
-    DriverKind, EndpointId, EndpointRoute, FindingCode, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
-    Problem, PublishedPorts, SandboxId, SandboxStatus, Settings, Subnet, Timestamp, Vni,
+    Container, DriverKind, EndpointId, EndpointRoute, FindingCode, HostId, Lease, Lease6, MacAddr, NamespaceId,
+    NetworkId, Owner, Problem, PublishedPorts, SandboxId, SandboxStatus, Settings, Subnet, Timestamp, Vni,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -107,6 +107,9 @@ pub struct EndpointView {
     /// Additional DNS names, such as the container name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+    /// ID and names of the container, as reported by its runtime.
+    #[serde(default, skip_serializing_if = "Container::is_empty")]
+    pub container: Container,
     /// Network ID.
     pub network_id: NetworkId,
     /// Network name.

@@ -69,6 +69,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         mtu: None,
         published: Vec::new(),
         aliases: Vec::new(),
+        container: model::Container::default(),
         fixed: false,
         created: Timestamp(0),
     }

@@ -114,7 +114,7 @@ fn record_and_attach(
     let attached = request.endpoints.iter().try_for_each(|spec| {
         let mut at = locate_registered(cx, sandbox)?;
         at.sandbox = Some(sandbox.id.clone());
-        attach(cx, managers, &spec.network, &Workload::direct(spec, at)?).map(drop)
+        attach(cx, managers, &spec.network, &Workload::direct(cx, spec, at)?).map(drop)
     });
     let recorded = pending.wait().map_err(Error::store("record sandbox", &sandbox.name));
     attached?;

@@ -77,6 +77,7 @@ impl LocalEndpoints {
         local.endpoint.ep_iface = endpoint.ep_iface.clone();
         local.endpoint.routes.clone_from(&endpoint.routes);
         local.endpoint.aliases.clone_from(&endpoint.aliases);
+        local.endpoint.container.clone_from(&endpoint.container);
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
     }
 

@@ -6,8 +6,8 @@ use crate::system::now;
 use crate::this_host::ThisHost;
 use model::request::EndpointSpec;
 use model::{
-    Attachment, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, LinkName, MacAddr, Name, NameKind,
-    Network, Owner, PublishedPorts,
+    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, LinkName, MacAddr, Name,
+    NameKind, Network, Owner, PublishedPorts,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -24,6 +24,7 @@ pub(crate) struct EndpointRequest {
     pub(crate) metric: Option<u32>,
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
+    pub(crate) container: Container,
     /// The IPv4 prefix length from the DHCP lease.
     pub(crate) prefix: Option<u8>,
     /// The MTU from the DHCP lease.
@@ -56,6 +57,7 @@ impl EndpointRequest {
             metric: spec.metric,
             publish: spec.publish.clone(),
             aliases: parse_aliases(&spec.aliases)?,
+            container: spec.container.clone(),
             prefix: None,
             mtu: None,
         })
@@ -89,6 +91,7 @@ impl EndpointRequest {
             mtu: self.mtu,
             published: self.publish,
             aliases: self.aliases,
+            container: self.container,
             fixed: false,
             created: now(),
         }

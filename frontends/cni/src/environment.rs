@@ -121,6 +121,8 @@ pub struct Arguments {
     pub mac: Option<String>,
     /// The Kubernetes pod name from the `K8S_POD_NAME` key.
     pub pod: Option<String>,
+    /// The Kubernetes namespace from the `K8S_POD_NAMESPACE` key.
+    pub pod_namespace: Option<String>,
 }
 
 impl Arguments {
@@ -139,6 +141,7 @@ impl Arguments {
                 "GATEWAY" => read.gateways = list(),
                 "MAC" => read.mac = Some(value.trim().to_owned()).filter(|mac| !mac.is_empty()),
                 "K8S_POD_NAME" => read.pod = Some(value.trim().to_owned()).filter(|pod| !pod.is_empty()),
+                "K8S_POD_NAMESPACE" => read.pod_namespace = Some(value.trim().to_owned()),
                 _ => {}
             }
         }

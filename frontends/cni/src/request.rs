@@ -7,7 +7,7 @@ use crate::environment::Arguments;
 use crate::{Environment, Error};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
-use model::{EndpointRoute, Name, Owner, Runtime};
+use model::{Container, EndpointRoute, Name, Owner, Runtime};
 use std::net::IpAddr;
 
 /// Returns the owner key that identifies a CNI attachment.
@@ -50,6 +50,12 @@ pub fn endpoint_spec(
         // Ports are published by the chained `portmap` plugin.
         publish: Vec::new(),
         aliases: aliases(&arguments, config),
+        container: Container {
+            id: Container::field(&request.container),
+            name: arguments.pod.as_deref().and_then(Container::field),
+            namespace: arguments.pod_namespace.as_deref().and_then(Container::field),
+            hostname: None,
+        },
     })
 }
 

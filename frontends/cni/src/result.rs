@@ -248,6 +248,7 @@ pub(crate) mod tests {
             id: EndpointId::from_entropy([1; 32]),
             name: "c1".into(),
             aliases: Vec::new(),
+            container: model::Container::default(),
             network_id: NetworkId::from_entropy([2; 32]),
             network: "n".into(),
             addresses: vec!["10.0.0.5/24".parse().unwrap(), "fd00::5/64".parse().unwrap()],

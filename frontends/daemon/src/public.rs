@@ -163,6 +163,7 @@ impl Redact for EndpointView {
             id: self.id,
             name: self.name,
             aliases: self.aliases,
+            container: model::Container { id: None, ..self.container },
             network_id: self.network_id,
             network: self.network,
             addresses: self.addresses,

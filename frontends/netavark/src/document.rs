@@ -80,6 +80,8 @@ pub struct Attachment {
     /// The container name.
     #[serde(default)]
     pub container_name: String,
+    /// The hostname, if netavark passes it to the plugin.
+    pub container_hostname: Option<String>,
     /// Ports to be published.
     pub port_mappings: Option<Vec<PortMapping>>,
     /// The network to attach to or detach from.

@@ -5,7 +5,7 @@ use crate::document::{Address, Attachment, Interface, LeaseRange, Network, Statu
 use ipnet::IpNet;
 use model::request::EndpointSpec;
 use model::view::{EndpointView, NetworkView};
-use model::{AddressRange, DriverKind, EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
+use model::{AddressRange, Container, DriverKind, EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -230,6 +230,12 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let is_name = |alias: &&String| !attachment.container_id.starts_with(alias.as_str());
     Ok(EndpointSpec {
         aliases: own.into_iter().chain(options.aliases.iter().flatten().filter(is_name)).cloned().collect(),
+        container: Container {
+            id: Container::field(&attachment.container_id),
+            name: Container::field(&attachment.container_name),
+            namespace: None,
+            hostname: attachment.container_hostname.as_deref().and_then(Container::field),
+        },
         ip,
         ip6,
         mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),

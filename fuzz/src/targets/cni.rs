@@ -68,6 +68,7 @@ fn endpoint() -> EndpointView {
         id: EndpointId::from_entropy([1; 32]),
         name: "c".into(),
         aliases: Vec::new(),
+        container: model::Container::default(),
         network_id: NetworkId::from_entropy([2; 32]),
         network: "n".into(),
         addresses: ["10.0.0.5/24", "fd00::5/64"].iter().filter_map(|text| text.parse::<IpNet>().ok()).collect(),

@@ -9,13 +9,14 @@ mod retry;
 mod tests;
 
 use crate::Error;
+use crate::context::Context;
 use crate::registry::request::EndpointRequest;
 use model::request::EndpointSpec;
 use model::{Attachment, EndpointInterface, Name};
 
 /// A container to attach, described independently of the runtime's protocol.
 pub(crate) struct Workload {
-    /// The container's runtime, ID, name and aliases, and the addresses, routes and ports that it requests.
+    /// The container's runtime, ID, names and aliases, and the addresses, routes and ports that it requests.
     pub(crate) request: EndpointRequest,
     /// The namespace in which the interface is created. For a handoff, this is the host's.
     pub(crate) namespace: Attachment,
@@ -35,7 +36,12 @@ pub(crate) struct HandoffRequest {
 
 impl Workload {
     /// Describes a container whose interface the engine creates and configures in `namespace`.
-    pub(crate) fn direct(spec: &EndpointSpec, namespace: Attachment) -> Result<Self, Error> {
-        Ok(Self { request: EndpointRequest::read(spec)?, namespace, handoff: None })
+    pub(crate) fn direct(cx: &Context, spec: &EndpointSpec, namespace: Attachment) -> Result<Self, Error> {
+        let mut request = EndpointRequest::read(spec)?;
+        // The engine is the runtime of a `trunkline run` sandbox, and may have generated its name.
+        if let Some(id) = &namespace.sandbox {
+            request.container.name = cx.registry.lock().sandboxes.get(id).map(|sandbox| sandbox.name.clone());
+        }
+        Ok(Self { request, namespace, handoff: None })
     }
 }

@@ -53,7 +53,7 @@ pub(crate) fn connect_for(
         }
         ensure_network(cx, managers, network, &definition)?;
     }
-    attach(cx, managers, network, &Workload::direct(&request.endpoint, attachment)?)
+    attach(cx, managers, network, &Workload::direct(cx, &request.endpoint, attachment)?)
 }
 
 /// Attaches `workload` to `network`, and returns the endpoint's addresses, routes and DNS settings.

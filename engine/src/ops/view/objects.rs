@@ -194,6 +194,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
         aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
+        container: endpoint.container.clone(),
         network_id: network.id.clone(),
         network: network.name.to_string(),
         addresses: endpoint.ep_iface.addresses().collect(),

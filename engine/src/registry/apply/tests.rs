@@ -48,6 +48,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         mtu: None,
         published: Vec::new(),
         aliases: Vec::new(),
+        container: model::Container::default(),
         fixed: false,
         created: model::Timestamp(0),
     }

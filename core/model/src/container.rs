@@ -1,0 +1,37 @@
+//! The runtime-independent description of a container.
+
+use crate::{Name, NameKind};
+use serde::{Deserialize, Serialize};
+
+/// What a container runtime reports about a container. Every frontend translates its protocol into this type.
+///
+/// A field is absent if the runtime does not provide it, or if its value is not a valid name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Container {
+    /// The runtime's ID of the container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<Name>,
+    /// The name by which the user knows the container or pod.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
+    /// The scope in which `name` is unique, such as a Kubernetes namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<Name>,
+    /// The container's hostname.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<Name>,
+}
+
+impl Container {
+    /// Converts a runtime's value into a field. An unusable name is dropped, because it must not fail the attach.
+    pub fn field(text: &str) -> Option<Name> {
+        Name::new(NameKind::Endpoint, text).ok()
+    }
+
+    /// Returns whether nothing is known about the container.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
