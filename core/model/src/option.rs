@@ -30,7 +30,8 @@ impl DriverOption {
         self.values == "true|false"
     }
 
-    fn values_match(&self, a: &str, b: &str) -> bool {
+    /// Returns whether two values of this option mean the same.
+    pub fn values_match(&self, a: &str, b: &str) -> bool {
         a == b || (self.is_boolean() && matches!((a, b), ("", "true") | ("true", "")))
     }
 }

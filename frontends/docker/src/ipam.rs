@@ -5,6 +5,7 @@ use crate::wire::{
 };
 use crate::{Error, Response, read, response};
 use engine::{Engine, PoolId, PoolRequest};
+use ipnet::IpNet;
 use model::Runtime;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -61,7 +62,9 @@ pub(crate) fn pool_request(request: RequestPool) -> PoolRequest {
     let RequestPool { pool, sub_pool, options, ipv6 } = request;
     let non_empty = |text: String| (!text.is_empty()).then_some(text);
     let network = options.get("network").cloned().and_then(non_empty);
-    PoolRequest { network, subnet: non_empty(pool), range: non_empty(sub_pool), ipv6 }
+    // Docker before 25 accepts host bits, and its own IPAM driver ignores them.
+    let prefix = |text: String| non_empty(text.parse::<IpNet>().map_or(text, |prefix| prefix.trunc().to_string()));
+    PoolRequest { network, subnet: prefix(pool), range: prefix(sub_pool), ipv6 }
 }
 
 pub(crate) fn pool(text: &str) -> Result<PoolId, Error> {

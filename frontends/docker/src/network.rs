@@ -2,8 +2,8 @@
 
 use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
 use crate::wire::{
-    CreateEndpoint, CreateNetwork, DriverCapabilities, EmptyResponse, EndpointResponse, GwAllocCheck, GwAllocResponse,
-    Interface, InterfaceName, InterfaceResponse, IpamData, Join, JoinResponse, OperInfo, Reference, StaticRoute,
+    CreateEndpoint, CreateNetwork, DriverCapabilities, EmptyResponse, EndpointResponse, Interface, InterfaceName,
+    InterfaceResponse, IpamData, Join, JoinResponse, OperInfo, Reference, StaticRoute,
 };
 use crate::{Error, Response, read, response};
 use engine::{Engine, JoinedLink, RuntimeEndpoint, RuntimeNetwork};
@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use model::{DriverKind, NetworkSpec, Runtime};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -28,13 +29,14 @@ const PORT_MAP: &str = "com.docker.network.portmap";
 const NETWORK: &str = "network";
 /// Driver option that names a newly created Trunkline network.
 const NAME: &str = "name";
+/// Driver option for a gateway outside the subnet, which Docker rejects in `--gateway`.
+const GATEWAY: &str = "gateway";
 
 pub(crate) fn call(engine: &Engine, kind: DriverKind, method: &str, body: &[u8]) -> Option<Result<Response, Error>> {
     Some(match method {
-        "GetCapabilities" => {
-            Ok(response(&DriverCapabilities { scope: "local", connectivity_scope: "global", gw_alloc_checker: true }))
-        }
-        "GwAllocCheck" => gateway_check(kind, body),
+        // `GwAllocChecker` is not offered. If Docker's IPAM driver reserves no gateway, it assigns the router's address
+        // to the first container, and Docker's DNS does not forward queries for containers without a gateway.
+        "GetCapabilities" => Ok(response(&DriverCapabilities { scope: "local", connectivity_scope: "global" })),
         "CreateNetwork" => create_network(engine, kind, body),
         "DeleteNetwork" => delete_network(engine, body),
         "CreateEndpoint" => create_endpoint(engine, kind, body),
@@ -72,14 +74,6 @@ fn flag(options: &Map<String, Value>, key: &str) -> bool {
     }
 }
 
-/// Handles `GwAllocCheck`. Docker may allocate a gateway only for a new overlay: on a LAN the gateway is the router,
-/// and an existing network is already configured.
-fn gateway_check(kind: DriverKind, body: &[u8]) -> Result<Response, Error> {
-    let request: GwAllocCheck = read(body)?;
-    let skip = kind != DriverKind::Overlay || driver_options(&request.options)?.contains_key(NETWORK);
-    Ok(response(&GwAllocResponse { skip_ipv4: skip, skip_ipv6: skip }))
-}
-
 fn create_network(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Response, Error> {
     let request = network(kind, read(body)?)?;
     engine.bind_network(DOCKER, &request)?;
@@ -91,6 +85,7 @@ pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<Runtim
     let mut options = driver_options(&request.options)?;
     let existing = options.remove(NETWORK);
     let name = options.remove(NAME).unwrap_or_default();
+    let gateway = options.remove(GATEWAY).map(|text| parsed::<IpAddr>(GATEWAY, &text, "IP address")).transpose()?;
     let mut spec = NetworkSpec {
         name,
         driver: kind.to_string(),
@@ -99,16 +94,51 @@ pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<Runtim
         options,
         ..NetworkSpec::default()
     };
-    // The user selected an existing network for IPAM but not for the network driver.
-    if existing.is_none() && request.ipv4.iter().any(|data| data.space == ADDRESS_SPACE && data.pool == NULL_POOL) {
-        let message =
-            "--ipam-opt network=NAME only selects the address pool; hint: add -o network=NAME to join that network";
-        return Err(engine::Error::Invalid(model::ErrorCode::InvalidOption, message.into()).into());
+    match existing {
+        None => check_definition(kind, &spec, &request.ipv4)?,
+        Some(_) if gateway.is_some() => {
+            return Err(invalid_option("option gateway cannot change an existing network; hint: omit -o gateway"));
+        }
+        Some(_) => {}
     }
-    for data in request.ipv4.into_iter().chain(request.ipv6) {
+    for mut data in request.ipv4.into_iter().chain(request.ipv6) {
+        // The option replaces the gateway that Docker reserves in every subnet.
+        if gateway.is_some_and(|gateway| gateway.is_ipv6() == data.pool.contains(':')) {
+            data.gateway.clear();
+        }
         subnet(&mut spec, data)?;
     }
+    spec.gateways.extend(gateway.map(|gateway| gateway.to_string()));
     Ok(RuntimeNetwork { id: request.network, existing, spec })
+}
+
+/// Rejects the definition of a new network if it cannot work with Docker.
+fn check_definition(kind: DriverKind, spec: &NetworkSpec, ipv4: &[IpamData]) -> Result<(), Error> {
+    let option = |key: &str| spec.options.get(key).map(String::as_str);
+    let null_pool = ipv4.iter().find(|data| data.pool == NULL_POOL);
+    let is_on_lan = kind != DriverKind::Overlay && option("parent").is_some_and(|parent| !parent.is_empty());
+    if null_pool.is_some_and(|data| data.space == ADDRESS_SPACE) {
+        return Err(invalid_option(
+            "--ipam-opt network=NAME only selects the address pool; hint: add -o network=NAME to join that network",
+        ));
+    }
+    if null_pool.is_some() && is_on_lan && option("dhcp").is_none() {
+        return Err(invalid_option(
+            "containers would get no IP address with --ipam-driver null; hint: add -o dhcp=true, or use --subnet with \
+             --ipam-driver trunkline",
+        ));
+    }
+    if matches!(option("dad"), Some("true" | "")) {
+        return Err(invalid_option(
+            "option dad is not supported because Docker adds IPv6 addresses itself, without duplicate address \
+             detection; hint: omit -o dad",
+        ));
+    }
+    Ok(())
+}
+
+fn invalid_option(message: &str) -> Error {
+    engine::Error::Invalid(model::ErrorCode::InvalidOption, message.into()).into()
 }
 
 fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
@@ -117,11 +147,13 @@ fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
     if data.pool.is_empty() || prefix("Pool", &data.pool)?.prefix_len() == 0 {
         return Ok(());
     }
-    let pool = prefix("Pool", &data.pool)?;
+    let pool = prefix("Pool", &data.pool)?.trunc();
     if !data.gateway.is_empty() {
         let gateway = prefix("Gateway", &data.gateway)?.addr();
-        // Trunkline's IPAM driver returns the subnet's network address to mean "no gateway".
-        spec.gateways.extend((gateway != pool.addr()).then(|| gateway.to_string()));
+        // Trunkline's IPAM driver returns the subnet's network address to mean "no gateway", except on
+        // a point-to-point link, where that address is usable (RFC 3021).
+        let is_placeholder = gateway == pool.addr() && pool.prefix_len() != pool.max_prefix_len() - 1;
+        spec.gateways.extend((!is_placeholder).then(|| gateway.to_string()));
     }
     for (name, text) in data.aux {
         spec.aux_addresses.insert(name, prefix("AuxAddresses", &text)?.addr().to_string());

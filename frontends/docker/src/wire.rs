@@ -47,20 +47,6 @@ pub(crate) struct EmptyResponse {}
 pub(crate) struct DriverCapabilities {
     pub(crate) scope: &'static str,
     pub(crate) connectivity_scope: &'static str,
-    pub(crate) gw_alloc_checker: bool,
-}
-
-request! {
-    /// Docker's query about whether to allocate a gateway for a network with these options.
-    GwAllocCheck { options as "Options": Map<String, Value> }
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct GwAllocResponse {
-    #[serde(rename = "SkipIPv4")]
-    pub(crate) skip_ipv4: bool,
-    #[serde(rename = "SkipIPv6")]
-    pub(crate) skip_ipv6: bool,
 }
 
 request! {

@@ -138,6 +138,10 @@ fn driver_supports_other_ipam_drivers_and_existing_networks() {
         "network create -d trunkline-ipvlan --ipam-driver trunkline --ipam-opt network=lan -o network=lan no",
         &["macvlan"],
     );
+    node.assert_fails(
+        "network create -d trunkline-macvlan --ipam-driver null -o network=lan -o parent=eth0 -o mtu=1400 no",
+        &["[network_mismatch]", "omit -o mtu"],
+    );
     node.start_container("--net null", "c1");
     node.start_container("--net ours", "c2");
     node.ok(&format!("network connect lan {path}"));
@@ -152,6 +156,29 @@ fn driver_supports_other_ipam_drivers_and_existing_networks() {
     node.docker("network rm own null ours");
     assert_eq!(node.ok("network ls").lines().count(), 2, "the preexisting network must remain");
     node.check();
+}
+
+/// Docker's DNS forwards queries only for containers that have a gateway.
+#[test]
+fn containers_get_gateway_and_ipv6_settings_with_either_ipam_driver() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    let accept_ra = "cat /proc/sys/net/ipv6/conf/eth0/accept_ra";
+    for ipam in ["default", "trunkline"] {
+        node.docker(&format!(
+            "network create -d trunkline-macvlan --ipam-driver {ipam} --subnet 192.168.1.0/24 --ipv6 --subnet \
+             fd00:2::/64 -o parent=eth0 -o gateway=fd00:1::254 -o onlink=true -o accept_ra=false lan"
+        ));
+        node.start_container("--net lan", "c0");
+        assert!(node.inside("c0", "ip route").contains("default via 192.168.1.1 "), "{ipam}");
+        assert!(node.inside("c0", "ip -6 route").contains("default via fd00:1::254 "), "{ipam}");
+        until("advertisements are ignored", || node.inside("c0", accept_ra) == "0");
+        node.docker("rm -f c0");
+        node.docker("network rm lan");
+    }
+    node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o accept_ra=true lan"));
+    node.start_container("--net lan", "c0");
+    until("IPv6 is enabled", || node.inside("c0", "ip address show eth0").contains("fe80::"));
 }
 
 #[test]
@@ -248,9 +275,7 @@ fn driver_accepts_bridge_options_and_custom_ifname() {
     node.docker("network connect --driver-opt com.docker.network.endpoint.ifname=lan0 mcv c0");
     node.docker("start c0");
     assert!(node.inside("c0", "ip address show lan0").contains("192.168.1."));
-    // With the null IPAM driver, containers get no address.
-    node.docker("network create -d trunkline-macvlan --ipam-driver null -o parent=eth0 bare");
-    assert_eq!(node.docker("run --rm --net bare busybox ip -o -4 address show eth0"), "");
+    node.assert_fails("network create -d trunkline-macvlan --ipam-driver null -o parent=eth0 no", &["-o dhcp=true"]);
     node.ping("c0", "192.168.1.254");
     node.check();
 }
@@ -385,7 +410,11 @@ fn dhcp_network_leases_and_releases_address() {
     let node = DockerHost::start(&host);
     let create = "network create -d trunkline-macvlan -o parent=eth0 -o dhcp=true";
     node.assert_fails(&format!("{create} --subnet 192.168.1.0/24 no"), &["--ipam-driver null"]);
-    node.docker(&format!("{create} --ipam-driver null leased"));
+    node.docker(&format!("{create} --ipam-driver null -o name=leased leased"));
+    for ipam in ["--ipam-driver trunkline --ipam-opt network=leased", "--subnet 192.168.1.0/24"] {
+        let join = format!("network create -d trunkline-macvlan -o network=leased {ipam} no");
+        node.assert_fails(&join, &["--ipam-driver null"]);
+    }
     node.start_container("--net leased --mac-address 02:11:22:33:44:55", "c0");
     let addresses = node.inside("c0", "ip address show eth0");
     assert!(addresses.contains("192.168.1.1") && addresses.contains("02:11:22:33:44:55"), "{addresses}");

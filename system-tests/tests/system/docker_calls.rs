@@ -179,18 +179,7 @@ fn plugins_report_capabilities_and_reject_invalid_requests() {
         assert_eq!(plugins.call_once(plugin, "Plugin.Activate", &Value::Null), json!({ "Implements": [implements] }));
     }
     let capabilities = plugins.call_once(MACVLAN, "NetworkDriver.GetCapabilities", &Value::Null);
-    assert_eq!(capabilities, json!({ "Scope": "local", "ConnectivityScope": "global", "GwAllocChecker": true }));
-    let check = |plugin: &str, generic: Value| {
-        plugins.call_once(
-            plugin,
-            "NetworkDriver.GwAllocCheck",
-            &json!({ "Options": { "com.docker.network.generic": generic } }),
-        )
-    };
-    let response = |skip: bool| json!({ "SkipIPv4": skip, "SkipIPv6": skip });
-    assert_eq!(check(MACVLAN, Value::Null), response(true));
-    assert_eq!(check("trunkline-overlay", Value::Null), response(false));
-    assert_eq!(check("trunkline-overlay", json!({ "network": "n" })), response(true));
+    assert_eq!(capabilities, json!({ "Scope": "local", "ConnectivityScope": "global" }));
     for (plugin, method) in
         [(MACVLAN, "NetworkDriver.AllocateNetwork"), (MACVLAN, "IpamDriver.RequestPool"), (IPAM, "x")]
     {

@@ -229,9 +229,9 @@ pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
     },
     RuntimeOption {
         key: "gateway",
-        runtimes: "Podman",
+        runtimes: "Docker and Podman",
         values: "IP",
-        help: "Gateway outside the subnet, such as a link-local address, which Podman rejects in `--gateway`",
+        help: "Gateway outside the subnet, such as a link-local address, which the runtime rejects in `--gateway`",
     },
     RuntimeOption {
         key: "metric",

@@ -10,6 +10,7 @@ use crate::host::links::{converge_link, staged_link_name, watch_and_announce};
 use crate::managers::overlay::links::{endpoint_plan, ensure_segment};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
+use crate::ops::docker::accept_ra::apply_accept_ra;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::candidate_sandboxes;
 use crate::ops::endpoint::offline_ipam::is_stale;
@@ -89,6 +90,7 @@ fn reconcile_staged(
         else {
             continue;
         };
+        apply_accept_ra(cx, network, endpoint, &at)?;
         let attachment = Attachment { path: sandbox.path, namespace: sandbox.id, process: None, sandbox: None };
         set_handoff(cx, Handoff { stage: Stage::Live, attachment: Some(attachment.clone()), ..handoff.clone() })?;
         cx.registry.lock().endpoints.move_to(&endpoint.id, attachment.clone());

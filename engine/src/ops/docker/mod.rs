@@ -3,6 +3,7 @@
 //! Docker requests pools before it creates a network, requests addresses before it creates an endpoint, and moves the
 //! link into the container itself. Other runtimes make a single call to [`crate::ops::attach`].
 
+mod accept_ra;
 mod address;
 pub(crate) mod endpoint;
 pub(crate) mod link;

@@ -17,7 +17,7 @@ use crate::registry::runtime_networks::{Binding, label};
 use crate::schema::access::commit_to;
 use crate::{Error, ObjectKind, schema};
 use model::view::{Finding, NetworkCreated};
-use model::{EndpointId, ErrorCode, FindingCode, Network, NetworkSpec, Runtime};
+use model::{EndpointId, ErrorCode, FindingCode, Network, NetworkSpec, Runtime, option};
 use store::Txn;
 
 pub(crate) const PREFIX: &str = "engine-network/";
@@ -70,6 +70,10 @@ fn bind_existing(
             format!("network {name} uses the {kind} driver, not {requested}; hint: use -d trunkline-{kind}"),
         ));
     }
+    if network.settings.dhcp && !request.spec.subnets.is_empty() {
+        return Err(ipam_driver_error(name));
+    }
+    check_options(&network, &request.spec)?;
     for subnet in &request.spec.subnets {
         let known = |s: &model::Subnet| s.prefix.to_string() == *subnet;
         if !network.subnets.iter().any(known) {
@@ -92,6 +96,22 @@ fn bind_existing(
     }
     save_binding(cx, runtime, &request.id, &network)?;
     Ok(NetworkCreated { id: network.id, warnings: Vec::new() })
+}
+
+/// Rejects driver options that differ from those of the existing `network`, because they would have no effect.
+fn check_options(network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
+    let kind = network.settings.driver.kind();
+    let (requested, _) = option::normalize(kind, &spec.options)?;
+    let (configured, _) = option::normalize(kind, &option::from_stored(&network.options))?;
+    let differs = |known: &&option::DriverOption| {
+        let current = configured.get(known.key).map(String::as_str).or(known.default);
+        requested.get(known.key).is_some_and(|value| !current.is_some_and(|current| known.values_match(value, current)))
+    };
+    let Some(option::DriverOption { key, .. }) = option::TABLE.iter().find(differs) else { return Ok(()) };
+    Err(Error::Invalid(
+        ErrorCode::NetworkMismatch,
+        format!("option {key} differs from the setting of the existing network {}; hint: omit -o {key}", network.name),
+    ))
 }
 
 fn save_binding(cx: &Context, runtime: Runtime, id: &str, network: &Network) -> Result<(), Error> {

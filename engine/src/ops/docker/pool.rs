@@ -6,6 +6,7 @@
 
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
+use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
 use crate::ops::docker::address::reserve_address;
 use crate::ops::docker::pending_pools::{claim_static, drop_pool, has_pool, network_of_pool, save_pool};
@@ -69,6 +70,9 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
     };
     if let Some(name) = &request.network {
         let network = cx.registry.lock().network(name)?.clone();
+        if network.settings.dhcp {
+            return Err(ipam_driver_error(&network.name));
+        }
         return pool_of(&network, requested, request.ipv6);
     }
     let avoid = if requested.is_none() { host_prefixes(cx)? } else { Vec::new() };
@@ -187,7 +191,8 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
         let (subnet, range) = (Some(id.subnet.to_string()), id.range.map(|r| r.to_string()));
         request_pool(cx, &PoolRequest { subnet, range, ..PoolRequest::default() })?;
     }
-    if gateway && address.is_none() && id.subnet.addr().is_ipv6() && has_link_local_router(cx)? {
+    let has_placeholder = id.subnet.addr().is_ipv6() && id.subnet.prefix_len() < 127;
+    if gateway && address.is_none() && has_placeholder && has_link_local_router(cx)? {
         // Docker rejects a gateway outside the pool. Return the subnet address, which is never assigned, as a
         // placeholder so that the network can choose the gateway.
         return cidr(id.subnet.addr(), id.subnet.prefix_len());

@@ -85,3 +85,43 @@ fn join_response_uses_requested_interface_name() {
     assert_eq!(named("lan7")["InterfaceName"], json!({ "SrcName": "tl0", "DstPrefix": "lan", "DstName": "lan7" }));
     assert_eq!(named("")["InterfaceName"], json!({ "SrcName": "tl0", "DstPrefix": "eth" }));
 }
+
+fn request(options: Value, pool: &str, gateway: &str) -> Value {
+    let data = if pool.contains(':') { "IPv6Data" } else { "IPv4Data" };
+    json!({ "Options": { "com.docker.network.generic": options }, data: [{ "Pool": pool, "Gateway": gateway }] })
+}
+
+#[test]
+fn create_network_selects_gateway() {
+    for (options, pool, reserved, expected) in [
+        (json!({}), "192.0.2.0/24", "192.0.2.1/24", &["192.0.2.1"][..]),
+        (json!({}), "192.0.2.0/24", "192.0.2.0/24", &[]),
+        (json!({}), "192.0.2.0/31", "192.0.2.0/31", &["192.0.2.0"]),
+        (json!({}), "2001:db8::/127", "2001:db8::/127", &["2001:db8::"]),
+        (json!({ "gateway": "fe80::1" }), "2001:db8::/64", "2001:db8::1/64", &["fe80::1"]),
+        (json!({ "gateway": "fe80::1" }), "192.0.2.0/24", "192.0.2.1/24", &["192.0.2.1", "fe80::1"]),
+        (json!({ "gateway": "192.0.2.1" }), "192.0.2.64/26", "192.0.2.65/26", &["192.0.2.1"]),
+    ] {
+        assert_eq!(parse_network(request(options, pool, reserved)).unwrap().spec.gateways, expected, "{pool}");
+    }
+}
+
+#[test]
+fn create_network_rejects_definitions_that_cannot_work() {
+    for (options, pool, expected) in [
+        (json!({ "parent": "eth0" }), "0.0.0.0/0", "add -o dhcp=true"),
+        (json!({ "parent": "eth0", "dad": "true" }), "2001:db8::/64", "omit -o dad"),
+        (json!({ "network": "lan", "gateway": "fe80::1" }), "2001:db8::/64", "omit -o gateway"),
+        (json!({ "gateway": "router" }), "192.0.2.0/24", "not a valid IP address"),
+    ] {
+        let error = parse_network(request(options, pool, "")).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn pool_request_ignores_host_bits() {
+    let body = json!({ "Pool": "10.4.0.1/24", "SubPool": "10.4.0.225/27" });
+    let request = crate::ipam::pool_request(serde_json::from_value(body).unwrap());
+    assert_eq!((request.subnet.as_deref(), request.range.as_deref()), (Some("10.4.0.0/24"), Some("10.4.0.224/27")));
+}

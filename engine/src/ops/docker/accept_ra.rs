@@ -1,0 +1,36 @@
+//! Applies the `accept_ra` option to an interface that Docker has moved into a container.
+//!
+//! The kernel resets an interface's IPv6 sysctls when it changes namespaces, so they cannot be set in advance. If the
+//! network does not set the option, the container's defaults apply, as they do with Docker's built-in drivers.
+
+use crate::Error;
+use crate::context::Context;
+use kernel::Netns;
+use model::{Endpoint, Network};
+use plan::{LinkTag, Op};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The maximum number of times to check whether Docker has brought the interface up.
+const MAX_POLLS: usize = 100;
+
+/// Writes the IPv6 sysctls of the endpoint's interface in the sandbox `at`, if the network sets `accept_ra`.
+pub(super) fn apply_accept_ra(cx: &Context, network: &Network, endpoint: &Endpoint, at: &Netns) -> Result<(), Error> {
+    if !network.options.contains_key("accept_ra") {
+        return Ok(());
+    }
+    let tag = LinkTag::of(endpoint.id.as_str());
+    let ops: Vec<Op> = plan::endpoint(network, endpoint).sysctls.into_iter().map(Op::SetSysctl).collect();
+    let apply = || cx.kernel.apply(at, tag, &ops).map(drop);
+    // Docker disables IPv6 on an interface without an IPv6 address just before it brings the interface up.
+    let is_overwritten = network.settings.accept_ra && endpoint.ep_iface.addrv6.is_none();
+    // The first attempt can also fail, because Docker is renaming the interface.
+    if !is_overwritten && apply().is_ok() {
+        return Ok(());
+    }
+    let is_down = || cx.kernel.observe(at, Some(&[tag])).is_ok_and(|links| links.iter().any(|link| !link.info.up));
+    for _ in (0..MAX_POLLS).take_while(|_| is_down()) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    apply().map_err(Error::kernel("apply option accept_ra to endpoint", &endpoint.name))
+}
