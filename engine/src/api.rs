@@ -20,10 +20,9 @@ use crate::ops::cluster::registration::set_address;
 use crate::ops::docker::endpoint::{
     JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint,
 };
-use crate::ops::docker::names::{endpoints_of, name_endpoint};
 use crate::ops::docker::network::{RuntimeNetwork, bind_network, unbind_network};
 use crate::ops::docker::pool::{
-    Pool, PoolRequest, name_address, release_address, release_pool, request_address, request_pool,
+    Pool, PoolRequest, release_address, release_pool, request_address, request_container_address, request_pool,
 };
 use crate::ops::endpoint::detach::disconnect_for;
 use crate::ops::export::export;
@@ -33,6 +32,7 @@ use crate::ops::network::remove::{force_remove_network, prune_networks, remove_n
 use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
+use crate::ops::runtime_names::{BoundNetwork, endpoints_of, name_endpoint, name_network, networks_of};
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
 use crate::ops::view::hosts::list_hosts;
@@ -48,7 +48,7 @@ use model::view::{
     Collected, DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
     ParentView, PeerView, Pruned, SandboxView, Status, StoreState,
 };
-use model::{EndpointInterface, NetworkSpec, Runtime, Timestamp};
+use model::{Container, EndpointInterface, Name, NetworkSpec, Runtime, Timestamp};
 use plan::TestEnd;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -296,18 +296,38 @@ impl Engine {
         remove_sandbox(&self.cx, &self.managers, caller, reference)
     }
 
-    /// Returns the IDs that a container runtime assigned to its endpoints on this host.
-    pub fn endpoints_of(&self, runtime: Runtime) -> Vec<String> {
+    /// Returns the containers of a runtime's endpoints on this host, by the runtime's endpoint ID.
+    pub fn endpoints_of(&self, runtime: Runtime) -> BTreeMap<String, Container> {
         endpoints_of(&self.cx, runtime)
     }
 
-    /// Replaces the DNS names of a container runtime's endpoint. Ignores invalid names and unknown endpoints.
+    /// Records the container and the DNS aliases of a runtime's endpoint. Ignores invalid aliases and unknown endpoints.
     ///
     /// # Errors
     ///
     /// Fails if the store is unreachable or does not contain the endpoint yet. The caller should retry.
-    pub fn name_endpoint(&self, runtime: Runtime, endpoint: &str, names: &[String]) -> Result<(), Error> {
-        name_endpoint(&self.cx, runtime, endpoint, names)
+    pub fn name_endpoint(
+        &self,
+        runtime: Runtime,
+        endpoint: &str,
+        container: &Container,
+        aliases: &[String],
+    ) -> Result<(), Error> {
+        name_endpoint(&self.cx, runtime, endpoint, container, aliases)
+    }
+
+    /// Lists a container runtime's networks on this host.
+    pub fn networks_of(&self, runtime: Runtime) -> Vec<BoundNetwork> {
+        networks_of(&self.cx, runtime)
+    }
+
+    /// Records the name of a runtime's network. A Trunkline network with a generated name and no endpoints takes it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unreachable or another host takes the name concurrently. The caller should retry.
+    pub fn name_network(&self, runtime: Runtime, id: &str, name: &Name) -> Result<(), Error> {
+        name_network(&self.cx, &self.managers, runtime, id, name)
     }
 
     /// Maps a container runtime's network to a Trunkline network, which is created unless the request names an existing
@@ -364,10 +384,20 @@ impl Engine {
         request_address(&self.cx, &self.managers, runtime, id, address, gateway)
     }
 
-    /// Associates a container name with a reserved address, because the later endpoint request carries no name. Ignores
-    /// invalid names and addresses that are not reserved.
-    pub fn name_address(&self, id: &PoolId, address: IpAddr, name: &str) {
-        name_address(&self.cx, id, address, name)
+    /// Allocates `address`, or any free address if `None`, for a container that is one of `candidates`. The list is
+    /// empty if the container is unknown. A container gets its previous address if that is free.
+    ///
+    /// # Errors
+    ///
+    /// See [`Engine::request_address`].
+    pub fn request_container_address(
+        &self,
+        runtime: Runtime,
+        id: &PoolId,
+        address: Option<IpAddr>,
+        candidates: &[Container],
+    ) -> Result<IpNet, Error> {
+        request_container_address(&self.cx, &self.managers, runtime, id, address, candidates)
     }
 
     /// Releases an address to its pool.

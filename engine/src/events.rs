@@ -36,6 +36,8 @@ pub(crate) enum EventKind {
     NetworkCreate,
     /// The network was mapped to a container runtime's network.
     NetworkBind,
+    /// The network took the name of the container runtime's network.
+    NetworkRename,
     NetworkDegraded,
     NetworkReady,
     NetworkAssert,
@@ -66,6 +68,7 @@ impl EventKind {
             Self::HostReleased => ("host", "released"),
             Self::HostRemove => ("host", "remove"),
             Self::NetworkCreate => ("network", "create"),
+            Self::NetworkRename => ("network", "rename"),
             Self::NetworkBind => ("network", "bind"),
             Self::NetworkDegraded => ("network", "degraded"),
             Self::NetworkReady => ("network", "ready"),

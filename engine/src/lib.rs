@@ -50,5 +50,6 @@ pub use ops::docker::network::RuntimeNetwork;
 pub use ops::docker::pool::{Pool, PoolRequest};
 pub use ops::integrity::guard::validate_write;
 pub use ops::metrics::Gauges;
+pub use ops::runtime_names::BoundNetwork;
 pub use registry::pools::PoolId;
 pub use schema::export::{describe_unique_key, is_in_use, is_shared_record};

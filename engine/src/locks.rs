@@ -21,6 +21,8 @@ pub(crate) enum Lock {
     Owner(Owner),
     /// Serializes the creation of the named network from a definition in an attach request.
     Definition(String),
+    /// Serializes the attaches of containers that have the same identity on a DHCP network.
+    Identity(NetworkId, String),
     /// A sandbox started by `trunkline run`.
     Sandbox(SandboxId),
     /// A parent interface that Trunkline manages or is about to create.
@@ -48,7 +50,7 @@ impl Lock {
         match self {
             Self::EngineNetwork(..) => 0,
             Self::Owner(_) => 1,
-            Self::Definition(_) => 2,
+            Self::Definition(_) | Self::Identity(..) => 2,
             Self::Sandbox(_) => 3,
             // A network and its parents are locked together.
             Self::Parent(_) | Self::Network(_) => 4,

@@ -129,6 +129,16 @@ pub(crate) struct Pool<N> {
 }
 
 impl<N: NetworkKey> Pool<N> {
+    /// Transfers the subnets and claims of the network `from` to `to`.
+    pub(crate) fn rename(&mut self, from: &N, to: &N) {
+        let renamed = |network: N| if network == *from { to.clone() } else { network };
+        let members = std::mem::take(&mut self.members).into_iter();
+        self.members = members.map(|((network, subnet), member)| ((renamed(network), subnet), member)).collect();
+        for used in self.in_use.values_mut().filter(|used| matches!(used, Use::Endpoint(network) if network == from)) {
+            *used = Use::Endpoint(to.clone());
+        }
+    }
+
     pub(crate) fn new(family: Family) -> Self {
         Pool {
             family,

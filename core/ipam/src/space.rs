@@ -101,6 +101,22 @@ impl<N: NetworkKey> AddressSpace<N> {
         self.add(network, &[spec])
     }
 
+    /// Changes a network's key, keeping its claims and its allocation order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `from` is unknown, or with [`Error::NetworkExists`] if `to` is taken.
+    pub fn rename_network(&mut self, from: &N, to: N) -> Result<()> {
+        if self.networks.contains_key(&to) {
+            return Err(Error::NetworkExists { network: to.to_string() });
+        }
+        let entry = self.entry(from)?.clone();
+        self.pools.values_mut().for_each(|pool| pool.rename(from, &to));
+        self.networks.remove(from);
+        self.networks.insert(to, entry);
+        Ok(())
+    }
+
     /// Removes a network and its reservations. Pools that become unused are dropped with their release history.
     ///
     /// # Errors

@@ -19,6 +19,9 @@ pub struct Container {
     /// The scope in which `name` is unique, such as a Kubernetes namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<Name>,
+    /// The Nomad task group, if `name` is a job. The replicas of a group have the same names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<Name>,
     /// The container's hostname.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Name>,
@@ -28,6 +31,12 @@ impl Container {
     /// Converts a runtime's value into a field. An unusable name is dropped, because it must not fail the attach.
     pub fn field(text: &str) -> Option<Name> {
         Name::new(NameKind::Endpoint, text).ok()
+    }
+
+    /// Converts free-form text into a field, replacing the characters that names cannot contain with `-`.
+    pub fn sanitized_field(text: &str) -> Option<Name> {
+        let text = text.replace(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '.'), "-");
+        Self::field(text.trim_start_matches(['_', '.', '-']))
     }
 
     /// Returns whether nothing is known about the container.

@@ -120,12 +120,18 @@ pub struct Endpoint {
     /// Whether the address is static. During a store outage, the host does not reuse it for dynamic allocation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
+    /// Whether the user chose the MAC address. If so, no later endpoint inherits it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub static_mac: bool,
+    /// A hash of the ports that a Docker container exposes, or 0. It tells containers apart that start concurrently.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub fingerprint: u32,
     /// Creation time.
     pub created: Timestamp,
 }
 
-fn is_zero(priority: &u32) -> bool {
-    *priority == 0
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl Endpoint {
@@ -134,4 +140,15 @@ impl Endpoint {
 
     /// The maximum number of DNS aliases per endpoint.
     pub const MAX_ALIASES: usize = 32;
+
+    /// Returns the name to show to users: the name of a runtime's container if it is known, or else the endpoint's.
+    ///
+    /// A pod is shown as `NAMESPACE/NAME`. Unlike [`Self::name`], the result is not necessarily unique.
+    pub fn display_name(&self) -> String {
+        match (self.owner.as_ref().and(self.container.name.as_ref()), &self.container.namespace) {
+            // Podman's CNI backend passes the container's name as the namespace too.
+            (Some(name), Some(namespace)) if namespace != name => format!("{namespace}/{name}"),
+            (name, _) => name.unwrap_or(&self.name).to_string(),
+        }
+    }
 }

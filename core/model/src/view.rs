@@ -102,7 +102,7 @@ pub struct NetworkView {
 pub struct EndpointView {
     /// Endpoint ID.
     pub id: EndpointId,
-    /// Endpoint name.
+    /// Name of the runtime's container (`NAMESPACE/NAME` for a pod) if it is known, or else the endpoint's name.
     pub name: String,
     /// Additional DNS names, such as the container name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -71,6 +71,8 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         aliases: Vec::new(),
         container: model::Container::default(),
         fixed: false,
+        static_mac: false,
+        fingerprint: 0,
         created: Timestamp(0),
     }
 }

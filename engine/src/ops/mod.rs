@@ -11,6 +11,7 @@ pub(crate) mod metrics;
 pub(crate) mod network;
 mod orphans;
 pub(crate) mod reconcile;
+pub(crate) mod runtime_names;
 pub(crate) mod sandbox;
 pub(crate) mod status;
 pub(crate) mod view;

@@ -63,6 +63,14 @@ impl Addresses {
         })
     }
 
+    /// Transfers a network's pools and claims to its new name. Fails if another network has that name.
+    pub(super) fn rename_network(&mut self, from: &Name, to: &Name) -> Result<(), Error> {
+        self.allocator.rename_network(from, to.clone()).map_err(Error::ipam(from))?;
+        let claims = self.remote_claims.values_mut().filter(|claim| claim.network == *from);
+        claims.for_each(|claim| claim.network = to.clone());
+        Ok(())
+    }
+
     /// Releases `address` in the allocator. Logs failures.
     pub(crate) fn release(&mut self, network: &Network, address: IpAddr) {
         if let Err(error) = self.allocator.release(&network.name, address) {

@@ -1,6 +1,7 @@
 //! Allocates the addresses and the route priority of a new endpoint.
 
 use crate::registry::Registry;
+use crate::registry::in_use::host_name;
 use crate::registry::request::{EndpointRequest, mac_holder};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::{Error, schema};
@@ -9,6 +10,32 @@ use ipnet::IpNet;
 use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+/// Claims a specific address. If an endpoint uses it, the error names that endpoint.
+pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address: IpAddr) -> Result<ipam::Claim, Error> {
+    registry.addresses.claim(network, address).map_err(|error| {
+        let key = schema::claim_key(network, address);
+        let is_holder = |endpoint: &&Endpoint| {
+            endpoint.ep_iface.addresses().any(|own| own.addr() == address)
+                && registry.networks.get(&endpoint.network).is_some_and(|own| schema::claim_key(own, address) == key)
+        };
+        let Some(holder) = registry.endpoints.values().chain(registry.remote.values()).find(is_holder) else {
+            return error;
+        };
+        let host = match registry.endpoints.contains_key(&holder.id) {
+            true => String::new(),
+            false => {
+                let name = host_name(registry, &holder.host).unwrap_or_else(|| holder.host.short().into());
+                format!(" on another host ({name})")
+            }
+        };
+        let other_network = registry.networks.get(&holder.network).filter(|other| other.id != network.id);
+        let of = other_network.map(|other| format!(" of network {}", other.name)).unwrap_or_default();
+        let (network, holder) = (&network.name, holder.display_name());
+        let message = format!("network {network}: address {address} is already in use{host} by endpoint {holder}{of}");
+        Error::Conflict(ErrorCode::AddressInUse, message)
+    })
+}
 
 /// Allocates the addresses that a runtime chose, and returns the reservations that this consumed.
 ///
@@ -35,7 +62,7 @@ pub(crate) fn claim_runtime_addresses(
             bound.insert(key, reservation);
             return Ok(());
         }
-        registry.addresses.allocator_mut().claim(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
+        claim_address(registry, network, address.addr())?;
         claimed.push(address.addr());
         Ok(())
     };
@@ -94,7 +121,7 @@ fn claim_each(
 ) -> Result<AddressPair, Error> {
     let mut take = |explicit: Option<IpAddr>, family: Family, enabled: bool| -> Result<_, Error> {
         let claimed = match explicit {
-            Some(address) => registry.addresses.claim(network, address)?,
+            Some(address) => claim_address(registry, network, address)?,
             None if enabled => {
                 let claimed = registry.addresses.allocator_mut().claim_dynamic(&network.name, family);
                 claimed.map_err(Error::ipam(&network.name))?

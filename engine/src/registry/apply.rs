@@ -9,6 +9,7 @@ use crate::registry::hosts::Eviction;
 use crate::registry::learned_subnets::add_learned_subnets;
 use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
+use crate::registry::runtime_networks::adopt_names;
 use crate::registry::sticky::load_previous_assignments;
 use crate::registry::watch_scope::Listed;
 use crate::registry::{Registry, network_record, reserved_addresses};
@@ -214,6 +215,14 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
         // A host with endpoints on the network restored its record.
         Some(_) => changes.relist = registry.sync.remove_tombstone(&network.id).is_some(),
         None => {}
+    }
+    // Ignore a late event for a record that this host has since rewritten.
+    if registry.networks.revision(&network.id).is_some_and(|known| known > event.revision) {
+        return;
+    }
+    if let Err(error) = adopt_names(registry, &network) {
+        tracing::warn!(network = %network.name, %error, "failed to rename a network; will retry");
+        registry.sync.postpone_network(&event.key);
     }
     registry.networks.set_revision(&network.id, event.revision);
     if let Some(known) = registry.networks.get_mut(&network.id) {

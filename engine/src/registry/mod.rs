@@ -8,6 +8,7 @@ pub(crate) mod allocate;
 pub(crate) mod apply;
 mod apply_hosts;
 pub(crate) mod change;
+pub(crate) mod docker_assignments;
 mod endpoints;
 pub(crate) mod excluded_addresses;
 pub(crate) mod hosts;
@@ -27,7 +28,7 @@ pub(crate) mod request;
 pub(crate) mod reserved_addresses;
 pub(crate) mod reuse;
 pub(crate) mod runtime_networks;
-mod runtimes;
+pub(crate) mod runtimes;
 mod sandboxes;
 pub(crate) mod sticky;
 mod sync;
@@ -343,6 +344,13 @@ impl Registry {
         }
         let all = self.ready_networks().map(|n| (n.id.as_str(), n.name.as_str(), n));
         reference::find(ObjectKind::Network, reference, all, "; hint: list networks with `trunkline network ls`")
+            .or_else(|error| self.network_by_docker_name(reference).ok_or(error))
+    }
+
+    /// Looks up the only ready network that Docker knows as `name`, or that had this generated name.
+    fn network_by_docker_name(&self, name: &str) -> Option<&Network> {
+        let mut matching = self.ready_networks().filter(|network| self.runtimes.is_docker_name(network, name));
+        matching.next().filter(|_| matching.next().is_none())
     }
 
     /// Looks up a ready sandbox by name or ID.

@@ -22,7 +22,7 @@ pub(crate) fn needed_networks(registry: &Registry) -> BTreeSet<NetworkId> {
         .values()
         .filter(|n| local_host.is_some_and(|local_host| is_local_docker_network(n, local_host)))
         .map(|n| &n.id);
-    let runtimes = registry.runtimes.bindings().values().chain(docker);
+    let runtimes = registry.runtimes.bindings().values().map(|binding| &binding.network).chain(docker);
     let needed = endpoints.chain(queued).chain(reserved).chain(registry.sync.pinned()).chain(runtimes);
     needed.chain(registry.sync.watched().recent()).cloned().collect()
 }

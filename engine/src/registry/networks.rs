@@ -1,7 +1,7 @@
 //! The networks that this host has loaded, with their lifecycle phase, store revision and health.
 
 use crate::registry::phase::Phase;
-use model::{Network, NetworkId, Problem};
+use model::{Name, Network, NetworkId, Problem};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone)]
@@ -27,6 +27,13 @@ impl KnownNetworks {
 
         let id = network.id.clone();
         self.all.insert(id, KnownNetwork { network, phase, revision: None, problem: None });
+    }
+
+    pub(super) fn rename(&mut self, id: &NetworkId, name: &Name) {
+        let Some(known) = self.all.get_mut(id) else { return };
+        self.names.remove(known.network.name.as_str());
+        self.names.insert(name.to_string(), id.clone());
+        known.network.name = name.clone();
     }
 
     /// Removes a network and returns the revision of its record, if known.

@@ -1,7 +1,7 @@
-//! The addresses of removed endpoints, indexed by network and name. See [`crate::schema::sticky`].
+//! The addresses of removed endpoints, indexed by network and key. See [`crate::schema::sticky`].
 
 use crate::schema::sticky::{Departure, PreviousAssignment};
-use model::{Name, NetworkId};
+use model::NetworkId;
 use std::collections::BTreeMap;
 
 /// Maximum number of assignments kept per network. The oldest are evicted, because most job and pod names never recur.
@@ -13,27 +13,28 @@ const MAX_EVICTIONS: usize = 4;
 pub(crate) struct PreviousAssignments(BTreeMap<NetworkId, BTreeMap<String, PreviousAssignment>>);
 
 impl PreviousAssignments {
-    pub(crate) fn get(&self, network: &NetworkId, name: &Name) -> Option<&PreviousAssignment> {
-        self.0.get(network)?.get(name.as_str())
+    /// Returns a network's assignments with their keys.
+    pub(crate) fn on(&self, network: &NetworkId) -> impl Iterator<Item = (&str, &PreviousAssignment)> + use<'_> {
+        self.0.get(network).into_iter().flatten().map(|(key, assignment)| (key.as_str(), assignment))
     }
 
     /// Inserts or replaces an assignment. Returns whether it changed.
-    pub(crate) fn put(&mut self, network: &NetworkId, name: &str, assignment: PreviousAssignment) -> bool {
-        let names = self.0.entry(network.clone()).or_default();
-        let changed = names.get(name) != Some(&assignment);
-        names.insert(name.to_owned(), assignment);
+    pub(crate) fn put(&mut self, network: &NetworkId, key: &str, assignment: PreviousAssignment) -> bool {
+        let keys = self.0.entry(network.clone()).or_default();
+        let changed = keys.get(key) != Some(&assignment);
+        keys.insert(key.to_owned(), assignment);
         changed
     }
 
     /// Stores a removed endpoint's assignment and drops the assignments that it evicts.
     pub(crate) fn remember(&mut self, network: &NetworkId, departure: Departure) {
-        departure.evicted.iter().for_each(|name| self.remove(network, name));
-        self.put(network, departure.name.as_str(), departure.assignment);
+        departure.evicted.iter().for_each(|key| self.remove(network, key));
+        self.put(network, &departure.key, departure.assignment);
     }
 
-    pub(crate) fn remove(&mut self, network: &NetworkId, name: &str) {
-        if let Some(names) = self.0.get_mut(network) {
-            names.remove(name);
+    pub(crate) fn remove(&mut self, network: &NetworkId, key: &str) {
+        if let Some(keys) = self.0.get_mut(network) {
+            keys.remove(key);
         }
     }
 
@@ -41,14 +42,14 @@ impl PreviousAssignments {
         self.0.remove(network);
     }
 
-    /// Returns the names of the oldest assignments that must be evicted to make room for `name`.
-    pub(crate) fn surplus(&self, network: &NetworkId, name: &Name) -> Vec<String> {
-        let Some(names) = self.0.get(network).filter(|names| names.len() >= MAX_PER_NETWORK) else { return Vec::new() };
-        let mut others: Vec<_> = names.iter().filter(|(other, _)| *other != name.as_str()).collect();
+    /// Returns the keys of the oldest assignments that must be evicted to make room for `key`.
+    pub(crate) fn surplus(&self, network: &NetworkId, key: &str) -> Vec<String> {
+        let Some(keys) = self.0.get(network).filter(|keys| keys.len() >= MAX_PER_NETWORK) else { return Vec::new() };
+        let mut others: Vec<_> = keys.iter().filter(|(other, _)| *other != key).collect();
         let surplus = (others.len() + 1).saturating_sub(MAX_PER_NETWORK).min(MAX_EVICTIONS);
         if surplus > 0 {
             others.select_nth_unstable_by_key(surplus - 1, |(_, assignment)| assignment.left);
         }
-        others.into_iter().take(surplus).map(|(name, _)| name.clone()).collect()
+        others.into_iter().take(surplus).map(|(key, _)| key.clone()).collect()
     }
 }

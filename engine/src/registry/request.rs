@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::registry::Registry;
+use crate::schema::sticky::Holder;
 use crate::system::now;
 use crate::this_host::ThisHost;
 use model::request::EndpointSpec;
@@ -25,6 +26,14 @@ pub(crate) struct EndpointRequest {
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
     pub(crate) container: Container,
+    /// The containers that Docker may be connecting. See [`crate::registry::docker_assignments`].
+    pub(crate) candidates: Vec<Container>,
+    /// See [`Endpoint::fingerprint`].
+    pub(crate) fingerprint: u32,
+    /// The address from which to derive the DHCP client identifier, unless a MAC address is requested.
+    pub(crate) client_id: Option<MacAddr>,
+    /// The IPv4 address of the container's previous lease, which the DHCP server is asked for.
+    pub(crate) previous_ip: Option<Ipv4Addr>,
     /// The IPv4 prefix length from the DHCP lease.
     pub(crate) prefix: Option<u8>,
     /// The MTU from the DHCP lease.
@@ -58,9 +67,13 @@ impl EndpointRequest {
             publish: spec.publish.clone(),
             aliases: parse_aliases(&spec.aliases)?,
             container: spec.container.clone(),
-            prefix: None,
-            mtu: None,
+            ..Self::default()
         })
+    }
+
+    /// Describes the container for which the endpoint is requested.
+    pub(crate) fn holder(&self) -> Holder {
+        Holder::new(self.name.as_ref(), self.owner.as_ref(), &self.aliases, &self.container)
     }
 
     /// Builds the record of a new endpoint on `host` with the allocated addresses `ep_iface`.
@@ -93,6 +106,8 @@ impl EndpointRequest {
             aliases: self.aliases,
             container: self.container,
             fixed: false,
+            static_mac: false,
+            fingerprint: self.fingerprint,
             created: now(),
         }
     }
@@ -255,7 +270,7 @@ fn shares_l2_segment(other: &Network, network: &Network) -> bool {
 /// Returns the endpoint that uses `mac` on `network` or on another network with the same parent.
 ///
 /// The kernel rejects duplicate MAC addresses among a parent's macvlans (`macvlan_addr_busy` in drivers/net/macvlan.c).
-pub(super) fn mac_holder<'a>(
+pub(crate) fn mac_holder<'a>(
     registry: &'a Registry,
     network: &Network,
     mac: MacAddr,

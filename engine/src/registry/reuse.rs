@@ -4,15 +4,15 @@ use crate::locks::{LockGuard, Locks};
 use crate::registry::Registry;
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::request::EndpointRequest;
-use crate::schema::sticky;
-use model::{EndpointId, EndpointInterface, Name, Network};
+use crate::schema::sticky::Holder;
+use model::{EndpointId, EndpointInterface, Network};
 
 /// Returns the departed endpoints whose addresses satisfy `request`.
 ///
 /// An endpoint with the same name comes first, so that a recreated container keeps its addresses.
-fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest, name: &Name) -> Vec<EndpointId> {
-    let name = sticky::stable_name(Some(name), request.owner.as_ref(), &request.aliases);
-    let is_same = |entry: &OutboxEntry| name.is_some() && sticky::name_of(&entry.departed) == name;
+fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest) -> Vec<EndpointId> {
+    let holder = request.holder();
+    let is_same = |entry: &OutboxEntry| holder.is_same(&Holder::of(&entry.departed));
     let is_static = request.ip.is_some() || request.ip6.is_some();
     let fits = |entry: &&OutboxEntry| {
         let iface = &entry.departed.ep_iface;
@@ -39,10 +39,9 @@ pub(crate) fn reuse_addresses<'a>(
     locks: &'a Locks,
     network: &Network,
     request: &EndpointRequest,
-    name: &Name,
 ) -> Option<Reused<'a>> {
     // Skip locked entries, because a flush may be releasing their addresses.
-    let (id, lock) = reusable(registry, network, request, name).into_iter().find_map(|id| {
+    let (id, lock) = reusable(registry, network, request).into_iter().find_map(|id| {
         let lock = locks.try_endpoint(&id)?;
         Some((id, lock))
     })?;

@@ -1,22 +1,35 @@
 //! Maps container runtime networks to the Trunkline networks that they use.
 
+pub(crate) use crate::registry::runtimes::{Binding, generated_name, label, name_label};
+
+use crate::Error;
 use crate::registry::Registry;
-use model::{Network, NetworkId, Runtime};
-use serde::{Deserialize, Serialize};
+use model::{Container, Name, Network, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// A persisted mapping from a runtime's network ID to a Trunkline network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Binding {
-    pub(crate) engine: Runtime,
-    pub(crate) id: String,
-    pub(crate) network: NetworkId,
+/// Returns the name of the runtime's network `id`, which maps to `network`, if it has been recorded.
+pub(crate) fn runtime_name(registry: &Registry, runtime: Runtime, id: &str, network: &Network) -> Option<Name> {
+    match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
+        Some(binding) => binding.name.clone(),
+        None => Container::field(network.labels.get(&name_label(runtime))?),
+    }
 }
 
-/// Returns the key of the network label that holds the runtime's network ID.
-pub(crate) fn label(engine: Runtime) -> String {
-    format!("{engine}.network")
+/// Copies the name of `recorded`, and the label with its Docker name, to the registry's copy of the network.
+///
+/// Fails without changing anything if another network has the name.
+pub(crate) fn adopt_names(registry: &mut Registry, recorded: &Network) -> Result<(), Error> {
+    let Some(known) = registry.networks.get(&recorded.id) else { return Ok(()) };
+    if known.name != recorded.name {
+        registry.addresses.rename_network(&known.name, &recorded.name)?;
+        registry.networks.rename(&recorded.id, &recorded.name);
+    }
+    let label = recorded.labels.get_key_value(&name_label(Runtime::Docker));
+    if let (Some(known), Some((key, name))) = (registry.networks.get_mut(&recorded.id), label) {
+        known.labels.insert(key.clone(), name.clone());
+    }
+    Ok(())
 }
 
 /// Returns an error message with a hint if a runtime's network uses `network`.
@@ -29,14 +42,16 @@ pub(crate) fn runtime_usage(
 ) -> Option<String> {
     let here = |(engine, id): (Runtime, &String)| (engine, id.clone(), String::new());
     let bound =
-        registry.runtimes.bindings().iter().find(|(_, id)| **id == network.id).map(|((engine, id), _)| (*engine, id));
+        registry.runtimes.bindings().values().find(|bound| bound.network == network.id).map(|b| (b.engine, &b.id));
     let labeled = || {
         let id = network.labels.get(&label(Runtime::Docker))?;
         Some((Runtime::Docker, id.clone(), origin_suffix(registry, network)))
     };
     let defined = || podman_networks.get(network.name.as_str()).map(|name| here((Runtime::Podman, name)));
     let (engine, id, at) = bound.map(here).or_else(labeled).or_else(defined)?;
-    let name = if engine == Runtime::Podman { &id } else { id.get(..12).unwrap_or(&id) };
+    let known = runtime_name(registry, engine, &id, network);
+    let fallback = if engine == Runtime::Podman { &id } else { id.get(..12).unwrap_or(&id) };
+    let name = known.as_ref().map_or(fallback, Name::as_str);
     Some(format!(
         "is in use by {product} network {name}{at}; hint: remove it with `{engine} network rm {name}`, or run \
          `trunkline network rm --force {}` if it no longer exists in {product}",

@@ -1,15 +1,42 @@
 //! The objects that container runtimes hold on this host.
 
 use crate::registry::pools::{PendingPool, PendingPools};
-use model::{EndpointId, Handoff, NetworkId, Runtime};
+use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// A persisted mapping from a runtime's network ID to a Trunkline network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binding {
+    pub(crate) engine: Runtime,
+    pub(crate) id: String,
+    pub(crate) network: NetworkId,
+    /// The runtime's name of the network, once it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) name: Option<Name>,
+}
+
+/// Returns the key of the network label that holds the runtime's network ID.
+pub(crate) fn label(runtime: Runtime) -> String {
+    format!("{runtime}.network")
+}
+
+/// Returns the key of the network label that holds the runtime's network name.
+pub(crate) fn name_label(runtime: Runtime) -> String {
+    format!("{runtime}.name")
+}
+
+/// Returns the name that a network created for the runtime's network `id` has until its real name is known.
+pub(crate) fn generated_name(runtime: Runtime, id: &str) -> String {
+    format!("{runtime}-{}", id.get(..12).unwrap_or(id))
+}
 
 /// Endpoint handoffs, pending address pools and network bindings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RuntimeObjects {
     handoffs: BTreeMap<EndpointId, Handoff>,
     pools: PendingPools,
-    bindings: BTreeMap<(Runtime, String), NetworkId>,
+    bindings: BTreeMap<(Runtime, String), Binding>,
 }
 
 impl RuntimeObjects {
@@ -51,12 +78,20 @@ impl RuntimeObjects {
     }
 
     /// Returns the network that each runtime network ID maps to.
-    pub(crate) fn bindings(&self) -> &BTreeMap<(Runtime, String), NetworkId> {
+    pub(crate) fn bindings(&self) -> &BTreeMap<(Runtime, String), Binding> {
         &self.bindings
     }
 
-    pub(crate) fn bind(&mut self, runtime: Runtime, id: &str, network: NetworkId) {
-        self.bindings.insert((runtime, id.to_owned()), network);
+    pub(crate) fn bind(&mut self, binding: Binding) {
+        self.bindings.insert((binding.engine, binding.id.clone()), binding);
+    }
+
+    /// Returns whether Docker knows `network` as `name`, or whether `name` was generated for it.
+    pub(super) fn is_docker_name(&self, network: &Network, name: &str) -> bool {
+        let has_name = |binding: &Binding| binding.name.as_ref().is_some_and(|own| own.as_str() == name);
+        self.bindings.values().any(|binding| binding.network == network.id && has_name(binding))
+            || network.labels.get(&name_label(Runtime::Docker)).is_some_and(|own| own == name)
+            || network.labels.get(&label(Runtime::Docker)).is_some_and(|id| generated_name(Runtime::Docker, id) == name)
     }
 
     pub(crate) fn unbind(&mut self, runtime: Runtime, id: &str) {

@@ -1,12 +1,16 @@
-//! Gives a recreated endpoint the addresses that it previously had under the same name.
+//! Gives a recreated endpoint the addresses that its container had before.
 
 use crate::registry::Registry;
+use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::request::{EndpointRequest, mac_holder};
 use crate::schema;
 use crate::schema::sticky;
-use crate::schema::sticky::{Departure, PreviousAssignment};
-use model::{Endpoint, Name, Network, NetworkId, Timestamp};
+use crate::schema::sticky::{Departure, Holder, PreviousAssignment};
+use model::{Endpoint, MacAddr, Network, NetworkId, Runtime, Timestamp};
 use std::net::IpAddr;
+
+/// The maximum number of a container's own older records that one removal deletes.
+const MAX_SUPERSEDED: usize = 4;
 
 /// Builds the assignment record to store when `endpoint` is removed. Returns `None` if its addresses are not sticky.
 pub(crate) fn departure(
@@ -15,9 +19,22 @@ pub(crate) fn departure(
     endpoint: &Endpoint,
     now: Timestamp,
 ) -> Option<Departure> {
-    let (name, assignment) = sticky::assignment_of(network, endpoint, now)?;
-    let evicted = registry.previous_assignments.surplus(&network.id, &name);
-    Some(Departure { name, assignment, evicted })
+    let (key, assignment) = sticky::assignment_of(network, endpoint, now)?;
+    let holder = Holder::of(endpoint);
+    // A record that was written while the endpoint existed belongs to another replica.
+    let is_superseded = |(other_key, other): &(&str, &PreviousAssignment)| {
+        let is_same_place = |old: &Holder| (&old.host, &old.ifname) == (&holder.host, &holder.ifname);
+        let is_older = |old: &Holder| is_same_place(old) && other.left <= endpoint.created;
+        *other_key != key
+            && other.belongs_to(other_key, &holder)
+            && other.holder.as_ref().map_or(other.addresses == assignment.addresses, is_older)
+    };
+    let superseded = registry.previous_assignments.on(&network.id).filter(is_superseded).take(MAX_SUPERSEDED);
+    let mut evicted: Vec<String> = superseded.map(|(key, _)| key.to_owned()).collect();
+    if evicted.is_empty() {
+        evicted = registry.previous_assignments.surplus(&network.id, &key);
+    }
+    Some(Departure { key, assignment, evicted })
 }
 
 /// Adds a committed assignment record to the registry, unless its network was removed.
@@ -49,7 +66,7 @@ pub(crate) fn load_previous_assignments<'a>(
         if !registry.previous_assignments.put(&network.id, name, assignment) {
             continue;
         }
-        for address in addresses {
+        for address in addresses.into_iter().filter(|address| !is_leased(network, *address)) {
             match fixed {
                 true => registry.addresses.allocator_mut().deprioritize(&network.name, address),
                 false => registry.addresses.allocator_mut().mark_released(&network.name, address),
@@ -58,32 +75,67 @@ pub(crate) fn load_previous_assignments<'a>(
     }
 }
 
-/// Returns the previous assignment of the requested endpoint, if one is recorded.
+/// Returns whether a DHCP server assigns `address`.
+pub(crate) fn is_leased(network: &Network, address: IpAddr) -> bool {
+    network.settings.dhcp && address.is_ipv4()
+}
+
+/// Returns the best previous assignment of the requested endpoint among those that `is_usable` accepts.
 pub(crate) fn previous_assignment<'a>(
     registry: &'a Registry,
     network: &Network,
-    name: &Name,
     request: &EndpointRequest,
+    is_usable: impl Fn(&PreviousAssignment) -> bool,
 ) -> Option<&'a PreviousAssignment> {
-    registry
-        .previous_assignments
-        .get(&network.id, sticky::stable_name(Some(name), request.owner.as_ref(), &request.aliases)?)
+    let holder = request.holder();
+    if holder.runtime == Some(Runtime::Docker) {
+        let is_usable = |assignment: &PreviousAssignment| !assignment.fixed && is_usable(assignment);
+        return docker_assignment(registry, network, &request.candidates, request.fingerprint, is_usable);
+    }
+    holder.container.name.as_ref()?;
+    let local_host = registry.this_host.as_ref().map(|(id, _)| id);
+    let closeness = |old: &Holder| {
+        let is_same_container = old.container.id.is_some() && old.container.id == holder.container.id;
+        (is_same_container, old.host.as_ref() == local_host, old.ifname == holder.ifname)
+    };
+    let own = registry.previous_assignments.on(&network.id).filter(|(key, old)| old.belongs_to(key, &holder));
+    let usable = own.map(|(_, assignment)| assignment).filter(|assignment| is_usable(assignment));
+    usable.max_by_key(|assignment| (assignment.holder.as_ref().map(closeness), assignment.left))
 }
 
-/// Fills unset addresses in `request` from the previous assignment, if they are free. Returns whether it changed.
+/// Returns the previous assignment from which [`request_previous_addresses`] would restore addresses.
+pub(crate) fn restorable_assignment<'a>(
+    registry: &'a Registry,
+    network: &Network,
+    request: &EndpointRequest,
+) -> Option<&'a PreviousAssignment> {
+    let is_available = |address: &IpAddr| {
+        request.addresses().contains(address)
+            || !is_leased(network, *address) && registry.addresses.allocator().is_allocatable(&network.name, *address)
+    };
+    let is_usable = |old: &PreviousAssignment| old.addresses.is_empty() || old.addresses.iter().any(is_available);
+    previous_assignment(registry, network, request, is_usable)
+}
+
+/// Returns the assignment's MAC address if an endpoint may use it.
 ///
-/// Any writer of the shared store can forge these records. Only dynamically allocatable IP addresses and locally
-/// administered MAC addresses (IEEE 802) are therefore restored, so a record cannot impersonate a physical NIC.
+/// Any writer of the shared store can forge these records. Only a locally administered address (IEEE 802) is therefore
+/// restored, so a record cannot impersonate a physical NIC.
+pub(crate) fn previous_mac(registry: &Registry, network: &Network, assignment: &PreviousAssignment) -> Option<MacAddr> {
+    assignment.mac.filter(|mac| mac.is_local() && mac_holder(registry, network, *mac).is_none())
+}
+
+/// Fills unset addresses in `request` from the previous assignment, if they are free for dynamic allocation. Returns
+/// whether it changed.
 pub(crate) fn request_previous_addresses(
     registry: &Registry,
     network: &Network,
-    name: &Name,
     request: &mut EndpointRequest,
 ) -> bool {
-    let Some(assignment) = previous_assignment(registry, network, name, request).cloned() else { return false };
+    let Some(assignment) = restorable_assignment(registry, network, request) else { return false };
     let original = (request.ip, request.ip6, request.mac);
     let mut all_match = true;
-    for address in assignment.addresses {
+    for &address in &assignment.addresses {
         let requested = if address.is_ipv4() { request.ip.map(IpAddr::V4) } else { request.ip6.map(IpAddr::V6) };
         match (requested, address) {
             (Some(requested), _) => all_match &= requested == address,
@@ -93,8 +145,8 @@ pub(crate) fn request_previous_addresses(
         }
     }
     // The MAC address may be derived from an IP address, so restore it only if all IP addresses match.
-    let mac = assignment.mac.filter(|mac| all_match && request.mac.is_none() && mac.is_local());
-    let mac = mac.filter(|mac| mac_holder(registry, network, *mac).is_none());
-    request.mac = request.mac.or(mac);
+    if all_match && request.mac.is_none() {
+        request.mac = previous_mac(registry, network, assignment);
+    }
     original != (request.ip, request.ip6, request.mac)
 }

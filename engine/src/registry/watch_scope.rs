@@ -94,7 +94,7 @@ pub(crate) fn cluster_prefixes(local_host: &HostId, subscriptions: &[Subscriptio
 /// Returns the additional prefixes that a host watches while it uses `network`.
 pub(crate) fn network_prefixes(network: &Network, local_host: &HostId, subscriptions: &[Subscription]) -> Vec<String> {
     let subscribed = subscriptions.iter().filter_map(|prefix| prefix(local_host, Some(network)));
-    let assignments = (!network.settings.dhcp).then(|| sticky::prefix(&network.id));
+    let assignments = [sticky::prefix(&network.id)];
     let claims = schema::claim_prefixes(network).into_iter();
     // The endpoint prefix must come last, because `covers_network` treats it as proof that the others are watched.
     claims.chain(subscribed).chain(assignments).chain([endpoints_prefix(&network.id)]).collect()

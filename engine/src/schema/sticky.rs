@@ -1,10 +1,12 @@
-//! Records the addresses of removed endpoints in `former/<nid>/<name>/`, so that recreated endpoints can reuse them.
+//! Records the addresses of removed endpoints in `former/<nid>/<address>/`, so that a recreated container can reuse
+//! them.
 //!
-//! Each record is written with its endpoint's removal and is only a hint to the allocator. Docker endpoints have no
-//! stable name, so they are keyed by address, which preserves the release order across daemon restarts.
+//! Each record is written with its endpoint's removal and is only a hint to the allocator. Records are keyed by address
+//! because one name can have several: on different hosts, for different interfaces, or for the replicas of a job.
+//! Records of earlier versions have no holder, and are keyed by the container's name.
 
 use crate::schema;
-use model::{Endpoint, MacAddr, Name, NameKind, Network, NetworkId, Owner, Runtime, Timestamp};
+use model::{Container, Endpoint, HostId, MacAddr, Name, Network, NetworkId, Owner, Runtime, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use store::Txn;
@@ -25,12 +27,78 @@ pub(crate) struct PreviousAssignment {
     pub(crate) fixed: bool,
     /// When the endpoint was removed, by its host's clock.
     pub(crate) left: Timestamp,
+    /// When the endpoint was created, by its host's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) created: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) holder: Option<Holder>,
 }
 
-/// A removed endpoint's assignment, and the names of the older assignments that it evicts.
+/// The container that held an assignment, or that asks for one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Holder {
+    /// `None` for `trunkline run` and for namespaces that were attached through the API.
+    pub(crate) runtime: Option<Runtime>,
+    /// The container. Its name is set only if it stays the same when the container is recreated.
+    pub(crate) container: Container,
+    pub(crate) host: Option<HostId>,
+    pub(crate) ifname: String,
+    /// See [`Endpoint::fingerprint`].
+    pub(crate) fingerprint: u32,
+}
+
+impl Holder {
+    /// Describes the container of an endpoint called `name`. The host and the fingerprint are left unset.
+    pub(crate) fn new(name: Option<&Name>, owner: Option<&Owner>, aliases: &[Name], container: &Container) -> Self {
+        let runtime = owner.map(|owner| owner.engine);
+        let name = match runtime {
+            Some(Runtime::Docker) => container.name.as_ref(),
+            // Some CNI runtimes pass only aliases, or only a container ID, which is then the endpoint's name.
+            Some(_) => container.name.as_ref().or(aliases.first()).or(name),
+            None => name.or(container.name.as_ref()),
+        };
+        let name = name.filter(|name| !is_generated(name.as_str())).cloned();
+        let ifname = owner.map(|owner| owner.ifname.clone()).unwrap_or_default();
+        let container = Container { name, hostname: None, ..container.clone() };
+        Self { runtime, container, host: None, ifname, fingerprint: 0 }
+    }
+
+    /// Describes the container of an existing endpoint.
+    pub(crate) fn of(endpoint: &Endpoint) -> Self {
+        let holder = Self::new(Some(&endpoint.name), endpoint.owner.as_ref(), &endpoint.aliases, &endpoint.container);
+        Self { host: Some(endpoint.host.clone()), fingerprint: endpoint.fingerprint, ..holder }
+    }
+
+    /// Returns whether both have the same identity, which consists of the runtime, namespace, name and group.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let (a, b) = (&self.container, &other.container);
+        a.name.is_some()
+            && (self.runtime, &a.name, &a.namespace, &a.group) == (other.runtime, &b.name, &b.namespace, &b.group)
+    }
+
+    /// Returns the identity as a string, or `None` if the container has no stable name.
+    pub(crate) fn identity(&self) -> Option<String> {
+        let Container { name, namespace, group, .. } = &self.container;
+        let [namespace, group] = [namespace, group].map(|part| part.as_ref().map_or("", Name::as_str));
+        let runtime = self.runtime.map(|runtime| runtime.to_string()).unwrap_or_default();
+        Some(format!("{runtime}/{namespace}/{}/{group}", name.as_ref()?))
+    }
+}
+
+impl PreviousAssignment {
+    /// Returns whether this record, which is stored under `key`, belongs to a container with `holder`'s identity.
+    pub(crate) fn belongs_to(&self, key: &str, holder: &Holder) -> bool {
+        match &self.holder {
+            Some(recorded) => recorded.is_same(holder),
+            None => holder.container.name.as_ref().is_some_and(|name| name.as_str() == key),
+        }
+    }
+}
+
+/// A removed endpoint's assignment, and the keys of the older assignments that it evicts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Departure {
-    pub(crate) name: Name,
+    pub(crate) key: String,
     pub(crate) assignment: PreviousAssignment,
     pub(crate) evicted: Vec<String>,
 }
@@ -40,27 +108,10 @@ pub(crate) fn prefix(network: &NetworkId) -> String {
     format!("{PREVIOUS_ASSIGNMENTS}{network}/")
 }
 
-/// Parses the network ID and endpoint name from an assignment's key.
+/// Parses the network ID and the last segment of an assignment's key.
 pub(crate) fn parse_key(key: &str) -> Option<(NetworkId, &str)> {
     let (network, name) = key.strip_prefix(PREVIOUS_ASSIGNMENTS)?.strip_suffix('/')?.split_once('/')?;
     Some((network.parse().ok()?, name))
-}
-
-/// Returns the name that identifies an endpoint when it is recreated, or `None` if it has no stable name.
-///
-/// Runtimes name endpoints by ID and pass the container name as the first alias. Docker provides it too late or never.
-pub(crate) fn stable_name<'a>(name: Option<&'a Name>, owner: Option<&Owner>, aliases: &'a [Name]) -> Option<&'a Name> {
-    let own = name.filter(|name| !is_generated(name.as_str()));
-    match owner.map(|owner| owner.engine) {
-        Some(Runtime::Docker) => None,
-        Some(_) => aliases.first().or(own),
-        None => own,
-    }
-}
-
-/// Returns the [`stable_name`] of an existing endpoint.
-pub(crate) fn name_of(endpoint: &Endpoint) -> Option<&Name> {
-    stable_name(Some(&endpoint.name), endpoint.owner.as_ref(), &endpoint.aliases)
 }
 
 /// Returns whether `name` was generated from an endpoint or sandbox ID.
@@ -69,29 +120,31 @@ fn is_generated(name: &str) -> bool {
     digits.is_some_and(|digits| digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Returns the name and assignment to record when `endpoint` is removed.
-///
-/// Returns `None` if there is no name to use as the key, or if a DHCP server manages the addresses.
+/// Returns the key and assignment to record when `endpoint` is removed, or `None` if it cannot be recognized again.
 pub(crate) fn assignment_of(
     network: &Network,
     endpoint: &Endpoint,
     now: Timestamp,
-) -> Option<(Name, PreviousAssignment)> {
+) -> Option<(String, PreviousAssignment)> {
+    let holder = Holder::of(endpoint);
+    if holder.container.name.is_none() && holder.runtime != Some(Runtime::Docker) {
+        return None;
+    }
     let addresses: Vec<IpAddr> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-    let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
-    let by_address = || Name::new(NameKind::Endpoint, &addresses.first()?.to_string().replace(':', "-")).ok();
-    let name = name_of(endpoint).cloned().or_else(|| by_address().filter(|_| is_docker))?;
-    let assignment =
-        PreviousAssignment { schema: 1, addresses, mac: endpoint.ep_iface.mac, fixed: endpoint.fixed, left: now };
-    (!network.settings.dhcp).then_some((name, assignment))
+    let mac = endpoint.ep_iface.mac.filter(|_| !endpoint.static_mac);
+    // A DHCP server can give the IP address to another container at any time.
+    let by_mac = mac.filter(|_| network.settings.dhcp || addresses.is_empty()).map(|mac| mac.to_string());
+    let key = by_mac.or_else(|| addresses.first().map(IpAddr::to_string))?.replace(':', "-");
+    let (fixed, created) = (endpoint.fixed, Some(endpoint.created));
+    Some((key, PreviousAssignment { schema: 1, addresses, mac, fixed, left: now, created, holder: Some(holder) }))
 }
 
 /// Extends `txn` to write the assignment in `departure` and delete the evicted ones.
 pub(crate) fn add(txn: Txn, network: &NetworkId, departure: Option<&Departure>) -> Txn {
-    let Some(Departure { name, assignment, evicted }) = departure else { return txn };
-    let key = |name: &str| format!("{}{name}/", prefix(network));
-    let txn = txn.put(key(name.as_str()), schema::json(assignment));
-    evicted.iter().fold(txn, |txn, name| txn.delete(key(name)))
+    let Some(departure) = departure else { return txn };
+    let key = |segment: &str| format!("{}{segment}/", prefix(network));
+    let txn = txn.put(key(&departure.key), schema::json(&departure.assignment));
+    departure.evicted.iter().fold(txn, |txn, segment| txn.delete(key(segment)))
 }
 
 #[cfg(test)]
@@ -100,7 +153,7 @@ mod tests {
 
     #[test]
     fn stable_name_depends_on_runtime_and_ignores_generated_names() {
-        let name = |text: &str| Name::new(NameKind::Endpoint, text).unwrap();
+        let name = |text: &str| Container::field(text).unwrap();
         let owner = |engine| Some(Owner { engine, container: "0123".into(), ifname: "eth0".into() });
         let (podman, docker, cni) = (owner(Runtime::Podman), owner(Runtime::Docker), owner(Runtime::Cni));
         let (generated, aliases) = (name("ep-0123456789ab"), [name("web"), name("www")]);
@@ -116,7 +169,8 @@ mod tests {
             (name("0123"), &cni, &aliases, Some("web")),
             (name("0123"), &cni, &[], Some("0123")),
         ] {
-            assert_eq!(stable_name(Some(&own), owner.as_ref(), aliases).map(Name::as_str), expected, "{own} {owner:?}");
+            let holder = Holder::new(Some(&own), owner.as_ref(), aliases, &Container::default());
+            assert_eq!(holder.container.name.as_ref().map(Name::as_str), expected, "{own} {owner:?}");
         }
     }
 }

@@ -20,6 +20,7 @@ mod endpoints;
 mod faults;
 mod handoff;
 mod hostile_store;
+mod identity;
 mod invalid_records;
 mod networks;
 mod ordering;

@@ -110,9 +110,9 @@ fn docker_static_addresses_are_reused_last_after_restart() {
         stop(&fixture, container, address);
     }
     fixture.reopen();
-    // Unused addresses are allocated first, then released ones in release order.
+    // Unidentified containers get the previous dynamic addresses first, then unused ones.
     let others = ["c", "d", "e", "f"].map(|container| start(&fixture, container, None));
-    assert_eq!(others, ["192.0.2.5", "192.0.2.6", "192.0.2.2", "192.0.2.4"]);
+    assert_eq!(others, ["192.0.2.2", "192.0.2.4", "192.0.2.5", "192.0.2.6"]);
     start(&fixture, "named", Some("192.0.2.3"));
 }
 

@@ -11,25 +11,26 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use ureq_proto::http::Method;
 
-/// Sends a GET request to any HTTP server on a Unix socket, such as Docker, and returns the response body. `timeout`
-/// applies to each read.
+/// Sends a GET request to any HTTP server on a Unix socket, such as Docker, and returns the response body as a stream.
 ///
 /// # Errors
-/// Fails if the connection fails, the response is incomplete, or the status is not 2xx.
-pub fn get(socket: &Path, path: &str, timeout: Duration) -> io::Result<Vec<u8>> {
-    let stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(timeout))?;
-    let mut response = exchange(&stream, &Method::GET, path, &[])?;
-    let mut body = Vec::new();
-    response.by_ref().take(MAX_RESPONSE_BYTES).read_to_end(&mut body)?;
-    match response.status {
-        200..300 => Ok(body),
-        status => Err(io::Error::other(format!("HTTP status {status}: {}", String::from_utf8_lossy(&body).trim()))),
+/// Fails if the response is malformed or the status is not 2xx. The error's kind is `NotFound` for status 404.
+pub fn get(mut stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
+    let (request, parser) = http::encode(&Method::GET, path, &[])?;
+    stream.write_all(&request)?;
+    let response = Response::read_head(stream, parser)?;
+    let status = response.status;
+    if (200..300).contains(&status) {
+        return Ok(response);
     }
+    let mut body = Vec::new();
+    response.take(MAX_ERROR_BYTES).read_to_end(&mut body)?;
+    let kind = if status == 404 { ErrorKind::NotFound } else { ErrorKind::Other };
+    Err(io::Error::new(kind, format!("HTTP status {status}: {}", String::from_utf8_lossy(&body).trim())))
 }
 
-/// Size at which [`get`] truncates a response body.
-const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+/// Size at which [`get`] truncates the body of an error response.
+const MAX_ERROR_BYTES: u64 = 4096;
 
 /// A keep-alive connection to the daemon. Reconnects automatically if the daemon closes it between requests.
 #[derive(Debug)]

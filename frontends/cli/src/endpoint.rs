@@ -41,13 +41,11 @@ impl Row for EndpointView {
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let addresses: Vec<String> = self.addresses.iter().chain(&self.advertised).map(ToString::to_string).collect();
+        let name = self.name.rsplit('/').next();
+        let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).filter(|alias| Some(*alias) != name).collect();
         vec![
             self.id.short().into(),
-            if self.aliases.is_empty() {
-                self.name.clone()
-            } else {
-                format!("{} ({})", self.name, self.aliases.join(","))
-            },
+            if aliases.is_empty() { self.name.clone() } else { format!("{} ({})", self.name, aliases.join(",")) },
             self.network.clone(),
             addresses.join(","),
             self.mac.map(|mac| mac.to_string()).unwrap_or_default(),

@@ -123,6 +123,12 @@ pub struct Arguments {
     pub pod: Option<String>,
     /// The Kubernetes namespace from the `K8S_POD_NAMESPACE` key.
     pub pod_namespace: Option<String>,
+    /// The Nomad job from the `NOMAD_JOB_ID` key.
+    pub job: Option<String>,
+    /// The Nomad task group from the `NOMAD_GROUP_NAME` key.
+    pub job_group: Option<String>,
+    /// The Nomad namespace from the `NOMAD_NAMESPACE` key.
+    pub job_namespace: Option<String>,
 }
 
 impl Arguments {
@@ -142,6 +148,9 @@ impl Arguments {
                 "MAC" => read.mac = Some(value.trim().to_owned()).filter(|mac| !mac.is_empty()),
                 "K8S_POD_NAME" => read.pod = Some(value.trim().to_owned()).filter(|pod| !pod.is_empty()),
                 "K8S_POD_NAMESPACE" => read.pod_namespace = Some(value.trim().to_owned()),
+                "NOMAD_JOB_ID" => read.job = Some(value.trim().to_owned()),
+                "NOMAD_GROUP_NAME" => read.job_group = Some(value.trim().to_owned()),
+                "NOMAD_NAMESPACE" => read.job_namespace = Some(value.trim().to_owned()),
                 _ => {}
             }
         }

@@ -37,6 +37,7 @@ pub fn endpoint_spec(
         None if defines && !has_implicit_routes => Some(Vec::new()),
         None => None,
     };
+    let container = container(&request.container, &arguments);
     Ok(EndpointSpec {
         network: config.network_name()?.to_owned(),
         name: name(&request.container, &request.ifname),
@@ -49,14 +50,20 @@ pub fn endpoint_spec(
         metric: None,
         // Ports are published by the chained `portmap` plugin.
         publish: Vec::new(),
-        aliases: aliases(&arguments, config),
-        container: Container {
-            id: Container::field(&request.container),
-            name: arguments.pod.as_deref().and_then(Container::field),
-            namespace: arguments.pod_namespace.as_deref().and_then(Container::field),
-            hostname: None,
-        },
+        aliases: aliases(&container, config),
+        container,
     })
+}
+
+/// Describes the Kubernetes pod or the Nomad allocation. A pod name takes precedence, because a job can set one.
+fn container(id: &str, arguments: &Arguments) -> Container {
+    let field = |value: &Option<String>| value.as_deref().and_then(Container::sanitized_field);
+    let namespace = field(&arguments.pod_namespace).or_else(|| field(&arguments.job_namespace));
+    let (name, group) = match &arguments.pod {
+        Some(pod) => (Container::field(pod), None),
+        None => (field(&arguments.job), field(&arguments.job_group)),
+    };
+    Container { id: Container::field(id), name, namespace, group, hostname: None }
 }
 
 /// Derives an endpoint name from the container ID, appending the interface name unless it is `eth0`.
@@ -76,10 +83,10 @@ fn name(container: &str, ifname: &str) -> String {
     format!("{}-{hash:016x}", &name[..Name::MAX - 17])
 }
 
-/// Returns the container's human-readable names: its pod name and any aliases from the container runtime.
-fn aliases(arguments: &Arguments, config: &Config) -> Vec<String> {
+/// Returns the container's human-readable names: its pod or job name and any aliases from the container runtime.
+fn aliases(container: &Container, config: &Config) -> Vec<String> {
     let runtime = config.runtime_config.as_ref().and_then(|r| r.aliases.as_ref());
-    arguments.pod.iter().chain(runtime.into_iter().flatten()).cloned().collect()
+    container.name.iter().map(Name::to_string).chain(runtime.into_iter().flatten().cloned()).collect()
 }
 
 /// Returns the first MAC address found in `runtimeConfig`, `args.cni`, `CNI_ARGS` or the top-level `mac` field.
@@ -187,6 +194,21 @@ mod tests {
         let keys = r#", "runtimeConfig": {"aliases": ["db", "primary"]}"#;
         assert_eq!(read("IgnoreUnknown=1;K8S_POD_NAME=web-0", keys).unwrap().aliases, ["web-0", "db", "primary"]);
         assert!(read("K8S_POD_NAME=", "").unwrap().aliases.is_empty());
+    }
+
+    #[test]
+    fn container_is_named_after_pod_or_nomad_job() {
+        let nomad = "NOMAD_JOB_ID=backup/periodic-17;NOMAD_GROUP_NAME=main;NOMAD_NAMESPACE=prod";
+        for (arguments, expected) in [
+            ("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0".to_owned(), [Some("shop"), Some("web-0"), None]),
+            (nomad.to_owned(), [Some("prod"), Some("backup-periodic-17"), Some("main")]),
+            (format!("{nomad};K8S_POD_NAME=db"), [Some("prod"), Some("db"), None]),
+        ] {
+            let EndpointSpec { container: Container { namespace, name, group, .. }, aliases, .. } =
+                read(&arguments, "").unwrap();
+            assert_eq!([&namespace, &name, &group].map(|field| field.as_ref().map(Name::as_str)), expected);
+            assert_eq!(aliases.first().map(String::as_str), expected[1]);
+        }
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub struct Config {
     pub dns_listen: Vec<SocketAddr>,
     /// Directory for the Docker plugin sockets. If `None`, the plugins are served only if systemd passes their sockets.
     pub docker_plugins: Option<PathBuf>,
-    /// Path of the Docker API socket for looking up container names. `None` disables the lookups.
+    /// Path of the Docker API socket for looking up container and network names. `None` disables the lookups.
     pub docker_socket: Option<PathBuf>,
 }
 
@@ -145,6 +145,7 @@ impl Config {
         let run_dir = layers.value(|l| &l.run_dir).unwrap_or_else(|| "/run/trunkline".into());
         let socket = layers.value(|l| &l.socket).unwrap_or_else(|| run_dir.join("trunkline.sock"));
         let default_store = state_dir.join(STORE_FILE);
+        let docker_socket = layers.value(|l| &l.docker_socket).unwrap_or_else(|| "/run/docker.sock".into());
         let public = layers.value(|l| &l.public_socket).unwrap_or_else(|| run_dir.join(api::PUBLIC_SOCKET));
         let store = store::load(layers)?.unwrap_or_else(|| StoreConfig::file(default_store.clone()));
         let local = store.path().map_or(default_store, Path::to_path_buf);
@@ -188,7 +189,7 @@ impl Config {
             metrics,
             dns_listen: dns_listen.unwrap_or_default(),
             docker_plugins: layers.value(|l| &l.docker_plugins),
-            docker_socket: layers.value(|l| &l.docker_socket),
+            docker_socket: Some(docker_socket).filter(|path| path != Path::new("none")),
         })
     }
 

@@ -1,19 +1,27 @@
 //! Serves each Docker plugin on a separate socket, which is inherited from systemd or created in Docker's plugin
 //! directory.
 
+mod client;
+pub(crate) mod names;
+mod starting;
+pub(crate) mod watch;
+
+use crate::docker::names::DockerNames;
 use crate::listen::{self, Socket, SocketFile};
 use crate::{Error, app::App};
-use ::docker::{CONTENT_TYPE, Plugin};
+use ::docker::{CONTENT_TYPE, Lookup, Plugin};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use engine::Engine;
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The plugins' listening sockets.
 pub(crate) type Sockets = BTreeMap<Plugin, UnixListener>;
@@ -35,14 +43,16 @@ pub(crate) fn sockets(directory: &Path, inherited: Sockets) -> Result<(Sockets, 
 }
 
 /// Returns the router for one plugin. Docker's plugin protocol uses only POST.
-pub(crate) fn router(app: App, plugin: Plugin) -> Router {
-    let handler =
-        async move |State(app): State<App>, method: Method, uri: Uri, body| handle(&app, plugin, &method, &uri, body);
+pub(crate) fn router(app: App, names: Option<Arc<DockerNames>>, plugin: Plugin) -> Router {
+    let handler = async move |State(app): State<App>, method: Method, uri: Uri, body| {
+        handle(&app, names.as_deref(), plugin, &method, &uri, body)
+    };
     Router::new().fallback(handler).layer(DefaultBodyLimit::max(api::MAX_BODY)).with_state(app)
 }
 
 fn handle(
     app: &App,
+    names: Option<&DockerNames>,
     plugin: Plugin,
     method: &Method,
     uri: &Uri,
@@ -55,8 +65,9 @@ fn handle(
         Ok(body) => body,
         Err(error) => return (error.status(), error.body_text()).into_response(),
     };
+    let lookup = names.map(|names| names as &dyn Lookup);
     // A panic does not poison the engine's locks, so the daemon can keep serving requests.
-    let response = catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, plugin, uri.path(), &body)));
+    let response = catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, lookup, plugin, uri.path(), &body)));
     match response {
         Ok(docker::Response::Body(body)) => {
             (StatusCode::OK, [(header::CONTENT_TYPE, CONTENT_TYPE)], Body::from(body)).into_response()
@@ -67,4 +78,12 @@ fn handle(
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }
+}
+
+/// Starts looking up names through Docker's API `socket`. The lookups stop when the [`watch::Watcher`] is dropped.
+pub(crate) fn start_names(engine: Arc<Engine>, socket: PathBuf) -> Result<(Arc<DockerNames>, watch::Watcher), Error> {
+    let (names, messages) = DockerNames::new(engine, socket);
+    let names = Arc::new(names);
+    let watcher = watch::Watcher::start(Arc::clone(&names), messages);
+    Ok((names, watcher.map_err(|source| Error::Server { operation: "start the Docker name watcher", source })?))
 }

@@ -14,7 +14,6 @@ mod cni;
 pub mod config;
 mod dns_feed;
 mod docker;
-mod docker_names;
 mod error;
 mod events;
 mod export;

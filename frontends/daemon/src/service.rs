@@ -6,7 +6,7 @@ use crate::gossip;
 use crate::listen::{self, Socket, SocketFile};
 use crate::metrics::{InstrumentedStore, Metrics};
 use crate::serve::{Limits, Server};
-use crate::{Error, dns_feed, docker, docker_names, logs, public, sandbox_logs, vtep};
+use crate::{Error, dns_feed, docker, logs, public, sandbox_logs, vtep};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
 use rustix::process::{Resource, Rlimit};
@@ -127,19 +127,21 @@ fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: 
     let dns_feed =
         dns_feed::start(&runtime, dns_feed, source, stopping.clone()).map_err(server("start the DNS update thread"));
     let dns_feed = dns_feed.inspect_err(|_| engine.stop())?;
-    let docker = config.docker_socket.clone().map(|socket| docker_names::start(Arc::clone(&engine), socket));
-    let docker = docker.transpose().inspect_err(|_| engine.stop())?;
+    let docker_socket = config.docker_socket.clone().filter(|_| !listeners.docker.is_empty());
+    let docker = docker_socket.map(|socket| docker::start_names(Arc::clone(&engine), socket));
+    let (docker_names, docker) = docker.transpose().inspect_err(|_| engine.stop())?.unzip();
     let gossip = resources.vtep.filter(|_| config.is_shared()).map(|vtep| gossip::start(config, vtep, &engine, kernel));
     let gossip = gossip.transpose().inspect_err(|_| engine.stop())?;
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
     let app = App { engine: Arc::clone(&engine), membership, metrics, public: None, stopping };
-    let outcome = runtime.block_on(serve_until_signal(app, stop, listeners, signals, config));
+    let outcome = runtime.block_on(serve_until_signal(app, docker_names, stop, listeners, signals, config));
     if let Some(gossip) = gossip {
         gossip.stop();
     }
     engine.stop();
     // These threads hold references to the engine, and the store stays open until the last reference is dropped.
-    for thread in runtime.block_on(dns_feed).into_iter().flatten().chain(docker) {
+    drop(docker);
+    for thread in runtime.block_on(dns_feed).into_iter().flatten() {
         if thread.join().is_err() {
             tracing::error!("DNS update thread panicked");
         }
@@ -158,14 +160,15 @@ struct Listeners {
 
 async fn serve_until_signal(
     app: App,
+    docker_names: Option<Arc<docker::names::DockerNames>>,
     stop: watch::Sender<bool>,
     listeners: Listeners,
     mut signals: Signals,
     config: &Config,
 ) -> Result<(), Error> {
     let server = |operation| move |source| Error::Server { operation, source };
-    let plugins = listeners.docker.into_iter();
-    let plugins = plugins.map(|(plugin, listener)| (listener, docker::router(app.clone(), plugin), Limits::DOCKER));
+    let router = |plugin| docker::router(app.clone(), docker_names.clone(), plugin);
+    let plugins = listeners.docker.into_iter().map(|(plugin, listener)| (listener, router(plugin), Limits::DOCKER));
     let public = listeners.public.map(|listener| (listener, public::routes(app.clone()), Limits::PUBLIC));
     let api = (listeners.api, app::routes(app.clone()), Limits::API);
     let all = std::iter::once(api).chain(public).chain(plugins).collect();

@@ -11,7 +11,7 @@ use model::DriverKind;
 pub fn parse_requests(body: &[u8]) -> Result<(RuntimeNetwork, Option<PoolId>), Error> {
     let request = network::network(DriverKind::Macvlan, read(body)?)?;
     let endpoint: wire::CreateEndpoint = read(body)?;
-    network::endpoint_request(&endpoint.interface)?;
+    crate::endpoint::endpoint_request(&endpoint.interface)?;
     let address_request: wire::AddressRequest = read(body)?;
     ipam::address(&address_request.address)?;
     let pool = if address_request.pool.is_empty() { None } else { Some(ipam::pool(&address_request.pool)?) };

@@ -3,10 +3,10 @@
 use crate::wire::{
     AddressRequest, AddressResponse, AddressSpaces, EmptyResponse, IpamCapabilities, PoolResponse, RequestPool,
 };
-use crate::{Error, Response, read, response};
+use crate::{Error, Lookup, Response, read, response};
 use engine::{Engine, PoolId, PoolRequest};
 use ipnet::IpNet;
-use model::Runtime;
+use model::{Container, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -15,7 +15,12 @@ pub(crate) const ADDRESS_SPACE: &str = "trunkline";
 /// The `netlabel.Gateway` key from libnetwork.
 const GATEWAY: &str = "com.docker.network.gateway";
 
-pub(crate) fn call(engine: &Engine, method: &str, body: &[u8]) -> Option<Result<Response, Error>> {
+pub(crate) fn call(
+    engine: &Engine,
+    lookup: Option<&dyn Lookup>,
+    method: &str,
+    body: &[u8],
+) -> Option<Result<Response, Error>> {
     Some(match method {
         // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
         // parent's.
@@ -28,7 +33,7 @@ pub(crate) fn call(engine: &Engine, method: &str, body: &[u8]) -> Option<Result<
         })),
         "RequestPool" => request_pool(engine, body),
         "ReleasePool" => release_pool(engine, body),
-        "RequestAddress" => request_address(engine, body),
+        "RequestAddress" => request_address(engine, lookup, body),
         "ReleaseAddress" => release_address(engine, body),
         _ => return None,
     })
@@ -86,15 +91,28 @@ fn release_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     Ok(response(&EmptyResponse {}))
 }
 
-fn request_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+fn request_address(engine: &Engine, lookup: Option<&dyn Lookup>, body: &[u8]) -> Result<Response, Error> {
     let request: AddressRequest = read(body)?;
     let gateway = request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
     let (pool, address) = (pool(&request.pool)?, address(&request.address)?);
-    let found = engine.request_address(Runtime::Docker, &pool, address, gateway)?;
-    if let Some(name) = request.options.get(NAME) {
-        engine.name_address(&pool, found.addr(), name);
-    }
+    let found = if gateway {
+        engine.request_address(Runtime::Docker, &pool, address, true)?
+    } else {
+        let candidates = match (request.options.get(NAME).and_then(|name| Container::field(name)), lookup) {
+            (Some(name), _) => vec![Container { name: Some(name), ..Container::default() }],
+            (None, Some(lookup)) if address.is_none() => returning_containers(engine, lookup, &pool),
+            (None, _) => Vec::new(),
+        };
+        engine.request_container_address(Runtime::Docker, &pool, address, &candidates)?
+    };
     Ok(response(&AddressResponse { address: found.to_string(), data: BTreeMap::new() }))
+}
+
+/// Returns the containers that may be requesting an address from `pool`, if that can affect the address.
+fn returning_containers(engine: &Engine, lookup: &dyn Lookup, pool: &PoolId) -> Vec<Container> {
+    let mut networks = engine.networks_of(Runtime::Docker);
+    networks.retain(|network| network.pools.contains(pool) && network.has_previous_addresses);
+    if networks.is_empty() { Vec::new() } else { lookup.starting_containers(&networks, true) }
 }
 
 fn release_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {

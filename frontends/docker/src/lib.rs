@@ -3,11 +3,12 @@
 //! To create a network, Docker requests a pool, a gateway and then the network. To attach a container, it requests an
 //! address, an endpoint and then a join.
 //!
-//! Handlers must be idempotent, because Docker retries for 30 seconds if a response is lost. They must never call
-//! Docker, which holds locks while it waits for the response. [`call`] is the entry point.
+//! Handlers must be idempotent, because Docker retries for 30 seconds if a response is lost. They call Docker only
+//! through [`Lookup`], because Docker holds locks while it waits for the response. [`call`] is the entry point.
 
 #![forbid(unsafe_code)]
 
+mod endpoint;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -17,9 +18,10 @@ mod wire;
 
 pub use error::Error;
 
-use ::engine::Engine;
-use model::DriverKind;
+use ::engine::{BoundNetwork, Engine};
+use model::{Container, DriverKind};
 use serde::{Serialize, de::DeserializeOwned};
+use std::str::FromStr;
 
 /// The media type of plugin requests and responses.
 pub const CONTENT_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
@@ -59,6 +61,22 @@ impl Plugin {
     }
 }
 
+/// Finds out what plugin requests omit: the names of containers and networks.
+///
+/// The methods are called while Docker waits for a response, so they must give up quickly and cannot fail.
+pub trait Lookup {
+    /// Reports that Docker is creating a network, whose name can be read afterward.
+    fn network_created(&self);
+
+    /// Returns the containers that Docker may be connecting to one of `networks`, or none if that is unknown.
+    ///
+    /// `decides_address` is set if the result selects a previous address, which is worth a longer wait.
+    fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container>;
+
+    /// Records the name of an endpoint's container if it is still unknown.
+    fn name_endpoint(&self, network: &str, endpoint: &str);
+}
+
 /// The response to a plugin request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
@@ -68,8 +86,8 @@ pub enum Response {
     Unknown,
 }
 
-/// Handles a call to a plugin method, such as `/NetworkDriver.Join`.
-pub fn call(engine: &Engine, plugin: Plugin, method: &str, body: &[u8]) -> Response {
+/// Handles a call to a plugin method, such as `/NetworkDriver.Join`. Without `lookup`, containers are anonymous.
+pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method: &str, body: &[u8]) -> Response {
     if method == "/Plugin.Activate" {
         let implements = match plugin {
             Plugin::Network(_) => "NetworkDriver",
@@ -78,8 +96,8 @@ pub fn call(engine: &Engine, plugin: Plugin, method: &str, body: &[u8]) -> Respo
         return response(&wire::Activate { implements: vec![implements] });
     }
     let outcome = match (plugin, method.strip_prefix("/NetworkDriver."), method.strip_prefix("/IpamDriver.")) {
-        (Plugin::Network(kind), Some(method), _) => network::call(engine, kind, method, body),
-        (Plugin::Ipam, _, Some(method)) => ipam::call(engine, method, body),
+        (Plugin::Network(kind), Some(method), _) => network::call(engine, lookup, kind, method, body),
+        (Plugin::Ipam, _, Some(method)) => ipam::call(engine, lookup, method, body),
         _ => None,
     };
     let Some(outcome) = outcome else { return Response::Unknown };
@@ -99,6 +117,10 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
         return Err(Error::NoBody);
     }
     serde_json::from_slice(body).map_err(|error| Error::Body { reason: error.to_string() })
+}
+
+fn parsed<T: FromStr>(field: &'static str, text: &str, expected: &'static str) -> Result<T, Error> {
+    text.parse().map_err(|_| Error::Value { field, value: text.into(), expected })
 }
 
 fn response<T: Serialize>(value: &T) -> Response {

@@ -1,30 +1,21 @@
-//! Docker's remote network driver, which maps Docker networks and endpoints to Trunkline's.
+//! Docker's remote network driver, which maps Docker networks to Trunkline's.
 
 use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
-use crate::wire::{
-    CreateEndpoint, CreateNetwork, DriverCapabilities, EmptyResponse, EndpointResponse, Interface, InterfaceName,
-    InterfaceResponse, IpamData, Join, JoinResponse, OperInfo, Reference, StaticRoute,
-};
-use crate::{Error, Response, read, response};
-use engine::{Engine, JoinedLink, RuntimeEndpoint, RuntimeNetwork};
+use crate::wire::{CreateNetwork, DriverCapabilities, EmptyResponse, IpamData, OperInfo, Reference};
+use crate::{Error, Lookup, Response, endpoint, parsed, read, response};
+use engine::{Engine, RuntimeNetwork};
 use ipnet::IpNet;
 use model::{DriverKind, NetworkSpec, Runtime};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
-use std::str::FromStr;
 
 const DOCKER: Runtime = Runtime::Docker;
 /// Option keys from libnetwork's `netlabel` package.
 const GENERIC: &str = "com.docker.network.generic";
 const INTERNAL: &str = "com.docker.network.internal";
 const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
-const IFNAME: &str = "com.docker.network.endpoint.ifname";
 
-/// Driver option that sets a MAC address, because `docker network connect` has no flag for it.
-const MAC: &str = "mac_address";
-const PORT_MAP: &str = "com.docker.network.portmap";
 /// Driver option that selects an existing Trunkline network.
 const NETWORK: &str = "network";
 /// Driver option that names a newly created Trunkline network.
@@ -32,18 +23,24 @@ const NAME: &str = "name";
 /// Driver option for a gateway outside the subnet, which Docker rejects in `--gateway`.
 const GATEWAY: &str = "gateway";
 
-pub(crate) fn call(engine: &Engine, kind: DriverKind, method: &str, body: &[u8]) -> Option<Result<Response, Error>> {
+pub(crate) fn call(
+    engine: &Engine,
+    lookup: Option<&dyn Lookup>,
+    kind: DriverKind,
+    method: &str,
+    body: &[u8],
+) -> Option<Result<Response, Error>> {
     Some(match method {
         // `GwAllocChecker` is not offered. If Docker's IPAM driver reserves no gateway, it assigns the router's address
         // to the first container, and Docker's DNS does not forward queries for containers without a gateway.
         "GetCapabilities" => Ok(response(&DriverCapabilities { scope: "local", connectivity_scope: "global" })),
-        "CreateNetwork" => create_network(engine, kind, body),
+        "CreateNetwork" => create_network(engine, lookup, kind, body),
         "DeleteNetwork" => delete_network(engine, body),
-        "CreateEndpoint" => create_endpoint(engine, kind, body),
+        "CreateEndpoint" => endpoint::create_endpoint(engine, lookup, kind, body),
         "EndpointOperInfo" => Ok(response(&OperInfo { value: BTreeMap::new() })),
-        "DeleteEndpoint" => delete_endpoint(engine, body),
-        "Join" => join(engine, kind, body),
-        "Leave" => leave(engine, body),
+        "DeleteEndpoint" => endpoint::delete_endpoint(engine, body),
+        "Join" => endpoint::join(engine, lookup, kind, body),
+        "Leave" => endpoint::leave(engine, body),
         "DiscoverNew" | "DiscoverDelete" | "ProgramExternalConnectivity" | "RevokeExternalConnectivity" => {
             Ok(response(&EmptyResponse {}))
         }
@@ -74,9 +71,17 @@ fn flag(options: &Map<String, Value>, key: &str) -> bool {
     }
 }
 
-fn create_network(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Response, Error> {
+fn create_network(
+    engine: &Engine,
+    lookup: Option<&dyn Lookup>,
+    kind: DriverKind,
+    body: &[u8],
+) -> Result<Response, Error> {
     let request = network(kind, read(body)?)?;
     engine.bind_network(DOCKER, &request)?;
+    if let Some(lookup) = lookup {
+        lookup.network_created();
+    }
     Ok(response(&EmptyResponse {}))
 }
 
@@ -162,113 +167,9 @@ fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
     Ok(())
 }
 
-fn parsed<T: FromStr>(field: &'static str, text: &str, expected: &'static str) -> Result<T, Error> {
-    text.parse().map_err(|_| Error::Value { field, value: text.into(), expected })
-}
-
 fn delete_network(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: Reference = read(body)?;
     engine.unbind_network(DOCKER, &request.network)?;
-    Ok(response(&EmptyResponse {}))
-}
-
-fn create_endpoint(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Response, Error> {
-    let request: CreateEndpoint = read(body)?;
-    let published = matches!(request.options.get(PORT_MAP), Some(Value::Array(ports)) if !ports.is_empty());
-    if published && kind != DriverKind::Overlay {
-        tracing::warn!(endpoint = request.endpoint, "{kind} driver does not support port mappings");
-    }
-    let interface = request.interface;
-    let ifname = match request.options.get(IFNAME) {
-        Some(Value::String(name)) => Some(parsed(IFNAME, name, "interface name")?),
-        _ => None,
-    };
-    let option_mac = match request.options.get(MAC) {
-        Some(Value::String(mac)) => Some(parsed(MAC, mac, "MAC address")?),
-        _ => None,
-    };
-    let endpoint_request = endpoint_request(&interface)?;
-    let endpoint_request = RuntimeEndpoint { ifname, mac: endpoint_request.mac.or(option_mac), ..endpoint_request };
-    let assigned = engine.create_endpoint(DOCKER, &request.network, &request.endpoint, &endpoint_request)?;
-    let unless_provided =
-        |given: &str, assigned: Option<String>| assigned.filter(|_| given.is_empty()).unwrap_or_default();
-    // Return addresses only if Docker assigned none; the two sources are never mixed.
-    let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
-    Ok(response(&EndpointResponse {
-        interface: InterfaceResponse {
-            address: unless_provided(
-                &interface.address,
-                assigned.addr.filter(|_| driver_assigned).map(|a| a.to_string()),
-            ),
-            address_ipv6: unless_provided(
-                &interface.address_ipv6,
-                assigned.addrv6.filter(|_| driver_assigned).map(|a| a.to_string()),
-            ),
-            mac: unless_provided(&interface.mac, assigned.mac.map(|m| m.to_string())),
-        },
-    }))
-}
-
-/// Parses the IP and MAC addresses that Docker assigned to an endpoint.
-pub(crate) fn endpoint_request(interface: &Interface) -> Result<RuntimeEndpoint, Error> {
-    fn given<T: FromStr>(field: &'static str, text: &str, expected: &'static str) -> Result<Option<T>, Error> {
-        if text.is_empty() { Ok(None) } else { parsed(field, text, expected).map(Some) }
-    }
-    Ok(RuntimeEndpoint {
-        addr: given("Address", &interface.address, "IPv4 address in CIDR notation")?,
-        addrv6: given("AddressIPv6", &interface.address_ipv6, "IPv6 address in CIDR notation")?,
-        mac: given("MacAddress", &interface.mac, "MAC address")?,
-        ifname: None,
-    })
-}
-
-fn delete_endpoint(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
-    let request: Reference = read(body)?;
-    engine.delete_endpoint(DOCKER, &request.endpoint)?;
-    Ok(response(&EmptyResponse {}))
-}
-
-fn join(engine: &Engine, kind: DriverKind, body: &[u8]) -> Result<Response, Error> {
-    let request: Join = read(body)?;
-    let link = engine.join_endpoint(DOCKER, &request.endpoint, Path::new(&request.sandbox))?;
-    let join = join_response(link);
-    tracing::debug!(%kind, endpoint = request.endpoint, answered = ?join);
-    Ok(response(&join))
-}
-
-/// Builds the `Join` response. If there is no gateway, Docker connects the container to its own bridge as well, unless
-/// `DisableGatewayService` is set.
-fn join_response(link: JoinedLink) -> JoinResponse {
-    let dst_name = link.ifname.map(|name| name.to_string()).unwrap_or_default();
-    // Docker before 29.8 ignores `DstName` and appends its own index to `DstPrefix`.
-    let prefix = dst_name.trim_end_matches(|c: char| c.is_ascii_digit());
-    let dst_prefix = if prefix.is_empty() { "eth" } else { prefix }.to_owned();
-    let mut response = JoinResponse {
-        interface_name: InterfaceName { src_name: link.link, dst_prefix, dst_name },
-        gateway: String::new(),
-        gateway_ipv6: String::new(),
-        static_routes: Vec::new(),
-        disable_gateway_service: false,
-    };
-    for route in link.routes {
-        match (route.via, route.destination.prefix_len(), route.destination) {
-            (Some(via), 0, IpNet::V4(_)) => response.gateway = via.to_string(),
-            (Some(via), 0, IpNet::V6(_)) => response.gateway_ipv6 = via.to_string(),
-            (via, _, destination) => response.static_routes.push(StaticRoute {
-                destination: destination.to_string(),
-                route_type: u8::from(via.is_none()),
-                next_hop: via.map(|v| v.to_string()).unwrap_or_default(),
-            }),
-        }
-    }
-    let has_gateway = !response.gateway.is_empty() || !response.gateway_ipv6.is_empty();
-    response.disable_gateway_service = !has_gateway && !link.allows_runtime_gateway;
-    response
-}
-
-fn leave(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
-    let request: Reference = read(body)?;
-    engine.leave_endpoint(DOCKER, &request.endpoint)?;
     Ok(response(&EmptyResponse {}))
 }
 

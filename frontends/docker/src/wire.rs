@@ -116,6 +116,7 @@ pub(crate) struct OperInfo {
 
 request! {
     Join {
+        network as "NetworkID": String,
         endpoint as "EndpointID": String,
         sandbox as "SandboxKey": String,
     }

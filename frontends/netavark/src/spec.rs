@@ -234,6 +234,7 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
             id: Container::field(&attachment.container_id),
             name: Container::field(&attachment.container_name),
             namespace: None,
+            group: None,
             hostname: attachment.container_hostname.as_deref().and_then(Container::field),
         },
         ip,

@@ -1,7 +1,9 @@
 //! Tests of the Docker plugin with macvlan networks on a single host.
 
-use crate::fixtures::docker::{DockerHost, PLUGINS, lan};
-use testkit::{DhcpServer, DnsServer, Dockerd, TestDaemon, until};
+mod identity;
+
+use crate::fixtures::docker::{DockerHost, lan};
+use testkit::{DhcpServer, DnsServer, until};
 
 const MACVLAN: &str = "network create -d trunkline-macvlan --ipam-driver trunkline";
 
@@ -38,10 +40,10 @@ fn running_container_joins_dual_stack_and_internal_networks() {
         "{MACVLAN} --subnet 192.168.1.0/24 --ip-range 192.168.1.128/25 --gateway 192.168.1.254 --aux-address \
          printer=192.168.1.128 --ipv6 --subnet fd00:1::/64 --gateway fd00:1::254 -o parent=eth0 dual"
     ));
-    // Without `-o name`, the network is named after its Docker ID.
+    // Without `-o name`, the network takes its name from Docker.
     let id = node.docker("network inspect -f {{.Id}} dual");
-    let network = node.json("network ls")[0].clone();
-    assert_eq!(network["name"], format!("docker-{}", &id[..12]));
+    until("the network is named", || node.json("network ls")[0]["name"] == "dual");
+    let network = node.inspect("dual");
     assert_eq!(network["labels"]["docker.network"], id.as_str());
     node.start_container("--net dual --ip6 fd00:1::77", "c0");
     let addresses = node.inside("c0", "ip address show eth0");
@@ -242,6 +244,16 @@ fn move_network_preserves_container_addresses() {
     assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "macvlan");
     node.ping("dynamic", "192.168.1.254");
     node.ok("network rm in-the-way");
+    // An alias must not be split into further arguments.
+    for alias in ["two words", "x\nfixed --alias y"] {
+        node.dockerd
+            .docker_ok(["create", "--name", "odd", "--net", "lan", "--network-alias", alias, "busybox", "true"])
+            .unwrap();
+        let rejected = command.output().unwrap();
+        assert!(String::from_utf8_lossy(&rejected.stderr).contains("an alias of container"), "{rejected:?}");
+        assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "macvlan");
+        node.docker("rm odd");
+    }
     let output = command.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "trunkline-macvlan");
@@ -366,11 +378,7 @@ fn state_stays_consistent_when_either_daemon_restarts() {
 #[test]
 fn container_names_and_aliases_resolve() {
     let (host, _router) = lan();
-    let socket = "/run/docker.sock";
-    let arguments = [&PLUGINS[..], &["--docker-socket", socket]].concat();
-    let daemon = TestDaemon::start_with(&host, &arguments).unwrap();
-    let dockerd = Dockerd::start_with(&host, &["--host", &format!("unix://{socket}")]).unwrap();
-    let node = DockerHost { host: &host, daemon, dockerd };
+    let node = DockerHost::start(&host);
     let _server = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan"));
     node.ok("network create -o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");

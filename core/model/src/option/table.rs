@@ -211,8 +211,8 @@ pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
         key: "name",
         runtimes: "Docker",
         values: "NAME",
-        help: "Name of the Trunkline network to create. Docker does not pass its own network name to plugins, so the \
-               default is `docker-` followed by the short Docker network ID",
+        help: "Name of the Trunkline network to create. Defaults to the Docker network's name, followed by the \
+               hostname if that name is taken",
     },
     RuntimeOption {
         key: "network",

@@ -109,7 +109,10 @@ pub(crate) fn obtain_lease(
     let named = request.name.is_some() || attachment.sandbox.is_some();
     // Unnamed endpoints use the container ID, which is stable across container restarts.
     let identity = request.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
-    let client_id = request.mac.unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
+    let client_id = request
+        .mac
+        .or(request.client_id)
+        .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
     let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
     let hostname = named.then(|| name.to_string());
     let client = LeaseClient { mac, id: client_id, hostname };
@@ -145,7 +148,7 @@ fn obtain_free(
 ) -> Result<Lease, Error> {
     let mut taken = String::new();
     for _ in 0..MAX_ATTEMPTS {
-        let exchange = new_exchange(client.clone(), Goal::Obtain(request.ip), ACQUIRE_TIMEOUT)?;
+        let exchange = new_exchange(client.clone(), Goal::Obtain(request.ip.or(request.previous_ip)), ACQUIRE_TIMEOUT)?;
         let lease = match run_exchange(cx, lan, restrict_to_subnet(exchange, network, request.ip))? {
             Outcome::Lease(lease) => lease,
             failed => return Err(no_lease(&network.name, describe_failure(&failed, &lan.parent))),

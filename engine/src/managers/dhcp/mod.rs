@@ -41,6 +41,11 @@ impl DhcpManager {
         Self { probe, endpoints: Mutex::default() }
     }
 
+    /// Returns the client identifiers of the leases that local endpoints hold.
+    pub(crate) fn client_ids(&self) -> Vec<model::MacAddr> {
+        self.endpoints.lock().values().filter_map(|held| Some(held.lease.as_ref()?.lease.client.id)).collect()
+    }
+
     fn lease(&self, id: &EndpointId) -> Option<HeldLease> {
         self.endpoints.lock().get(id)?.lease.clone()
     }

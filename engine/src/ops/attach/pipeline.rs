@@ -4,6 +4,7 @@ use crate::Error;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::locks::Lock;
 use crate::managers::dhcp::acquire::{release_unused_lease, schedule_renewal};
 use crate::managers::probe::addresses::free_abandoned;
 use crate::managers::set::Managers;
@@ -95,6 +96,9 @@ fn try_attach(
     priority: u32,
 ) -> Result<EndpointView, AttachFailure> {
     let network = prepare(cx, managers, reference, workload)?;
+    // Replicas with one identity must not choose the same DHCP client identifier concurrently.
+    let identity = network.settings.dhcp.then(|| workload.request.holder().identity()).flatten();
+    let _identity_guard = identity.map(|identity| cx.locks.take([Lock::Identity(network.id.clone(), identity)]));
     let id = EndpointId::from_entropy(entropy()?);
     let _guard = cx.locks.endpoint(&id);
     let (request, lease) = acquire_addresses(cx, managers, &network, &id, workload)?;

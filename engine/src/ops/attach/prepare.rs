@@ -12,10 +12,10 @@ use crate::ops::endpoint::detach::{detach, detach_stale};
 use crate::ops::endpoint::links::endpoint_has_link;
 use crate::ops::endpoint::offline_ipam::reusable_mac;
 use crate::ops::endpoint::outbox::drain_outbox;
-use crate::ops::endpoint::sticky::probe_sticky_addresses;
+use crate::ops::endpoint::sticky::{probe_sticky_addresses, restore_dhcp_identity};
 use crate::ops::network::first_use::prepare_network;
 use crate::registry::request::{EndpointRequest, networks_on_segment};
-use crate::schema::sticky;
+use crate::schema::sticky::Holder;
 use ipnet::{Ipv4Net, Ipv6Net};
 use model::{Attachment, Endpoint, EndpointId, Network};
 use std::net::IpAddr;
@@ -74,10 +74,10 @@ fn detach_stale_conflicts(
         let network = registry.network(network)?;
         let inside = registry.endpoints.inside(&attachment.namespace).into_iter().filter(|e| e.network == network.id);
         let inside: Vec<Endpoint> = inside.cloned().collect();
-        let sticky_name = sticky::stable_name(request.name.as_ref(), request.owner.as_ref(), &request.aliases);
+        let holder = request.holder();
         let conflicts = |e: &&Endpoint| {
             request.name.as_ref() == Some(&e.name)
-                || sticky_name.is_some() && sticky_name == sticky::name_of(e)
+                || holder.container.name.is_some() && holder.is_same(&Holder::of(e))
                 || request.owner.is_some() && request.owner == e.owner
                 || request.mac.is_some() && request.mac == e.ep_iface.mac
         };
@@ -139,11 +139,17 @@ pub(super) fn acquire_addresses(
             return Err(ipam_driver_error(&network.name));
         }
         if network.settings.dhcp && request.mac.is_none() && cx.records.outage().is_some() {
-            request.mac = reusable_mac(&cx.registry.lock(), &network.id, id);
+            request.mac = reusable_mac(&cx.registry.lock(), &network.id, id, &request.candidates);
+        }
+        if assigned.addresses().next().is_none() {
+            probe_sticky_addresses(cx, managers, network, &request);
         }
     } else {
         check_address_conflicts(cx, managers, network, &request)?;
-        probe_sticky_addresses(cx, managers, network.id.as_str(), id, &request, &workload.namespace)?;
+        probe_sticky_addresses(cx, managers, network, &request);
+    }
+    if network.settings.dhcp && request.mac.is_none() {
+        restore_dhcp_identity(cx, managers, network, &mut request);
     }
     let lease = obtain_lease(&managers.dhcp, cx, network.id.as_str(), id, &mut request, &workload.namespace)?;
     Ok((request, lease))

@@ -7,16 +7,18 @@ use crate::ops::attach::Workload;
 use crate::ops::endpoint::offline_ipam::lock_vacant_entry;
 use crate::registry::Registry;
 use crate::registry::allocate::{claim, claim_runtime_addresses, free_route_priority};
+use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::phase::Phase;
 use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::registry::reuse::reuse_addresses;
-use crate::registry::sticky::request_previous_addresses;
+use crate::registry::sticky::{previous_mac, request_previous_addresses};
+use crate::schema::sticky::PreviousAssignment;
 use crate::system::entropy;
 use crate::{Error, schema};
 use ipnet::IpNet;
-use model::{Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Name, Network, NetworkId};
+use model::{Container, Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Network, NetworkId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -68,13 +70,19 @@ pub(super) fn reserve<'a>(
     };
     check_request(&registry, &network, &name, &request, &workload.namespace)?;
     let (ep_iface, allocation) = match &workload.handoff {
-        Some(handoff) => allocate_for_handoff(cx, &mut registry, &network, &handoff.assigned, &request, random)?,
-        None => allocate(cx, &mut registry, &network, &name, &mut request, random)?,
+        Some(handoff) => allocate_for_handoff(cx, &mut registry, &network, &handoff.assigned, &mut request, random)?,
+        None => allocate(cx, &mut registry, &network, &mut request, random)?,
     };
-    request.aliases.extend(allocation.bound.values().find_map(|reserved| reserved.container_name.clone()));
+    if let Some(name) = allocation.bound.values().find_map(|reserved| reserved.container_name.clone())
+        && request.container.name.as_ref() != Some(&name)
+    {
+        request.aliases = vec![name.clone()];
+        request.container = Container { name: Some(name), ..Container::default() };
+    }
     let mut endpoint =
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
     endpoint.fixed = allocation.is_static;
+    endpoint.static_mac = workload.request.mac.is_some();
     if let Err(error) = managers.iter().try_for_each(|manager| manager.reserve(&registry, &network, &mut endpoint)) {
         allocation.release(&mut registry, &network, &endpoint);
         return Err(error);
@@ -113,7 +121,6 @@ fn allocate<'a>(
     cx: &'a Context,
     registry: &mut Registry,
     network: &Network,
-    name: &Name,
     request: &mut EndpointRequest,
     random: [u8; 6],
 ) -> Result<(EndpointInterface, Allocation<'a>), Error> {
@@ -126,12 +133,12 @@ fn allocate<'a>(
         ..Allocation::default()
     };
     if let Some(reason) = cx.records.outage() {
-        let (interface, entry, guard) = reuse_addresses(registry, &cx.locks, network, request, name)
+        let (interface, entry, guard) = reuse_addresses(registry, &cx.locks, network, request)
             .ok_or_else(|| Error::NoOfflineAddress { network: network.name.to_string(), reason })?;
         allocation.reused = Some((entry, guard));
         return Ok((interface, allocation));
     }
-    if request_previous_addresses(registry, network, name, request) {
+    if request_previous_addresses(registry, network, request) {
         // The container's previous namespace may still hold the addresses.
         allocation.link_attempts = LINK_ATTEMPTS;
     }
@@ -146,7 +153,7 @@ fn allocate_for_handoff<'a>(
     registry: &mut Registry,
     network: &Network,
     assigned: &EndpointInterface,
-    request: &EndpointRequest,
+    request: &mut EndpointRequest,
     random: [u8; 6],
 ) -> Result<(EndpointInterface, Allocation<'a>), Error> {
     let addresses: Vec<IpNet> = assigned.addresses().collect();
@@ -166,11 +173,19 @@ fn allocate_for_handoff<'a>(
         _ if !addresses.is_empty() => {
             let derived =
                 assigned.addr.filter(|_| network.settings.mac == MacPolicy::Ipv4).map(|a| MacAddr::from_ipv4(a.addr()));
-            let mac = request.mac.or(derived).unwrap_or_else(|| MacAddr::from_entropy(random));
+            let previous = || {
+                let is_same =
+                    |old: &PreviousAssignment| old.addresses.first().copied() == addresses.first().map(IpNet::addr);
+                previous_mac(registry, network, docker_assignment(registry, network, &request.candidates, 0, is_same)?)
+            };
+            let mac = request.mac.or(derived).or_else(previous).unwrap_or_else(|| MacAddr::from_entropy(random));
             EndpointInterface { mac: network.settings.driver.traits().has_own_mac.then_some(mac), ..assigned.clone() }
         }
         Some((entry, _)) => EndpointInterface { mac: request.mac, ..entry.departed.ep_iface.clone() },
-        None => claim(registry, network, request, random)?,
+        None => {
+            request_previous_addresses(registry, network, request);
+            claim(registry, network, request, random)?
+        }
     };
     let is_static = bound.values().any(|reserved| reserved.fixed)
         || reused.as_ref().is_some_and(|(entry, _)| entry.has_static_reservation());

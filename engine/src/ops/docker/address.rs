@@ -8,17 +8,21 @@
 use crate::context::Context;
 use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::probe::addresses::{
-    check_final_probe, ensure_addresses_unused, free_abandoned, probe_next, probe_vacant_addresses, send_final_probe,
+    check_final_probe, ensure_addresses_unused, exclude_used_addresses, filter_unprobed, free_abandoned, probe_next,
+    probe_vacant_addresses, send_final_probe,
 };
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach_stale;
 use crate::ops::endpoint::offline_ipam::reserve_offline;
 use crate::ops::endpoint::outbox::flush_network_outbox;
+use crate::registry::allocate::claim_address;
+use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::reserved_addresses::{AddressRequest, ReservedAddress, owner};
+use crate::schema::sticky::PreviousAssignment;
 use crate::system::now;
 use crate::{Error, schema};
 use ipnet::IpNet;
-use model::{ErrorCode, Network, NetworkId, Runtime};
+use model::{Container, ErrorCode, Network, NetworkId, Runtime};
 use std::net::IpAddr;
 use std::time::Duration;
 use store::Txn;
@@ -29,12 +33,15 @@ const MAX_ATTEMPTS: usize = 64;
 const FINAL_PROBE_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// Reserves an address for a future endpoint, and returns it with its subnet's prefix length.
+///
+/// `candidates` are the containers that may be asking. See [`crate::registry::docker_assignments`].
 pub(super) fn reserve_address(
     cx: &Context,
     managers: &Managers,
     runtime: Runtime,
     network: &NetworkId,
     request: AddressRequest,
+    candidates: &[Container],
 ) -> Result<IpNet, Error> {
     let record = cx.registry.lock().network(network.as_str())?.clone();
     if record.settings.dhcp {
@@ -44,7 +51,8 @@ pub(super) fn reserve_address(
         let static_address = if let AddressRequest::Address(address) = request { Some(address) } else { None };
         probe_vacant_addresses(&managers.probe, cx, &record, static_address.as_slice())?;
         let name = record.name.to_string();
-        return reserve_offline(cx, network, request)?.ok_or(Error::NoOfflineAddress { network: name, reason });
+        return reserve_offline(cx, network, request, candidates)?
+            .ok_or(Error::NoOfflineAddress { network: name, reason });
     }
     flush_network_outbox(cx, managers, network);
     let record = cx.registry.lock().network(network.as_str())?.clone();
@@ -54,8 +62,9 @@ pub(super) fn reserve_address(
         let holders = cx.registry.lock().holders(&record, address);
         detach_stale(cx, managers, holders)?;
     }
+    let mut preferred = previous_address(cx, managers, &record, request, candidates);
     for attempt in 0..MAX_ATTEMPTS {
-        match try_claim(cx, managers, runtime, network, request) {
+        match try_claim(cx, managers, runtime, network, request, preferred.take()) {
             Ok(Some(claimed)) => return Ok(claimed),
             Ok(None) => {}
             Err(error) if attempt == 0 && error.is_network_full() => {
@@ -72,6 +81,26 @@ pub(super) fn reserve_address(
     ))
 }
 
+/// Returns the address that the container had before, after probing the LAN for it if necessary.
+fn previous_address(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    request: AddressRequest,
+    candidates: &[Container],
+) -> Option<IpAddr> {
+    let AddressRequest::In(subnet) = request else { return None };
+    let address = {
+        let registry = cx.registry.lock();
+        let is_free =
+            |a: &IpAddr| subnet.contains(a) && registry.addresses.allocator().is_allocatable(&network.name, *a);
+        let free = |old: &PreviousAssignment| old.addresses.iter().copied().find(is_free).filter(|_| !old.fixed);
+        docker_assignment(&registry, network, candidates, 0, |old| free(old).is_some()).and_then(free)?
+    };
+    exclude_used_addresses(&managers.probe, cx, network, &filter_unprobed(&managers.probe, network, vec![address]));
+    Some(address)
+}
+
 fn await_final_probe(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
     let probe = send_final_probe(&managers.probe, cx, network, &[address])?;
     probe.map_or(Ok(()), |probe| check_final_probe(cx, network, &probe, None, FINAL_PROBE_TIMEOUT))
@@ -84,6 +113,7 @@ fn try_claim(
     runtime: Runtime,
     network: &NetworkId,
     request: AddressRequest,
+    preferred: Option<IpAddr>,
 ) -> Result<Option<IpNet>, Error> {
     if let AddressRequest::Address(address) = request
         && let Some(renewed) = renew_reservation(cx, network, address)
@@ -98,9 +128,12 @@ fn try_claim(
     let (network, claimed) = {
         let mut registry = cx.registry.lock();
         let network = registry.network(network.as_str())?.clone();
-        let claimed = match request {
-            AddressRequest::Address(address) => registry.addresses.claim(&network, address),
-            AddressRequest::In(subnet) => {
+        let preferred = preferred.filter(|a| registry.addresses.allocator().is_allocatable(&network.name, *a));
+        let claimed = match (request, preferred) {
+            (AddressRequest::Address(address), _) | (_, Some(address)) => {
+                claim_address(&mut registry, &network, address)
+            }
+            (AddressRequest::In(subnet), None) => {
                 let claimed = registry.addresses.allocator_mut().claim_dynamic_in(&network.name, &subnet);
                 claimed.map_err(Error::ipam(&network.name))
             }

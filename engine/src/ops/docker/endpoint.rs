@@ -21,8 +21,8 @@ use crate::registry::request::EndpointRequest;
 use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
-    Attachment, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, LinkName, MacAddr, Name, NameKind,
-    Network, Owner, Runtime, Stage,
+    Attachment, Container, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, LinkName, MacAddr, Name,
+    NameKind, Network, Owner, Runtime, Stage,
 };
 use plan::Route;
 use std::path::Path;
@@ -38,6 +38,10 @@ pub struct RuntimeEndpoint {
     pub mac: Option<MacAddr>,
     /// Requested interface name inside the sandbox.
     pub ifname: Option<LinkName>,
+    /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
+    pub candidates: Vec<Container>,
+    /// See [`Endpoint::fingerprint`].
+    pub fingerprint: u32,
 }
 
 /// A link that is ready to be moved into a sandbox, and the configuration that the runtime must apply to it.
@@ -74,11 +78,16 @@ pub(crate) fn create_endpoint(
     let record = bound_network(cx, runtime, network)?;
     let name = Name::new(NameKind::Endpoint, &format!("{runtime}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
     let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, mac: None };
+    let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };
     let workload = Workload {
         request: EndpointRequest {
             owner: Some(owner),
             mac: request.mac,
             ifname: request.ifname.clone(),
+            aliases: container.name.iter().cloned().collect(),
+            container,
+            candidates: request.candidates.clone(),
+            fingerprint: request.fingerprint,
             ..EndpointRequest::default()
         },
         namespace: host_attachment(cx),

@@ -7,7 +7,6 @@ mod accept_ra;
 mod address;
 pub(crate) mod endpoint;
 pub(crate) mod link;
-pub(crate) mod names;
 pub(crate) mod network;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;

@@ -13,7 +13,7 @@ use crate::ops::endpoint::detach::detach;
 use crate::ops::network::create::create_network;
 use crate::ops::network::remove::force_remove_network;
 use crate::registry::address_space::originates_from;
-use crate::registry::runtime_networks::{Binding, label};
+use crate::registry::runtime_networks::{Binding, generated_name, label};
 use crate::schema::access::commit_to;
 use crate::{Error, ObjectKind, schema};
 use model::view::{Finding, NetworkCreated};
@@ -114,11 +114,16 @@ fn check_options(network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     ))
 }
 
+/// Saves `binding` in the local store and the registry.
+pub(crate) fn write_binding(cx: &Context, binding: Binding) -> Result<(), Error> {
+    let txn = Txn::new().put(key(binding.engine, &binding.id), schema::json(&binding));
+    commit_to(&*cx.local, "save the Docker mapping of network", binding.network.short(), txn)?;
+    cx.registry.lock().runtimes.bind(binding);
+    Ok(())
+}
+
 fn save_binding(cx: &Context, runtime: Runtime, id: &str, network: &Network) -> Result<(), Error> {
-    let binding = Binding { engine: runtime, id: id.to_owned(), network: network.id.clone() };
-    let txn = Txn::new().put(key(runtime, id), schema::json(&binding));
-    commit_to(&*cx.local, "save the Docker mapping of network", &network.name, txn)?;
-    cx.registry.lock().runtimes.bind(runtime, id, network.id.clone());
+    write_binding(cx, Binding { engine: runtime, id: id.to_owned(), network: network.id.clone(), name: None })?;
     publish_holds(cx);
     let attributes = [("engine", runtime.to_string()), ("engine_network", id.to_owned())];
     cx.events.emit(EventKind::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
@@ -134,7 +139,8 @@ pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
     let created_locally = |network: &Network| {
         network.labels.contains_key(&label(Runtime::Docker)) && originates_from(network, cx.records.origin())
     };
-    let is_bound = |network: &Network| registry.runtimes.bindings().values().any(|id| *id == network.id);
+    let is_bound =
+        |network: &Network| registry.runtimes.bindings().values().any(|binding| binding.network == network.id);
     let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
                    --docker`, or remove the Docker network";
     registry
@@ -159,7 +165,7 @@ fn create_bound(
     let mut spec = request.spec.clone();
     spec.labels.insert(label(runtime), request.id.clone());
     if spec.name.is_empty() {
-        spec.name = format!("{runtime}-{}", request.id.get(..12).unwrap_or(&request.id));
+        spec.name = generated_name(runtime, &request.id);
     }
     if !spec.subnets.is_empty() && spec.resolve()?.settings.dhcp {
         return Err(ipam_driver_error(&spec.name));
@@ -183,11 +189,11 @@ fn create_bound(
 }
 
 /// Returns the Trunkline network that the runtime's network `id` maps to.
-pub(super) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
+pub(crate) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
     let (registry, label) = (cx.registry.lock(), label(runtime));
     let has_label = |n: &&Network| n.labels.get(&label).is_some_and(|l| l == id);
     let found = match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
-        Some(network) => registry.networks.get(network),
+        Some(binding) => registry.networks.get(&binding.network),
         None => registry.networks.values().find(has_label),
     };
     let ready = found.filter(|n| registry.networks.is_ready(&n.id));
@@ -227,7 +233,7 @@ pub(crate) fn load_bindings(cx: &Context) -> Result<(), Error> {
     let mut all: Vec<Binding> = schema::list(cx.local.as_ref(), PREFIX)?;
     // Earlier versions also saved Podman bindings. Skip them, because Podman does not report network removal.
     all.retain(|binding| binding.engine == Runtime::Docker);
-    all.into_iter().for_each(|binding| cx.registry.lock().runtimes.bind(binding.engine, &binding.id, binding.network));
+    all.into_iter().for_each(|binding| cx.registry.lock().runtimes.bind(binding));
     Ok(())
 }
 

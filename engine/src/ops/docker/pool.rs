@@ -18,7 +18,7 @@ use crate::system::{entropy, now};
 use crate::{Error, schema};
 use ipam::PoolSpec;
 use ipnet::IpNet;
-use model::{ErrorCode, Name, NameKind, Network, Runtime};
+use model::{Container, ErrorCode, Name, Network, Runtime};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -149,21 +149,33 @@ pub(crate) fn request_address(
                 configured.map_or_else(|| "none".into(), |g| g.to_string())
             ),
         )),
-        request => {
-            let request = request.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
-            retry_after_store_startup(cx, || reserve_address(cx, managers, runtime, &network.id, request))
-        }
+        address => request_container_address(cx, managers, runtime, id, address, &[]),
     }
 }
 
-/// Records the container name for a reserved address, because the later endpoint request has no name. Ignores invalid
-/// names and addresses that are not reserved.
-pub(crate) fn name_address(cx: &Context, id: &PoolId, address: IpAddr, name: &str) {
-    let Some(network) = network_of_pool(cx, id) else { return };
-    let key = schema::claim_key(&network, address);
-    if let Some(claim) = cx.registry.lock().addresses.reservation_mut(&key) {
-        claim.container_name = Name::new(NameKind::Endpoint, name).ok();
+/// Reserves `address`, or any free address in the pool, for one of the `candidates`. A container gets its previous
+/// address if that is free.
+pub(crate) fn request_container_address(
+    cx: &Context,
+    managers: &Managers,
+    runtime: Runtime,
+    id: &PoolId,
+    address: Option<IpAddr>,
+    candidates: &[Container],
+) -> Result<IpNet, Error> {
+    let Some(network) = network_of_pool(cx, id) else {
+        return reserve_in_pending_pool(cx, id, address, false);
+    };
+    let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
+    let reserve = || reserve_address(cx, managers, runtime, &network.id, request, candidates);
+    let reserved = retry_after_store_startup(cx, reserve)?;
+    // The later endpoint request does not name the container.
+    if let [container] = candidates
+        && let Some(claim) = cx.registry.lock().addresses.reservation_mut(&schema::claim_key(&network, reserved.addr()))
+    {
+        claim.container_name.clone_from(&container.name);
     }
+    Ok(reserved)
 }
 
 /// Releases an address that [`request_address`] reserved.

@@ -8,11 +8,12 @@ use crate::Error;
 use crate::context::Context;
 use crate::locks::{LockGuard, Locks};
 use crate::registry::Registry;
+use crate::registry::docker_assignments::is_candidate;
 use crate::registry::outbox::{OfflineReservation, OutboxEntry};
 use crate::registry::reserved_addresses::AddressRequest;
 use crate::system::now;
 use ipnet::IpNet;
-use model::{EndpointId, MacAddr, Network, NetworkId, Timestamp};
+use model::{Container, EndpointId, MacAddr, Network, NetworkId, Timestamp};
 use std::net::IpAddr;
 
 /// Returns whether the grace period for a runtime's next request, counted from `since`, has expired.
@@ -47,18 +48,33 @@ pub(crate) fn lock_vacant_entry<'a>(
 /// Returns the MAC address of a detached endpoint, so that the DHCP server offers an IP address that this host has
 /// already claimed.
 ///
-/// The choice depends on the new endpoint's ID, which spreads concurrent attaches across the candidates.
-pub(crate) fn reusable_mac(registry: &Registry, network: &NetworkId, new: &EndpointId) -> Option<MacAddr> {
-    let vacant = registry.outbox.values().filter(|entry| entry.network.id == *network && entry.is_vacant());
-    let macs: Vec<MacAddr> = vacant.filter_map(|entry| entry.departed.ep_iface.mac).collect();
+/// An endpoint of one of the `candidates` is preferred. Otherwise, the new endpoint's ID spreads concurrent attaches
+/// across the detached endpoints.
+pub(crate) fn reusable_mac(
+    registry: &Registry,
+    network: &NetworkId,
+    new: &EndpointId,
+    candidates: &[Container],
+) -> Option<MacAddr> {
+    let vacant = || registry.outbox.values().filter(|entry| entry.network.id == *network && entry.is_vacant());
+    if let Some(own) = vacant().find(|entry| is_candidate(candidates, &entry.departed.container)) {
+        return own.departed.ep_iface.mac;
+    }
+    let macs: Vec<MacAddr> = vacant().filter_map(|entry| entry.departed.ep_iface.mac).collect();
     macs.get(plan::LinkTag::of(new.as_str()).0 as usize / 2 % macs.len().max(1)).copied()
 }
 
 /// Lists the addresses of detached endpoints that satisfy `request`.
 ///
 /// A static address (`docker run --ip`) matches only an explicit request, because its container may start later. Partly
-/// reserved entries come first, so that consecutive IPv4 and IPv6 requests use the same entry.
-fn vacant(registry: &Registry, network: &NetworkId, request: AddressRequest) -> Vec<(EndpointId, IpNet)> {
+/// reserved entries come first, so that consecutive IPv4 and IPv6 requests use the same entry. The entries
+/// of the `candidates` come next.
+fn vacant(
+    registry: &Registry,
+    network: &NetworkId,
+    request: AddressRequest,
+    candidates: &[Container],
+) -> Vec<(EndpointId, IpNet)> {
     let fits = |a: &IpNet| match request {
         AddressRequest::Address(address) => a.addr() == address,
         AddressRequest::In(subnet) => subnet.contains(&a.addr()),
@@ -72,9 +88,10 @@ fn vacant(registry: &Registry, network: &NetworkId, request: AddressRequest) -> 
             !reserved.contains(&a.addr()) && registry.addresses.excluded().device_at(&entry.network, a.addr()).is_none()
         };
         let free = entry.departed.ep_iface.addresses().find(|a| fits(a) && is_free(a));
-        found.extend(free.map(|address| (reserved.is_empty(), entry.departed.id.clone(), address)));
+        let rank = (reserved.is_empty(), !is_candidate(candidates, &entry.departed.container));
+        found.extend(free.map(|address| (rank, entry.departed.id.clone(), address)));
     }
-    found.sort_by_key(|(is_new, ..)| *is_new);
+    found.sort_by_key(|(rank, _, address)| (*rank, *address));
     found.into_iter().map(|(_, id, address)| (id, address)).collect()
 }
 
@@ -83,10 +100,11 @@ pub(crate) fn reserve_offline(
     cx: &Context,
     network: &NetworkId,
     request: AddressRequest,
+    candidates: &[Container],
 ) -> Result<Option<IpNet>, Error> {
     let (mut entry, address, _lock) = {
         let registry = cx.registry.lock();
-        let found = vacant(&registry, network, request).into_iter().find_map(|(id, address)| {
+        let found = vacant(&registry, network, request, candidates).into_iter().find_map(|(id, address)| {
             let (entry, lock) = lock_first(&registry, &cx.locks, vec![id])?;
             Some((entry, address, lock))
         });

@@ -1,59 +1,79 @@
-//! Checks sticky addresses for conflicts before reuse, and deletes obsolete records ([`crate::schema::sticky`]).
+//! Prepares sticky addresses for reuse, and deletes obsolete records ([`crate::schema::sticky`]).
 
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
 use crate::managers::probe::addresses::{exclude_used_addresses, filter_unprobed};
 use crate::managers::set::Managers;
-use crate::registry::request::{EndpointRequest, endpoint_name};
-use crate::registry::sticky::previous_assignment;
+use crate::registry::request::{EndpointRequest, mac_holder};
+use crate::registry::sticky::{is_leased, previous_assignment, previous_mac, restorable_assignment};
 use crate::schema::sticky;
-use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
+use crate::schema::sticky::{Holder, PREVIOUS_ASSIGNMENTS, PreviousAssignment};
 use crate::{Error, schema};
-use model::{Attachment, Endpoint, EndpointId, Network, NetworkId};
+use model::{Endpoint, MacAddr, Network, NetworkId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use store::{Entry, MAX_OPERATIONS, Txn};
 
 /// Probes the LAN for an endpoint's previous addresses, and excludes those that another device now uses. A container
 /// that restarts immediately skips the probe.
-pub(crate) fn probe_sticky_addresses(
-    cx: &Context,
-    managers: &Managers,
-    reference: &str,
-    id: &EndpointId,
-    request: &EndpointRequest,
-    attachment: &Attachment,
-) -> Result<(), Error> {
-    let (network, addresses) = {
+pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
+    let addresses = {
         let registry = cx.registry.lock();
-        let (network, name) = (registry.network(reference)?, endpoint_name(&registry, request, attachment, id)?);
-        let Some(previous) = previous_assignment(&registry, network, &name, request) else { return Ok(()) };
+        let Some(previous) = restorable_assignment(&registry, network, request) else { return };
         // Skip address families with a static address, which has already been probed.
         let is_dynamic = |a: &&IpAddr| if a.is_ipv4() { request.ip.is_none() } else { request.ip6.is_none() };
-        let free = |a: &&IpAddr| registry.addresses.allocator().is_allocatable(&network.name, **a);
-        let free = previous.addresses.iter().filter(is_dynamic).filter(free);
-        (network.clone(), free.copied().collect::<Vec<_>>())
+        let free =
+            |a: &&IpAddr| !is_leased(network, **a) && registry.addresses.allocator().is_allocatable(&network.name, **a);
+        previous.addresses.iter().filter(is_dynamic).filter(free).copied().collect()
     };
-    exclude_used_addresses(&managers.probe, cx, &network, &filter_unprobed(&managers.probe, &network, addresses));
-    Ok(())
+    exclude_used_addresses(&managers.probe, cx, network, &filter_unprobed(&managers.probe, network, addresses));
+}
+
+/// Gives `request` the DHCP identity that its container had before, so that the server offers the same IP address.
+///
+/// Without a record, the identity is derived from the container's name, which also survives the network's recreation.
+pub(crate) fn restore_dhcp_identity(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    request: &mut EndpointRequest,
+) {
+    let leased = managers.dhcp.client_ids();
+    let registry = cx.registry.lock();
+    let is_free = |mac: &MacAddr| !leased.contains(mac) && mac_holder(&registry, network, *mac).is_none();
+    // The DHCP manager derives the identity of an endpoint without a runtime from the endpoint's name.
+    let derive = |holder: &Holder| {
+        let identity = holder.runtime.and(holder.identity())?;
+        Some(dhcp::stable_mac(&cx.this_host.id, &network.name, &identity))
+    };
+    let client_id = |old: &PreviousAssignment| match network.settings.driver.traits().has_own_mac {
+        true => previous_mac(&registry, network, old).filter(is_free),
+        false => old.holder.as_ref().and_then(derive).filter(is_free),
+    };
+    let previous = previous_assignment(&registry, network, request, |old| client_id(old).is_some());
+    let named = || request.container.name.as_ref().and_then(|_| derive(&request.holder())).filter(is_free);
+    request.client_id = previous.and_then(client_id).or_else(named);
+    if let Some(IpAddr::V4(address)) = previous.and_then(|old| old.addresses.first()) {
+        request.previous_ip = Some(*address);
+    }
 }
 
 /// Discards an endpoint's previous assignment if `error` shows that another link on the parent has its MAC address (or,
 /// with ipvlan, its IP address). Returns whether the assignment was discarded.
 pub(crate) fn discard_conflicting_sticky(cx: &Context, network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
     let Error::Kernel { source, .. } = error else { return false };
-    let Some(name) = sticky::name_of(endpoint).filter(|_| source.errno() == Some(ADDRESS_IN_USE)) else {
+    if source.errno() != Some(ADDRESS_IN_USE) {
         return false;
-    };
-    let mut registry = cx.registry.lock();
-    let is_reused = registry
-        .previous_assignments
-        .get(&network.id, name)
-        .is_some_and(|previous| previous.mac == endpoint.ep_iface.mac);
-    if is_reused {
-        registry.previous_assignments.remove(&network.id, name.as_str());
     }
-    is_reused
+    let holder = Holder::of(endpoint);
+    let mut registry = cx.registry.lock();
+    let is_reused = |(key, old): &(&str, &PreviousAssignment)| {
+        let addresses = endpoint.ep_iface.addresses().map(|address| address.addr());
+        let has_same_address = || addresses.into_iter().any(|address| old.addresses.contains(&address));
+        old.belongs_to(key, &holder) && old.mac == endpoint.ep_iface.mac && (old.mac.is_some() || has_same_address())
+    };
+    let reused = registry.previous_assignments.on(&network.id).find(is_reused).map(|(key, _)| key.to_owned());
+    reused.inspect(|key| registry.previous_assignments.remove(&network.id, key)).is_some()
 }
 
 /// Deletes the sticky address records of a removed network. If this fails, the next audit deletes them.

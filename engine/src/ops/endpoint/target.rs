@@ -95,10 +95,19 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
         let sandbox = registry.sandbox(reference).ok().map(|s| s.id.clone());
         let matches = |e: &&Endpoint| {
             e.name.as_str() == reference
+                || e.display_name() == *reference
+                || e.container.id.as_ref().is_some_and(|id| reference::is_id(reference, id.as_str()))
                 || reference::is_id(reference, e.id.as_str())
                 || (sandbox.is_some() && e.attachment.sandbox == sandbox)
         };
-        let found = registry.endpoints.on(&network.id).into_iter().find(matches);
+        let local = registry.endpoints.on(&network.id);
+        let mut found: Vec<&Endpoint> = local.iter().copied().filter(matches).collect();
+        if found.is_empty() {
+            // A pod's namespace can be omitted.
+            let has_name = |e: &&Endpoint| e.container.name.as_ref().is_some_and(|name| name.as_str() == reference);
+            found.extend(local.into_iter().filter(has_name));
+        }
+        let found = only_match(reference, &found)?;
         let elsewhere = || registry.remote.on(&network.id).into_iter().find(matches);
         if found.is_none()
             && let Some(reason) = elsewhere().and_then(|e| in_use::describe(&registry, network, &[e]))
@@ -128,6 +137,17 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     let network = registry.network(network)?;
     let found = registry.endpoints.on(&network.id).into_iter().find(|e| e.attachment.namespace == namespace);
     found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {namespace} on network {}", network.name)))
+}
+
+/// Returns the endpoint that `reference` names among its `matches`. Fails if the reference is ambiguous.
+fn only_match<'a>(reference: &str, matches: &[&'a Endpoint]) -> Result<Option<&'a Endpoint>, Error> {
+    let exact = matches.iter().find(|endpoint| endpoint.name.as_str() == reference);
+    if exact.is_some() || matches.len() < 2 {
+        return Ok(exact.or(matches.first()).copied());
+    }
+    let listed: Vec<String> = matches.iter().map(|e| format!("{} ({})", e.id.short(), e.display_name())).collect();
+    let message = format!("{reference} matches several endpoints; hint: specify one of {}", listed.join(", "));
+    Err(Error::Invalid(ErrorCode::InvalidArgument, message))
 }
 
 /// Returns the start time of a process in clock ticks since boot, or `None` if it has exited or is a zombie.

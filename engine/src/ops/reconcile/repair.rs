@@ -48,7 +48,7 @@ pub(crate) fn ready_networks(cx: &Context) -> Vec<Network> {
 }
 
 /// Reconciles a network's resources and endpoints, and updates its health.
-pub(super) fn reconcile_network(cx: &Context, managers: &Managers, network: &Network) {
+pub(crate) fn reconcile_network(cx: &Context, managers: &Managers, network: &Network) {
     let mut reason = dependency_problem(cx, network);
     if unsupported(network).is_none() {
         let result = managers.run_all(|manager| manager.reconcile_network(cx, network, reason.is_none()));

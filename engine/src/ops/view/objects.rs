@@ -192,7 +192,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
     let link = registry.endpoints.link(&endpoint.id);
     let mut view = EndpointView {
         id: endpoint.id.clone(),
-        name: endpoint.name.to_string(),
+        name: endpoint.display_name(),
         aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
         container: endpoint.container.clone(),
         network_id: network.id.clone(),

@@ -32,13 +32,13 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
     let podman_networks = podman::networks();
     let desired: BTreeMap<String, Binding> = {
         let registry = cluster.registry.lock();
-        let bound = registry.runtimes.bindings().iter().map(|((engine, id), network)| (*engine, id, network));
+        let bound = registry.runtimes.bindings().values().map(|bound| (bound.engine, &bound.id, &bound.network));
         let bound = bound.filter(|(_, _, network)| registry.networks.contains_key(network));
         let defined = podman_networks
             .iter()
             .filter_map(|(name, id)| Some((Runtime::Podman, id, &registry.networks.named(name)?.id)));
         let binding = |(engine, id, network): (Runtime, &String, &NetworkId)| {
-            let binding = Binding { engine, id: id.clone(), network: network.clone() };
+            let binding = Binding { engine, id: id.clone(), network: network.clone(), name: None };
             (key(network, &cluster.this_host.id), binding)
         };
         defined.chain(bound).map(binding).collect()

@@ -50,6 +50,8 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         aliases: Vec::new(),
         container: model::Container::default(),
         fixed: false,
+        static_mac: false,
+        fingerprint: 0,
         created: model::Timestamp(0),
     }
 }

@@ -50,8 +50,8 @@ pub struct Flags {
     /// provides the sockets [env: TRUNKLINE_DOCKER_PLUGINS]
     #[arg(long, value_name = "DIR")]
     pub docker_plugins: Option<PathBuf>,
-    /// Path to the Docker API socket, such as `/run/docker.sock`. The daemon uses it to look up container names for DNS
-    /// [env: TRUNKLINE_DOCKER_SOCKET]
+    /// Path to the Docker API socket, or `none` to disable it. The daemon reads container and network names from it
+    /// [env: TRUNKLINE_DOCKER_SOCKET] [default: /run/docker.sock]
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
     /// Directory for persistent state [env: TRUNKLINE_STATE_DIR] [default: /var/lib/trunkline]

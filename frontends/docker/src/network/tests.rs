@@ -1,4 +1,6 @@
 use super::*;
+use crate::endpoint::join_response;
+use engine::JoinedLink;
 use plan::Route;
 use serde_json::json;
 

@@ -1,0 +1,52 @@
+//! Finds the previous assignment of a Docker container, whose identity may be uncertain when it needs an address.
+//!
+//! Docker's requests do not name the container. The frontend supplies *candidates*: the containers that Docker may be
+//! connecting. There are several if containers start concurrently, and none if Docker's API is unavailable, as it is at
+//! boot. In those cases the lowest address is used, which keeps an address wherever Docker's own IPAM driver does.
+
+use crate::registry::Registry;
+use crate::schema;
+use crate::schema::sticky::{Holder, PreviousAssignment};
+use model::{Container, Network, Runtime};
+use std::net::IpAddr;
+
+/// Returns whether `container` is one of the `candidates`. Its ID identifies a container that was renamed.
+pub(crate) fn is_candidate(candidates: &[Container], container: &Container) -> bool {
+    candidates.iter().any(|candidate| {
+        candidate.name.is_some() && candidate.name == container.name
+            || candidate.id.is_some() && candidate.id == container.id
+    })
+}
+
+/// Returns the assignments of this host's Docker containers. Docker's names are unique only within a host.
+pub(crate) fn docker_assignments<'a>(
+    registry: &'a Registry,
+    network: &Network,
+) -> impl Iterator<Item = (&'a PreviousAssignment, &'a Holder)> + use<'a> {
+    let local_host = registry.this_host.as_ref().map(|(id, _)| id);
+    let all = registry.previous_assignments.on(&network.id).filter_map(|(_, old)| Some((old, old.holder.as_ref()?)));
+    all.filter(move |(_, holder)| holder.runtime == Some(Runtime::Docker) && holder.host.as_ref() == local_host)
+}
+
+/// Returns the assignment that most likely belongs to the container, among those that `is_usable` accepts.
+pub(crate) fn docker_assignment<'a>(
+    registry: &'a Registry,
+    network: &Network,
+    candidates: &[Container],
+    fingerprint: u32,
+    is_usable: impl Fn(&PreviousAssignment) -> bool,
+) -> Option<&'a PreviousAssignment> {
+    let all = || docker_assignments(registry, network);
+    let last_start = all().filter(|(old, _)| !old.fixed).filter_map(|(old, _)| old.created).max();
+    let is_reserved =
+        |address: &IpAddr| registry.addresses.reserved().contains_key(&schema::claim_key(network, *address));
+    let rank = |&(old, holder): &(&'a PreviousAssignment, &Holder)| {
+        // Docker requests the IPv4 and IPv6 addresses of an endpoint separately.
+        let is_started = old.addresses.iter().any(is_reserved);
+        // At boot, Docker starts only the containers that were running last.
+        let is_outdated = candidates.is_empty() && Some(old.left) < last_start;
+        (!is_started, fingerprint != 0 && holder.fingerprint != fingerprint, is_outdated, &old.addresses)
+    };
+    let matching = all().filter(|(_, holder)| candidates.is_empty() || is_candidate(candidates, &holder.container));
+    matching.filter(|(old, _)| is_usable(old)).min_by_key(rank).map(|(old, _)| old)
+}

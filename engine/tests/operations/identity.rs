@@ -1,0 +1,185 @@
+//! Tests what identifies a container under each runtime, and the names that users see.
+
+use crate::fixture::cluster::Cluster;
+use crate::fixture::{TestEngine, spec};
+use dhcp::fake::Server;
+use model::Runtime::{Cni, Docker, Podman};
+use model::request::{EndpointSpec, Target};
+use model::view::EndpointView;
+use model::{Container, ErrorCode, Owner, Runtime};
+use serde_json::json;
+use std::sync::Mutex;
+use store::{Store as _, Txn};
+use testkit::until;
+use trunkline_engine::{Engine, PoolId, RuntimeEndpoint, RuntimeNetwork};
+
+const SUBNET: &str = "192.0.2.0/24";
+/// MAC addresses are random, so that a repeated one proves that it was restored.
+const LAN: &[(&str, &str)] = &[("parent", "eth0"), ("mac", "random")];
+
+/// A container's runtime, and its `NAMESPACE/NAME/GROUP`.
+type Identity = (Runtime, &'static str);
+
+fn endpoint((engine, path): Identity, id: &str) -> EndpointSpec {
+    let mut parts = path.split('/').map(Container::field);
+    let [namespace, name, group] = [(); 3].map(|()| parts.next().flatten());
+    let container = Container { id: Container::field(id), name, namespace, group, hostname: None };
+    let owner = Owner { engine, container: id.into(), ifname: "eth0".into() };
+    EndpointSpec { owner: Some(owner), container, ..EndpointSpec::default() }
+}
+
+fn start(fixture: &TestEngine, identity: Identity, id: &str) -> EndpointView {
+    fixture.sandbox(id);
+    fixture.connect("n", id, endpoint(identity, id)).unwrap()
+}
+
+fn addresses(endpoint: &EndpointView) -> String {
+    format!("{:?} {:?}", endpoint.addresses, endpoint.mac)
+}
+
+#[test]
+fn recreated_containers_get_their_own_addresses_in_any_order() {
+    let identities = [
+        (Podman, "/web"),
+        (Cni, "/web"),
+        (Cni, "shop/web"),
+        (Cni, "blog/web"),
+        (Cni, "shop/web/api"),
+        // Two replicas of one Nomad group.
+        (Cni, "shop/web/ui"),
+        (Cni, "shop/web/ui"),
+    ];
+    for (driver, dhcp) in [("macvlan", "false"), ("macvlan", "true"), ("ipvlan", "true")] {
+        let mut fixture = TestEngine::new();
+        let pool = (100..120).map(|last| [192, 0, 2, last].into());
+        let server = Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool));
+        fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().respond(frame));
+        fixture.create(&spec(driver, "n", &[SUBNET], &[LAN, &[("dhcp", dhcp)]].concat())).unwrap();
+        let all = || identities.into_iter().enumerate();
+        let mut before: Vec<_> = all().map(|(n, who)| addresses(&start(&fixture, who, &format!("old{n}")))).collect();
+        all().for_each(|(n, _)| drop(fixture.disconnect("n", &format!("old{n}")).unwrap()));
+        fixture.reopen();
+        let mut after: Vec<_> =
+            all().rev().map(|(n, who)| addresses(&start(&fixture, who, &format!("new{n}")))).collect();
+        after.reverse();
+        // Replicas are interchangeable. With ipvlan, only one of them has a stable DHCP client identifier.
+        before[5..].sort();
+        after[5..].sort();
+        let stable = if driver == "ipvlan" { 5 } else { identities.len() };
+        assert_eq!(after[..stable], before[..stable], "{driver}, dhcp={dhcp}");
+    }
+}
+
+#[test]
+fn record_of_earlier_version_is_used_by_one_namespace() {
+    let mut fixture = TestEngine::new();
+    fixture.create(&spec("macvlan", "n", &[SUBNET], LAN)).unwrap();
+    let key = format!("former/{}/web/", fixture.engine.network("n").unwrap().id);
+    let record = json!({"schema": 1, "addresses": ["192.0.2.77"], "left": 1}).to_string();
+    fixture.process.store.commit(Txn::new().put(key, record)).unwrap();
+    fixture.reopen();
+    for (id, path, is_restored) in [("a", "shop/web", true), ("b", "blog/web", false), ("c", "shop/web", true)] {
+        let pod = start(&fixture, (Cni, path), id);
+        assert_eq!(pod.addresses[0].to_string() == "192.0.2.77/24", is_restored, "{id}");
+        fixture.disconnect("n", id).unwrap();
+    }
+}
+
+#[test]
+fn containers_with_one_name_on_two_hosts_keep_their_own_addresses() {
+    let cluster = Cluster::new(2);
+    cluster.overlay("n", &[SUBNET], &[]);
+    let start = |host: usize, id: &str| cluster.hosts[host].attach_as("n", id, endpoint((Podman, "/web"), id)).unwrap();
+    let before = [start(0, "a"), start(1, "b")];
+    cluster.hosts[0].detach("n", "a").unwrap();
+    cluster.hosts[1].detach("n", "b").unwrap();
+    until("the first host observes the removal", || cluster.hosts[0].engine().endpoints().is_empty());
+    assert_eq!([start(0, "c"), start(1, "d")].each_ref().map(addresses), before.each_ref().map(addresses));
+}
+
+#[test]
+fn errors_and_commands_use_container_names() {
+    let fixture = TestEngine::new();
+    fixture.create(&spec("macvlan", "n", &[SUBNET], LAN)).unwrap();
+    let shop = start(&fixture, (Cni, "shop/web"), "a");
+    start(&fixture, (Cni, "blog/web"), "b");
+    assert_eq!(shop.name, "shop/web");
+    fixture.sandbox("c");
+    let taken = EndpointSpec { ip: Some(shop.addresses[0].addr().to_string()), ..EndpointSpec::default() };
+    let error = fixture.connect("n", "c", taken).unwrap_err();
+    assert!(error.code() == ErrorCode::AddressInUse && error.to_string().contains("shop/web"), "{error}");
+    let disconnect = |name: &str| fixture.engine.disconnect("n", &Target::Sandbox(name.into()));
+    assert_eq!(disconnect("web").unwrap_err().code(), ErrorCode::InvalidArgument);
+    assert_eq!(disconnect("shop/web").unwrap().id, shop.id);
+    assert_eq!(disconnect("web").unwrap().name, "blog/web");
+}
+
+/// Creates the Docker network `id` without a name.
+fn create_docker_network(engine: &Engine, id: &str, driver: &str, subnet: &str, options: &[(&str, &str)]) {
+    let spec = spec(driver, "", &[subnet], options);
+    engine.bind_network(Docker, &RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
+}
+
+#[test]
+fn docker_container_gets_previous_address_of_its_candidates() {
+    let fixture = TestEngine::new();
+    let (engine, pool) = (&fixture.engine, SUBNET.parse::<PoolId>().unwrap());
+    create_docker_network(engine, "lan", "macvlan", SUBNET, LAN);
+    // Starts and stops the container `name`, and returns its address.
+    let run = |name: &str, candidates: &[&str]| {
+        let container = |name: &str| Container { name: Container::field(name), ..Container::default() };
+        let candidates: Vec<_> = candidates.iter().copied().map(container).collect();
+        let address = engine.request_container_address(Docker, &pool, None, &candidates).unwrap();
+        let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..RuntimeEndpoint::default() };
+        engine.create_endpoint(Docker, "lan", name, &request).unwrap();
+        engine.name_endpoint(Docker, name, &container(name), &[]).unwrap();
+        engine.delete_endpoint(Docker, name).unwrap();
+        engine.release_address(&pool, address.addr()).unwrap();
+        address.addr().to_string()
+    };
+    for (name, candidates, expected) in [
+        ("a", &["a"][..], "192.0.2.2"),
+        ("b", &["b"], "192.0.2.3"),
+        ("c", &["c"], "192.0.2.4"),
+        ("b", &["c", "b"], "192.0.2.3"),
+        ("d", &["d", "e"], "192.0.2.5"),
+        ("c", &["c"], "192.0.2.4"),
+    ] {
+        assert_eq!(run(name, candidates), expected, "{name} among {candidates:?}");
+    }
+}
+
+#[test]
+fn docker_network_takes_its_name_on_every_host() {
+    let cluster = Cluster::new(2);
+    let name = Container::field("app").unwrap();
+    let names = |host: usize| cluster.hosts[host].engine().networks().into_iter().map(|n| n.name).collect::<Vec<_>>();
+    create_docker_network(&cluster.hosts[0].engine(), "one", "overlay", "10.1.0.0/24", &[]);
+    until("the second host has the network", || names(1) == ["docker-one"]);
+    cluster.hosts[0].engine().name_network(Docker, "one", &name).unwrap();
+    until("the second host has the new name", || names(1) == ["app"]);
+    cluster.hosts[1].attach_as("docker-one", "a", EndpointSpec::default()).unwrap();
+    // The name is taken, so the second host adds its own.
+    create_docker_network(&cluster.hosts[1].engine(), "two", "overlay", "10.2.0.0/24", &[]);
+    cluster.hosts[1].engine().name_network(Docker, "two", &name).unwrap();
+    assert_eq!(names(1), ["app".to_owned(), format!("app-{}", cluster.hosts[1].name)]);
+    assert_eq!(cluster.server.keys().iter().filter(|key| key.starts_with("network-name/")).count(), 2);
+}
+
+#[test]
+fn docker_network_is_not_renamed_while_it_has_endpoints() {
+    let mut fixture = TestEngine::new();
+    let name = Container::field("lan").unwrap();
+    create_docker_network(&fixture.engine, "one", "macvlan", SUBNET, &[("parent", "eth0"), ("host_access", "true")]);
+    fixture.engine.create_endpoint(Docker, "one", "e", &RuntimeEndpoint::default()).unwrap();
+    fixture.engine.name_network(Docker, "one", &name).unwrap();
+    assert_eq!(fixture.engine.network("lan").unwrap().name, "docker-one");
+    fixture.engine.delete_endpoint(Docker, "e").unwrap();
+    assert!(fixture.engine.networks_of(Docker)[0].needs_name);
+    fixture.engine.name_network(Docker, "one", &name).unwrap();
+    assert_eq!(fixture.findings(), [""; 0]);
+    fixture.reopen();
+    assert_eq!(fixture.engine.network("docker-one").unwrap().name, "lan");
+    fixture.engine.unbind_network(Docker, "one").unwrap();
+    assert_eq!(fixture.keys(), [""; 0]);
+}

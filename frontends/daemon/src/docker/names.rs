@@ -1,0 +1,124 @@
+//! Copies the names of containers and networks from Docker's API to the engine.
+//!
+//! Names are optional: if Docker's API is absent or does not respond, containers start without them, and
+//! [`super::watch`] adds them later.
+
+use crate::docker::client::{Client, Event};
+use crate::docker::starting::StartingContainers;
+use engine::{BoundNetwork, Engine};
+use model::Runtime::Docker;
+use model::{Container, Name};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::{Arc, mpsc};
+
+/// A message to the watcher thread.
+#[derive(Debug)]
+pub(super) enum Message {
+    /// Docker called the plugin, so it is running.
+    DockerActive,
+    /// The event stream was opened. Earlier events were missed.
+    Subscribed,
+    Event(Event),
+    /// The event stream ended or could not be opened.
+    Unsubscribed,
+    Stop,
+}
+
+/// Looks up names for plugin requests and for the watcher thread.
+#[derive(Debug)]
+pub(crate) struct DockerNames {
+    pub(super) engine: Arc<Engine>,
+    pub(super) client: Client,
+    pub(super) watcher: mpsc::Sender<Message>,
+    starting: StartingContainers,
+}
+
+impl DockerNames {
+    /// Returns the lookups for Docker's API `socket`, and their messages to the watcher.
+    pub(super) fn new(engine: Arc<Engine>, socket: PathBuf) -> (Self, mpsc::Receiver<Message>) {
+        let (watcher, messages) = mpsc::channel();
+        (Self { engine, client: Client::new(socket), watcher, starting: StartingContainers::default() }, messages)
+    }
+
+    /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
+    pub(super) fn network_name(&self, network: &BoundNetwork) -> io::Result<Option<Name>> {
+        if network.name.is_some() {
+            return Ok(network.name.clone());
+        }
+        let found = unless_missing(self.client.network(&network.id))?;
+        Ok(found.and_then(|found| Container::sanitized_field(&found.name)))
+    }
+
+    /// Records the name, hostname and aliases of the container `id` in its endpoints. Waits until it has started.
+    pub(super) fn update_container(&self, id: &str) -> io::Result<()> {
+        let Some(found) = unless_missing(self.client.container(id))? else { return Ok(()) };
+        // Docker's default hostname is the short ID, which it also adds as an alias.
+        let is_short_id = |name: &String| found.id.get(..12) == Some(name);
+        let container = Container {
+            id: Container::field(&found.id),
+            name: Container::field(found.name.trim_start_matches('/')),
+            hostname: Container::field(&found.config.hostname).filter(|_| !is_short_id(&found.config.hostname)),
+            ..Container::default()
+        };
+        for settings in found.network_settings.networks.values() {
+            let aliases: Vec<String> = settings.aliases.iter().filter(|alias| !is_short_id(alias)).cloned().collect();
+            self.engine.name_endpoint(Docker, &settings.endpoint, &container, &aliases).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    fn identify(&self, networks: &[BoundNetwork], decides_address: bool) -> io::Result<Vec<Container>> {
+        let mut named = Vec::new();
+        for network in networks {
+            let Some(name) = self.network_name(network)? else { continue };
+            // This may be the last chance to rename the network, because it is about to get an endpoint.
+            if network.needs_name
+                && let Err(error) = self.engine.name_network(Docker, &network.id, &name)
+            {
+                tracing::info!(network = %name, %error, "failed to record the Docker network's name; will retry");
+            }
+            named.push(BoundNetwork { name: Some(name), ..network.clone() });
+        }
+        if named.is_empty() { Ok(Vec::new()) } else { self.starting.find(&self.client, &named, decides_address) }
+    }
+
+    fn name_from_network(&self, network: &str, endpoint: &str) -> io::Result<()> {
+        let listed = self.client.network(network)?.containers.into_values().find(|found| found.endpoint == endpoint);
+        let Some(listed) = listed else { return Ok(()) };
+        let container = Container { name: Container::field(&listed.name), ..Container::default() };
+        self.engine.name_endpoint(Docker, endpoint, &container, &[]).map_err(io::Error::other)
+    }
+
+    /// Runs `lookup` for a plugin request, unless Docker has stopped responding.
+    fn try_lookup<T: Default>(&self, lookup: impl FnOnce() -> io::Result<T>) -> T {
+        let result = if self.client.is_stalled() { Ok(T::default()) } else { lookup() };
+        // The channel is closed only during shutdown.
+        let _ = self.watcher.send(Message::DockerActive);
+        result.inspect_err(|error| tracing::debug!(%error, "failed to look up a name in Docker")).unwrap_or_default()
+    }
+}
+
+impl docker::Lookup for DockerNames {
+    fn network_created(&self) {
+        let _ = self.watcher.send(Message::DockerActive);
+    }
+
+    fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container> {
+        self.try_lookup(|| self.identify(networks, decides_address))
+    }
+
+    fn name_endpoint(&self, network: &str, endpoint: &str) {
+        if self.engine.endpoints_of(Docker).get(endpoint).is_some_and(|container| container.name.is_none()) {
+            self.try_lookup(|| self.name_from_network(network, endpoint));
+        }
+    }
+}
+
+/// Returns `None` if the object, or Docker's socket, does not exist.
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,126 @@
+//! Identifies the container for which Docker is calling the plugin.
+//!
+//! Docker emits no event and changes no listing before it requests an address. However, it holds the container's lock
+//! until the container has started, and inspecting a container needs that lock (`containerStart` and
+//! `ContainerInspect` in moby). The daemon therefore inspects every container that could be connecting, and eliminates
+//! those for which Docker responds.
+
+use crate::docker::client::{Client, ContainerSummary, PendingInspection};
+use engine::BoundNetwork;
+use model::{Container, Name};
+use parking_lot::Mutex;
+use std::io;
+use std::time::{Duration, Instant};
+
+/// The maximum number of containers to inspect at once.
+const MAX_INSPECTIONS: usize = 256;
+/// How long to wait for another response before concluding that several containers are starting.
+const LONG_WAIT: Duration = Duration::from_millis(250);
+/// Replaces [`LONG_WAIT`] if no address depends on the result, or if the same containers were just found starting.
+const SHORT_WAIT: Duration = Duration::from_millis(20);
+/// How long containers that were found starting together are assumed to still be starting.
+const BATCH_LIFETIME: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Finds starting containers, and remembers the last batch so that only its first container waits long.
+#[derive(Debug, Default)]
+pub(super) struct StartingContainers {
+    batch: Mutex<Option<(Instant, Vec<Container>)>>,
+}
+
+impl StartingContainers {
+    /// Returns the containers that Docker may be connecting to one of `networks`.
+    pub(super) fn find(
+        &self,
+        client: &Client,
+        networks: &[BoundNetwork],
+        decides_address: bool,
+    ) -> io::Result<Vec<Container>> {
+        let possible = possible_containers(&client.containers(true)?, networks);
+        if possible.len() < 2 {
+            return Ok(possible);
+        }
+        let mut pending: Vec<(Container, PendingInspection)> = Vec::new();
+        for container in possible.into_iter().take(MAX_INSPECTIONS) {
+            let Some(id) = &container.id else { continue };
+            let inspection = client.start_inspection(id)?;
+            pending.push((container, inspection));
+        }
+        let batch = self.batch.lock().clone().filter(|(found, _)| found.elapsed() < BATCH_LIFETIME);
+        let in_batch = |container: &Container| batch.as_ref().is_some_and(|(_, batch)| batch.contains(container));
+        let mut last_response = Instant::now();
+        while pending.len() > 1 {
+            let is_known = pending.iter().all(|(container, _)| in_batch(container));
+            let is_over = last_response.elapsed() > if decides_address && !is_known { LONG_WAIT } else { SHORT_WAIT };
+            let before = pending.len();
+            pending.retain(|(_, inspection)| !inspection.is_answered());
+            match pending.len() < before {
+                true => last_response = Instant::now(),
+                false if is_over => break,
+                false => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+        let starting: Vec<Container> = pending.into_iter().map(|(container, _)| container).collect();
+        if decides_address {
+            *self.batch.lock() = Some((Instant::now(), starting.clone()));
+        }
+        Ok(starting)
+    }
+}
+
+/// Returns the stopped containers on `networks`, followed by the running containers that could be connected to them.
+fn possible_containers(listed: &[ContainerSummary], networks: &[BoundNetwork]) -> Vec<Container> {
+    let refers_to = |key: &str, network: &BoundNetwork| {
+        network.id.starts_with(key) || network.name.is_some() && network.name == Container::sanitized_field(key)
+    };
+    let is_member = |container: &ContainerSummary| {
+        container.network_settings.networks.keys().any(|key| networks.iter().any(|network| refers_to(key, network)))
+    };
+    let is_running = |container: &ContainerSummary| matches!(container.state.as_str(), "running" | "paused");
+    let stopped = listed.iter().filter(|container| !is_running(container) && is_member(container));
+    let running = listed.iter().filter(|container| is_running(container) && !is_member(container));
+    let describe = |container: &ContainerSummary| Container {
+        id: Container::field(&container.id),
+        name: container.name().and_then(Container::field),
+        ..Container::default()
+    };
+    // A container that is still starting may already have its endpoint.
+    let is_attached = |name: &Name| matches!(networks, [network] if network.attached.contains(name));
+    stopped.chain(running).map(describe).filter(|container| !container.name.as_ref().is_some_and(is_attached)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_stopped_members_and_running_non_members_can_be_connecting() {
+        let container = |name: &str, state: &str, network: &str| {
+            json!({
+                "Id": format!("id-{name}"), "Names": [format!("/linker/{name}"), format!("/{name}")], "State": state,
+                "NetworkSettings": { "Networks": { network: { "EndpointID": "" } } },
+            })
+        };
+        let listed: Vec<ContainerSummary> = serde_json::from_value(json!([
+            container("guest", "running", "bridge"),
+            container("member", "running", "my lan"),
+            container("stopped", "exited", "my lan"),
+            container("by-id", "created", "f0e1"),
+            container("attached", "created", "my lan"),
+            container("elsewhere", "exited", "bridge"),
+            { "Id": "bare", "Names": null, "State": "dead", "NetworkSettings": null },
+        ]))
+        .unwrap();
+        let network = BoundNetwork {
+            id: "f0e1d2".into(),
+            name: Container::field("my-lan"),
+            needs_name: false,
+            pools: Vec::new(),
+            has_previous_addresses: true,
+            attached: Container::field("attached").into_iter().collect(),
+        };
+        let found = possible_containers(&listed, &[network]).into_iter().map(|found| found.name.unwrap().to_string());
+        assert_eq!(found.collect::<Vec<_>>(), ["stopped", "by-id", "guest"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! The endpoint methods of Docker's remote network driver.
+
+use crate::wire::{
+    CreateEndpoint, EmptyResponse, EndpointResponse, Interface, InterfaceName, InterfaceResponse, Join, JoinResponse,
+    Reference, StaticRoute,
+};
+use crate::{Error, Lookup, Response, parsed, read, response};
+use engine::{Engine, JoinedLink, RuntimeEndpoint};
+use ipnet::IpNet;
+use model::{DriverKind, Runtime};
+use serde_json::{Map, Value};
+use std::path::Path;
+use std::str::FromStr;
+
+const DOCKER: Runtime = Runtime::Docker;
+/// Option keys from libnetwork's `netlabel` package.
+const EXPOSED_PORTS: &str = "com.docker.network.endpoint.exposedports";
+const IFNAME: &str = "com.docker.network.endpoint.ifname";
+
+/// Driver option that sets a MAC address, because `docker network connect` has no flag for it.
+const MAC: &str = "mac_address";
+const PORT_MAP: &str = "com.docker.network.portmap";
+
+pub(super) fn create_endpoint(
+    engine: &Engine,
+    lookup: Option<&dyn Lookup>,
+    kind: DriverKind,
+    body: &[u8],
+) -> Result<Response, Error> {
+    let request: CreateEndpoint = read(body)?;
+    let published = matches!(request.options.get(PORT_MAP), Some(Value::Array(ports)) if !ports.is_empty());
+    if published && kind != DriverKind::Overlay {
+        tracing::warn!(endpoint = request.endpoint, "{kind} driver does not support port mappings");
+    }
+    let interface = request.interface;
+    let ifname = match request.options.get(IFNAME) {
+        Some(Value::String(name)) => Some(parsed(IFNAME, name, "interface name")?),
+        _ => None,
+    };
+    let option_mac = match request.options.get(MAC) {
+        Some(Value::String(mac)) => Some(parsed(MAC, mac, "MAC address")?),
+        _ => None,
+    };
+    let endpoint_request = endpoint_request(&interface)?;
+    // Addresses are returned only if Docker assigned none; the two sources are never mixed.
+    let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
+    let identify = |lookup: &dyn Lookup| {
+        let mut networks = engine.networks_of(DOCKER);
+        networks.retain(|network| network.id == request.network);
+        lookup.starting_containers(&networks, driver_assigned)
+    };
+    let endpoint_request = RuntimeEndpoint {
+        ifname,
+        mac: endpoint_request.mac.or(option_mac),
+        candidates: lookup.map(identify).unwrap_or_default(),
+        fingerprint: fingerprint(&request.options),
+        ..endpoint_request
+    };
+    let assigned = engine.create_endpoint(DOCKER, &request.network, &request.endpoint, &endpoint_request)?;
+    let unless_provided =
+        |given: &str, assigned: Option<String>| assigned.filter(|_| given.is_empty()).unwrap_or_default();
+    Ok(response(&EndpointResponse {
+        interface: InterfaceResponse {
+            address: unless_provided(
+                &interface.address,
+                assigned.addr.filter(|_| driver_assigned).map(|a| a.to_string()),
+            ),
+            address_ipv6: unless_provided(
+                &interface.address_ipv6,
+                assigned.addrv6.filter(|_| driver_assigned).map(|a| a.to_string()),
+            ),
+            mac: unless_provided(&interface.mac, assigned.mac.map(|m| m.to_string())),
+        },
+    }))
+}
+
+/// Hashes the container's exposed ports with 32-bit FNV-1a, ignoring their order. Returns 0 if they are not reported.
+fn fingerprint(options: &Map<String, Value>) -> u32 {
+    let Some(ports) = options.get(EXPOSED_PORTS) else { return 0 };
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let hashes = ports.as_array().into_iter().flatten().map(|port| port.to_string().bytes().fold(0x811c_9dc5, step));
+    hashes.fold(1, u32::wrapping_add)
+}
+
+/// Parses the IP and MAC addresses that Docker assigned to an endpoint.
+pub(crate) fn endpoint_request(interface: &Interface) -> Result<RuntimeEndpoint, Error> {
+    fn given<T: FromStr>(field: &'static str, text: &str, expected: &'static str) -> Result<Option<T>, Error> {
+        if text.is_empty() { Ok(None) } else { parsed(field, text, expected).map(Some) }
+    }
+    Ok(RuntimeEndpoint {
+        addr: given("Address", &interface.address, "IPv4 address in CIDR notation")?,
+        addrv6: given("AddressIPv6", &interface.address_ipv6, "IPv6 address in CIDR notation")?,
+        mac: given("MacAddress", &interface.mac, "MAC address")?,
+        ..RuntimeEndpoint::default()
+    })
+}
+
+pub(super) fn delete_endpoint(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+    let request: Reference = read(body)?;
+    engine.delete_endpoint(DOCKER, &request.endpoint)?;
+    Ok(response(&EmptyResponse {}))
+}
+
+pub(super) fn join(
+    engine: &Engine,
+    lookup: Option<&dyn Lookup>,
+    kind: DriverKind,
+    body: &[u8],
+) -> Result<Response, Error> {
+    let request: Join = read(body)?;
+    if let Some(lookup) = lookup {
+        lookup.name_endpoint(&request.network, &request.endpoint);
+    }
+    let link = engine.join_endpoint(DOCKER, &request.endpoint, Path::new(&request.sandbox))?;
+    let join = join_response(link);
+    tracing::debug!(%kind, endpoint = request.endpoint, answered = ?join);
+    Ok(response(&join))
+}
+
+/// Builds the `Join` response. If there is no gateway, Docker connects the container to its own bridge as well, unless
+/// `DisableGatewayService` is set.
+pub(super) fn join_response(link: JoinedLink) -> JoinResponse {
+    let dst_name = link.ifname.map(|name| name.to_string()).unwrap_or_default();
+    // Docker before 29.8 ignores `DstName` and appends its own index to `DstPrefix`.
+    let prefix = dst_name.trim_end_matches(|c: char| c.is_ascii_digit());
+    let dst_prefix = if prefix.is_empty() { "eth" } else { prefix }.to_owned();
+    let mut response = JoinResponse {
+        interface_name: InterfaceName { src_name: link.link, dst_prefix, dst_name },
+        gateway: String::new(),
+        gateway_ipv6: String::new(),
+        static_routes: Vec::new(),
+        disable_gateway_service: false,
+    };
+    for route in link.routes {
+        match (route.via, route.destination.prefix_len(), route.destination) {
+            (Some(via), 0, IpNet::V4(_)) => response.gateway = via.to_string(),
+            (Some(via), 0, IpNet::V6(_)) => response.gateway_ipv6 = via.to_string(),
+            (via, _, destination) => response.static_routes.push(StaticRoute {
+                destination: destination.to_string(),
+                route_type: u8::from(via.is_none()),
+                next_hop: via.map(|v| v.to_string()).unwrap_or_default(),
+            }),
+        }
+    }
+    let has_gateway = !response.gateway.is_empty() || !response.gateway_ipv6.is_empty();
+    response.disable_gateway_service = !has_gateway && !link.allows_runtime_gateway;
+    response
+}
+
+pub(super) fn leave(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+    let request: Reference = read(body)?;
+    engine.leave_endpoint(DOCKER, &request.endpoint)?;
+    Ok(response(&EmptyResponse {}))
+}

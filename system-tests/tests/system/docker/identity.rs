@@ -1,0 +1,119 @@
+//! Tests that Docker containers keep their addresses, and that Trunkline shows their names.
+
+use crate::fixtures::docker::{DockerHost, lan};
+use testkit::{DhcpServer, until};
+
+const CREATE: &str = "network create -d trunkline-macvlan -o parent=eth0";
+/// MAC addresses are random, so that a repeated one proves that it was restored.
+const SUBNETS: &str = "--subnet 192.168.1.0/24 --gateway 192.168.1.254 --ipv6 --subnet fd00:1::/64 -o mac=random";
+const DHCP: &str = "--ipam-driver null -o dhcp=true";
+
+/// Returns a container's IP and MAC addresses, as Docker reports them.
+fn addresses(node: &DockerHost<'_>, container: &str) -> String {
+    let fields = ["IPAddress", "GlobalIPv6Address", "MacAddress"];
+    let format = fields.map(|field| format!("{{{{.NetworkSettings.Networks.lan.{field}}}}}")).join(",");
+    node.docker(&format!("inspect -f {format} {container}"))
+}
+
+/// Restarts, reconnects and recreates `second` while the lower addresses of `first` are free.
+fn assert_keeps_addresses_in_any_order(node: &DockerHost<'_>) {
+    for name in ["first", "second"] {
+        node.start_container("--net lan", name);
+    }
+    let before = ["first", "second"].map(|name| addresses(node, name));
+    node.docker("kill first");
+    for commands in [
+        &["restart -t 0 second"][..],
+        &["network disconnect lan second", "network connect lan second"],
+        &["rm -f second", "run --rm --net lan busybox true", "run -d --net lan --name second busybox sleep 100000"],
+    ] {
+        commands.iter().for_each(|command| drop(node.docker(command)));
+        assert_eq!(addresses(node, "second"), before[1], "{commands:?}");
+    }
+    node.docker("rename first renamed");
+    node.docker("start renamed");
+    assert_eq!(addresses(node, "renamed"), before[0]);
+    node.check();
+}
+
+#[test]
+fn container_keeps_addresses_with_trunkline_ipam() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{CREATE} --ipam-driver trunkline {SUBNETS} lan"));
+    assert_keeps_addresses_in_any_order(&node);
+}
+
+#[test]
+fn container_keeps_addresses_with_dhcp() {
+    let (host, router) = lan();
+    let _server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &[]).unwrap();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{CREATE} {DHCP} lan"));
+    assert_keeps_addresses_in_any_order(&node);
+    // Compose recreates the network on `down` and `up`.
+    let before = addresses(&node, "second");
+    node.docker("rm -f renamed second");
+    node.docker("network rm lan");
+    node.docker(&format!("{CREATE} {DHCP} lan"));
+    node.start_container("--net lan", "second");
+    assert_eq!(addresses(&node, "second"), before);
+}
+
+/// Docker does not serve its API until it has started its containers.
+#[test]
+fn dhcp_containers_keep_addresses_when_docker_restarts() {
+    let (host, router) = lan();
+    let _server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &[]).unwrap();
+    let mut node = DockerHost::start(&host);
+    node.docker(&format!("{CREATE} {DHCP} lan"));
+    let containers = [("web", 80), ("dns", 53)];
+    for (name, port) in containers {
+        node.start_container(&format!("--net lan --restart always --stop-timeout 0 --expose {port}"), name);
+    }
+    let before = containers.map(|(name, _)| addresses(&node, name));
+    node.dockerd.restart().unwrap();
+    assert_eq!(containers.map(|(name, _)| addresses(&node, name)), before);
+    until("the names are added", || node.endpoints().iter().all(|endpoint| endpoint["container"]["id"].is_string()));
+}
+
+#[test]
+fn restart_keeps_addresses_without_docker_socket() {
+    let (host, _router) = lan();
+    let node = DockerHost::start_with(&host, &["--docker-socket", "/run/absent.sock"]);
+    for ipam in ["default", "trunkline"] {
+        node.docker(&format!("{CREATE} --ipam-driver {ipam} {SUBNETS} lan"));
+        node.start_container("--net lan", "web");
+        let before = addresses(&node, "web");
+        node.docker("restart -t 0 web");
+        assert_eq!(addresses(&node, "web"), before, "{ipam}");
+        node.docker("rm -f web");
+        node.docker("network rm lan");
+    }
+}
+
+#[test]
+fn output_uses_docker_names_and_commands_accept_them() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{CREATE} --ipam-driver trunkline {SUBNETS} -o host_access=true home_lan"));
+    node.start_container("--net home_lan --ip 192.168.1.40 --hostname nas --network-alias files", "web");
+    let endpoint = || node.endpoints()[0].clone();
+    assert_eq!((&endpoint()["name"], &endpoint()["network"]), (&"web".into(), &"home_lan".into()));
+    until("the hostname is known", || endpoint()["container"]["hostname"] == "nas");
+    assert_eq!(endpoint()["container"]["id"], node.docker("inspect -f {{.Id}} web"));
+    assert_eq!(endpoint()["aliases"], serde_json::json!(["web", "files"]));
+    node.check();
+    node.assert_fails("run --rm --net home_lan --ip 192.168.1.40 busybox true", &["home_lan", "by endpoint web"]);
+    node.docker("rename web site");
+    until("the new name is shown", || endpoint()["name"] == "site");
+    let rejected = node.daemon.cli(["network", "rm", "home_lan"]).unwrap();
+    assert!(rejected.stderr.contains("docker network rm home_lan"), "{rejected}");
+    // A joined network keeps its name, but Docker's name refers to it too.
+    node.ok("network create --subnet 10.6.0.0/24 -o parent=eth0 shared");
+    node.docker("network create -d trunkline-macvlan --ipam-driver null -o network=shared backend");
+    node.docker("network connect backend site");
+    assert_eq!(node.inspect("backend")["name"], "shared");
+    node.ok("network disconnect backend site");
+    assert_eq!(node.endpoints().len(), 1);
+}
