@@ -18,7 +18,7 @@ pub(crate) fn write_bound_endpoint(
     seen: Option<u64>,
     bound: &BTreeMap<String, u64>,
 ) -> Result<(), Error> {
-    let failed = || Error::store("record endpoint", &endpoint.name);
+    let failed = || Error::store("record endpoint", endpoint.display_name());
     cx.records.save_local_copy(endpoint).map_err(failed())?;
 
     let txn = schema::bind_endpoint(network, &cx.records.stored_form(endpoint), seen, bound);
@@ -43,11 +43,14 @@ pub(crate) fn rewrite_endpoint(
     endpoint: &Endpoint,
     extend_txn: impl FnOnce(Txn) -> Txn,
 ) -> Result<(), Error> {
-    let failed = || Error::store("update endpoint", &endpoint.name);
+    let failed = || Error::store("update endpoint", endpoint.display_name());
     let key = schema::endpoint_key(endpoint);
     let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
     let stored = stored.ok_or_else(|| {
-        Error::Conflict(ErrorCode::EndpointNotFound, format!("endpoint {} not found in the store", endpoint.name))
+        Error::Conflict(
+            ErrorCode::EndpointNotFound,
+            format!("endpoint {} not found in the store", endpoint.display_name()),
+        )
     })?;
     let record = rewritten(&stored.value, cx.records.stored_form(endpoint).as_ref());
     let txn = extend_txn(Txn::new().unchanged(key.clone(), stored.revision).put(key, record));

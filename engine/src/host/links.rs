@@ -83,7 +83,7 @@ pub(crate) fn watch_sandbox_of(cx: &Context, endpoint: &Endpoint) {
     let Netns::Sandbox(sandbox) = netns_of(&endpoint.attachment) else { return };
     if let Err(error) = cx.kernel.watch_sandbox(&sandbox) {
         tracing::warn!(
-            endpoint = %endpoint.name, %error,
+            endpoint = %endpoint.display_name(), %error,
             "failed to watch the network namespace; falling back to periodic checks"
         );
     }

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::events::EventKind;
 use crate::locks::Lock;
+use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::ops::docker::network::{bound_network, write_binding};
 use crate::ops::reconcile::repair::reconcile_network;
@@ -96,6 +97,7 @@ pub(crate) fn name_network(
         let attributes = [("previous", network.name.to_string())];
         cx.events.emit(EventKind::NetworkRename, renamed.id.as_str(), renamed.name.as_str(), &attributes);
         // Interface aliases contain the network's name.
+        managers.host_access.reconcile(cx);
         reconcile_network(cx, managers, &renamed);
     }
     Ok(())

@@ -319,7 +319,7 @@ fn local_endpoint_put(registry: &mut Registry, id: &EndpointId, revision: u64) {
         // The claim was applied before the endpoint was loaded, so it was recorded as remote.
         registry.addresses.remove_remote_claim(&schema::claim_key(&network, address.addr()));
         if let Err(error) = registry.addresses.allocator_mut().replay(&network.name, address.addr()) {
-            tracing::error!(endpoint = %endpoint.name, %error, "failed to restore IP allocation");
+            tracing::error!(endpoint = %endpoint.display_name(), %error, "failed to restore IP allocation");
         }
     }
 

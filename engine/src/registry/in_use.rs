@@ -13,9 +13,9 @@ pub(crate) fn reason(registry: &Registry, network: &Network) -> Option<String> {
 
 /// Lists `endpoints` by host, with hints for removing them. Returns `None` if there are none.
 pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&Endpoint]) -> Option<String> {
-    let mut by_host: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
+    let mut by_host: BTreeMap<&HostId, Vec<String>> = BTreeMap::new();
     for endpoint in endpoints {
-        by_host.entry(&endpoint.host).or_default().push(endpoint.name.as_str());
+        by_host.entry(&endpoint.host).or_default().push(endpoint.display_name());
     }
     let local_host = registry.this_host.as_ref().map(|(id, _)| id);
     let (parts, hints): (Vec<String>, Vec<String>) = by_host

@@ -156,7 +156,7 @@ pub(crate) fn check_request(
     let others = registry.endpoints.on(&network.id);
     let passthru = network.settings.driver.traits().takes_parent;
     if let Some(other) = others.iter().find(|_| passthru) {
-        let (network, other) = (&network.name, &other.name);
+        let (network, other) = (&network.name, other.display_name());
         return Err(Error::Conflict(
             ErrorCode::ParentInUse,
             format!("passthru network {network} supports only one endpoint; hint: disconnect endpoint {other} first"),
@@ -178,7 +178,11 @@ pub(crate) fn check_request(
         if let Some((other, on)) = mac_holder(registry, network, mac) {
             return Err(Error::Conflict(
                 ErrorCode::MacInUse,
-                format!("MAC address {mac} is already in use by endpoint {} on network {}", other.name, on.name),
+                format!(
+                    "MAC address {mac} is already in use by endpoint {} on network {}",
+                    other.display_name(),
+                    on.name
+                ),
             ));
         }
     }
@@ -192,7 +196,7 @@ pub(crate) fn check_request(
     if let Some(owner) = &request.owner
         && let Some(other) = others.iter().find(|e| e.owner.as_ref() == Some(owner))
     {
-        let (network, other) = (&network.name, &other.name);
+        let (network, other) = (&network.name, other.display_name());
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!("{owner} is already connected to network {network} as endpoint {other}"),
@@ -209,7 +213,7 @@ pub(crate) fn check_request(
                 "{} is already connected to network {} as endpoint {}",
                 attachment.path.display(),
                 network.name,
-                other.name
+                other.display_name()
             ),
         ));
     }
@@ -255,7 +259,10 @@ fn check_published(
         if let Some(ports) = request.publish.iter().find(conflicts) {
             return Err(Error::Conflict(
                 ErrorCode::PortInUse,
-                format!("cannot publish {ports}: the port is already published by endpoint {}", endpoint.name),
+                format!(
+                    "cannot publish {ports}: the port is already published by endpoint {}",
+                    endpoint.display_name()
+                ),
             ));
         }
     }

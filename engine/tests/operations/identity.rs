@@ -55,18 +55,18 @@ fn recreated_containers_get_their_own_addresses_in_any_order() {
         let server = Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool));
         fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().respond(frame));
         fixture.create(&spec(driver, "n", &[SUBNET], &[LAN, &[("dhcp", dhcp)]].concat())).unwrap();
-        let all = || identities.into_iter().enumerate();
+        // With ipvlan, only one replica has a stable DHCP client identifier.
+        let all = || identities.into_iter().take(if driver == "ipvlan" { 6 } else { 7 }).enumerate();
         let mut before: Vec<_> = all().map(|(n, who)| addresses(&start(&fixture, who, &format!("old{n}")))).collect();
         all().for_each(|(n, _)| drop(fixture.disconnect("n", &format!("old{n}")).unwrap()));
         fixture.reopen();
         let mut after: Vec<_> =
             all().rev().map(|(n, who)| addresses(&start(&fixture, who, &format!("new{n}")))).collect();
         after.reverse();
-        // Replicas are interchangeable. With ipvlan, only one of them has a stable DHCP client identifier.
+        // Replicas are interchangeable.
         before[5..].sort();
         after[5..].sort();
-        let stable = if driver == "ipvlan" { 5 } else { identities.len() };
-        assert_eq!(after[..stable], before[..stable], "{driver}, dhcp={dhcp}");
+        assert_eq!(after, before, "{driver}, dhcp={dhcp}");
     }
 }
 

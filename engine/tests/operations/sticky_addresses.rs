@@ -245,6 +245,9 @@ fn forged_previous_assignment_cannot_bypass_allocation_rules() {
         ("198.51.100.7", "02:00:00:00:00:07", false, false),
     ] {
         let record = json!({"schema": 1, "addresses": [address], "mac": mac, "left": 1}).to_string();
+        for genuine in records(&fixture) {
+            fixture.process.store.commit(Txn::new().delete(genuine.key)).unwrap();
+        }
         fixture.process.store.commit(Txn::new().put(format!("former/{network}/web/"), record)).unwrap();
         fixture.reopen();
         let web = start(&fixture, "a", named("web"));

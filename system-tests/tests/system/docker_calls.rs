@@ -200,7 +200,7 @@ fn plugins_report_capabilities_and_reject_invalid_requests() {
         plugins.expect_error(IPAM, "IpamDriver.RequestPool", &json!({ "SubPool": "10.1.0.0/25" })).contains("--subnet")
     );
     assert!(
-        plugins.expect_error(IPAM, "IpamDriver.RequestPool", &json!({ "Pool": "10.1.0.1/24" })).contains("10.1.0.1/24")
+        plugins.expect_error(IPAM, "IpamDriver.RequestPool", &json!({ "Pool": "10.1.0.0/33" })).contains("10.1.0.0/33")
     );
     assert!(
         plugins

@@ -35,7 +35,7 @@ impl Manager for DhcpManager {
     }
 
     fn check_network(&self, _cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        let finding = |e: &Endpoint| Some(self.lease(&e.id)?.problem?.into_finding("endpoint", &e.name));
+        let finding = |e: &Endpoint| Some(self.lease(&e.id)?.problem?.into_finding("endpoint", e.display_name()));
         Ok(endpoints.iter().filter_map(finding).collect())
     }
 

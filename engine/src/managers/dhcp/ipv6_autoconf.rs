@@ -73,7 +73,9 @@ pub(super) fn renew_leases6(manager: &DhcpManager, cx: &Context) -> Duration {
         match maintain_lease6(manager, cx, &network, &endpoint, &link, held) {
             Ok(true) => {}
             Ok(false) => drop(silent.insert(network.id)),
-            Err(error) => tracing::info!(endpoint = %endpoint.name, %error, "failed to obtain a DHCPv6 lease"),
+            Err(error) => {
+                tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to obtain a DHCPv6 lease")
+            }
         }
     }
     let (now, registry) = (now(), cx.registry.lock());
@@ -117,14 +119,14 @@ fn maintain_lease6(
     match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT))? {
         v6::Outcome::Lease(lease) => {
             let record = Txn::new().put(lease6_key(&network.id, &endpoint.id), schema::json(&lease));
-            commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", &endpoint.name, record)?;
+            commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", endpoint.display_name(), record)?;
             let before = held.map(|held| held.lease.address);
             assign_address6(manager, cx, endpoint, link, before, &lease)?;
             Ok(true)
         }
         v6::Outcome::TimedOut(reason) => {
             let message = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
-            tracing::info!(endpoint = %endpoint.name, reason = message, "failed to obtain a DHCPv6 lease");
+            tracing::info!(endpoint = %endpoint.display_name(), reason = message, "failed to obtain a DHCPv6 lease");
             if let Some(held) = held {
                 manager.set_lease6(&endpoint.id, held.postponed(now()));
             }
@@ -158,7 +160,7 @@ fn assign_address6(
     }
     ops.extend(before.filter(|before| *before != lease.address).map(|before| Op::DelAddress(single(before))));
     if !ops.is_empty() {
-        let failed = Error::kernel("assign an IPv6 address to endpoint", &endpoint.name);
+        let failed = Error::kernel("assign an IPv6 address to endpoint", endpoint.display_name());
         cx.kernel.apply(&netns_of(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
     }
     manager.set_lease6(&endpoint.id, HeldLease6::new(lease.clone(), Some(link.info.index)));

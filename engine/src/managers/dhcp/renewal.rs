@@ -108,7 +108,7 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> bool {
     };
     let next = match renewed {
         Ok(lease) => {
-            tracing::debug!(endpoint = %endpoint.name, address = %lease.address, "DHCP lease renewed");
+            tracing::debug!(endpoint = %endpoint.display_name(), address = %lease.address, "DHCP lease renewed");
             if let Err(error) = save_lease(cx, &network, id, &lease, None) {
                 // The lease is still valid on the server, and is renewed again after a restart.
                 tracing::warn!(%error, "failed to save the renewed DHCP lease");
@@ -120,7 +120,7 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> bool {
             // Reload the lease, because the failed attempt may have started a renumbering.
             let mut next = manager.lease(id).unwrap_or_else(|| held.clone());
             let expired_at = held.lease.expires_at().filter(|end| *end <= now);
-            tracing::info!(endpoint = %endpoint.name, %error, "failed to renew the DHCP lease");
+            tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to renew the DHCP lease");
             next.problem = match (responded, expired_at) {
                 (true, _) => Some(Problem::new(FindingCode::DhcpRenewalFailed, error)),
                 (false, Some(end)) => Some(Problem::new(
@@ -138,7 +138,7 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> bool {
             Some(problem) => (EventKind::EndpointDegraded, problem.clone().into_attributes()),
             None => (EventKind::EndpointReady, Vec::new()),
         };
-        cx.events.emit(kind, id.as_str(), endpoint.name.as_str(), &reason);
+        cx.events.emit(kind, id.as_str(), &endpoint.display_name(), &reason);
     }
     manager.set_lease(id, next);
     responded

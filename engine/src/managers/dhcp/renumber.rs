@@ -103,7 +103,7 @@ pub(super) fn finish_renumbering(
         ("before", addresses(&from)),
         ("server", lease.server.to_string()),
     ];
-    cx.events.emit(EventKind::EndpointRenumber, endpoint.id.as_str(), endpoint.name.as_str(), &attributes);
+    cx.events.emit(EventKind::EndpointRenumber, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
     Ok(())
 }
 
@@ -124,7 +124,7 @@ fn undo_change(
         send_message(cx, &lan, dhcp::decline(lease, xid));
     }
     if let Err(error) = save_lease(cx, network, &endpoint.id, before, None) {
-        tracing::warn!(endpoint = %endpoint.name, %error, "failed to remove a declined DHCP lease from the store");
+        tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove a declined DHCP lease from the store");
     }
     manager.set_lease(&endpoint.id, HeldLease::new(before.clone()));
 }

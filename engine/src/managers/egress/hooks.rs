@@ -102,7 +102,7 @@ impl Manager for EgressManager {
                  it, or publish a different port",
                 ports.join(", ")
             );
-            Finding::new(FindingCode::PublishedPortInUse, "endpoint", &endpoint.name, problem)
+            Finding::new(FindingCode::PublishedPortInUse, "endpoint", endpoint.display_name(), problem)
         };
         Ok(endpoints.iter().filter(|endpoint| needs_port_reservation(self, endpoint)).map(finding).collect())
     }

@@ -27,7 +27,7 @@ pub(crate) fn repair_egress_link(
     let netns = netns_of(&endpoint.attachment);
     let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
     let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
-    let failed = || Error::kernel("set up egress for endpoint", &endpoint.name);
+    let failed = || Error::kernel("set up egress for endpoint", endpoint.display_name());
     let observe = |place: &Netns, plan: &LinkPlan| {
         cx.kernel.observe(place, Some(&[plan.link.tag])).map(|mut observed| observed.pop()).map_err(failed())
     };

@@ -50,8 +50,9 @@ pub(crate) fn check_overlay(
     }
     for endpoint in endpoints {
         findings.extend(
-            changed_mac(cx, endpoint)
-                .map(|problem| Finding::new(FindingCode::MacAddressChanged, "endpoint", &endpoint.name, problem)),
+            changed_mac(cx, endpoint).map(|problem| {
+                Finding::new(FindingCode::MacAddressChanged, "endpoint", endpoint.display_name(), problem)
+            }),
         );
         let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
             .map(|plan| ("overlay bridge port", overlay_ns.place(), plan));
@@ -67,14 +68,17 @@ pub(crate) fn check_overlay(
                         Finding::new(
                             FindingCode::OverlayInterfaceDrift,
                             "endpoint",
-                            &endpoint.name,
+                            endpoint.display_name(),
                             format!("{title}: {p}"),
                         )
                     }));
                 }
-                Err(error) => {
-                    findings.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
-                }
+                Err(error) => findings.push(Finding::new(
+                    FindingCode::InspectionFailed,
+                    "endpoint",
+                    endpoint.display_name(),
+                    error,
+                )),
             }
         }
     }

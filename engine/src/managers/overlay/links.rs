@@ -123,7 +123,7 @@ pub(super) fn repair_port(
 ) -> Result<(), Error> {
     let Some(overlay_ns) = overlay_namespace(manager, &network.id) else { return Ok(()) };
     let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
-    let failed = || Error::kernel("repair the bridge port of endpoint", &endpoint.name);
+    let failed = || Error::kernel("repair the bridge port of endpoint", endpoint.display_name());
     let observed = cx.kernel.observe(&overlay_ns.place(), Some(&[port.link.tag])).map_err(failed())?;
     let ops = plan::delta(&port, observed.first());
     if !ops.is_empty() && !observed.is_empty() {

@@ -51,7 +51,7 @@ fn peer_views(
                 _ => None,
             };
             views.push(PeerView {
-                endpoint: endpoint.map(|e| e.name.to_string()),
+                endpoint: endpoint.map(|e| e.display_name()),
                 host: host.clone(),
                 address: Some(*address),
                 mac: peer.mac,

@@ -45,7 +45,9 @@ pub(super) fn report_conflicts(
                 .any(|(address, mac)| !own.contains(&mac) && lan.add_suspect((address, mac)))
     });
     for Finding { code, name, problem, hint, .. } in conflicts(manager, cx, network, &examined) {
-        let Some(endpoint) = examined.iter().find(|endpoint| endpoint.name.as_str() == name) else { continue };
+        // The replicas of a job have the same name, so find the endpoint by the address in the message.
+        let is_subject = |e: &&Endpoint| e.ep_iface.addresses().any(|a| problem.contains(&format!(" {} ", a.addr())));
+        let Some(endpoint) = examined.iter().find(is_subject) else { continue };
         if lan.mark_reported(&problem) {
             let attributes = Problem { code, reason: problem, hint }.into_attributes();
             cx.events.emit(EventKind::EndpointConflict, endpoint.id.as_str(), &name, &attributes);
@@ -82,7 +84,7 @@ pub(super) fn conflicts(
     let on_host = registry.host_addresses_on(network).map(|(link, address)| (*address, format!("this host on {link}")));
     let finding = |(address, owner): (IpAddr, String)| {
         let problem = format!("IP address {address} is also used by {owner}; hint: change one of the two addresses");
-        Some(Finding::new(FindingCode::AddressConflict, "endpoint", &owners.get(&address)?.0.name, problem))
+        Some(Finding::new(FindingCode::AddressConflict, "endpoint", owners.get(&address)?.0.display_name(), problem))
     };
     on_lan.chain(on_host).filter_map(finding).collect()
 }

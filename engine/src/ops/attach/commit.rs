@@ -75,7 +75,7 @@ fn create_link_and_record(
 ) -> Result<Option<LinkRef>, Error> {
     let Reservation { network, endpoint, allocation, .. } = reservation;
     let EndpointWrite { mut claims, local } = write;
-    let failed = || Error::store("record endpoint", &endpoint.name);
+    let failed = || Error::store("record endpoint", endpoint.display_name());
     let local_is_copy = claims.is_some();
     let mut await_claims = || {
         let Some(pending) = claims.take() else { return Ok(()) };
@@ -136,7 +136,9 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
     drop(registry);
     let unrecorded = match &allocation.reused {
         Some((entry, _)) => cx.records.update_outbox(entry),
-        None => cx.records.delete_local_copy(endpoint).map_err(Error::store("delete endpoint", &endpoint.name)),
+        None => {
+            cx.records.delete_local_copy(endpoint).map_err(Error::store("delete endpoint", endpoint.display_name()))
+        }
     };
     // There is no intent to retry from, so every step runs even if an earlier one fails.
     unrecorded.and_then(|()| delete_handoff(cx, &endpoint.id)).and(managers.teardown(cx, network, endpoint))

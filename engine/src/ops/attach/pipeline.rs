@@ -116,7 +116,7 @@ fn try_attach(
         None => roll_back(cx, managers, &reservation),
     };
     if let Err(error) = &rollback {
-        tracing::error!(endpoint = %reservation.endpoint.name, %error, "failed to roll back an incomplete attach");
+        tracing::error!(endpoint = %reservation.endpoint.display_name(), %error, "failed to roll back an incomplete attach");
     }
     // The addresses of a handoff are the runtime's choice, so a retry cannot replace them.
     if rollback.is_err() || workload.handoff.is_some() {
@@ -146,6 +146,6 @@ fn publish(
     let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.to_string()).collect();
     let attributes = [("network", network.name.to_string()), ("addresses", addresses.join(" "))];
     let kind = if workload.handoff.is_some() { EventKind::EndpointReserve } else { EventKind::EndpointConnect };
-    cx.events.emit(kind, endpoint.id.as_str(), endpoint.name.as_str(), &attributes);
+    cx.events.emit(kind, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
     endpoint_view(cx, managers, &endpoint.id)
 }

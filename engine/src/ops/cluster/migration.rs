@@ -87,7 +87,7 @@ fn migrate_records(cx: &Context, cluster: &ClusterRecords, own: &mut OwnRecords)
     let mut last = None;
     for endpoint in missing {
         tracing::warn!(
-            endpoint = %endpoint.name, path = %endpoint.attachment.path.display(),
+            endpoint = %endpoint.display_name(), path = %endpoint.attachment.path.display(),
             "not migrating endpoint because its interface is missing"
         );
         last = Some(delete_local_copy(cluster, &endpoint));
@@ -113,7 +113,7 @@ fn ensure_endpoints_stored(cx: &Context, running: Vec<&Endpoint>) -> Result<(), 
     }
     let (stored, _) = cx.store.list(schema::ENDPOINTS).map_err(Error::store("list", "the local endpoints"))?;
     let unknown = |endpoint: &&&Endpoint| !stored.iter().any(|entry| entry.key == schema::endpoint_key(endpoint));
-    let unknown: Vec<&str> = running.iter().filter(unknown).map(|endpoint| endpoint.name.as_str()).collect();
+    let unknown: Vec<String> = running.iter().filter(unknown).map(|endpoint| endpoint.display_name()).collect();
     if unknown.is_empty() {
         return Ok(());
     }
@@ -145,7 +145,7 @@ pub(crate) fn migrate_to_standalone(cx: &Context) -> Result<(), Error> {
         let imported = schema::read::<Endpoint>(&key, &imported.value).ok();
         if imported.is_none_or(|imported| imported.attachment == Attachment::remote()) {
             let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, endpoint));
-            commit_to(&*cx.local, "save endpoint", &endpoint.name, txn)?;
+            commit_to(&*cx.local, "save endpoint", endpoint.display_name(), txn)?;
         }
     }
     Ok(())

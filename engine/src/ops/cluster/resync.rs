@@ -62,7 +62,7 @@ pub(super) fn restore_local_records(
         endpoints.iter().filter(|(_, e)| !removed && !present.contains(schema::endpoint_key(e).as_str()))
     {
         let txn = schema::put_endpoint(network, &cx.records.stored_form(endpoint), None);
-        check_restore(endpoint.name.as_str(), cx.store.commit(txn))?;
+        check_restore(&endpoint.display_name(), cx.store.commit(txn))?;
     }
     for txn in missing_host_access_records(&managers.host_access, cx, &present).into_iter().filter(|_| !removed) {
         check_restore("host access addresses", cx.store.commit(txn))?;
@@ -98,7 +98,7 @@ pub(super) fn restore_absent_hosts(cx: &Context) -> Result<(), store::Error> {
         let known = Txn::new().absent(key.clone()).put(key, schema::json(&host));
         check_restore(&host.name, cx.store.commit(known))?;
         let txn = schema::put_endpoint(&network, &endpoint, None);
-        check_restore(endpoint.name.as_str(), cx.store.commit(txn))?;
+        check_restore(&endpoint.display_name(), cx.store.commit(txn))?;
     }
     Ok(())
 }

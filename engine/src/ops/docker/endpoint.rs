@@ -133,7 +133,7 @@ pub(crate) fn join_endpoint(
         Err(error) => {
             if let Err(undo) = remove_endpoint_links(cx, managers, &network, &endpoint) {
                 tracing::error!(
-                    endpoint = %endpoint.name, error = %undo,
+                    endpoint = %endpoint.display_name(), error = %undo,
                     "failed to remove partially created interfaces"
                 );
             }
@@ -142,7 +142,7 @@ pub(crate) fn join_endpoint(
         }
     };
     let attributes = [("network", network.name.to_string()), ("sandbox", sandbox.display().to_string())];
-    cx.events.emit(EventKind::EndpointConnect, id.as_str(), endpoint.name.as_str(), &attributes);
+    cx.events.emit(EventKind::EndpointConnect, id.as_str(), &endpoint.display_name(), &attributes);
     let driver = network.settings.driver;
     // A dummy parent has no external connectivity, so it must not take the container's only default route.
     let mut network = network;
@@ -167,7 +167,7 @@ pub(crate) fn leave_endpoint(cx: &Context, runtime: Runtime, endpoint: &str) -> 
     let Some((_, endpoint, handoff)) = find_handoff(cx, &id) else { return Ok(()) };
     if handoff.stage != Stage::Reserved {
         set_handoff(cx, Handoff { stage: Stage::Returned, ..handoff })?;
-        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), endpoint.name.as_str(), &[]);
+        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), &endpoint.display_name(), &[]);
     }
     Ok(())
 }
@@ -224,6 +224,6 @@ fn match_existing(existing: &Endpoint, request: &RuntimeEndpoint) -> Result<Endp
     }
     Err(Error::Conflict(
         ErrorCode::EndpointExists,
-        format!("endpoint {} already exists with different IP addresses", existing.name),
+        format!("endpoint {} already exists with different IP addresses", existing.display_name()),
     ))
 }

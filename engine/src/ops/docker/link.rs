@@ -108,7 +108,7 @@ fn announce_moved_link(cx: &Context, network: &Network, endpoint: &Endpoint, lin
 
 fn reconcile_live(cx: &Context, managers: &Managers, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    let failed = Error::kernel("inspect endpoint", &endpoint.name);
+    let failed = Error::kernel("inspect endpoint", endpoint.display_name());
     let observed = match cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])) {
         // The runtime may delete a namespace without calling the plugin.
         Err(error) if error.is_namespace_gone() => return detach(cx, managers, &endpoint.id).map_err(repair_failed),
@@ -130,12 +130,12 @@ pub(crate) fn check_handoff(cx: &Context, network: &Network, endpoint: &Endpoint
         // The link does not exist yet, or the runtime may be moving it.
         Stage::Reserved | Stage::Staged | Stage::Returned => return None,
     };
-    Some(found.into_finding("endpoint", &endpoint.name))
+    Some(found.into_finding("endpoint", endpoint.display_name()))
 }
 
 fn check_live(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    let failed = || Error::kernel("inspect endpoint", &endpoint.name);
+    let failed = || Error::kernel("inspect endpoint", endpoint.display_name());
     let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag]));
     let observed = observed.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed()(error)))?;
     if observed.is_empty() { Err(interface_missing(network)) } else { Ok(()) }
@@ -169,7 +169,7 @@ pub(crate) fn sweep_handoff(cx: &Context, managers: &Managers, dry_run: bool) ->
         findings.push(Finding::new(
             FindingCode::AbandonedEndpoint,
             "endpoint",
-            &endpoint.name,
+            endpoint.display_name(),
             "endpoint was abandoned by the container runtime",
         ));
         if !dry_run {

@@ -66,7 +66,7 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     managers.iter().for_each(|manager| manager.on_detached(cx, &network, &endpoint));
     if !has_left {
         let attributes = [("network", network.name.to_string())];
-        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), endpoint.name.as_str(), &attributes);
+        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), &endpoint.display_name(), &attributes);
     }
     Ok(())
 }

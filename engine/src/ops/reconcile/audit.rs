@@ -55,7 +55,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec
             // A failed lookup (out of file descriptors, for example) does not prove that the namespace was deleted.
             // Keep this endpoint and continue.
             Err(error) => {
-                let error = Error::kernel("look up the sandbox of endpoint", &endpoint.name)(error);
+                let error = Error::kernel("look up the sandbox of endpoint", endpoint.display_name())(error);
                 outcome = outcome.and(Err(error));
                 continue;
             }
@@ -63,7 +63,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec
         done.push(Finding::new(
             FindingCode::OrphanedEndpoint,
             "endpoint",
-            &endpoint.name,
+            endpoint.display_name(),
             "network namespace no longer exists",
         ));
         if !dry_run {

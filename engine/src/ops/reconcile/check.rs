@@ -65,10 +65,10 @@ pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Findin
             match endpoint_drift(cx, managers, &network, &endpoint, plan::delta) {
                 Ok(None) => {}
                 Ok(Some(drift)) => {
-                    found.push(container_drift_problem(&drift.ops).into_finding("endpoint", &endpoint.name))
+                    found.push(container_drift_problem(&drift.ops).into_finding("endpoint", endpoint.display_name()))
                 }
                 Err(error) => {
-                    found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", &endpoint.name, error))
+                    found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", endpoint.display_name(), error))
                 }
             }
         }

@@ -125,7 +125,7 @@ fn check_endpoint(
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<Vec<Finding>, Error> {
-    let finding = |code, problem: String| Finding::new(code, "endpoint", &endpoint.name, problem);
+    let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
     let plan = endpoint_plan(network, endpoint, segment_of(&managers.overlay, network).as_ref());
     let netns = netns::netns_of(&endpoint.attachment);
     let observed = match cx.kernel.observe(&netns, Some(&[plan.link.tag])) {
@@ -139,7 +139,7 @@ fn check_endpoint(
     // result.
     ops.retain(|op| !matches!(op, plan::Op::SetMtu(_)));
     if !ops.is_empty() {
-        found.push(container_drift_problem(&ops).into_finding("endpoint", &endpoint.name));
+        found.push(container_drift_problem(&ops).into_finding("endpoint", endpoint.display_name()));
     }
     if let Some(link) = observed.map(|observed| &observed.info) {
         if let Some(name) = plan.link.title.exact().filter(|name| name.as_str() != link.name) {

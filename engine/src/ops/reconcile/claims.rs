@@ -131,7 +131,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
                 found: Finding::new(
                     FindingCode::OrphanedRecord,
                     "endpoint",
-                    &endpoint.name,
+                    endpoint.display_name(),
                     "endpoint is in the store but does not exist on this host",
                 ),
                 remove: schema::delete_endpoint(&network, &endpoint),

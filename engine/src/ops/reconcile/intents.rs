@@ -72,7 +72,7 @@ pub(super) fn intent_kind(intent: &Intent<'_>) -> &'static str {
 pub(super) fn intent_name(intent: &Intent<'_>) -> String {
     match intent {
         Intent::Network { network, .. } => network.name.to_string(),
-        Intent::Endpoint { endpoint, .. } => endpoint.name.to_string(),
+        Intent::Endpoint { endpoint, .. } => endpoint.display_name(),
         Intent::Sandbox { sandbox } => sandbox.name.to_string(),
     }
 }

@@ -135,9 +135,9 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
     if netns_of(&endpoint.attachment) == Netns::Host {
         // This container runtime endpoint has lost its handoff record. Recreating the interface would give the host the
         // container's addresses and routes.
-        tracing::warn!(endpoint = %endpoint.name, "releasing endpoint that belongs to no container");
+        tracing::warn!(endpoint = %endpoint.display_name(), "releasing endpoint that belongs to no container");
         if let Err(error) = detach(cx, managers, &endpoint.id) {
-            tracing::error!(endpoint = %endpoint.name, %error, "failed to release endpoint; will retry");
+            tracing::error!(endpoint = %endpoint.display_name(), %error, "failed to release endpoint; will retry");
         }
         return;
     }
@@ -147,7 +147,7 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         Err(error) if error.is_namespace_gone() => {
             if let Err(error) = detach(cx, managers, &endpoint.id) {
                 tracing::error!(
-                    endpoint = %endpoint.name, %error,
+                    endpoint = %endpoint.display_name(), %error,
                     "failed to release orphaned endpoint; will retry"
                 );
             }
@@ -164,7 +164,7 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
 /// Sets or clears an endpoint's problem, and emits an event if its health changed.
 fn update_endpoint_health(cx: &Context, endpoint: &Endpoint, reason: Option<Problem>) {
     if cx.registry.lock().endpoints.set_problem(&endpoint.id, reason.clone()) {
-        emit_health_event(cx, ENDPOINT, endpoint.id.as_str(), endpoint.name.as_str(), reason);
+        emit_health_event(cx, ENDPOINT, endpoint.id.as_str(), &endpoint.display_name(), reason);
     }
 }
 
@@ -184,7 +184,7 @@ fn repair_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, drift: 
                     watch_and_announce(cx, network, endpoint, &link);
                 }
             }
-            cx.events.emit(EventKind::EndpointRepaired, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
+            cx.events.emit(EventKind::EndpointRepaired, endpoint.id.as_str(), &endpoint.display_name(), &[]);
             None
         }
         Err(error) => {

@@ -195,7 +195,7 @@ fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> R
     let is_direct = store_outage(cluster).is_none() && !cluster.registry.lock().outbox.is_queued(&endpoint.id);
     let local = delete_local_copy(cluster, endpoint);
     let removed = is_direct.then(|| removed_at(cluster.store.commit(removal.txn())));
-    local.wait().map_err(Error::store("delete endpoint", &endpoint.name))?;
+    local.wait().map_err(Error::store("delete endpoint", endpoint.display_name()))?;
     match removed {
         Some(Ok(revision)) => {
             removal.finish(&mut cluster.registry.lock(), revision);

@@ -70,8 +70,8 @@ fn try_restore_endpoint(
             RestoreOutcome::Written(revision) => {
                 cluster.registry.lock().endpoints.set_written(&endpoint.id, revision);
                 save_local_copy(cluster, &endpoint).wait().map_err(failed)?;
-                tracing::warn!(endpoint = %endpoint.name, "restored missing endpoint record");
-                cluster.events.emit(EventKind::EndpointAssert, endpoint.id.as_str(), endpoint.name.as_str(), &[]);
+                tracing::warn!(endpoint = %endpoint.display_name(), "restored missing endpoint record");
+                cluster.events.emit(EventKind::EndpointAssert, endpoint.id.as_str(), &endpoint.display_name(), &[]);
                 return Ok(true);
             }
             RestoreOutcome::Taken(key) if key == schema::endpoint_name_key(&endpoint) && endpoint.name != fallback => {
@@ -86,7 +86,7 @@ fn try_restore_endpoint(
             }
             RestoreOutcome::Taken(key) if schema::parse_claim(&key).is_some() => {
                 tracing::warn!(
-                    endpoint = %endpoint.name, key,
+                    endpoint = %endpoint.display_name(), key,
                     "detaching endpoint because its IP address was reassigned"
                 );
                 // Leave the claims, which now belong to another endpoint.
@@ -96,7 +96,10 @@ fn try_restore_endpoint(
             RestoreOutcome::Taken(key) => {
                 return Err(Error::Conflict(
                     ErrorCode::StoreConflict,
-                    format!("{key} belongs to another owner, but endpoint {} is still running", endpoint.name),
+                    format!(
+                        "{key} belongs to another owner, but endpoint {} is still running",
+                        endpoint.display_name()
+                    ),
                 ));
             }
         }
