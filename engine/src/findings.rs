@@ -40,6 +40,8 @@ pub(crate) fn changes(ops: &[plan::Op]) -> String {
         plan::Op::DelAddress(address) => format!("unexpected address {address}"),
         plan::Op::AddRoute(route) => format!("route {} is missing", route.destination),
         plan::Op::DelRoute(route) => format!("unexpected route {}", route.destination),
+        plan::Op::AddNamespaceRoute(route) => format!("route {route} is missing"),
+        plan::Op::DelNamespaceRoute(route) => format!("unexpected route {route}"),
         plan::Op::DelLink => "interface has the wrong type or settings".into(),
     };
     // A missing link lacks everything else too.

@@ -60,6 +60,7 @@ impl TestContext {
         let interface = EndpointInterface {
             addr: Ipv4Net::new(address, 24).ok(),
             addrv6: None,
+            secondary: Vec::new(),
             mac: Some(MacAddr::from_ipv4(address)),
         };
         let name = Name::of_endpoint(&id);

@@ -1,4 +1,5 @@
-//! Allocation order for dynamic addresses: the lowest never-used address, then the least recently released.
+//! Allocation order for dynamic addresses: the lowest never-used address of the first range that has one, then the
+//! least recently released.
 //!
 //! Reuse is delayed because neighbor caches, DNS and peers may still refer to an address's previous holder. After
 //! [`MAX_RELEASE_HISTORY`] further releases, an address is treated as never used.
@@ -76,6 +77,12 @@ impl Intervals {
         (candidate <= last).then_some(candidate)
     }
 
+    /// Returns the numbers within the bounds that are not in the set, in ascending order.
+    fn missing(&self, (first, last): Bounds) -> impl Iterator<Item = u128> {
+        let next = move |number: &u128| self.lowest_missing(number.checked_add(1)?, last);
+        std::iter::successors(self.lowest_missing(first, last), next)
+    }
+
     /// Returns the number of intervals.
     #[cfg(test)]
     fn spans(&self) -> usize {
@@ -83,11 +90,14 @@ impl Intervals {
     }
 }
 
-/// The allocation state of one network's dynamic address range.
+/// The first and last number of a range.
+pub(crate) type Bounds = (u128, u128);
+
+/// The allocation state of one network's dynamic addresses in a subnet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DynamicRange {
-    first: u128,
-    last: u128,
+    /// Disjoint ranges, in order of preference.
+    spans: Vec<Bounds>,
     /// The number of claimed or reserved addresses in the range.
     in_use: u128,
     /// Released addresses in the range, keyed by release sequence number.
@@ -96,8 +106,8 @@ pub(crate) struct DynamicRange {
 
 impl DynamicRange {
     /// Creates a range from its inclusive bounds and current usage.
-    pub(crate) fn new(bounds: (u128, u128), in_use: u128, freed: BTreeMap<u64, u128>) -> Self {
-        DynamicRange { first: bounds.0, last: bounds.1, in_use, freed }
+    pub(crate) fn new(spans: Vec<Bounds>, in_use: u128, freed: BTreeMap<u64, u128>) -> Self {
+        DynamicRange { spans, in_use, freed }
     }
 
     /// Marks `number` as in use. `freed_at` is its release sequence number, if it was previously released.
@@ -124,27 +134,33 @@ impl DynamicRange {
         self.freed.remove(&at);
     }
 
-    /// Returns the next address to allocate. `used` contains all current and recently released addresses.
-    pub(crate) fn next(&self, used: &Intervals) -> Option<u128> {
-        used.lowest_missing(self.first, self.last).or_else(|| self.freed.first_key_value().map(|(_, &number)| number))
+    /// Returns the free addresses in allocation order. `used` contains all current and recently released addresses.
+    pub(crate) fn free(&self, used: &Intervals) -> impl Iterator<Item = u128> {
+        self.spans.iter().flat_map(|span| used.missing(*span)).chain(self.freed.values().copied())
     }
 
-    /// Returns up to `count` free addresses in allocation order.
-    pub(crate) fn upcoming(&self, used: &Intervals, count: usize) -> Vec<u128> {
-        let missing = |from: u128| used.lowest_missing(from, self.last);
-        let fresh = std::iter::successors(missing(self.first), |n| missing(n.checked_add(1)?));
-        fresh.chain(self.freed.values().copied()).take(count).collect()
+    /// Returns the next address to allocate among those that are also in `limits`.
+    pub(crate) fn next_within(&self, used: &Intervals, limits: &[Bounds]) -> Option<u128> {
+        let overlaps = limits.iter().flat_map(|a| self.spans.iter().map(|b| (a.0.max(b.0), a.1.min(b.1))));
+        let released = self.freed.values().copied().filter(|number| is_in(limits, *number));
+        overlaps.flat_map(|span| used.missing(span)).chain(released).next()
     }
 
     /// Returns the number of free addresses, saturating at `u128::MAX`.
     pub(crate) fn available(&self) -> u128 {
-        let last = self.last - self.first;
-        if self.in_use > last { 0 } else { (last - self.in_use).saturating_add(1) }
+        // Count from zero, because the size of the entire IPv6 address space does not fit.
+        let sizes = self.spans.iter().map(|(first, last)| last - first);
+        let last = sizes.reduce(|sum, size| sum + size + 1).and_then(|last| last.checked_sub(self.in_use));
+        last.map_or(0, |last| last.saturating_add(1))
     }
 
     pub(crate) fn contains(&self, number: u128) -> bool {
-        (self.first..=self.last).contains(&number)
+        is_in(&self.spans, number)
     }
+}
+
+fn is_in(spans: &[Bounds], number: u128) -> bool {
+    spans.iter().any(|(first, last)| (*first..=*last).contains(&number))
 }
 
 #[cfg(test)]
@@ -177,12 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn upcoming_lists_unused_before_released_addresses() {
+    fn free_lists_unused_before_released_addresses() {
         let mut used = Intervals::default();
         [0, 2, 3, 5].into_iter().for_each(|n| used.insert(n));
-        let range = DynamicRange::new((0, 6), 2, BTreeMap::from([(1, 5), (2, 3)]));
-        assert_eq!(range.upcoming(&used, 9), [1, 4, 6, 5, 3]);
-        assert_eq!(range.upcoming(&used, 2), [1, 4]);
+        let range = DynamicRange::new(vec![(9, 10), (0, 6)], 2, BTreeMap::from([(1, 5), (2, 3)]));
+        assert_eq!(Vec::from_iter(range.free(&used)), [9, 10, 1, 4, 6, 5, 3]);
+        assert_eq!(range.available(), 7);
+        let within = |first, last| range.next_within(&used, &[(first, last)]);
+        assert_eq!([within(2, 8), within(2, 3), within(7, 8)], [Some(4), Some(3), None]);
     }
 
     #[test]
@@ -207,7 +225,7 @@ mod tests {
 
     #[test]
     fn available_saturates_for_full_ipv6_range() {
-        let mut range = DynamicRange::new((0, u128::MAX), 0, BTreeMap::new());
+        let mut range = DynamicRange::new(vec![(0, u128::MAX)], 0, BTreeMap::new());
         assert_eq!(range.available(), u128::MAX);
         range.occupy(0, None);
         assert_eq!(range.available(), u128::MAX);

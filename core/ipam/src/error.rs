@@ -34,6 +34,14 @@ pub enum Error {
         /// The subnet being configured.
         subnet: IpNet,
     },
+    /// Two IP ranges of one subnet overlap.
+    #[error("IP ranges {other} and {range} overlap")]
+    RangeOverlap {
+        /// The range.
+        range: AddressRange,
+        /// An earlier range that overlaps `range`.
+        other: AddressRange,
+    },
     /// An IP range is outside its subnet or in a different address family.
     #[error("invalid ip-range {range}: parent subnet {subnet} doesn't contain ip-range")]
     RangeOutside {

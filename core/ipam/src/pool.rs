@@ -5,9 +5,10 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use model::AddressRange;
 
 use crate::address::{Family, bounds, number};
-use crate::dynamic::{DynamicRange, Intervals, MAX_RELEASE_HISTORY};
+use crate::dynamic::{Bounds, DynamicRange, Intervals, MAX_RELEASE_HISTORY};
 use crate::spec::Role;
 use crate::{NetworkKey, PoolSpec};
 
@@ -259,7 +260,7 @@ impl<N: NetworkKey> Pool<N> {
     /// [`reservable`](Self::reservable).
     pub(crate) fn join(&mut self, network: N, spec: PoolSpec) {
         let (reserved, key) = (spec.reservations(), (network, spec.subnet));
-        let range = DynamicRange::new((0, 0), 0, BTreeMap::new());
+        let range = DynamicRange::new(Vec::new(), 0, BTreeMap::new());
         self.members.insert(key.clone(), Member { spec: spec.clone(), range, claims: 0 });
         reserved.into_iter().for_each(|address| self.sync_reservation(number(address)));
         let range = self.dynamic_range(&spec);
@@ -268,11 +269,11 @@ impl<N: NetworkKey> Pool<N> {
 
     /// Computes the current state of the dynamic range of `spec`.
     fn dynamic_range(&self, spec: &PoolSpec) -> DynamicRange {
-        let dynamic = spec.dynamic();
-        let (first, last) = (number(dynamic.first()), number(dynamic.last()));
-        let in_use = self.in_use.range(first..=last).map(|_| 1).sum();
-        let freed = self.freed.range(first..=last).map(|(&n, &at)| (at, n)).collect();
-        DynamicRange::new((first, last), in_use, freed)
+        let spans = spans(&spec.dynamic());
+        let in_use = spans.iter().flat_map(|&(first, last)| self.in_use.range(first..=last)).map(|_| 1).sum();
+        let freed = spans.iter().flat_map(|&(first, last)| self.freed.range(first..=last));
+        let freed = freed.map(|(&n, &at)| (at, n)).collect();
+        DynamicRange::new(spans, in_use, freed)
     }
 
     /// Removes a network's subnet and releases its unshared reservations. Returns whether the pool is now empty.
@@ -305,12 +306,18 @@ impl<N: NetworkKey> Pool<N> {
     /// Returns the next dynamic address without claiming it, or `None` if the range is exhausted.
     pub(crate) fn next_dynamic(&self, network: &N, subnet: &IpNet) -> Option<IpAddr> {
         let member = self.member(network, subnet)?;
-        member.range.next(&self.used).map(|n| self.family.address(n))
+        member.range.free(&self.used).next().map(|n| self.family.address(n))
+    }
+
+    /// Returns the next dynamic address that is also in `ranges`, without claiming it.
+    pub(crate) fn next_within(&self, network: &N, subnet: &IpNet, ranges: &[AddressRange]) -> Option<IpAddr> {
+        let member = self.member(network, subnet)?;
+        member.range.next_within(&self.used, &spans(ranges)).map(|n| self.family.address(n))
     }
 
     /// Returns up to `count` free addresses in allocation order.
     pub(crate) fn upcoming(&self, network: &N, subnet: &IpNet, count: usize) -> Vec<IpAddr> {
-        let next = self.member(network, subnet).map(|member| member.range.upcoming(&self.used, count));
+        let next = self.member(network, subnet).map(|member| member.range.free(&self.used).take(count));
         next.into_iter().flatten().map(|n| self.family.address(n)).collect()
     }
 
@@ -398,6 +405,10 @@ impl<N: NetworkKey> Pool<N> {
             member.range.remove_from_history(at);
         }
     }
+}
+
+fn spans(ranges: &[AddressRange]) -> Vec<Bounds> {
+    ranges.iter().map(|range| (number(range.first()), number(range.last()))).collect()
 }
 
 /// The strength of an address reservation.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv6Net};
+use model::AddressRange;
 
 use crate::address::{number, overlap};
 use crate::defaults::{SplitPool, first_free, global_default_pools, local_default_pools, ula_pool};
@@ -163,6 +164,20 @@ impl<N: NetworkKey> AddressSpace<N> {
         let key = self.entry(network)?.pools().find(|(_, prefix)| prefix == subnet);
         let key = key.ok_or_else(|| Error::UnknownSubnet { network: network.to_string(), subnet: *subnet })?;
         self.claim_from(network, &[key])
+    }
+
+    /// Claims a dynamic address that is also in one of `ranges`, trying the network's subnets in order.
+    ///
+    /// # Errors
+    /// Fails if the network is unknown, or if none of these addresses is free.
+    pub fn claim_dynamic_within(&mut self, network: &N, ranges: &[AddressRange]) -> Result<Claim> {
+        let next = self.entry(network)?.pools().find_map(|(plan, subnet)| {
+            let inside: Vec<AddressRange> = ranges.iter().copied().filter(|range| range.is_in(&subnet)).collect();
+            containing(&self.pools, plan, subnet.addr())?.1.next_within(network, &subnet, &inside)
+        });
+        let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::V6 } else { Family::V4 };
+        let exhausted = || Error::Exhausted { network: network.to_string(), family, ranges: ranges.to_vec() };
+        self.claim(network, next.ok_or_else(exhausted)?)
     }
 
     /// Returns up to `count` free addresses per subnet in allocation order, without claiming them.
@@ -431,7 +446,7 @@ impl<N: NetworkKey> AddressSpace<N> {
         Err(Error::Exhausted {
             network: network.to_string(),
             family: keys.first().map_or(Family::V4, |(_, subnet)| Family::of_net(subnet)),
-            ranges: keys.iter().filter_map(spec).map(PoolSpec::dynamic).collect(),
+            ranges: keys.iter().filter_map(spec).flat_map(PoolSpec::dynamic).collect(),
         })
     }
 

@@ -1,4 +1,4 @@
-//! Pool configuration: a subnet with its range, gateway and auxiliary addresses.
+//! Pool configuration: a subnet with its ranges, gateway and auxiliary addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,11 +15,11 @@ pub struct PoolSpec {
     pub plan: u32,
     /// The subnet, without host bits.
     pub subnet: IpNet,
-    /// The range for dynamic allocation, or `None` for the whole subnet. Static addresses can be outside the range.
-    pub range: Option<AddressRange>,
+    /// The ranges for dynamic allocation, or none for the whole subnet. Static addresses can be outside the ranges.
+    pub ranges: Vec<AddressRange>,
     /// The gateway. If it is inside the subnet, its address is reserved.
     pub gateway: Option<IpAddr>,
-    /// The presumed router address if no gateway was specified. It can only be claimed statically.
+    /// The address of a router that may be an endpoint. Unless it is also `gateway`, it can be claimed statically.
     pub presumed_router: Option<IpAddr>,
     /// Addresses that the user excluded from dynamic allocation. They can still be claimed statically.
     pub excluded: BTreeSet<IpAddr>,
@@ -31,12 +31,12 @@ impl PoolSpec {
     /// Creates a configuration with no range, gateway or auxiliary addresses.
     pub fn new(subnet: IpNet) -> Self {
         let (excluded, aux) = (BTreeSet::new(), BTreeMap::new());
-        PoolSpec { plan: 0, subnet, range: None, gateway: None, presumed_router: None, excluded, aux }
+        PoolSpec { plan: 0, subnet, ranges: Vec::new(), gateway: None, presumed_router: None, excluded, aux }
     }
 
-    /// Returns the range for dynamic allocation, which defaults to the whole subnet.
-    pub fn dynamic(&self) -> AddressRange {
-        self.range.unwrap_or(self.subnet.into())
+    /// Returns the ranges for dynamic allocation, which default to the whole subnet.
+    pub fn dynamic(&self) -> Vec<AddressRange> {
+        if self.ranges.is_empty() { vec![self.subnet.into()] } else { self.ranges.clone() }
     }
 
     /// Checks that the configuration is consistent, like Moby's `ValidateIPAM`.
@@ -45,8 +45,11 @@ impl PoolSpec {
         if subnet != subnet.trunc() {
             return Err(Error::SubnetHostBits { given: subnet, canonical: subnet.trunc() });
         }
-        if let Some(range) = self.range {
+        for (i, &range) in self.ranges.iter().enumerate() {
             validate_range(subnet, range)?;
+            if let Some(&other) = self.ranges[..i].iter().find(|other| other.overlaps(&range)) {
+                return Err(Error::RangeOverlap { range, other });
+            }
         }
         if let Some(gateway) = self.gateway
             && subnet.addr().is_ipv4() != gateway.is_ipv4()

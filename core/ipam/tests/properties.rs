@@ -24,7 +24,10 @@ fn specs(network: &str) -> Vec<PoolSpec> {
             reserving(ranged(V4, "10.0.0.0/28"), Some("10.0.0.1"), &[("x", "10.0.0.20")]),
             ranged(V6, "2001:db8::/125"),
         ],
-        "b" => vec![ranged(V4, "10.0.0.5-10.0.0.13"), reserving(spec("10.0.1.0/30"), Some("10.0.1.2"), &[])],
+        "b" => vec![
+            PoolSpec { ranges: ["10.0.0.18/31", "10.0.0.5-10.0.0.13"].map(|r| r.parse().unwrap()).into(), ..spec(V4) },
+            reserving(spec("10.0.1.0/30"), Some("10.0.1.2"), &[]),
+        ],
         "c" => vec![
             reserving(spec(V6), Some("2001:db8::2"), &[]),
             reserving(spec(V4), Some("10.0.0.1"), &[("y", "10.0.0.9")]),
@@ -80,9 +83,13 @@ fn nth(net: &IpNet, i: u128) -> IpAddr {
     }
 }
 
-fn addresses(range: AddressRange) -> impl Iterator<Item = IpAddr> {
-    let first = IpNet::from(range.first());
-    (0..).map(move |i| nth(&first, i)).take_while(move |address| range.contains(address))
+/// Returns the dynamic addresses of `spec`, in order of preference.
+fn addresses(spec: &PoolSpec) -> Vec<IpAddr> {
+    let of = |range: AddressRange| {
+        let first = IpNet::from(range.first());
+        (0..).map(move |i| nth(&first, i)).take_while(move |address| range.contains(address))
+    };
+    spec.dynamic().into_iter().flat_map(of).collect()
 }
 
 fn implicit_reservations(subnet: &IpNet) -> Vec<IpAddr> {
@@ -159,8 +166,8 @@ impl Model {
     fn dynamic(&self, network: &str, filter: impl Fn(&IpNet) -> bool) -> Option<Claim> {
         let specs = self.networks.get(network)?;
         specs.iter().filter(|s| filter(&s.subnet)).find_map(|spec| {
-            let range = spec.dynamic();
-            let unused = addresses(range).find(|a| !self.used.contains(a));
+            let range = addresses(spec);
+            let unused = range.iter().copied().find(|a| !self.used.contains(a));
             let address = unused.or(self.freed.iter().copied().find(|a| range.contains(a)))?;
             Some(Claim { address, subnet: spec.subnet })
         })
@@ -261,9 +268,8 @@ fn check(space: &Space, model: &Model) {
     for (&network, specs) in &model.networks {
         for spec in specs {
             let inside = |range: AddressRange| in_use.iter().filter(|a| range.contains(a)).count() as u128;
-            let range = spec.dynamic();
-            let capacity = addresses(range).count() as u128;
-            let expected = (inside(spec.subnet.into()), capacity - inside(range));
+            let free = addresses(spec).iter().filter(|a| !in_use.contains(a)).count() as u128;
+            let expected = (inside(spec.subnet.into()), free);
             assert_eq!(counts(space, network, &spec.subnet.to_string()), expected);
         }
         let mut claims: Vec<IpAddr> = space.claims(&network).unwrap().iter().map(|c| c.address).collect();
@@ -304,7 +310,7 @@ proptest! {
                 let available = counts(&space, network, &text).1;
                 let mut allocated = Vec::new();
                 while let Ok(claim) = space.claim_dynamic_in(&network, &spec.subnet) {
-                    prop_assert!(spec.dynamic().contains(&claim.address));
+                    prop_assert!(addresses(&spec).contains(&claim.address));
                     allocated.push(claim.address);
                 }
                 prop_assert_eq!(allocated.len() as u128, available);
@@ -345,7 +351,7 @@ proptest! {
         let in_use = model.in_use();
         for (&network, specs) in &model.networks {
             for spec in specs {
-                let lowest = addresses(spec.dynamic()).find(|a| !in_use.contains(a));
+                let lowest = addresses(spec).into_iter().find(|a| !in_use.contains(a));
                 let next = rebuilt.clone().claim_dynamic_in(&network, &spec.subnet).ok();
                 prop_assert_eq!(next.map(|c| c.address), lowest);
             }

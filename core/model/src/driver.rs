@@ -60,6 +60,8 @@ mode! {
         Vepa = "vepa",
         /// A single interface takes over the parent interface and its MAC address.
         Passthru = "passthru",
+        /// An interface receives only the frames whose source MAC address is on its allowlist, which starts empty.
+        Source = "source",
     }
 }
 
@@ -170,7 +172,9 @@ impl Driver {
             Self::Macvlan { mode: MacvlanMode::Passthru } => {
                 DriverTraits { has_own_mac: false, takes_parent: true, ..base }
             }
-            Self::Macvlan { mode: MacvlanMode::Bridge | MacvlanMode::Private | MacvlanMode::Vepa } => base,
+            Self::Macvlan {
+                mode: MacvlanMode::Bridge | MacvlanMode::Private | MacvlanMode::Vepa | MacvlanMode::Source,
+            } => base,
             Self::Ipvlan { mode, .. } => {
                 let is_routed = match mode {
                     IpvlanMode::L2 => false,

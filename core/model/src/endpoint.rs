@@ -6,6 +6,7 @@ use crate::{
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -18,15 +19,30 @@ pub struct EndpointInterface {
     /// IPv6 address with its subnet's prefix length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addrv6: Option<Ipv6Net>,
+    /// Further addresses, in families that already have one in `addr` or `addrv6`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondary: Vec<IpNet>,
     /// MAC address, or `None` if the endpoint shares the parent's (ipvlan and macvlan passthru).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<MacAddr>,
 }
 
 impl EndpointInterface {
-    /// Returns the IP addresses, IPv4 first.
+    /// The maximum number of IP addresses, whose claims must fit into one store transaction.
+    pub const MAX_ADDRESSES: usize = 8;
+
+    /// Returns all IP addresses: the primary IPv4 address, the primary IPv6 address, and then the secondary ones.
     pub fn addresses(&self) -> impl Iterator<Item = IpNet> {
-        self.addr.map(IpNet::V4).into_iter().chain(self.addrv6.map(IpNet::V6))
+        self.addr.map(IpNet::V4).into_iter().chain(self.addrv6.map(IpNet::V6)).chain(self.secondary.iter().copied())
+    }
+
+    /// Adds an address. The first one of each family becomes the primary address.
+    pub fn add(&mut self, address: IpNet) {
+        match address {
+            IpNet::V4(address) if self.addr.is_none() => self.addr = Some(address),
+            IpNet::V6(address) if self.addrv6.is_none() => self.addrv6 = Some(address),
+            _ => self.secondary.push(address),
+        }
     }
 }
 
@@ -36,12 +52,53 @@ impl EndpointInterface {
 pub struct EndpointRoute {
     /// Destination prefix.
     pub destination: IpNet,
-    /// Next hop. Defaults to the subnet's gateway, or to an on-link route if there is none.
+    /// Next hop. Defaults to the subnet's gateway, or to an on-link route if there is none. `0.0.0.0` and `::` also
+    /// mean on-link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
     /// Route metric. If omitted, the kernel's default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
+}
+
+/// A route that an endpoint adds to its namespace without binding it to its own interface.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NamespaceRoute {
+    /// Destination prefix.
+    pub destination: IpNet,
+    /// What happens to packets for the destination.
+    pub target: RouteTarget,
+    /// Route metric.
+    pub metric: u32,
+}
+
+/// The type of a [`NamespaceRoute`], as in ip-route(8).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum RouteTarget {
+    /// Packets go to this next hop, through whichever interface reaches it.
+    Via(IpAddr),
+    /// Packets are dropped silently.
+    Blackhole,
+    /// Packets are rejected with "host unreachable".
+    Unreachable,
+    /// Packets are rejected with "administratively prohibited".
+    Prohibit,
+}
+
+impl fmt::Display for NamespaceRoute {
+    /// Formats the route as arguments of `ip route add`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { destination, target, metric } = self;
+        match target {
+            RouteTarget::Via(gateway) => write!(f, "{destination} via {gateway} metric {metric}"),
+            RouteTarget::Blackhole => write!(f, "blackhole {destination} metric {metric}"),
+            RouteTarget::Unreachable => write!(f, "unreachable {destination} metric {metric}"),
+            RouteTarget::Prohibit => write!(f, "prohibit {destination} metric {metric}"),
+        }
+    }
 }
 
 /// The network namespace that contains an endpoint's interface.
@@ -85,6 +142,9 @@ pub struct Endpoint {
     /// VTEP address of the endpoint's host. The field name matches libnetwork's records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<IpAddr>,
+    /// The parent interface on the endpoint's host, if the network lets each host choose it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<LinkName>,
     /// Namespace that contains the interface.
     pub attachment: Attachment,
     /// Container that owns the endpoint, or `None` if it was created directly through the API.
@@ -99,6 +159,9 @@ pub struct Endpoint {
     /// Custom routes. If `None`, the network's routes are used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<Vec<EndpointRoute>>,
+    /// Routes in the namespace that are not bound to the endpoint's interface.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespace_routes: Vec<NamespaceRoute>,
     /// Priority of the default route among the endpoints in the namespace. 0 is the highest.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub route_priority: u32,

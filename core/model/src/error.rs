@@ -83,17 +83,23 @@ pub enum Error {
         /// The rejected input.
         value: String,
     },
-    /// Two gateways or ranges for one subnet.
-    #[error("cannot configure multiple {what}s ({first}, {second}) on the same subnet ({subnet})")]
-    Repeated {
-        /// The argument name: `gateway` or `range`.
-        what: &'static str,
-        /// The first value.
-        first: String,
-        /// The conflicting value.
-        second: String,
-        /// The subnet that both values apply to.
+    /// Two gateways for one subnet.
+    #[error("cannot configure multiple gateways ({first}, {second}) on the same subnet ({subnet})")]
+    RepeatedGateway {
+        /// The first gateway.
+        first: std::net::IpAddr,
+        /// The conflicting gateway.
+        second: std::net::IpAddr,
+        /// The subnet that both gateways apply to.
         subnet: IpNet,
+    },
+    /// Two ranges of one subnet that overlap.
+    #[error("IP ranges {first} and {second} overlap")]
+    OverlappingRanges {
+        /// The first range.
+        first: crate::AddressRange,
+        /// The range that overlaps `first`.
+        second: crate::AddressRange,
     },
     /// Two subnets of one network that overlap.
     #[error("multiple overlapping subnet configuration is not supported: {first} and {second}")]

@@ -33,6 +33,20 @@ impl Default for Advertise {
     }
 }
 
+/// How the kernel queues broadcast and multicast frames for the macvlan interfaces on a parent interface.
+///
+/// The settings are shared by all of these interfaces (`struct macvlan_port` in drivers/net/macvlan.c).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct BroadcastQueue {
+    /// Frames are queued if more than this many interfaces receive them, and never if it is negative (`-o bclim`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutoff: Option<i32>,
+    /// Queue length in frames (`-o bcqueuelen`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub length: Option<u32>,
+}
+
 /// Settings that apply to all endpoints of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -62,6 +76,24 @@ pub struct Settings {
     /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
+    /// Whether each host uses the interface of its own default route as the parent. False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub default_parent: bool,
+    /// Broadcast queue settings of a macvlan network. If omitted, the kernel's defaults apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broadcast_queue: Option<BroadcastQueue>,
+}
+
+impl Settings {
+    /// Returns the features that a host needs for these settings, to be stored in [`Network::requires`].
+    pub fn required_features(&self) -> Vec<String> {
+        let features = [
+            (Network::DHCP, self.dhcp),
+            (Network::DEFAULT_PARENT, self.default_parent),
+            (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
+        ];
+        features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.to_owned()).collect()
+    }
 }
 
 fn default_true() -> bool {
@@ -83,6 +115,8 @@ pub struct Network {
     /// Unique network name.
     pub name: Name,
     /// Parent interface. An overlay has one only in multicast mode, where it is used to join the group.
+    ///
+    /// With [`Settings::default_parent`], each host replaces this name in memory with that of its own interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<LinkName>,
     /// An overlay's VNI.
@@ -117,10 +151,16 @@ impl Network {
     pub const SCHEMA: u32 = 1;
 
     /// The features in [`Network::requires`] that this version supports.
-    pub const SUPPORTED: &[&str] = &[Self::DHCP];
+    pub const SUPPORTED: &[&str] = &[Self::DHCP, Self::DEFAULT_PARENT, Self::BROADCAST_QUEUE];
 
     /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
     pub const DHCP: &str = "dhcp";
+
+    /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
+    pub const DEFAULT_PARENT: &str = "default_parent";
+
+    /// The feature name for [`Settings::broadcast_queue`].
+    pub const BROADCAST_QUEUE: &str = "broadcast_queue";
 
     /// Returns the required features that this version does not support.
     pub fn unsupported(&self) -> Vec<&str> {

@@ -60,6 +60,11 @@ impl AddressRange {
         prefix.contains(&self.first()) && prefix.contains(&self.last())
     }
 
+    /// Returns whether the two ranges have an address in common.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.contains(&other.first()) || other.contains(&self.first())
+    }
+
     /// Returns whether the range contains every address in `prefix`.
     pub fn covers(&self, prefix: &IpNet) -> bool {
         self.first().is_ipv6() == prefix.addr().is_ipv6()

@@ -1,6 +1,6 @@
 //! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
-use crate::{Container, EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
+use crate::{AddressRange, Container, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
@@ -19,6 +19,13 @@ pub struct EndpointSpec {
     pub ip: Option<String>,
     /// Static IPv6 address.
     pub ip6: Option<String>,
+    /// Further static IP addresses, in either family.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondary_ips: Vec<String>,
+    /// Sets of address ranges. The endpoint gets an address from each set in which it has no static address. A family
+    /// without a set gets one address from any subnet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub range_sets: Vec<Vec<AddressRange>>,
     /// Static MAC address.
     pub mac_address: Option<String>,
     /// Interface name inside the namespace.
@@ -28,7 +35,11 @@ pub struct EndpointSpec {
     /// Routes through the interface. Defaults to the network's routes.
     #[serde(deserialize_with = "deserialize_routes")]
     pub routes: Option<Vec<EndpointRoute>>,
-    /// Metric of the default route. By default, endpoints attached earlier take priority.
+    /// Routes in the namespace that are not bound to the interface.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespace_routes: Vec<NamespaceRoute>,
+    /// Metric of the default route, which is lowered if another interface has that metric. By default, endpoints
+    /// attached earlier take priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
     /// Ports to publish on the host. Overlay networks only.
@@ -40,6 +51,26 @@ pub struct EndpointSpec {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
+}
+
+impl EndpointSpec {
+    /// Requests static addresses. The first one of each family that has none yet becomes the primary address.
+    pub fn add_static_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
+        for address in addresses {
+            match if address.is_ipv4() { &mut self.ip } else { &mut self.ip6 } {
+                primary @ None => *primary = Some(address.to_string()),
+                Some(_) => self.secondary_ips.push(address.to_string()),
+            }
+        }
+    }
+
+    /// Requests one address from each of `sets`. Omits a family's only set, which is the default.
+    pub fn set_range_sets(&mut self, sets: &[Vec<AddressRange>]) {
+        let family = |set: &Vec<AddressRange>| set.first().map(|range| range.first().is_ipv6());
+        let has_sibling =
+            |set: &&Vec<AddressRange>| sets.iter().filter(|other| family(other) == family(set)).count() > 1;
+        self.range_sets = sets.iter().filter(has_sibling).cloned().collect();
+    }
 }
 
 /// Deserializes the routes in a request, rejecting unknown fields.

@@ -1,6 +1,6 @@
 //! Parsing and validation of user-supplied network definitions.
 
-use crate::network::{Advertise, Settings};
+use crate::network::{Advertise, BroadcastQueue, Settings};
 use crate::{
     Driver, DriverKind, Error, IpvlanFlag, MacPolicy, MacvlanMode, Name, NameKind, Parent, Subnet, Vni, option, subnet,
 };
@@ -21,7 +21,8 @@ pub struct NetworkSpec {
     pub subnets: Vec<String>,
     /// Gateway IP addresses, at most one per subnet.
     pub gateways: Vec<String>,
-    /// Ranges for dynamic allocation, in CIDR notation or as `FIRST-LAST`. Each must be inside a subnet.
+    /// Ranges for dynamic allocation, in CIDR notation or as `FIRST-LAST`. Each must be inside a subnet, and a
+    /// subnet can have several.
     pub ip_ranges: Vec<String>,
     /// IP addresses to exclude from allocation, keyed by a descriptive name.
     pub aux_addresses: BTreeMap<String, String>,
@@ -33,6 +34,9 @@ pub struct NetworkSpec {
     pub labels: BTreeMap<String, String>,
     /// Driver options, as for `-o`. For example, `{"parent": "eth0"}`.
     pub options: BTreeMap<String, String>,
+    /// Whether each host uses the interface of its default route as the parent. Takes the place of the `parent` option.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub default_parent: bool,
 }
 
 /// A parsed network definition that has passed all checks that do not depend on the host.
@@ -79,6 +83,16 @@ impl NetworkSpec {
         let parent = Parent::parse(get("parent"), get("vlan"), get("vlan_protocol"), get("link"))?;
         reject_loopback(kind, &parent)?;
         let settings = self.settings(kind, &get, &parent)?;
+        if settings.default_parent {
+            check_default_parent(&settings, &parent)?;
+        }
+        if settings.driver == (Driver::Macvlan { mode: MacvlanMode::Source }) {
+            warnings.push(
+                "in source mode, a container receives traffic only from the MAC addresses on its allowlist; hint: run \
+                 `ip link set eth0 type macvlan macaddr add MAC` in its network namespace"
+                    .into(),
+            );
+        }
         let vni = overlay::vni(get("vxlanid_list"), &mut warnings)?;
         let onlink = boolean("onlink", get("onlink"))?;
         let mut subnets =
@@ -177,13 +191,38 @@ impl NetworkSpec {
             probe: get("probe").is_none() || boolean("probe", get("probe"))?,
             dhcp: boolean("dhcp", get("dhcp"))?,
             names: boolean("dns", get("dns"))?,
+            default_parent: self.default_parent,
+            broadcast_queue: broadcast_queue(get)?,
         })
     }
 }
 
+fn broadcast_queue<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Option<BroadcastQueue>, Error> {
+    let cutoff = |text: &str| text.parse().map_err(|_| value_error("bclim", text, "a 32-bit integer"));
+    let queue = BroadcastQueue {
+        cutoff: get("bclim").map(cutoff).transpose()?,
+        length: number("bcqueuelen", get, 0..=u32::MAX)?,
+    };
+    Ok(Some(queue).filter(|queue| *queue != BroadcastQueue::default()))
+}
+
+/// Rejects a default parent for networks that keep an interface on their parent even while they have no endpoints.
+fn check_default_parent(settings: &Settings, parent: &Parent) -> Result<(), Error> {
+    let feature = match () {
+        () if settings.driver.is_overlay() => "a multicast overlay",
+        () if settings.host_access => "option host_access",
+        () if matches!(parent, Parent::Vlan(_)) => "option vlan",
+        () => return Ok(()),
+    };
+    Err(Error::Options(format!(
+        "{feature} requires an explicit parent interface; hint: add -o parent=INTERFACE, or `master` in a CNI \
+         configuration"
+    )))
+}
+
 /// Rejects settings that are incompatible with DHCP.
 fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
-    let ranged = subnets.iter().any(|subnet| !subnet.is_ipv6() && subnet.range.is_some());
+    let ranged = subnets.iter().any(|subnet| !subnet.is_ipv6() && !subnet.ranges.is_empty());
     Err(Error::Options(match () {
         () if *parent == Parent::None => {
             "option dhcp requires a parent interface; hint: add -o parent=INTERFACE".into()

@@ -2,7 +2,7 @@
 
 use crate::{AddressRange, Error, HostId};
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// A subnet of a network.
@@ -14,9 +14,10 @@ pub struct Subnet {
     /// Default gateway for endpoints. A gateway outside the subnet is treated as on-link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
-    /// Range for dynamic allocation. Defaults to the whole subnet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub range: Option<AddressRange>,
+    /// Disjoint ranges for dynamic allocation, in order of preference. If empty, the whole subnet is used.
+    #[serde(flatten, serialize_with = "StoredRanges::write", deserialize_with = "StoredRanges::read")]
+    #[cfg_attr(feature = "schema", schemars(with = "StoredRanges"))]
+    pub ranges: Vec<AddressRange>,
     /// IP addresses excluded from allocation, keyed by a descriptive name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub aux: BTreeMap<String, IpAddr>,
@@ -26,6 +27,30 @@ pub struct Subnet {
     /// Whether the subnet was learned from DHCP. If so, subnets that the server offers later are added too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub learnt: bool,
+}
+
+// The first range has a field of its own, so that an older host reads it and stays within the allowed addresses.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct StoredRanges {
+    /// First range for dynamic allocation. Defaults to the whole subnet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    range: Option<AddressRange>,
+    /// Further ranges for dynamic allocation, in order of preference.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    more_ranges: Vec<AddressRange>,
+}
+
+impl StoredRanges {
+    fn write<S: Serializer>(ranges: &[AddressRange], serializer: S) -> Result<S::Ok, S::Error> {
+        let mut ranges = ranges.iter().copied();
+        Self { range: ranges.next(), more_ranges: ranges.collect() }.serialize(serializer)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<AddressRange>, D::Error> {
+        let Self { range, more_ranges } = Self::deserialize(deserializer)?;
+        Ok(range.into_iter().chain(more_ranges).collect())
+    }
 }
 
 /// An IPAM address space. Networks on the same LAN share one across all hosts. Separate LANs have separate address
@@ -69,12 +94,18 @@ fn is_zero(number: &u32) -> bool {
 impl Subnet {
     /// Name prefix for auxiliary addresses that are excluded from dynamic allocation but can be assigned statically.
     ///
-    /// This matches the `exclude` setting of the Whereabouts IPAM plugin.
+    /// Older versions stored the `exclude` setting of the Whereabouts IPAM plugin in this form.
     pub const EXCLUDED: &str = "excluded-";
 
     /// Creates a subnet with no gateway, range or auxiliary addresses.
     pub fn bare(prefix: IpNet) -> Self {
-        Self { prefix, gateway: None, range: None, aux: BTreeMap::new(), plan: AddressPlan::default(), learnt: false }
+        let (ranges, aux) = (Vec::new(), BTreeMap::new());
+        Self { prefix, gateway: None, ranges, aux, plan: AddressPlan::default(), learnt: false }
+    }
+
+    /// Returns whether `address` is in one of the ranges for dynamic allocation.
+    pub fn is_dynamic(&self, address: IpAddr) -> bool {
+        self.prefix.contains(&address) && (self.ranges.is_empty() || self.ranges.iter().any(|r| r.contains(&address)))
     }
 
     /// Sets a missing gateway to the first unreserved host address. Skips subnets with only one or two addresses.
@@ -188,13 +219,16 @@ pub(crate) fn consolidate(
         let range: AddressRange = text.parse()?;
         let matching = found.iter_mut().find(|s| range.is_in(&s.prefix));
         let subnet = matching.ok_or(Error::NoMatchingSubnet { what: "range", value: text.clone() })?;
-        set_once("range", &mut subnet.range, range, subnet.prefix)?;
+        if let Some(first) = subnet.ranges.iter().find(|other| other.overlaps(&range)) {
+            return Err(Error::OverlappingRanges { first: *first, second: range });
+        }
+        subnet.ranges.push(range);
     }
     let mut outside = Vec::new();
     for text in gateways {
         let gateway = parse_address("gateway", text)?;
         match found.iter_mut().find(|s| s.prefix.contains(&gateway)) {
-            Some(subnet) => set_once("gateway", &mut subnet.gateway, gateway, subnet.prefix)?,
+            Some(subnet) => set_gateway(subnet, gateway)?,
             None => outside.push(gateway),
         }
     }
@@ -208,7 +242,7 @@ pub(crate) fn consolidate(
                 false => Error::NoMatchingSubnet { what: "gateway", value: gateway.to_string() },
             });
         };
-        set_once("gateway", &mut subnet.gateway, gateway, subnet.prefix)?;
+        set_gateway(subnet, gateway)?;
     }
     for (name, text) in aux {
         let address = parse_address("aux-address", text)?;
@@ -219,13 +253,10 @@ pub(crate) fn consolidate(
     Ok(found)
 }
 
-fn set_once<T: ToString>(what: &'static str, slot: &mut Option<T>, value: T, subnet: IpNet) -> Result<(), Error> {
-    match slot.replace(value) {
+fn set_gateway(subnet: &mut Subnet, second: IpAddr) -> Result<(), Error> {
+    match subnet.gateway.replace(second) {
         None => Ok(()),
-        Some(first) => {
-            let second = slot.take().map(|v| v.to_string()).unwrap_or_default();
-            Err(Error::Repeated { what, first: first.to_string(), second, subnet })
-        }
+        Some(first) => Err(Error::RepeatedGateway { first, second, subnet: subnet.prefix }),
     }
 }
 

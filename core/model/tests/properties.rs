@@ -96,7 +96,7 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) -> Result<(), TestCaseError> {
     let subnets = &resolved.subnets;
     for subnet in subnets {
         prop_assert!(subnet.gateway.is_none_or(|gateway| subnet.is_ipv6() == gateway.is_ipv6()));
-        prop_assert!(subnet.range.is_none_or(|range| range.is_in(&subnet.prefix)));
+        prop_assert!(subnet.ranges.iter().all(|range| range.is_in(&subnet.prefix)));
         prop_assert!(subnet.aux.values().all(|address| subnet.prefix.contains(address)));
         let overlapping =
             subnets.iter().filter(|s| s.prefix.contains(&subnet.prefix) || subnet.prefix.contains(&s.prefix));
@@ -110,7 +110,7 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) -> Result<(), TestCaseError> {
     prop_assert_eq!(strings(&subnets.iter().map(|s| s.prefix).collect::<Vec<_>>()), spec.subnets.clone());
     let gateways = strings(&subnets.iter().filter_map(|s| s.gateway).collect::<Vec<_>>());
     prop_assert_eq!(sorted(gateways), sorted(spec.gateways.clone()));
-    let ranges = strings(&subnets.iter().filter_map(|s| s.range).collect::<Vec<_>>());
+    let ranges = strings(&subnets.iter().flat_map(|s| s.ranges.clone()).collect::<Vec<_>>());
     prop_assert_eq!(sorted(ranges), sorted(spec.ip_ranges.clone()));
     let aux: BTreeMap<String, String> =
         subnets.iter().flat_map(|s| &s.aux).map(|(name, address)| (name.clone(), address.to_string())).collect();
@@ -241,7 +241,7 @@ proptest! {
                     error,
                     Error::NoMatchingSubnet { .. }
                         | Error::GatewayNotInSubnet { .. }
-                        | Error::Repeated { .. }
+                        | Error::RepeatedGateway { .. } | Error::OverlappingRanges { .. }
                         | Error::OverlappingSubnets { .. }
                 );
                 prop_assert!(expected, "{error}");

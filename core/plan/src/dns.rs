@@ -94,6 +94,7 @@ pub fn link(
             lower: network.parent.clone(),
             mac,
             mtu: network.settings.mtu,
+            broadcast_queue: None,
             tag,
             alias: format!("trunkline name server of {scope}network {}", network.name),
         },
@@ -120,8 +121,9 @@ pub fn link(
 /// drivers/net/ipvlan/ipvlan_core.c).
 fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr>) -> LinkPlan {
     let known = || {
-        let all = endpoints.iter().filter_map(|e| Some((e.ep_iface.addr?.addr(), e.ep_iface.mac.or(shared_mac))));
-        all.map(|(address, mac)| (IpAddr::from(address), mac))
+        let interfaces = endpoints.iter().map(|e| &e.ep_iface);
+        let all = interfaces.flat_map(|i| i.addresses().map(move |a| (a.addr(), i.mac.or(shared_mac))));
+        all.filter(|(address, _)| address.is_ipv4())
     };
     let set = |family, key: &str, value: &str| Sysctl { family, key: key.into(), value: value.into() };
     let source = Some(IPV4.into());

@@ -22,6 +22,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
             lower: network.parent.clone().filter(|_| !settings.driver.is_overlay()),
             mac: endpoint.ep_iface.mac,
             mtu: settings.mtu.or(endpoint.mtu),
+            broadcast_queue: settings.broadcast_queue,
             tag: LinkTag::of(endpoint.id.as_str()),
             alias: format!("trunkline endpoint {} network {}", endpoint.id.short(), network.name),
         },
@@ -81,43 +82,53 @@ fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let addresses: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
     let on_link = |destination| Route { destination, via: None, source: None, metric: None };
     let default = |route: Route| Route { metric: metric(&route, endpoint), ..route };
+    // Each family gets one set of routes, however many addresses it has.
+    let has_family = |ipv6: &bool| addresses.iter().any(|a| a.addr().is_ipv6() == *ipv6);
+    let families = [false, true].into_iter().filter(has_family);
     if let Some(requested) = &endpoint.routes {
         return requested.iter().map(|route| custom_route(network, endpoint, &addresses, route)).collect();
     }
     if network.settings.driver.is_routed() {
         // L3 mode does not use ARP, so routes have no next hop. Internal networks route only to their other subnets.
         if !network.settings.internal {
-            return addresses.iter().map(|a| default(on_link(default_route(a.addr().is_ipv6())))).collect();
+            return families.map(|ipv6| default(on_link(default_route(ipv6)))).collect();
         }
         let same_family = |prefix: &IpNet| addresses.iter().any(|a| a.addr().is_ipv6() == prefix.addr().is_ipv6());
         let others = network.subnets.iter().map(|s| s.prefix);
         return others.filter(|p| same_family(p) && !addresses.iter().any(|a| a.trunc() == *p)).map(on_link).collect();
     }
     if network.settings.driver.has_stored_peers() {
-        return overlay_routes(network, &addresses);
+        return families.flat_map(|ipv6| overlay_routes(network, &addresses, ipv6)).collect();
     }
     if network.settings.internal || network.has_own_dummy() {
         return Vec::new();
     }
-    let gateway = |a: &IpNet| network.subnet_of(a.addr()).and_then(|s| s.gateway);
     let via = |gateway: IpAddr| Route {
         destination: default_route(gateway.is_ipv6()),
         via: Some(gateway),
         source: None,
         metric: None,
     };
-    addresses.iter().filter_map(gateway).map(via).map(default).collect()
+    families.filter_map(|ipv6| gateway(network, &addresses, ipv6)).map(via).map(default).collect()
+}
+
+/// Returns the gateway of the first address in a family that has one, unless the endpoint is that gateway itself.
+fn gateway(network: &Network, addresses: &[IpNet], ipv6: bool) -> Option<IpAddr> {
+    let of_family = addresses.iter().filter(|a| a.addr().is_ipv6() == ipv6);
+    let mut gateways = of_family.filter_map(|a| network.subnet_of(a.addr())?.gateway);
+    gateways.find(|gateway| !addresses.iter().any(|a| a.addr() == *gateway))
 }
 
 /// Resolves a custom route. The next hop defaults to the subnet's gateway, except on routed links, which lack ARP.
 fn custom_route(network: &Network, endpoint: &Endpoint, addresses: &[IpNet], requested: &EndpointRoute) -> Route {
     let destination = requested.destination.trunc();
-    let family = |a: &&IpNet| a.addr().is_ipv6() == destination.addr().is_ipv6();
-    let subnet_gateway = || addresses.iter().find(family).and_then(|a| network.subnet_of(a.addr())?.gateway);
     // A route to the gateway itself must be on-link.
-    let default_via =
-        subnet_gateway().filter(|gateway| !network.settings.driver.is_routed() && destination != IpNet::from(*gateway));
-    let route = Route { destination, via: requested.gateway.or(default_via), source: None, metric: requested.metric };
+    let default_via = gateway(network, addresses, destination.addr().is_ipv6())
+        .filter(|gateway| !network.settings.driver.is_routed() && destination != IpNet::from(*gateway));
+    // An unspecified or local next hop also means on-link. The kernel accepts these only for IPv4.
+    let is_remote = |via: &IpAddr| !via.is_unspecified() && !addresses.iter().any(|a| a.addr() == *via);
+    let via = requested.gateway.or(default_via).filter(is_remote);
+    let route = Route { destination, via, source: None, metric: requested.metric };
     if destination.prefix_len() > 0 || route.metric.is_some() {
         return route;
     }
@@ -125,17 +136,11 @@ fn custom_route(network: &Network, endpoint: &Endpoint, addresses: &[IpNet], req
 }
 
 /// Returns routes to the overlay's other subnets through the local gateway. The egress interface has the default route.
-fn overlay_routes(network: &Network, addresses: &[IpNet]) -> Vec<Route> {
-    let to = |local: &IpNet| {
-        let via = network.subnet_of(local.addr()).and_then(|s| s.gateway);
-        let family = local.addr().is_ipv6();
-        let others = network.subnets.iter().filter(move |s| s.is_ipv6() == family);
-        let others = others.map(|s| s.prefix).filter(|p| *p != local.trunc()).collect::<Vec<_>>();
-        others
-            .into_iter()
-            .filter_map(move |destination| Some(Route { destination, via: Some(via?), source: None, metric: None }))
-    };
-    addresses.iter().flat_map(to).collect()
+fn overlay_routes(network: &Network, addresses: &[IpNet], ipv6: bool) -> Vec<Route> {
+    let Some(via) = gateway(network, addresses, ipv6) else { return Vec::new() };
+    let subnets = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6).map(|s| s.prefix);
+    let others = subnets.filter(|prefix| !addresses.iter().any(|a| a.trunc() == *prefix));
+    others.map(|destination| Route { destination, via: Some(via), source: None, metric: None }).collect()
 }
 
 /// Returns whether the endpoint's primary interface has a default route.

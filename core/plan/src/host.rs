@@ -17,6 +17,7 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
         lower: record.lower().cloned(),
         mac: None,
         mtu: None,
+        broadcast_queue: None,
         tag: LinkTag(record.group),
         alias: record.alias.clone(),
     };
@@ -76,6 +77,7 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
                 }
             }),
             mtu: network.settings.mtu,
+            broadcast_queue: None,
             tag: host_access_tag(&network.id),
             alias: format!("trunkline host access to network {}", network.name),
         },

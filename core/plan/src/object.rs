@@ -1,7 +1,9 @@
 //! Desired kernel state. A [`LinkPlan`] describes one link with its addresses, routes and sysctls.
 
 use ipnet::IpNet;
-use model::{IpvlanFlag, IpvlanMode, LinkName, MacAddr, MacvlanMode, NamespaceId, VlanTag, Vni};
+use model::{
+    BroadcastQueue, IpvlanFlag, IpvlanMode, LinkName, MacAddr, MacvlanMode, NamespaceId, NamespaceRoute, VlanTag, Vni,
+};
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::IpAddr, path::PathBuf};
 
@@ -127,6 +129,9 @@ pub struct Link {
     pub mac: Option<MacAddr>,
     /// The MTU in bytes, or `None` to inherit it from the lower link.
     pub mtu: Option<u32>,
+    /// The broadcast queue settings of a macvlan link, or `None` for the kernel's defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broadcast_queue: Option<BroadcastQueue>,
     /// The tag that identifies the link.
     pub tag: LinkTag,
     /// A human-readable description of the owner, set as the interface alias.
@@ -290,6 +295,10 @@ pub enum Op {
     AddRoute(Route),
     /// Removes a route.
     DelRoute(Route),
+    /// Adds a route to the link's namespace without binding it to the link.
+    AddNamespaceRoute(NamespaceRoute),
+    /// Removes a route from the link's namespace, even if the link no longer exists.
+    DelNamespaceRoute(NamespaceRoute),
     /// Deletes the link along with its addresses and routes.
     DelLink,
 }

@@ -67,6 +67,7 @@ pub fn segment(
             lower: None,
             mac: None,
             mtu: Some(mtu),
+            broadcast_queue: None,
             tag,
             alias: format!("trunkline {title} of network {}", network.name),
         })
@@ -171,6 +172,7 @@ fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkP
             lower: None,
             mac: None,
             mtu,
+            broadcast_queue: None,
             tag,
             alias,
         },
@@ -204,6 +206,7 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
             // Endpoints cache this MAC address, so it must not change when the bridge is re-created.
             mac: derived_mac(&addresses),
             mtu: None,
+            broadcast_queue: None,
             tag: GATEWAY_TAG,
             alias: "trunkline way out of overlays".into(),
         },
@@ -299,6 +302,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
             lower: None,
             mac: derived_mac(addresses),
             mtu: None,
+            broadcast_queue: None,
             tag,
             alias: format!("trunkline way out of endpoint {} network {}", endpoint.id.short(), network.name),
         },

@@ -53,6 +53,7 @@ mod tests {
                 lower: None,
                 mac: None,
                 mtu: None,
+                broadcast_queue: None,
                 tag: LinkTag(1),
                 alias: String::new(),
             },

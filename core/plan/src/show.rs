@@ -30,6 +30,8 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
         Op::DelAddress(address) => format!("{ip} addr del {address} dev {name}"),
         Op::AddRoute(route) => format!("{ip} route add {}", self::route(route, &name)),
         Op::DelRoute(route) => format!("{ip} route del {}", self::route(route, &name)),
+        Op::AddNamespaceRoute(route) => format!("{ip} route add {route}"),
+        Op::DelNamespaceRoute(route) => format!("{ip} route del {route}"),
         Op::DelLink => format!("{ip} link del {name}"),
     };
     ops.iter().map(line).collect()
@@ -77,6 +79,9 @@ fn add_link(link: &Link, name: &str, sandbox: Option<&str>) -> String {
         LinkKind::Vxlan(vxlan) => append(&vxlan_args(vxlan, link.lower.as_ref())),
         LinkKind::Veth(Some(peer)) => append(&peer_args(peer)),
     }
+    let queue = link.broadcast_queue.unwrap_or_default();
+    queue.length.into_iter().for_each(|length| append(&format!("bcqueuelen {length}")));
+    queue.cutoff.into_iter().for_each(|cutoff| append(&format!("bclim {cutoff}")));
     command
 }
 

@@ -37,9 +37,11 @@ pub(super) fn model_error_code(error: &model::Error) -> ErrorCode {
             ErrorCode::InvalidArgument
         }
         VlanId { .. } | Vni { .. } | OptionValue { .. } | Options(_) => ErrorCode::InvalidOption,
-        HostBits { .. } | GatewayNotInSubnet { .. } | NoMatchingSubnet { .. } | Repeated { .. } => {
-            ErrorCode::InvalidSubnet
-        }
+        HostBits { .. }
+        | GatewayNotInSubnet { .. }
+        | NoMatchingSubnet { .. }
+        | RepeatedGateway { .. }
+        | OverlappingRanges { .. } => ErrorCode::InvalidSubnet,
         OverlappingSubnets { .. } => ErrorCode::SubnetOverlap,
         UnknownOption { .. } => ErrorCode::UnknownOption,
         LoopbackParent { .. } => ErrorCode::InvalidParent,
@@ -64,6 +66,7 @@ pub(super) fn ipam_error_code(error: &ipam::Error) -> ErrorCode {
         | RangeHostBits { .. }
         | RangeTooBig { .. }
         | RangeOutside { .. }
+        | RangeOverlap { .. }
         | GatewayFamily { .. }
         | AuxiliaryOutside { .. }
         | NamedTwice { .. }

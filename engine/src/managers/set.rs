@@ -12,6 +12,7 @@ use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::underlay::PlainUnderlay;
 use crate::managers::probe::ProbeManager;
+use crate::managers::routes::RouteManager;
 use model::view::Finding;
 use model::{Endpoint, Network};
 use parking_lot::Mutex;
@@ -42,6 +43,7 @@ impl Managers {
         // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.
         let mut ordered: Vec<Arc<dyn Manager>> =
             vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone(), overlay.clone()];
+        ordered.push(Arc::new(RouteManager));
         ordered.extend(extra);
         Self { dhcp, probe, dns, host_access, egress, overlay, ordered, delivery: Mutex::default() }
     }

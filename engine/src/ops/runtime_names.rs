@@ -49,7 +49,7 @@ pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
             id: id.clone(),
             needs_name: name.is_none() || can_rename(&registry, runtime, id, network),
             name,
-            pools: network.subnets.iter().map(|s| PoolId { subnet: s.prefix, range: s.range }).collect(),
+            pools: network.subnets.iter().flat_map(PoolId::all_of).collect(),
             has_previous_addresses: docker_assignments(&registry, network)
                 .any(|(_, old)| is_detached(&old.container.name)),
             attached,

@@ -2,17 +2,17 @@
 
 use crate::registry::Registry;
 use crate::registry::in_use::host_name;
-use crate::registry::request::{EndpointRequest, mac_holder};
+use crate::registry::request::{EndpointRequest, check_address_count, mac_holder};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::{Error, schema};
-use ipam::Family;
-use ipnet::IpNet;
+use ipam::{Claim, Family};
+use ipnet::{IpNet, Ipv4Net};
 use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Claims a specific address. If an endpoint uses it, the error names that endpoint.
-pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address: IpAddr) -> Result<ipam::Claim, Error> {
+pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address: IpAddr) -> Result<Claim, Error> {
     registry.addresses.claim(network, address).map_err(|error| {
         let key = schema::claim_key(network, address);
         let is_holder = |endpoint: &&Endpoint| {
@@ -87,54 +87,57 @@ pub(crate) fn free_route_priority(registry: &Registry, endpoint: &Endpoint, min:
     (min..).find(|priority| !taken.contains(priority)).unwrap_or(u32::MAX)
 }
 
-/// Claims one address for each of the network's IP families and selects a MAC address. Claims nothing on error.
+/// Claims the static addresses, one address for each remaining range set and IP family, and selects a MAC address.
+/// Claims nothing on error.
 pub(crate) fn claim(
     registry: &mut Registry,
     network: &Network,
     request: &EndpointRequest,
     random: [u8; 6],
 ) -> Result<EndpointInterface, Error> {
-    let mut taken: Vec<IpAddr> = Vec::new();
-    let result = claim_each(registry, network, request, &mut taken);
-    if result.is_err() {
-        for address in taken {
+    let mut claims = Vec::new();
+    if let Err(error) = claim_each(registry, network, request, &mut claims) {
+        for claim in claims {
             // This cannot fail, because the address was claimed under the same lock.
-            let _ = registry.addresses.allocator_mut().release(&network.name, address);
+            let _ = registry.addresses.allocator_mut().release(&network.name, claim.address);
         }
+        return Err(error);
     }
-    let (addr, addrv6) = result?;
+    // The first range set provides the primary address, and with it the default gateway.
+    claims.sort_by_key(|claim| request.range_set_of(network, claim.address).unwrap_or(usize::MAX));
+    let mut interface = EndpointInterface::default();
+    claims.iter().for_each(|claim| interface.add(claim.cidr()));
+    let leased = |a: Ipv4Net| request.prefix.and_then(|prefix| Ipv4Net::new(a.addr(), prefix).ok()).unwrap_or(a);
+    let addr = interface.addr.map(leased);
     let from_ipv4 = addr.filter(|_| network.settings.mac == MacPolicy::Ipv4).map(|a| MacAddr::from_ipv4(a.addr()));
     // Another endpoint may have requested the derived MAC address explicitly.
     let from_ipv4 = from_ipv4.filter(|mac| mac_holder(registry, network, *mac).is_none());
     let own_mac = || request.mac.or(from_ipv4).unwrap_or_else(|| MacAddr::from_entropy(random));
     let mac = network.settings.driver.traits().has_own_mac.then(own_mac);
-    Ok(EndpointInterface { addr, addrv6, mac })
+    Ok(EndpointInterface { addr, mac, ..interface })
 }
-
-type AddressPair = (Option<ipnet::Ipv4Net>, Option<ipnet::Ipv6Net>);
 
 fn claim_each(
     registry: &mut Registry,
     network: &Network,
     request: &EndpointRequest,
-    taken: &mut Vec<IpAddr>,
-) -> Result<AddressPair, Error> {
-    let mut take = |explicit: Option<IpAddr>, family: Family, enabled: bool| -> Result<_, Error> {
-        let claimed = match explicit {
-            Some(address) => claim_address(registry, network, address)?,
-            None if enabled => {
-                let claimed = registry.addresses.allocator_mut().claim_dynamic(&network.name, family);
-                claimed.map_err(Error::ipam(&network.name))?
-            }
-            None => return Ok(None),
-        };
-        taken.push(claimed.address);
-        Ok(Some(claimed.cidr()))
-    };
-    let v4 = take(request.ip.map(IpAddr::V4), Family::V4, network.ipv4())?;
-    let v6 = take(request.ip6.map(IpAddr::V6), Family::V6, network.ipv6())?;
-    let v4 = v4.and_then(|n| if let ipnet::IpNet::V4(n) = n { Some(n) } else { None });
-    let v4 = v4.map(|n| request.prefix.and_then(|prefix| ipnet::Ipv4Net::new(n.addr(), prefix).ok()).unwrap_or(n));
-    let v6 = v6.and_then(|n| if let ipnet::IpNet::V6(n) = n { Some(n) } else { None });
-    Ok((v4, v6))
+    claims: &mut Vec<Claim>,
+) -> Result<(), Error> {
+    let failed = || Error::ipam(&network.name);
+    for address in request.addresses() {
+        claims.push(claim_address(registry, network, address)?);
+    }
+    let allocator = registry.addresses.allocator_mut();
+    for (index, set) in request.range_sets.iter().enumerate() {
+        let is_leased = network.settings.dhcp && set.iter().any(|range| range.first().is_ipv4());
+        if !is_leased && !claims.iter().any(|claim| request.range_set_of(network, claim.address) == Some(index)) {
+            claims.push(allocator.claim_dynamic_within(&network.name, set).map_err(failed())?);
+        }
+    }
+    for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
+        if enabled && !claims.iter().any(|claim| Family::of_net(&claim.subnet) == family) {
+            claims.push(allocator.claim_dynamic(&network.name, family).map_err(failed())?);
+        }
+    }
+    check_address_count(claims.len())
 }

@@ -224,7 +224,19 @@ impl Registry {
         if let Some(attachment) = self.runtimes.handoffs().get(&endpoint.id).and_then(|h| h.attachment.clone()) {
             endpoint.attachment = attachment;
         }
+        if let Some(parent) = endpoint.parent.clone() {
+            self.set_default_parent(&endpoint.network, parent);
+        }
         self.endpoints.insert(endpoint, phase);
+    }
+
+    /// Sets the parent that this host uses for a network without an explicit parent.
+    pub(crate) fn set_default_parent(&mut self, network: &NetworkId, parent: LinkName) {
+        let known = self.networks.get_mut(network).filter(|known| known.settings.default_parent);
+        if let Some(known) = known.filter(|known| known.parent.as_ref() != Some(&parent)) {
+            known.parent = Some(parent);
+            self.refresh_exclusions();
+        }
     }
 
     /// Removes an endpoint and releases its addresses.

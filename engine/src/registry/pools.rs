@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::schema::PENDING_POOLS;
+use crate::schema::origin::is_defined_by_cni;
 use ipam::PoolSpec;
 use ipnet::{IpNet, Ipv6Net};
 use model::{AddressRange, ErrorCode, Name, NameKind, Network, Subnet, Timestamp};
@@ -22,6 +23,17 @@ pub struct PoolId {
 }
 
 impl PoolId {
+    /// Returns the pools of `subnet`: one for each range, or one for the whole subnet.
+    pub(crate) fn all_of(subnet: &Subnet) -> impl Iterator<Item = Self> {
+        let whole = subnet.ranges.is_empty().then_some(None);
+        subnet.ranges.iter().copied().map(Some).chain(whole).map(|range| Self { subnet: subnet.prefix, range })
+    }
+
+    /// Returns the pool's configuration for the allocator.
+    pub(crate) fn spec(&self) -> PoolSpec {
+        PoolSpec { ranges: Vec::from_iter(self.range), ..PoolSpec::new(self.subnet) }
+    }
+
     pub(crate) fn key(&self) -> String {
         format!("{PENDING_POOLS}{}/", self.to_string().replace('/', "_"))
     }
@@ -86,12 +98,14 @@ pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
     // If no gateway is configured, the LAN router's likely address is excluded from dynamic allocation.
     let has_router = !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy();
     let is_excluded = |name: &String| name.starts_with(Subnet::EXCLUDED);
+    // CNI's static IPAM lets a container be the LAN's router, so these networks allow a static claim on the gateway.
+    let reserves_gateway = !has_router || !is_defined_by_cni(&network.labels);
     let pool = |s: &Subnet| PoolSpec {
         plan: s.plan.number,
         subnet: s.prefix,
-        range: s.range,
-        gateway: s.gateway,
-        presumed_router: s.presumed_router().filter(|_| has_router && s.gateway.is_none()),
+        ranges: s.ranges.clone(),
+        gateway: s.gateway.filter(|_| reserves_gateway),
+        presumed_router: s.gateway.or_else(|| s.presumed_router()).filter(|_| has_router),
         excluded: s.aux.iter().filter(|(name, _)| is_excluded(name)).map(|(_, address)| *address).collect(),
         aux: s.aux.iter().filter(|(name, _)| !is_excluded(name)).map(|(name, a)| (name.clone(), *a)).collect(),
     };

@@ -7,8 +7,8 @@ use crate::system::now;
 use crate::this_host::ThisHost;
 use model::request::EndpointSpec;
 use model::{
-    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, LinkName, MacAddr, Name,
-    NameKind, Network, Owner, PublishedPorts,
+    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, LinkName,
+    MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -18,10 +18,15 @@ pub(crate) struct EndpointRequest {
     pub(crate) name: Option<Name>,
     pub(crate) ip: Option<Ipv4Addr>,
     pub(crate) ip6: Option<Ipv6Addr>,
+    /// Further static addresses, in families that already have one in `ip` or `ip6`.
+    pub(crate) secondary: Vec<IpAddr>,
+    /// The sets of ranges from each of which the endpoint needs one address.
+    pub(crate) range_sets: Vec<Vec<AddressRange>>,
     pub(crate) mac: Option<MacAddr>,
     pub(crate) ifname: Option<LinkName>,
     pub(crate) owner: Option<Owner>,
     pub(crate) routes: Option<Vec<EndpointRoute>>,
+    pub(crate) namespace_routes: Vec<NamespaceRoute>,
     pub(crate) metric: Option<u32>,
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
@@ -43,7 +48,37 @@ pub(crate) struct EndpointRequest {
 impl EndpointRequest {
     /// Returns the requested static addresses.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
-        self.ip.map(Into::into).into_iter().chain(self.ip6.map(Into::into)).collect()
+        let primary = self.ip.map(Into::into).into_iter().chain(self.ip6.map(Into::into));
+        primary.chain(self.secondary.iter().copied()).collect()
+    }
+
+    /// Requests `address`. The first one of each family becomes the primary address.
+    pub(crate) fn add_address(&mut self, address: IpAddr) {
+        match address {
+            IpAddr::V4(address) if self.ip.is_none() => self.ip = Some(address),
+            IpAddr::V6(address) if self.ip6.is_none() => self.ip6 = Some(address),
+            _ => self.secondary.push(address),
+        }
+    }
+
+    /// Returns the index of the range set that `address` satisfies: the one that contains it or, because static
+    /// addresses can be outside all ranges, the first one in its subnet.
+    pub(crate) fn range_set_of(&self, network: &Network, address: IpAddr) -> Option<usize> {
+        let subnet = network.subnet_of(address)?.prefix;
+        let find = |fits: &dyn Fn(&AddressRange) -> bool| self.range_sets.iter().position(|set| set.iter().any(fits));
+        find(&|range| range.contains(&address)).or_else(|| find(&|range| range.is_in(&subnet)))
+    }
+
+    /// Returns whether `address` could take the place of an address that would otherwise be allocated dynamically.
+    pub(crate) fn has_room_for(&self, network: &Network, address: IpAddr) -> bool {
+        let same_family = |other: IpAddr| other.is_ipv6() == address.is_ipv6();
+        match self.range_set_of(network, address) {
+            Some(set) => !self.addresses().into_iter().any(|other| self.range_set_of(network, other) == Some(set)),
+            None => {
+                let in_sets = self.range_sets.iter().flatten().map(AddressRange::first);
+                !self.addresses().into_iter().chain(in_sets).any(same_family)
+            }
+        }
     }
 
     pub(crate) fn read(spec: &EndpointSpec) -> Result<Self, Error> {
@@ -55,20 +90,32 @@ impl EndpointRequest {
             text.parse().map_err(|_| syntax("--ip6", text, "expected an IPv6 address such as fd00:1::20"))
         };
         let name = (!spec.name.is_empty()).then(|| Name::new(NameKind::Endpoint, &spec.name));
-        Ok(Self {
+        let mut request = Self {
             name: name.transpose()?,
             ip: spec.ip.as_ref().map(ip).transpose()?,
             ip6: spec.ip6.as_ref().map(ip6).transpose()?,
+            range_sets: spec.range_sets.iter().filter(|set| !set.is_empty()).cloned().collect(),
             mac: spec.mac_address.as_deref().map(str::parse).transpose()?,
             ifname: spec.ifname.as_deref().map(str::parse).transpose()?,
             owner: spec.owner.clone(),
             routes: spec.routes.clone(),
+            namespace_routes: spec.namespace_routes.clone(),
             metric: spec.metric,
             publish: spec.publish.clone(),
             aliases: parse_aliases(&spec.aliases)?,
             container: spec.container.clone(),
             ..Self::default()
-        })
+        };
+        for text in &spec.secondary_ips {
+            request
+                .add_address(text.parse().map_err(|_| syntax("IP address", text, "expected IPv4 or IPv6 notation"))?);
+        }
+        let addresses = request.addresses();
+        check_address_count(addresses.len().max(request.range_sets.len()))?;
+        if let Some((_, address)) = addresses.iter().enumerate().find(|(n, a)| addresses[..*n].contains(a)) {
+            return Err(Error::Invalid(ErrorCode::InvalidArgument, format!("address {address} is requested twice")));
+        }
+        Ok(request)
     }
 
     /// Describes the container for which the endpoint is requested.
@@ -95,10 +142,12 @@ impl EndpointRequest {
             host: host.id.clone(),
             locator: host.vtep(),
             egress: Vec::new(),
+            parent: network.parent.clone().filter(|_| network.settings.default_parent),
             attachment,
             owner: self.owner,
             ifname: self.ifname,
             routes: self.routes,
+            namespace_routes: self.namespace_routes,
             route_priority: 0,
             route_metric: self.metric,
             mtu: self.mtu,
@@ -127,6 +176,16 @@ pub(crate) fn endpoint_name(
     })
 }
 
+/// Rejects an endpoint with more IP addresses than one store transaction can claim.
+pub(super) fn check_address_count(count: usize) -> Result<(), Error> {
+    let max = EndpointInterface::MAX_ADDRESSES;
+    if count <= max {
+        return Ok(());
+    }
+    let message = format!("too many IP addresses: got {count}, but the limit is {max} per interface");
+    Err(Error::Invalid(ErrorCode::LimitExceeded, message))
+}
+
 /// Parses aliases, which follow the same rules as endpoint names.
 fn parse_aliases(given: &[String]) -> Result<Vec<Name>, Error> {
     if given.len() > Endpoint::MAX_ALIASES {
@@ -152,6 +211,12 @@ pub(crate) fn check_request(
     }
     if let Some(reason) = unsupported(network) {
         return Err(Error::Conflict(ErrorCode::Unsupported, reason));
+    }
+    if let Some(address) = request.secondary.iter().find(|address| network.settings.dhcp && address.is_ipv4()) {
+        return Err(Error::Invalid(
+            ErrorCode::Unsupported,
+            format!("cannot add {address} because network {} leases one IPv4 address per interface", network.name),
+        ));
     }
     let others = registry.endpoints.on(&network.id);
     let passthru = network.settings.driver.traits().takes_parent;

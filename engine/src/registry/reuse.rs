@@ -6,6 +6,7 @@ use crate::registry::outbox::OutboxEntry;
 use crate::registry::request::EndpointRequest;
 use crate::schema::sticky::Holder;
 use model::{EndpointId, EndpointInterface, Network};
+use std::net::IpAddr;
 
 /// Returns the departed endpoints whose addresses satisfy `request`.
 ///
@@ -22,12 +23,27 @@ fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest) -
             && iface.addresses().all(|a| registry.addresses.excluded().device_at(network, a.addr()).is_none())
             // A static address is reused only on explicit request or by the same container.
             && (is_static || !entry.departed.fixed || is_same(entry))
-            && request.ip.is_none_or(|ip| iface.addr.is_some_and(|a| a.addr() == ip))
-            && request.ip6.is_none_or(|ip| iface.addrv6.is_some_and(|a| a.addr() == ip))
+            && satisfies(iface, network, request)
     };
     let mut fitting: Vec<&OutboxEntry> = registry.outbox.values().filter(fits).collect();
     fitting.sort_by_key(|entry| !is_same(entry));
     fitting.into_iter().map(|entry| entry.departed.id.clone()).collect()
+}
+
+/// Returns whether `interface` has every address that `request` needs, and no others.
+fn satisfies(interface: &EndpointInterface, network: &Network, request: &EndpointRequest) -> bool {
+    let addresses: Vec<IpAddr> = interface.addresses().map(|address| address.addr()).collect();
+    let mut completed = request.clone();
+    for address in &addresses {
+        if completed.has_room_for(network, *address) {
+            completed.add_address(*address);
+        }
+    }
+    let needed = completed.addresses();
+    let is_served = |set: usize| addresses.iter().any(|a| request.range_set_of(network, *a) == Some(set));
+    needed.len() == addresses.len()
+        && needed.iter().all(|address| addresses.contains(address))
+        && (network.settings.dhcp || (0..request.range_sets.len()).all(is_served))
 }
 
 /// Reused addresses, the outbox entry that holds them, and the lock on that entry.

@@ -1,6 +1,7 @@
 //! Maps container runtime networks to the Trunkline networks that they use.
 
-pub(crate) use crate::registry::runtimes::{Binding, generated_name, label, name_label};
+pub(crate) use crate::registry::runtimes::{Binding, generated_name, name_label};
+pub(crate) use crate::schema::origin::label;
 
 use crate::Error;
 use crate::registry::Registry;

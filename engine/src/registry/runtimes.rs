@@ -1,6 +1,7 @@
 //! The objects that container runtimes hold on this host.
 
 use crate::registry::pools::{PendingPool, PendingPools};
+use crate::schema::origin::label;
 use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,11 +15,6 @@ pub(crate) struct Binding {
     /// The runtime's name of the network, once it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<Name>,
-}
-
-/// Returns the key of the network label that holds the runtime's network ID.
-pub(crate) fn label(runtime: Runtime) -> String {
-    format!("{runtime}.network")
 }
 
 /// Returns the key of the network label that holds the runtime's network name.

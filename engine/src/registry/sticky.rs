@@ -133,20 +133,17 @@ pub(crate) fn request_previous_addresses(
     request: &mut EndpointRequest,
 ) -> bool {
     let Some(assignment) = restorable_assignment(registry, network, request) else { return false };
-    let original = (request.ip, request.ip6, request.mac);
-    let mut all_match = true;
-    for &address in &assignment.addresses {
-        let requested = if address.is_ipv4() { request.ip.map(IpAddr::V4) } else { request.ip6.map(IpAddr::V6) };
-        match (requested, address) {
-            (Some(requested), _) => all_match &= requested == address,
-            (None, _) if !registry.addresses.allocator().is_allocatable(&network.name, address) => all_match = false,
-            (None, IpAddr::V4(address)) => request.ip = Some(address),
-            (None, IpAddr::V6(address)) => request.ip6 = Some(address),
+    let original = (request.addresses(), request.mac);
+    for address in &assignment.addresses {
+        let is_free = registry.addresses.allocator().is_allocatable(&network.name, *address);
+        if is_free && request.has_room_for(network, *address) {
+            request.add_address(*address);
         }
     }
+    let all_match = assignment.addresses.iter().all(|address| request.addresses().contains(address));
     // The MAC address may be derived from an IP address, so restore it only if all IP addresses match.
     if all_match && request.mac.is_none() {
         request.mac = previous_mac(registry, network, assignment);
     }
-    original != (request.ip, request.ip6, request.mac)
+    original != (request.addresses(), request.mac)
 }

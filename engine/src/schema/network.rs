@@ -112,7 +112,7 @@ fn subnets(network: &Network, ipv6: bool) -> impl Iterator<Item = &Subnet> {
 
 fn ipam_config(network: &Network, ipv6: bool) -> String {
     fn convert(subnet: &Subnet) -> IpamConfig<'_> {
-        let sub_pool = match subnet.range {
+        let sub_pool = match subnet.ranges.first() {
             Some(AddressRange::Prefix(prefix)) => prefix.to_string(),
             Some(AddressRange::Span(..)) | None => String::new(),
         };

@@ -1,7 +1,19 @@
-//! Marks the networks that root created on this host, which may take over host interfaces or routes.
+//! Records where a network came from: the runtime that defined it, and whether root created it on this host. Only such
+//! a network may take over host interfaces or routes.
 
-use model::{Network, NetworkId};
+use model::{Network, NetworkId, Runtime};
+use std::collections::BTreeMap;
 use store::Txn;
+
+/// Returns the key of the network label that holds the runtime's network ID.
+pub(crate) fn label(engine: Runtime) -> String {
+    format!("{engine}.network")
+}
+
+/// Returns whether a CNI configuration defined the network that has `labels`.
+pub(crate) fn is_defined_by_cni(labels: &BTreeMap<String, String>) -> bool {
+    labels.contains_key(&label(Runtime::Cni))
+}
 
 /// Returns the local store key that marks a host-access or passthru network as created on this host.
 pub(crate) fn origin_marker_key(network: &NetworkId) -> String {

@@ -18,7 +18,7 @@ pub(crate) const PREVIOUS_ASSIGNMENTS: &str = "former/";
 pub(crate) struct PreviousAssignment {
     /// The version of this record's layout.
     pub(crate) schema: u32,
-    /// One address for each of the network's IP families.
+    /// The endpoint's IP addresses, primary ones first.
     pub(crate) addresses: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mac: Option<MacAddr>,

@@ -114,3 +114,15 @@ fn claim_key_encodes_subnet_and_address() {
     assert_eq!(parse_claim("claim/192.168.0.0_24/"), None);
     assert_eq!(parse_claim("endpoint/a/b/"), None);
 }
+
+#[test]
+fn first_range_is_stored_where_older_versions_read_it() {
+    for stored in [
+        r#"{"prefix":"10.0.0.0/24"}"#,
+        r#"{"prefix":"10.0.0.0/24","range":"10.0.0.8/29"}"#,
+        r#"{"prefix":"10.0.0.0/24","range":"10.0.0.8/29","more_ranges":["10.0.0.2-10.0.0.4","10.0.0.99/32"]}"#,
+    ] {
+        let subnet: model::Subnet = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&subnet).unwrap(), stored);
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::schema::{Removal, endpoint_key, host_key, known_key, network_key, read};
-use model::{Attachment, Endpoint, Host, Network};
+use model::{Attachment, Endpoint, EndpointInterface, Host, Network};
 use std::net::IpAddr;
 
 /// Maximum length of a displayed string, such as a host name, version or container ID.
@@ -42,6 +42,8 @@ pub(crate) fn network(key: &str, value: &[u8]) -> Result<Network, Error> {
 pub(crate) fn endpoint(key: &str, value: &[u8]) -> Result<Endpoint, Error> {
     let endpoint = Endpoint { attachment: Attachment::remote(), ..read(key, value)? };
     check(key, key == endpoint_key(&endpoint), "the endpoint does not match the key")?;
+    let count = endpoint.ep_iface.addresses().count();
+    check(key, count <= EndpointInterface::MAX_ADDRESSES, "the endpoint has too many IP addresses")?;
     let owner = endpoint.owner.as_ref();
     let printable = owner.is_none_or(|owner| is_printable(&owner.container) && is_printable(&owner.ifname));
     check(key, printable, "the owner name is too long or contains control characters")?;

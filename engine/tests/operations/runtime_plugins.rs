@@ -44,7 +44,10 @@ fn first_attach_creates_network_from_definition() {
     }
     let network = fixture.engine.network("n").unwrap();
     assert_eq!(network.endpoints.len(), 2);
-    assert_eq!(network.subnets[0].subnet.range.map(|r| r.to_string()).as_deref(), Some("192.168.1.10-192.168.1.19"));
+    assert_eq!(
+        network.subnets[0].subnet.ranges.first().map(|r| r.to_string()).as_deref(),
+        Some("192.168.1.10-192.168.1.19")
+    );
     let mut addresses: Vec<_> = network.endpoints.iter().map(|e| e.addresses[0].addr().to_string()).collect();
     addresses.sort();
     assert_eq!(addresses, ["192.168.1.10", "192.168.1.11"]);
@@ -100,7 +103,7 @@ fn changed_definition_replaces_unused_network() {
     assert_eq!(error.code(), ErrorCode::NetworkMismatch, "in use: {error}");
     fixture.disconnect("n", "c1").unwrap();
     attach(&fixture.engine, "c2", changed()).unwrap();
-    let range = fixture.engine.network("n").unwrap().subnets[0].subnet.range;
+    let range = fixture.engine.network("n").unwrap().subnets[0].subnet.ranges.first().copied();
     assert_eq!(range.map(|range| range.to_string()).as_deref(), Some("192.168.1.0/25"));
     fixture.disconnect("n", "c2").unwrap();
 

@@ -222,6 +222,7 @@ fn previous_mac_is_skipped_when_another_link_uses_it() {
         lower: Some("eth0".parse().unwrap()),
         mac: web.mac,
         mtu: None,
+        broadcast_queue: None,
         tag,
         alias: "unmanaged".into(),
     };

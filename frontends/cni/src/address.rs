@@ -19,13 +19,13 @@ pub struct StaticAddress {
     pub gateway: Option<IpAddr>,
 }
 
-/// Returns the requested static addresses, at most one per family.
+/// Returns the requested static addresses.
 ///
 /// Only the first non-empty source is used, in this order: `runtimeConfig.ips`, `args.cni.ips`, `CNI_ARGS`,
-/// `ipam.addresses`.
+/// `ipam.addresses`. A delegated IPAM plugin reads the first three itself, so only its result is used.
 ///
 /// # Errors
-/// Fails if `CNI_ARGS` or an address is malformed, or if two addresses have the same family.
+/// Fails if `CNI_ARGS` or an address is malformed.
 pub fn requested(request: &Environment, config: &Config) -> Result<Vec<StaticAddress>, Error> {
     let arguments = Arguments::read(&request.arguments)?;
     let bare = |texts: Option<&Vec<String>>| -> Vec<AddressConfig> {
@@ -38,7 +38,9 @@ pub fn requested(request: &Environment, config: &Config) -> Result<Vec<StaticAdd
         ("CNI_ARGS IP", bare(Some(&arguments.ips))),
         ("ipam.addresses", config.ipam.as_ref().and_then(|ipam| ipam.addresses.clone()).unwrap_or_default()),
     ];
-    let Some((key, given)) = sources.into_iter().find(|(_, given)| !given.is_empty()) else { return Ok(Vec::new()) };
+    let applies = |key: &str| !config.is_delegated() || key == "ipam.addresses";
+    let found = sources.into_iter().find(|(key, given)| applies(key) && !given.is_empty());
+    let Some((key, given)) = found else { return Ok(Vec::new()) };
     let mut addresses: Vec<StaticAddress> = Vec::new();
     for (n, given) in given.iter().enumerate() {
         let mut next = read(format!("{key}[{n}]"), given)?;
@@ -46,13 +48,6 @@ pub fn requested(request: &Environment, config: &Config) -> Result<Vec<StaticAdd
         let gateways = arguments.gateways.iter().map(|text| ip(text).ok_or_else(|| invalid("CNI_ARGS GATEWAY", text)));
         for gateway in gateways.collect::<Result<Vec<_>, _>>()? {
             next.gateway = next.subnet.filter(|s| s.contains(&gateway)).map(|_| gateway).or(next.gateway);
-        }
-        if let Some(first) = addresses.iter().find(|a| a.address.is_ipv6() == next.address.is_ipv6()) {
-            return Err(Error::Unsupported {
-                key: key.to_owned(),
-                value: format!("{}, {}", first.address, next.address),
-                hint: "request at most one IPv4 and one IPv6 address, or attach a second interface",
-            });
         }
         addresses.push(next);
     }

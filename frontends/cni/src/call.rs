@@ -1,6 +1,6 @@
 //! Decodes and handles the requests forwarded by the `trunkline-cni` binary.
 
-use crate::{Config, Environment, Error, Verb, Version, verbs};
+use crate::{Config, Environment, Error, Verb, Version, delegate, verbs};
 use engine::Engine;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// The response to a CNI request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
-    /// The requested command, or `None` if the request could not be parsed.
+    /// The requested command, or `None` if the request could not be parsed or only prepared for an ADD.
     pub verb: Option<Verb>,
     /// The JSON result or error for the plugin to print. It is empty for commands that have no result.
     pub text: Result<String, String>,
@@ -63,7 +63,15 @@ pub fn call(engine: &Engine, body: &[u8]) -> Response {
         let config = if request.verb == Verb::Del { Config::read_network(call.config)? } else { config? };
         verb = Some(request.verb);
         tracing::debug!(verb = ?request.verb, container = request.container, ifname = request.ifname, "CNI request");
-        verbs::run(engine, &request, &config)
+        let ipam_result = call.variable(delegate::RESULT_VARIABLE);
+        match ipam_result.filter(|_| request.verb == Verb::Add && config.is_delegated()) {
+            None => verbs::run(engine, &request, &config),
+            Some(result) if result.is_empty() => {
+                // The ADD itself follows, so do not count this request as one.
+                verbs::admit(engine, &request, &config).inspect(|()| verb = None).map(|()| String::new())
+            }
+            Some(result) => verbs::run(engine, &request, &delegate::with_result(&config, result.as_bytes())?),
+        }
     };
     // Catching a panic is safe because the engine's locks remain usable afterward.
     let result = catch_unwind(AssertUnwindSafe(&mut run)).unwrap_or_else(|_| {

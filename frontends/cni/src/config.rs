@@ -3,7 +3,7 @@
 
 use crate::environment::{NAME_RULE, is_name};
 use crate::result::{Dns, Output};
-use crate::{Error, Version, keys};
+use crate::{Error, Version, delegate, keys};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub struct Config {
     pub network: Option<String>,
     /// The network driver: `macvlan`, `ipvlan` or `overlay`. If unset, it is inferred from `mode`.
     pub driver: Option<String>,
-    /// The parent interface.
+    /// The parent interface, which defaults to the interface of the default route.
     pub master: Option<String>,
     /// The macvlan or ipvlan mode.
     pub mode: Option<String>,
@@ -41,7 +41,7 @@ pub struct Config {
     pub options: Option<BTreeMap<String, String>>,
     /// An unsupported option of the reference plugins. A value of `true` is rejected.
     pub link_in_container: Option<bool>,
-    /// An unsupported option of the reference macvlan plugin. Nonzero values are rejected.
+    /// The length of a macvlan interface's broadcast queue. Zero selects the kernel's default.
     pub bcqueuelen: Option<u32>,
     /// IP address management settings.
     pub ipam: Option<Ipam>,
@@ -68,7 +68,7 @@ pub struct Config {
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ipam {
-    /// The IPAM type: `dhcp`, `host-local`, `static`, `whereabouts` or `trunkline`.
+    /// The IPAM type: `dhcp`, `host-local`, `static`, `whereabouts`, `trunkline` or the name of another plugin.
     #[serde(rename = "type")]
     pub kind: Option<String>,
     /// A single range specified directly in the `ipam` section.
@@ -227,11 +227,17 @@ impl Config {
         Self::from_object(object)
     }
 
-    fn from_object(object: Map<String, Value>) -> Result<Self, Error> {
+    fn from_object(mut object: Map<String, Value>) -> Result<Self, Error> {
+        delegate::remove_plugin_fields(&mut object);
         let mut value = Value::Object(object);
         let unknown = keys::normalize(&mut value)?;
         let read = serde_json::from_value(value).map_err(|error| invalid(error.to_string()))?;
         Ok(Self { unknown, ..read })
+    }
+
+    /// Returns whether a third-party IPAM plugin assigns the addresses.
+    pub fn is_delegated(&self) -> bool {
+        self.ipam.as_ref().and_then(|ipam| ipam.kind.as_deref()).is_some_and(delegate::is_third_party)
     }
 
     /// Returns the configuration's CNI version.

@@ -14,6 +14,7 @@ pub mod call;
 pub mod comparison;
 pub mod config;
 pub mod definition;
+mod delegate;
 pub mod environment;
 pub mod error;
 mod keys;
@@ -21,6 +22,7 @@ mod range;
 pub mod request;
 pub mod resolv;
 pub mod result;
+mod subnets;
 mod verbs;
 pub mod version;
 

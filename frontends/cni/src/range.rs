@@ -6,25 +6,20 @@ use ipnet::IpNet;
 use model::AddressRange;
 use std::net::IpAddr;
 
-/// Maximum number of addresses that can be excluded from the middle of a range.
-const MAX_EXCLUDED: usize = 256;
-
 /// A validated allocation range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ParsedRange {
     pub(crate) subnet: IpNet,
-    /// The allocatable addresses, or `None` for the entire subnet.
-    pub(crate) range: Option<AddressRange>,
+    /// The allocatable addresses. Exclusions can split one configured range into several.
+    pub(crate) ranges: Vec<AddressRange>,
     pub(crate) gateway: Option<IpAddr>,
-    /// Addresses inside the range that must not be allocated.
-    pub(crate) excluded: Vec<IpAddr>,
 }
 
 impl ParsedRange {
     /// Parses `range`. `key` is its path in the configuration, for error messages.
     ///
     /// # Errors
-    /// Fails if the range is invalid or excludes too many addresses.
+    /// Fails if the range is invalid or entirely excluded.
     pub(crate) fn of(key: &str, range: &Range) -> Result<Self, Error> {
         let non_empty =
             |text: &Option<String>| text.as_deref().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned);
@@ -53,9 +48,8 @@ impl ParsedRange {
         let (first, last) = (first.unwrap_or(subnet.network()), last.unwrap_or(subnet.broadcast()));
         let span = AddressRange::span(first, last)
             .ok_or_else(|| Error::Config(format!("{key}: rangeStart {first} is greater than rangeEnd {last}")))?;
-        let (span, excluded) = exclude(key, span, range.exclude.as_deref().unwrap_or_default())?;
-        let range = Some(span).filter(|range| *range != AddressRange::Prefix(subnet));
-        Ok(Self { subnet, range, gateway: gateway.transpose()?, excluded })
+        let ranges = exclude(key, span, range.exclude.as_deref().unwrap_or_default())?;
+        Ok(Self { subnet, ranges, gateway: gateway.transpose()? })
     }
 }
 
@@ -82,9 +76,8 @@ fn parse_whereabouts(key: &str, text: &str) -> Result<(IpNet, Option<IpAddr>, Op
     if last.contains(&first) { Ok((last.trunc(), Some(first), Some(last.addr()))) } else { Err(invalid()) }
 }
 
-/// Trims the excluded `prefixes` from both ends of `range`. Returns the trimmed range and the excluded addresses still
-/// inside it.
-fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(AddressRange, Vec<IpAddr>), Error> {
+/// Returns the parts of `range` that are outside the excluded `prefixes`, in ascending order.
+fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<Vec<AddressRange>, Error> {
     let mut holes: Vec<IpNet> = Vec::new();
     for text in prefixes {
         let read = text.trim().parse::<IpNet>().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
@@ -93,34 +86,19 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<(Addre
         })?;
         holes.push(hole.trunc());
     }
-    let (mut first, mut last) = (range.first(), range.last());
-    let empty_range = || Error::Config(format!("{key}.exclude covers the entire range {range}"));
-    // Loop because excluded prefixes can be adjacent or overlap.
-    while let Some(hole) = holes.iter().find(|hole| hole.contains(&first)) {
-        first = step(hole.broadcast(), true).filter(|next| *next <= last).ok_or_else(empty_range)?;
+    holes.retain(|hole| range.overlaps(&AddressRange::from(*hole)));
+    holes.sort_by_key(IpNet::network);
+    let (mut parts, mut next) = (Vec::new(), Some(range.first()));
+    for hole in holes {
+        let Some(first) = next else { break };
+        parts.extend(step(hole.network(), false).and_then(|last| AddressRange::span(first, last)));
+        next = step(hole.broadcast(), true).map(|after| after.max(first));
     }
-    while let Some(hole) = holes.iter().find(|hole| hole.contains(&last)) {
-        last = step(hole.network(), false).filter(|next| *next >= first).ok_or_else(empty_range)?;
+    parts.extend(next.and_then(|first| AddressRange::span(first, range.last())));
+    if parts.is_empty() {
+        return Err(Error::Config(format!("{key}.exclude covers the entire range {range}")));
     }
-    let mut between: Vec<IpAddr> = Vec::new();
-    for hole in holes.iter().filter(|hole| first < hole.network() && hole.network() < last) {
-        let mut address = Some(hole.network());
-        while let Some(next) = address.filter(|next| hole.contains(next)) {
-            if between.len() == MAX_EXCLUDED {
-                return Err(Error::Unsupported {
-                    key: format!("{key}.exclude"),
-                    value: hole.to_string(),
-                    hint: "exclude at most 256 addresses from the middle of a range, or narrow the range with \
-                             rangeStart and rangeEnd",
-                });
-            }
-            between.push(next);
-            address = step(next, true);
-        }
-    }
-    between.sort_unstable();
-    between.dedup();
-    Ok((AddressRange::span(first, last).ok_or_else(empty_range)?, between))
+    Ok(parts)
 }
 
 /// Increments `address` if `up` is set, and decrements it otherwise. Returns `None` on overflow.
@@ -141,24 +119,25 @@ fn step(address: IpAddr, up: bool) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn read(range: &str, exclude: &[&str]) -> Result<(String, usize), u32> {
+    fn read(range: &str, exclude: &[&str]) -> Result<String, u32> {
         let exclude = Some(exclude.iter().map(|text| (*text).to_owned()).collect());
         let range = Range { range: Some(range.into()), exclude, ..Range::default() };
         let read = ParsedRange::of("ipam", &range).map_err(|error| error.code())?;
-        Ok((read.range.map_or_else(|| read.subnet.to_string(), |range| range.to_string()), read.excluded.len()))
+        Ok(read.ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
     }
 
     #[test]
     fn whereabouts_ranges_and_exclusions_are_parsed() {
-        for (range, exclude, expected, between) in [
-            ("192.0.2.5/24", &[][..], "192.0.2.0/24", 0),
-            ("192.0.2.5-192.0.2.9/24", &[], "192.0.2.5-192.0.2.9", 0),
-            ("192.0.2.0/24", &["192.0.2.0/28", "192.0.2.16", "192.0.2.128/25"], "192.0.2.17-192.0.2.127", 0),
-            ("192.0.2.0/24", &["192.0.2.64/30", "192.0.2.66/32"], "192.0.2.0/24", 4),
-            ("192.0.2.5-192.0.2.9/24", &["198.51.100.0/24"], "192.0.2.5-192.0.2.9", 0),
-            ("2001:db8::/64", &["2001:db8::/120"], "2001:db8::100-2001:db8::ffff:ffff:ffff:ffff", 0),
+        for (range, exclude, expected) in [
+            ("192.0.2.5/24", &[][..], "192.0.2.0/24"),
+            ("192.0.2.5-192.0.2.9/24", &[], "192.0.2.5-192.0.2.9"),
+            ("192.0.2.0/24", &["192.0.2.0/28", "192.0.2.16", "192.0.2.128/25"], "192.0.2.17-192.0.2.127"),
+            ("192.0.2.0/24", &["192.0.2.64/30", "192.0.2.66/32"], "192.0.2.0/26 192.0.2.68-192.0.2.255"),
+            ("10.0.0.0/14", &["10.2.0.0/16", "10.1.0.0/16", "fd00::/8"], "10.0.0.0/16 10.3.0.0/16"),
+            ("192.0.2.5-192.0.2.9/24", &["198.51.100.0/24"], "192.0.2.5-192.0.2.9"),
+            ("2001:db8::/64", &["2001:db8::/120"], "2001:db8::100-2001:db8::ffff:ffff:ffff:ffff"),
         ] {
-            assert_eq!(read(range, exclude), Ok((expected.to_owned(), between)), "{range} {exclude:?}");
+            assert_eq!(read(range, exclude), Ok(expected.to_owned()), "{range} {exclude:?}");
         }
         for (range, exclude, code) in [
             ("192.0.2.9-192.0.2.5/24", &[][..], 7),
@@ -166,7 +145,6 @@ mod tests {
             ("192.0.2.0", &[], 7),
             ("192.0.2.0/24", &["x"], 7),
             ("192.0.2.0/24", &["192.0.2.0/25", "192.0.2.128/25"], 7),
-            ("10.0.0.0/8", &["10.1.0.0/16"], 2),
         ] {
             assert_eq!(read(range, exclude), Err(code), "{range} {exclude:?}");
         }

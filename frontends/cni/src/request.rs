@@ -4,6 +4,7 @@ use crate::address::StaticAddress;
 use crate::config::{Config, RouteConfig};
 use crate::definition::is_dhcp;
 use crate::environment::Arguments;
+use crate::subnets::range_sets;
 use crate::{Environment, Error};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
@@ -29,7 +30,6 @@ pub fn endpoint_spec(
     defines: bool,
 ) -> Result<EndpointSpec, Error> {
     let arguments = Arguments::read(&request.arguments)?;
-    let address = |ipv6| requested.iter().find(|a| a.address.is_ipv6() == ipv6).map(|a| a.address.to_string());
     let routes = config.ipam.as_ref().and_then(|ipam| ipam.routes.as_ref());
     let has_implicit_routes = config.driver.as_deref() == Some("overlay") || config.ipam.as_ref().is_some_and(is_dhcp);
     let routes = match routes {
@@ -38,21 +38,20 @@ pub fn endpoint_spec(
         None => None,
     };
     let container = container(&request.container, &arguments);
-    Ok(EndpointSpec {
+    let mut spec = EndpointSpec {
         network: config.network_name()?.to_owned(),
         name: name(&request.container, &request.ifname),
-        ip: address(false),
-        ip6: address(true),
         mac_address: mac(&arguments, config),
         ifname: Some(request.ifname.clone()),
         owner: Some(owner(&request.container, &request.ifname)),
         routes,
-        metric: None,
-        // Ports are published by the chained `portmap` plugin.
-        publish: Vec::new(),
         aliases: aliases(&container, config),
         container,
-    })
+        ..EndpointSpec::default()
+    };
+    spec.add_static_addresses(requested.iter().map(|requested| requested.address));
+    spec.set_range_sets(&range_sets(config)?);
+    Ok(spec)
 }
 
 /// Describes the Kubernetes pod or the Nomad allocation. A pod name takes precedence, because a job can set one.
@@ -164,7 +163,7 @@ mod tests {
         }
         assert_eq!(read("", "").unwrap().ip, None);
         assert_eq!(read("IP=x", "").unwrap_err().code(), 7);
-        assert_eq!(read("IP=10.0.0.1,10.0.0.2", "").unwrap_err().code(), 2);
+        assert_eq!(read("IP=10.0.0.1,10.0.0.2", "").unwrap().secondary_ips, ["10.0.0.2"]);
     }
 
     #[test]

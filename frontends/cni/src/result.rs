@@ -201,7 +201,8 @@ impl Output {
         self.interfaces.push(link);
         let gateway = |address: &IpNet| {
             let inside = gateways.iter().find(|gateway| address.contains(*gateway));
-            inside.or_else(|| gateways.iter().find(|gateway| gateway.is_ipv6() == address.addr().is_ipv6()))
+            let mut outside = gateways.iter().filter(|gateway| !addresses.iter().any(|a| a.contains(*gateway)));
+            inside.or_else(|| outside.find(|gateway| gateway.is_ipv6() == address.addr().is_ipv6()))
         };
         self.ips.extend(addresses.iter().map(|address| Ip {
             version: None,

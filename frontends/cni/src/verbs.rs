@@ -8,7 +8,7 @@ use crate::{Environment, Error, Verb, Version, address, comparison, resolv};
 use engine::{Engine, Kind};
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, Target};
 use model::view::Finding;
-use model::{NetworkSpec, Runtime};
+use model::{FindingCode, NetworkSpec, Runtime};
 
 /// Executes a request and returns the text for the plugin to print.
 ///
@@ -31,6 +31,9 @@ pub(crate) fn run(engine: &Engine, request: &Environment, config: &Config) -> Re
 /// Handles ADD, first creating the network if the configuration defines one that does not exist.
 fn add(engine: &Engine, request: &Environment, config: &Config, version: Version) -> Result<String, Error> {
     let requested = address::requested(request, config)?;
+    if config.is_delegated() && requested.is_empty() {
+        return Err(Error::Environment("the IPAM plugin was not called; hint: upgrade trunkline-cni".into()));
+    }
     let define = definition(config, &requested)?;
     let endpoint = endpoint_spec(request, config, &requested, define.is_some())?;
     let earlier = config.parse_prev_result()?;
@@ -45,6 +48,22 @@ fn add(engine: &Engine, request: &Environment, config: &Config, version: Version
         dns.nameservers = created.name_servers.iter().map(ToString::to_string).collect();
     }
     text(version, &output(version, earlier, &created, &request.ifname, &sandbox, dns))
+}
+
+/// Rejects an ADD before its IPAM plugin is called if the attachment already exists. Rolling back such an ADD would
+/// release an address that is still in use.
+pub(crate) fn admit(engine: &Engine, request: &Environment, config: &Config) -> Result<(), Error> {
+    config.version()?;
+    let target = Some(Target::Owner(owner(&request.container, &request.ifname)));
+    let found = engine.check_network(config.network_name()?, &CheckRequest { target, define: None });
+    // The ADD replaces an endpoint whose interface is gone.
+    let is_gone = |f: &Finding| matches!(f.code, FindingCode::InspectionFailed | FindingCode::InterfaceMissing);
+    match found {
+        Ok(found) if !found.findings.iter().any(is_gone) => {
+            Err(Error::Refused(format!("container {} already has interface {}", request.container, request.ifname)))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Handles DEL. Succeeds if the endpoint or network does not exist.

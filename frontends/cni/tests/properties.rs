@@ -54,7 +54,7 @@ proptest! {
             "subnet": prefix.to_string(), "rangeStart": first.to_string(), "rangeEnd": last.to_string() } });
         let spec = definition(&Config::read(config.to_string().as_bytes()).unwrap(), &[]).unwrap().unwrap();
         let resolved = spec.resolve().unwrap();
-        let range = resolved.subnets[0].range.unwrap_or(resolved.subnets[0].prefix.into());
+        let range = resolved.subnets[0].ranges.first().copied().unwrap_or(resolved.subnets[0].prefix.into());
         prop_assert_eq!((range.first(), range.last()), (IpAddr::V4(first), IpAddr::V4(last)));
         prop_assert_eq!(resolved.subnets[0].gateway, Some(IpAddr::V4(within(1))));
     }

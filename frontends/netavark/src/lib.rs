@@ -12,6 +12,7 @@
 
 pub mod document;
 mod error;
+mod routes;
 pub mod spec;
 pub mod verb;
 

@@ -2,20 +2,17 @@
 
 use crate::Error;
 use crate::document::{Address, Attachment, Interface, LeaseRange, Network, Status, Subnet};
+use crate::routes::{self, METRIC, NO_DEFAULT_ROUTE};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
 use model::view::{EndpointView, NetworkView};
-use model::{AddressRange, Container, DriverKind, EndpointRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
+use model::{AddressRange, Container, DriverKind, NetworkSpec, Owner, PublishedPorts, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The `ipam_options.driver` value that stops Podman from allocating addresses itself. `none` would also work, but
 /// would wrongly suggest that containers have no addresses.
 pub const IPAM_DRIVER: &str = "trunkline";
-
-/// Default-route options that are also supported by Podman's built-in drivers.
-const METRIC: &str = "metric";
-const NO_DEFAULT_ROUTE: &str = "no_default_route";
 
 /// Option for a gateway outside the subnet, such as a link-local router address, which Podman's `--gateway` rejects.
 pub const GATEWAY: &str = "gateway";
@@ -45,13 +42,11 @@ fn ipam_driver(network: &Network) -> &str {
 }
 
 /// Checks that `--ipam-driver` is supported and consistent with the other settings.
-fn validate_ipam(network: &Network, has_parent: bool) -> Result<(), String> {
+fn validate_ipam(network: &Network) -> Result<(), String> {
     match ipam_driver(network) {
         "" | "host-local" | IPAM_DRIVER | DHCP => Ok(()),
-        NO_IPAM if !has_parent || driver(&network.driver) == Some(DriverKind::Overlay) => {
-            Err("--ipam-driver none requires a macvlan or ipvlan network with a parent interface; hint: add -o \
-                 parent=INTERFACE, or remove --ipam-driver"
-                .into())
+        NO_IPAM if driver(&network.driver) == Some(DriverKind::Overlay) => {
+            Err("--ipam-driver none requires a macvlan or ipvlan network; hint: remove --ipam-driver".into())
         }
         NO_IPAM if network.subnets.iter().flatten().next().is_some() => {
             Err("--ipam-driver none cannot be combined with --subnet".into())
@@ -125,7 +120,7 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<NetworkTarget, Err
         };
     }
     let off_subnet = options.remove(GATEWAY).map(|gateway| parse_gateway(&gateway)).transpose().map_err(unsupported)?;
-    validate_ipam(network, options.contains_key("parent")).map_err(unsupported)?;
+    validate_ipam(network).map_err(unsupported)?;
     if ipam_driver(network) == DHCP {
         set_option(&mut options, "dhcp", "true".into()).map_err(unsupported)?;
     }
@@ -141,6 +136,7 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<NetworkTarget, Err
         ipv6: network.ipv6_enabled == Some(true),
         internal: network.internal == Some(true),
         labels: network.labels.clone().unwrap_or_default(),
+        default_parent: kind != DriverKind::Overlay && options.get("parent").is_none_or(String::is_empty),
         options,
         ..NetworkSpec::default()
     }))
@@ -189,10 +185,10 @@ fn range(subnet: IpNet, range: LeaseRange) -> Result<AddressRange, String> {
 /// Converts a network's subnets to Podman's format.
 pub fn subnets(network: &NetworkView) -> Vec<Subnet> {
     let one = |used: &model::view::SubnetUse| {
-        let model::Subnet { prefix, gateway, range, .. } = &used.subnet;
+        let model::Subnet { prefix, gateway, ranges, .. } = &used.subnet;
         let lease = |r: &AddressRange| LeaseRange { start_ip: Some(r.first()), end_ip: Some(r.last()) };
         let gateway = gateway.filter(|gateway| prefix.contains(gateway));
-        Subnet { subnet: *prefix, gateway, lease_range: range.as_ref().map(lease) }
+        Subnet { subnet: *prefix, gateway, lease_range: ranges.first().map(lease) }
     };
     network.subnets.iter().map(one).collect()
 }
@@ -216,19 +212,10 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     if let Some(key) = options.options.iter().flatten().map(|(key, _)| key).next() {
         return Err(unsupported(format!("unsupported per-container network option {key:?}")));
     }
-    let (mut ip, mut ip6) = (None, None);
-    for address in options.static_ips.iter().flatten() {
-        let slot = if address.is_ipv4() { &mut ip } else { &mut ip6 };
-        if let Some(first) = slot.replace(address.to_string()) {
-            return Err(unsupported(format!(
-                "cannot assign both {first} and {address}; hint: request at most one IPv4 and one IPv6 address"
-            )));
-        }
-    }
     let own = Some(&attachment.container_name).filter(|name| !name.is_empty());
     // Skip the short container ID, which Podman adds as an alias.
     let is_name = |alias: &&String| !attachment.container_id.starts_with(alias.as_str());
-    Ok(EndpointSpec {
+    let mut spec = EndpointSpec {
         aliases: own.into_iter().chain(options.aliases.iter().flatten().filter(is_name)).cloned().collect(),
         container: Container {
             id: Container::field(&attachment.container_id),
@@ -237,16 +224,22 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
             group: None,
             hostname: attachment.container_hostname.as_deref().and_then(Container::field),
         },
-        ip,
-        ip6,
         mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),
         ifname: Some(options.interface_name.clone()),
         owner: Some(owner(attachment)),
-        routes: routes(&attachment.network).map_err(unsupported)?,
-        metric: metric(attachment).map_err(unsupported)?,
         publish: if publishes(&attachment.network) { published(attachment).map_err(unsupported)? } else { Vec::new() },
         ..EndpointSpec::default()
-    })
+    };
+    routes::add(&mut spec, attachment).map_err(unsupported)?;
+    spec.add_static_addresses(options.static_ips.iter().flatten().copied());
+    spec.set_range_sets(&range_sets(&attachment.network));
+    Ok(spec)
+}
+
+/// Returns one range set for each subnet, because Podman gives a container an address in every subnet that it defines.
+fn range_sets(network: &Network) -> Vec<Vec<AddressRange>> {
+    let is_bound = network.options.as_ref().and_then(|options| options.get("network")).is_some_and(|n| !n.is_empty());
+    network.subnets.iter().flatten().filter(|_| !is_bound).map(|s| vec![s.subnet.trunc().into()]).collect()
 }
 
 /// Returns whether the network supports published ports. Podman sends the same port mappings to all of a container's
@@ -273,73 +266,11 @@ fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
     Ok(published)
 }
 
-/// Returns the default route's metric: the `metric` option if set, or N + 1 for interface `ethN`.
-///
-/// Netavark sets up networks in arbitrary order, so this keeps the preferred route stable across restarts. Podman's
-/// built-in networks use metric 100 and therefore have lower priority.
-fn metric(attachment: &Attachment) -> Result<Option<u32>, String> {
-    let requested = attachment.network.options.as_ref().and_then(|options| options.get(METRIC));
-    if let Some(text) = requested {
-        return text.parse().map(Some).map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"));
-    }
-    let number = attachment.network_options.interface_name.strip_prefix("eth").and_then(|n| n.parse::<u32>().ok());
-    Ok(number.map(|number| number.saturating_add(1)))
-}
-
-/// Parses the `no_default_route` option.
-fn is_without_default_route(network: &Network) -> Result<bool, String> {
-    match network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)).map(String::as_str) {
-        None | Some("" | "0" | "false") => Ok(false),
-        Some("1" | "true") if driver(&network.driver) == Some(DriverKind::Overlay) => {
-            Err(format!("overlay networks do not support option {NO_DEFAULT_ROUTE}; hint: use --internal instead"))
-        }
-        Some("1" | "true") => Ok(true),
-        Some(text) => Err(format!("option {NO_DEFAULT_ROUTE}: expected true or false, got {text:?}")),
-    }
-}
-
-/// Returns the endpoint's routes, or `None` to use Trunkline's defaults. An explicit list replaces those defaults, so
-/// it includes the default routes as well.
-fn routes(network: &Network) -> Result<Option<Vec<EndpointRoute>>, String> {
-    let requested = network.routes.as_deref().unwrap_or_default();
-    let without_default = is_without_default_route(network)?;
-    let Some(first) = requested.first() else { return Ok(without_default.then(Vec::new)) };
-    let routed = network.options.iter().flatten().any(|(key, value)| key.ends_with("mode") && value.starts_with("l3"));
-    if network.driver != file_name(DriverKind::Macvlan) && (routed || network.driver != file_name(DriverKind::Ipvlan)) {
-        return Err(format!(
-            "cannot add a route to {}: static routes require a macvlan or ipvlan l2 network",
-            first.destination
-        ));
-    }
-    if let Some(route) = requested.iter().find(|r| r.route_type.as_deref().is_some_and(|kind| kind != "unicast")) {
-        let kind = route.route_type.as_deref().unwrap_or_default();
-        return Err(format!("route to {} has unsupported type {kind:?}: expected unicast", route.destination));
-    }
-    let requested = requested.iter().map(|r| EndpointRoute {
-        destination: r.destination.trunc(),
-        gateway: r.gateway,
-        metric: r.metric,
-    });
-    let gateways = network.subnets.iter().flatten().filter_map(|s| s.gateway);
-    let gateways: Vec<IpAddr> = gateways.filter(|_| network.internal != Some(true) && !without_default).collect();
-    let default = |of: fn(&&IpAddr) -> bool| {
-        let gateway = *gateways.iter().find(of)?;
-        let destination = if gateway.is_ipv6() { IpNet::V6(Default::default()) } else { IpNet::V4(Default::default()) };
-        Some(EndpointRoute { destination, gateway: Some(gateway), metric: None })
-    };
-    Ok(Some(default(|g| g.is_ipv4()).into_iter().chain(default(|g| g.is_ipv6())).chain(requested).collect()))
-}
-
 /// Fills the unset IP and MAC addresses in `spec` from `previous`, so that a repeated setup returns the same result.
 pub fn reuse_addresses(spec: &mut EndpointSpec, previous: &EndpointView) {
-    let v4 = |a: &IpNet| matches!(a, IpNet::V4(_));
-    let text = |found: Option<&IpNet>| found.map(|a| a.addr().to_string());
-    if spec.ip.is_none() {
-        spec.ip = text(previous.addresses.iter().find(|a| v4(a)));
-    }
-    if spec.ip6.is_none() {
-        spec.ip6 = text(previous.addresses.iter().find(|a| !v4(a)));
-    }
+    let is_unset = |a: &IpAddr| if a.is_ipv4() { spec.ip.is_none() } else { spec.ip6.is_none() };
+    let reused: Vec<IpAddr> = previous.addresses.iter().map(IpNet::addr).filter(is_unset).collect();
+    spec.add_static_addresses(reused);
     if spec.mac_address.is_none() {
         spec.mac_address = previous.mac.map(|mac| mac.to_string());
     }

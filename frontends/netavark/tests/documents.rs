@@ -64,9 +64,9 @@ fn route_and_ipam_options_are_translated_or_rejected() {
             json!({ "container_id": "c", "network": network, "network_options": { "interface_name": ifname } });
         spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| (e.metric, e.routes))
     };
-    assert_eq!(requested("trunkline-macvlan", json!({}), "eth0").unwrap(), (Some(1), None));
-    assert_eq!(requested("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(2), None));
-    assert_eq!(requested("trunkline-overlay", json!({}), "lan").unwrap(), (None, None));
+    assert_eq!(requested("trunkline-macvlan", json!({}), "eth0").unwrap(), (Some(99), None));
+    assert_eq!(requested("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(98), None));
+    assert_eq!(requested("trunkline-overlay", json!({}), "lan").unwrap(), (Some(99), None));
     assert_eq!(requested("trunkline-macvlan", json!({ "metric": "70" }), "eth1").unwrap(), (Some(70), None));
     assert_eq!(requested("trunkline-macvlan", json!({ "no_default_route": "1" }), "eth0").unwrap().1, Some(Vec::new()));
     assert!(requested("trunkline-overlay", json!({ "no_default_route": "1" }), "eth0").is_err());
@@ -147,7 +147,7 @@ proptest! {
     }
 
     #[test]
-    fn attachment_options_are_preserved_or_rejected(
+    fn attachment_options_are_preserved(
         ips in vec(prop_oneof![address(),
         any::<[u8; 16]>().prop_map(IpAddr::from)],
         0..4
@@ -156,21 +156,16 @@ proptest! {
         let document = json!({"container_id": container, "network": {"name": "n", "driver": "trunkline-macvlan"},
             "network_options": {"interface_name": ifname, "static_ips": ips, "static_mac": mac}});
         let attachment: Attachment = serde_json::from_value(document).unwrap();
-        let count = |v6: bool| ips.iter().filter(|ip| ip.is_ipv6() == v6).count();
-        match spec::endpoint(&attachment) {
-            Err(_) => prop_assert!(count(false) > 1 || count(true) > 1),
-            Ok(spec) => {
-                let mut requested: Vec<String> = spec.ip.iter().chain(&spec.ip6).cloned().collect();
-                let mut given: Vec<String> = ips.iter().map(ToString::to_string).collect();
-                requested.sort();
-                given.sort();
-                prop_assert_eq!(requested, given);
-                prop_assert_eq!(spec.mac_address, mac.filter(|mac| !mac.is_empty()));
-                prop_assert_eq!(spec.ifname, Some(ifname.clone()));
-                let owner = spec.owner.unwrap();
-                prop_assert_eq!((owner.engine, owner.container, owner.ifname), (Runtime::Podman, container, ifname));
-            }
-        }
+        let spec = spec::endpoint(&attachment).unwrap();
+        let mut requested: Vec<String> = spec.ip.iter().chain(&spec.ip6).chain(&spec.secondary_ips).cloned().collect();
+        let mut given: Vec<String> = ips.iter().map(ToString::to_string).collect();
+        requested.sort();
+        given.sort();
+        prop_assert_eq!(requested, given);
+        prop_assert_eq!(spec.mac_address, mac.filter(|mac| !mac.is_empty()));
+        prop_assert_eq!(spec.ifname, Some(ifname.clone()));
+        let owner = spec.owner.unwrap();
+        prop_assert_eq!((owner.engine, owner.container, owner.ifname), (Runtime::Podman, container, ifname));
     }
 }
 

@@ -39,7 +39,6 @@ pub(super) fn config(input: &[u8]) {
     assert!(!name.is_empty(), "network name is empty");
     if let Some(definition) = &defined {
         assert_eq!(definition.name, name);
-        assert!(definition.ip_ranges.len() <= definition.subnets.len(), "{definition:?}");
         assert!(definition.gateways.len() <= definition.subnets.len(), "{definition:?}");
         if let Ok(resolved) = definition.resolve() {
             assert_eq!(resolved.subnets.len(), definition.subnets.len());

@@ -71,9 +71,10 @@ impl Choices<'_> {
         }
         if parts & 2 != 0 {
             let (start, length) = (self.address_in(subnet), subnet.prefix_len().saturating_add(self.below(6)));
-            spec.range = IpNet::new(start, length.min(subnet.max_prefix_len())).ok().map(|range| range.trunc().into());
+            let prefix = IpNet::new(start, length.min(subnet.max_prefix_len())).ok();
+            spec.ranges.extend(prefix.map(|range| model::AddressRange::from(range.trunc())));
             if parts & 128 != 0 {
-                spec.range = model::AddressRange::span(start, self.address_in(subnet)).or(spec.range);
+                spec.ranges.extend(model::AddressRange::span(self.address_in(subnet), self.address_in(subnet)));
             }
         }
         for name in 0..(parts >> 2) % 4 {

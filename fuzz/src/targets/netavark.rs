@@ -44,7 +44,7 @@ pub(super) fn attachment(input: &[u8]) {
         Ok(endpoint) => {
             let options = &attachment.network_options;
             let given = options.static_ips.iter().flatten().count();
-            assert_eq!(endpoint.ip.iter().chain(&endpoint.ip6).count(), given);
+            assert_eq!(endpoint.ip.iter().chain(&endpoint.ip6).chain(&endpoint.secondary_ips).count(), given);
             assert_eq!(endpoint.owner, Some(spec::owner(&attachment)));
         }
     }

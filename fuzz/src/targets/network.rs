@@ -48,7 +48,7 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
         assert_eq!(prefix, prefix.trunc(), "subnet has host bits set");
         let family = |gateway: std::net::IpAddr| gateway.is_ipv6() == subnet.is_ipv6();
         assert!(subnet.gateway.is_none_or(family), "gateway address family does not match {prefix}");
-        assert!(subnet.range.is_none_or(|range| range.is_in(&prefix)), "IP range is outside {prefix}");
+        assert!(subnet.ranges.iter().all(|range| range.is_in(&prefix)), "IP range is outside {prefix}");
         assert!(subnet.aux.values().all(|address| prefix.contains(address)), "auxiliary address is outside {prefix}");
         let overlapping = resolved.subnets.iter().filter(|s| s.prefix.contains(&prefix) || prefix.contains(&s.prefix));
         assert_eq!(overlapping.count(), 1, "{prefix} overlaps another subnet");
@@ -57,7 +57,7 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
     let count = |of: fn(&model::Subnet) -> usize| resolved.subnets.iter().map(of).sum::<usize>();
     assert_eq!(resolved.subnets.len(), spec.subnets.len());
     assert_eq!(count(|s| s.gateway.iter().len()), spec.gateways.len());
-    assert_eq!(count(|s| s.range.iter().len()), spec.ip_ranges.len());
+    assert_eq!(count(|s| s.ranges.len()), spec.ip_ranges.len());
     assert_eq!(count(|s| s.aux.len()), spec.aux_addresses.len());
     let isolated = resolved.parent == Parent::None || resolved.settings.driver.is_overlay();
     assert!(resolved.default_ipv4 == (spec.subnets.is_empty() && isolated));
@@ -72,7 +72,7 @@ fn check(spec: &NetworkSpec, resolved: &Resolved) {
 /// Checks that IPAM allocates only unreserved addresses within the resolved subnets.
 fn check_allocation(resolved: &Resolved) {
     let pool = |s: &model::Subnet| PoolSpec {
-        range: s.range,
+        ranges: s.ranges.clone(),
         gateway: s.gateway,
         presumed_router: s.presumed_router(),
         aux: s.aux.clone(),
@@ -88,7 +88,7 @@ fn check_allocation(resolved: &Resolved) {
             Err(error) => check_message(error),
             Ok(claim) => {
                 let subnet = resolved.subnets.iter().find(|s| s.prefix == claim.subnet);
-                assert!(subnet.is_some_and(|s| s.range.unwrap_or(s.prefix.into()).contains(&claim.address)));
+                assert!(subnet.is_some_and(|s| s.is_dynamic(claim.address)));
                 assert!(subnet.is_some_and(|s| s.gateway != Some(claim.address)));
                 assert!(subnet.is_some_and(|s| !s.aux.values().any(|a| *a == claim.address)));
                 // The endpoint's address must have the subnet's prefix length.

@@ -24,7 +24,7 @@ pub(super) fn records(input: &[u8]) {
         let _ = network.has_own_dummy();
     }
     if let Some(endpoint) = round_trip_json::<Endpoint>(input) {
-        assert!(endpoint.ep_iface.addresses().count() <= 2);
+        assert!(endpoint.ep_iface.addresses().count() <= 2 + endpoint.ep_iface.secondary.len());
     }
     round_trip_json::<ProvisionedLink>(input);
     round_trip_json::<Sandbox>(input);

@@ -52,6 +52,8 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         Op::DelAddress(address) => format!("address del {address} dev {name}"),
         Op::AddRoute(desired) => route("add", desired, name),
         Op::DelRoute(desired) => route("del", desired, name),
+        Op::AddNamespaceRoute(route) => format!("route add {route}"),
+        Op::DelNamespaceRoute(route) => format!("route del {route}"),
         Op::DelLink => format!("link del {name}"),
     }
 }

@@ -333,6 +333,7 @@ mod tests {
             lower: "eth0".parse().ok(),
             mac: None,
             mtu: None,
+            broadcast_queue: None,
             tag: LinkTag(3),
             alias: "test".into(),
         };

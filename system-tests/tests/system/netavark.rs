@@ -254,40 +254,78 @@ fn create_binds_to_existing_network() {
     fixture.trunkline("network rm lan");
 }
 
-/// Routes from Podman's `--route` are installed in addition to the default route.
+/// Routes from Podman's `--route` are installed in addition to the default route, and can use other interfaces.
 #[test]
-fn setup_installs_static_routes() {
+fn setup_installs_and_teardown_removes_static_routes() {
     let (_switch, host) = lan();
     let fixture = NetavarkFixture::new(&host);
-    let routes =
-        json!([{"destination": "10.9.0.0/16", "gateway": "192.168.1.9", "metric": 50}, {"destination": "10.8.0.0/16"}]);
+    let routes = json!([
+        {"destination": "10.6.0.0/16", "route_type": "blackhole"},
+        {"destination": "10.7.0.0/16", "gateway": "10.91.0.1"},
+        {"destination": "10.8.0.0/16"},
+        {"destination": "10.9.0.0/16", "gateway": "192.168.1.9", "metric": 50},
+    ]);
     let created = fixture.create(&network("mcv", json!({"routes": routes})));
     assert_eq!(created["routes"], routes);
     let container = Host::new("container").unwrap();
-    let request = attachment("c1", &created, json!({}));
-    fixture.ok("trunkline-macvlan", &["setup", &container.path().display().to_string()], &request);
-    let shown = container.run("ip", ["route"]).unwrap().stdout;
-    let lines: Vec<&str> = shown.lines().map(|l| l.split(" proto").next().unwrap().trim_end()).collect();
-    assert_eq!(
-        lines,
-        [
-            "default via 192.168.1.1 dev eth0",
-            "10.8.0.0/16 via 192.168.1.1 dev eth0",
-            "10.9.0.0/16 via 192.168.1.9 dev eth0",
-            "192.168.1.0/24 dev eth0"
-        ]
-    );
-    let assert_fails = |network: Value, part: &str| {
-        let driver = network["driver"].as_str().unwrap();
-        fixture.assert_fails(driver, &["setup", "/nonexistent"], &attachment("c2", &network, json!({})), part);
+    container.wire("other0", &host, "peer0").unwrap();
+    let (path, request) = (container.path().display().to_string(), attachment("c1", &created, json!({})));
+    let shown = || {
+        let shown = container.run("ip", "route show proto static".split(' ')).unwrap().stdout;
+        shown.lines().map(|line| line.trim_end().to_owned()).collect::<Vec<_>>()
     };
-    let odd = json!({"routes": [{"destination": "10.9.0.0/16", "route_type": "blackhole"}]});
-    assert_fails(network("n", odd), "type \"blackhole\"");
-    assert_fails(network("n", json!({"driver": "trunkline-overlay", "routes": routes})), "route to 10.9.0.0/16");
-    assert_fails(
-        network("n", json!({"driver": "trunkline-ipvlan", "options": {"mode": "l3s"}, "routes": routes})),
-        "route to 10.9.0.0/16",
-    );
+    fixture.assert_fails("trunkline-macvlan", &["setup", &path], &request, "10.7.0.0/16 via 10.91.0.1");
+    assert!(shown().is_empty() && fixture.endpoints().is_empty());
+    container.add_address("other0", "10.91.0.10/24").unwrap();
+    fixture.ok("trunkline-macvlan", &["setup", &path], &request);
+    let expected = [
+        "default via 192.168.1.1 dev eth0 metric 99",
+        "blackhole 10.6.0.0/16 metric 100",
+        "10.7.0.0/16 via 10.91.0.1 dev other0 metric 100",
+        "10.8.0.0/16 via 192.168.1.1 dev eth0 metric 100",
+        "10.9.0.0/16 via 192.168.1.9 dev eth0 metric 50",
+    ];
+    assert_eq!(shown(), expected);
+    container.run("ip", "link del eth0".split(' ')).unwrap();
+    testkit::until!(shown() == expected);
+    fixture.ok("trunkline-macvlan", &["teardown", &path], &request);
+    assert_eq!(shown(), [""; 0]);
+    let odd = network("n", json!({"routes": [{"destination": "10.9.0.0/16", "route_type": "throw"}]}));
+    fixture.assert_fails("trunkline-macvlan", &["setup", &path], &attachment("c2", &odd, json!({})), "\"throw\"");
+}
+
+/// The expected values are those of netavark's macvlan driver.
+#[test]
+fn setup_supports_features_of_built_in_driver() {
+    let (_switch, host) = lan();
+    let fixture = NetavarkFixture::new(&host);
+    host.run("ip", "route add default via 192.168.99.254".split(' ')).unwrap();
+    let subnets = json!([{"subnet": "10.1.0.0/24"}, {"subnet": "10.2.0.0/24"}]);
+    let (two, metric) = (json!({"subnets": subnets}), json!({"options": {"metric": "70"}}));
+    let rows = [
+        ("two", &two, json!({}), "-br -4 address show eth0", "10.1.0.2/24 10.2.0.2/24"),
+        ("two", &two, json!({"static_ips": ["10.2.0.9", "10.2.0.8"]}), "-br -4 address", "/24 10.2.0.9/24 10.2.0.8/24"),
+        ("two", &two, json!({"static_ips": ["10.2.0.9"]}), "route", "default via 10.1.0.1 dev eth0"),
+        ("source", &json!({"options": {"mode": "source"}}), json!({}), "-d link show eth0", "mode source"),
+        ("queue", &json!({"options": {"bcqueuelen": "1234"}}), json!({}), "-d link show eth0", "bcqueuelen 1234"),
+        ("metric", &metric, json!({}), "route", "metric 70"),
+    ];
+    for (name, settings, options, command, expected) in rows {
+        let (created, container) = (fixture.create(&network(name, settings.clone())), Host::new("container").unwrap());
+        let (path, request) = (container.path().display().to_string(), attachment("c", &created, options));
+        fixture.ok("trunkline-macvlan", &["setup", &path], &request);
+        let shown = container.run("ip", command.split(' ')).unwrap().stdout;
+        assert!(shown.contains(expected), "{expected:?} in:\n{shown}");
+        // A second interface can request the same metric, and is then preferred.
+        let second = attachment("c", &created, json!({"interface_name": "lan1"}));
+        fixture.ok("trunkline-macvlan", &["setup", &path], &second);
+        assert!(container.run("ip", "route get 203.0.113.1".split(' ')).unwrap().stdout.contains("dev lan1"));
+        for request in [&second, &request] {
+            fixture.ok("trunkline-macvlan", &["teardown", &path], request);
+        }
+    }
+    let plan = fixture.trunkline("network create --dry-run --subnet 10.3.0.0/24 -o parent=eth0 -o bclim=-1 n");
+    assert!(plan.contains("type macvlan mode bridge bclim -1"), "{plan}");
 }
 
 #[test]
@@ -342,7 +380,7 @@ fn plugin_rejects_invalid_input() {
     let setup = |overrides: Value, part: &str| {
         fixture.assert_fails("trunkline-macvlan", &["setup", &path], &attachment("c", &created, overrides), part)
     };
-    setup(json!({"static_ips": ["192.168.1.5", "192.168.1.6"]}), "192.168.1.5 and 192.168.1.6");
+    setup(json!({"static_ips": ["192.168.1.5", "192.168.1.5"]}), "192.168.1.5 is requested twice");
     setup(json!({"static_ips": ["10.9.9.9"]}), "10.9.9.9");
     setup(json!({"options": {"vrf": "red"}}), "option \"vrf\"");
     setup(json!({"static_mac": "01:00:00:00:00:00"}), "01:00:00:00:00:00");

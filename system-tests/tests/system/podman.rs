@@ -91,6 +91,7 @@ fn default_routes_are_stable_across_restarts() {
     let first = defaults();
     assert_eq!(first.len(), 3, "{first:?}");
     assert!(first.iter().any(|r| r.contains("via 10.4.0.1") && r.contains("metric 50")), "{first:?}");
+    assert!(fixture.ok("exec a ip route get 203.0.113.1").contains("via 10.4.0.1"), "{first:?}");
     for _ in 0..8 {
         fixture.ok("restart -t 0 a");
         assert_eq!(defaults(), first);

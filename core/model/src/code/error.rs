@@ -54,6 +54,9 @@ codes! {
         InvalidParent = "invalid_parent",
             "The interface cannot be used as the parent of this network.",
             "Choose another interface from `trunkline parent ls`.";
+        IpamPluginFailed = "ipam_plugin_failed",
+            "The third-party IPAM plugin of a CNI configuration failed.",
+            "See the plugin's message and its log.";
         InterfaceConflict = "interface_conflict",
             "An unrelated interface is in an interface group that Trunkline uses.",
             "Move it out of the group with `ip link set INTERFACE group 0`.";

@@ -17,8 +17,8 @@ pub const TABLE: &[DriverOption] = &[
         values: "INTERFACE",
         default: None,
         help: "Host interface to attach the network to. A name such as `eth0.215` creates VLAN 215 on `eth0` if \
-               needed. Without a parent, a macvlan or ipvlan network is isolated. Overlays accept this option only \
-               with `group`",
+               needed. Without a parent, a macvlan or ipvlan network is isolated, except that Podman and CNI use the \
+               interface of the default route. Overlays accept this option only with `group`",
     },
     DriverOption {
         key: "vlan",
@@ -48,10 +48,29 @@ pub const TABLE: &[DriverOption] = &[
         key: "macvlan_mode",
         alias: None,
         drivers: MACVLAN,
-        values: "bridge|private|vepa|passthru",
+        values: "bridge|private|vepa|passthru|source",
         default: Some("bridge"),
         help: "Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or \
-               sent through the external switch (`vepa`). `passthru` dedicates the parent to one container",
+               sent through the external switch (`vepa`). `passthru` dedicates the parent to one container. In \
+               `source` mode, a container receives only from the MAC addresses that you add to its interface",
+    },
+    DriverOption {
+        key: "bclim",
+        alias: None,
+        drivers: MACVLAN,
+        values: "NUMBER",
+        default: Some("the kernel's default of 1"),
+        help: "Queue multicast frames that more than this many containers receive, instead of delivering them \
+               immediately. `-1` disables the queue. Applies to all macvlan interfaces on the parent, and requires \
+               Linux 6.4",
+    },
+    DriverOption {
+        key: "bcqueuelen",
+        alias: None,
+        drivers: MACVLAN,
+        values: "NUMBER",
+        default: Some("the kernel's default of 1000"),
+        help: "Length of the queue for broadcast and multicast frames. The largest value on the parent applies",
     },
     DriverOption {
         key: "mac",
@@ -237,7 +256,7 @@ pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
         key: "metric",
         runtimes: "Podman",
         values: "NUMBER",
-        help: "Metric of the default route. The default is 1 for `eth0`, 2 for `eth1` and so on",
+        help: "Metric of the default route. The default is 99 for `eth0`, 98 for `eth1` and so on",
     },
     RuntimeOption {
         key: "no_default_route",

@@ -23,6 +23,7 @@ fn macvlan_mode_is_parsed_and_validated() {
         ("private", MacvlanMode::Private),
         ("vepa", MacvlanMode::Vepa),
         ("passthru", MacvlanMode::Passthru),
+        ("source", MacvlanMode::Source),
         ("", MacvlanMode::Bridge),
     ] {
         let resolved = spec("macvlan", &[("macvlan_mode", text)]).resolve().unwrap();
@@ -31,7 +32,7 @@ fn macvlan_mode_is_parsed_and_validated() {
     let error = spec("macvlan", &[("macvlan_mode", "bogus")]).resolve().unwrap_err();
     assert_eq!(
         error.to_string(),
-        "invalid value \"bogus\" for option macvlan_mode: expected one of bridge, private, vepa, passthru"
+        "invalid value \"bogus\" for option macvlan_mode: expected one of bridge, private, vepa, passthru, source"
     );
 }
 
@@ -108,7 +109,7 @@ fn gateways_ranges_and_aux_addresses_are_grouped_by_subnet() {
     request.aux_addresses.insert("mine".into(), "192.168.218.9".into());
     let subnets = request.resolve().unwrap().subnets;
     assert_eq!(subnets[0].gateway, None);
-    assert_eq!(subnets[0].range, Some("192.168.216.128/25".parse().unwrap()));
+    assert_eq!(subnets[0].ranges, ["192.168.216.128/25".parse().unwrap()]);
     assert_eq!(subnets[1].gateway, Some("192.168.218.1".parse().unwrap()));
     assert_eq!(subnets[1].aux["mine"], "192.168.218.9".parse::<std::net::IpAddr>().unwrap());
     assert_eq!(subnets[2].gateway, Some("2001:db8:abc8::10".parse().unwrap()));
@@ -127,6 +128,10 @@ fn invalid_subnet_configurations_are_rejected() {
             "no matching subnet for gateway 10.50.9.200",
         ),
         (with_ipam(base(), &["10.50.9.0/24"], &[], &["10.51.0.0/28"]), "no matching subnet for range 10.51.0.0/28"),
+        (
+            with_ipam(base(), &["10.50.9.0/24"], &[], &["10.50.9.15-10.50.9.20", "10.50.9.0/28"]),
+            "IP ranges 10.50.9.15-10.50.9.20 and 10.50.9.0/28 overlap",
+        ),
         (with_ipam(base(), &["10.50.9.5/24"], &[], &[]), "invalid subnet 10.50.9.5/24: it should be 10.50.9.0/24"),
         (
             with_ipam(base(), &["notacidr"], &[], &[]),

@@ -13,6 +13,7 @@ use crate::ops::endpoint::links::endpoint_has_link;
 use crate::ops::endpoint::offline_ipam::reusable_mac;
 use crate::ops::endpoint::outbox::drain_outbox;
 use crate::ops::endpoint::sticky::{probe_sticky_addresses, restore_dhcp_identity};
+use crate::ops::network::default_parent::with_local_parent;
 use crate::ops::network::first_use::prepare_network;
 use crate::registry::request::{EndpointRequest, networks_on_segment};
 use crate::schema::sticky::Holder;
@@ -49,7 +50,10 @@ fn check_address_conflicts(
     network: &Network,
     request: &EndpointRequest,
 ) -> Result<(), Error> {
-    if network.ipv4() && request.ip.is_none() || network.ipv6() && request.ip6.is_none() {
+    if network.ipv4() && request.ip.is_none()
+        || network.ipv6() && request.ip6.is_none()
+        || !request.range_sets.is_empty()
+    {
         probe_next(&managers.probe, cx, network);
     }
     let requested = request.addresses();
@@ -104,6 +108,7 @@ pub(super) fn prepare(
     workload: &Workload,
 ) -> Result<Network, Error> {
     let network = cx.registry.lock().network(reference)?.clone();
+    let network = with_local_parent(cx, network)?;
     cx.records.watch_network(&network)?;
     if workload.request.mac.is_some() {
         // A MAC address must be unique among all networks on the same parent.

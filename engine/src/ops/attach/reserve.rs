@@ -88,7 +88,13 @@ pub(super) fn reserve<'a>(
         return Err(error);
     }
     if workload.handoff.is_none() && plan::needs_route_priority(&network, &endpoint) {
-        endpoint.route_priority = free_route_priority(&registry, &endpoint, priority);
+        if let Some(metric) = &mut endpoint.route_metric {
+            // Each retry lowers a metric that is in use, because the kernel prefers the later of two equal routes.
+            *metric = metric.saturating_sub(priority);
+            endpoint.route_priority = priority;
+        } else {
+            endpoint.route_priority = free_route_priority(&registry, &endpoint, priority);
+        }
     }
     if let Some(entry) = allocation.outbox_entry(&endpoint) {
         registry.outbox.put(entry);

@@ -8,6 +8,7 @@ use crate::ops::endpoint::sticky::discard_conflicting_sticky;
 use crate::registry::request::EndpointRequest;
 use crate::{Error, reference, schema};
 use model::{Endpoint, ErrorCode, Network};
+use std::net::IpAddr;
 
 /// How to retry a failed attach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +56,7 @@ fn classify_store_conflict(
     network: &Network,
     endpoint: &Endpoint,
     error: Error,
-    is_static: bool,
+    requested: &[IpAddr],
 ) -> AttachFailure {
     let Some(key) = cx.records.contended_key(&error).map(str::to_owned) else {
         return error.into();
@@ -67,7 +68,7 @@ fn classify_store_conflict(
             registry.addresses.add_remote_claim(&key, &network.name, address);
         }
         drop(registry);
-        if is_static {
+        if requested.contains(&address) {
             return Error::Conflict(
                 ErrorCode::AddressInUse,
                 format!("network {}: address {address} is already in use on another host", network.name),
@@ -121,5 +122,5 @@ pub(super) fn classify_failure(
     if is_dynamic && has_mac_conflict() || !filter_excluded(cx, network, &allocation.chosen).is_empty() {
         return AttachFailure { error, retry: Retry::AddressConflict };
     }
-    classify_store_conflict(cx, network, endpoint, error, !request.addresses().is_empty())
+    classify_store_conflict(cx, network, endpoint, error, &request.addresses())
 }

@@ -132,7 +132,7 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
     let network = host.network("overlay", "n", &[]);
     let endpoint = host.attach(&network, "a");
     let id = EndpointId::from_entropy([7; 32]);
-    let assigned = EndpointInterface { addr: None, addrv6: None, mac: None };
+    let assigned = EndpointInterface::default();
     let handoff = Some(HandoffRequest { network: "bound".into(), name: Name::of_endpoint(&id), assigned });
     let workload =
         Workload { request: EndpointRequest::default(), namespace: host_attachment(&host.engine.cx), handoff };

@@ -77,7 +77,7 @@ pub(crate) fn create_endpoint(
     }
     let record = bound_network(cx, runtime, network)?;
     let name = Name::new(NameKind::Endpoint, &format!("{runtime}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
-    let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, mac: None };
+    let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, ..EndpointInterface::default() };
     let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };
     let workload = Workload {
         request: EndpointRequest {
@@ -94,7 +94,7 @@ pub(crate) fn create_endpoint(
         handoff: Some(HandoffRequest { network: network.into(), name, assigned }),
     };
     let attached = attach(cx, managers, record.id.as_str(), &workload)?;
-    let mut interface = EndpointInterface { addr: None, addrv6: None, mac: attached.mac };
+    let mut interface = EndpointInterface { mac: attached.mac, ..EndpointInterface::default() };
     for address in attached.addresses {
         match address {
             IpNet::V4(address) => interface.addr = Some(address),

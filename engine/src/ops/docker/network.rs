@@ -8,7 +8,9 @@ use crate::events::EventKind;
 use crate::locks::Lock;
 use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
-use crate::ops::docker::pending_pools::{delete_network_pool_records, delete_pool_records, restore_pools, take_pools};
+use crate::ops::docker::pending_pools::{
+    delete_network_pool_records, delete_pool_records, merge_repeated_subnets, restore_pools, take_pools,
+};
 use crate::ops::endpoint::detach::detach;
 use crate::ops::network::create::create_network;
 use crate::ops::network::remove::force_remove_network;
@@ -167,7 +169,7 @@ fn create_bound(
     if spec.name.is_empty() {
         spec.name = generated_name(runtime, &request.id);
     }
-    if !spec.subnets.is_empty() && spec.resolve()?.settings.dhcp {
+    if !spec.subnets.is_empty() && merge_repeated_subnets(&spec).resolve()?.settings.dhcp {
         return Err(ipam_driver_error(&spec.name));
     }
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.

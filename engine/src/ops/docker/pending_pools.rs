@@ -7,7 +7,8 @@ use crate::registry::pools::{PendingPool, PoolId};
 use crate::schema::PENDING_POOLS;
 use crate::schema::access::commit_to;
 use crate::{Error, schema};
-use ipam::{Holder, PoolSpec};
+use ipam::Holder;
+use ipnet::IpNet;
 use model::view::Finding;
 use model::{FindingCode, Name, Network, NetworkSpec};
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use store::Txn;
 ///
 /// Pools must be unique, because Docker's address requests identify neither the network nor the parent.
 pub(super) fn has_pool(network: &Network, id: &PoolId) -> bool {
-    !network.settings.dhcp && network.subnets.iter().any(|s| s.prefix == id.subnet && s.range == id.range)
+    !network.settings.dhcp && network.subnets.iter().flat_map(PoolId::all_of).any(|pool| pool == *id)
 }
 
 /// Returns the ready network that owns the pool, if any.
@@ -32,15 +33,18 @@ pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<Pen
     let mut registry = cx.registry.lock();
     let mut taken: Vec<PendingPool> = Vec::new();
     for subnet in &spec.subnets {
-        let same_subnet = |p: &&PendingPool| p.id.subnet.to_string() == *subnet;
+        let same_subnet = |p: &&PendingPool| p.id.subnet.to_string() == *subnet && !taken.contains(p);
         // If several pools share the subnet, prefer the one that reserved this network's gateway and auxiliary
         // addresses.
         let reserved: BTreeSet<IpAddr> =
             spec.gateways.iter().chain(spec.aux_addresses.values()).filter_map(|a| a.parse().ok()).collect();
         let fits = |p: &&PendingPool| p.taken.iter().all(|a| reserved.contains(a));
         let preference = |p: &&PendingPool| (fits(p), !p.taken.is_empty(), p.since);
-        taken.extend(registry.runtimes.pools().values().filter(same_subnet).max_by_key(preference).cloned());
+        let pool = registry.runtimes.pools().values().filter(same_subnet).max_by_key(preference).cloned();
+        taken.extend(pool);
     }
+    taken.sort_by_key(|pool| pool.since);
+    *spec = merge_repeated_subnets(spec);
     for pool in &taken {
         registry.runtimes.remove_pool(&pool.id.to_string());
         let holder = pool.id.holder()?;
@@ -51,6 +55,28 @@ pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<Pen
         spec.ip_ranges.extend(pool.id.range.map(|r| r.to_string()));
     }
     Ok(taken)
+}
+
+/// Merges the entries of a subnet that Docker lists once for each of its ranges.
+///
+/// Each entry can have its own gateway. As with Docker's macvlan driver, the first one is used.
+pub(super) fn merge_repeated_subnets(spec: &NetworkSpec) -> NetworkSpec {
+    let mut spec = spec.clone();
+    let mut subnets = BTreeSet::new();
+    spec.subnets.retain(|subnet| subnets.insert(subnet.clone()));
+    let subnet_of = |gateway: &str| {
+        let gateway: IpAddr = gateway.parse().ok()?;
+        subnets.iter().filter_map(|subnet| subnet.parse::<IpNet>().ok()).find(|subnet| subnet.contains(&gateway))
+    };
+    let mut served = BTreeSet::new();
+    for gateway in std::mem::take(&mut spec.gateways) {
+        if subnet_of(&gateway).is_none_or(|subnet| served.insert(subnet)) {
+            spec.gateways.push(gateway);
+        } else if !spec.gateways.contains(&gateway) {
+            spec.aux_addresses.insert(format!("gateway-{gateway}"), gateway);
+        }
+    }
+    spec
 }
 
 /// Returns the pools that [`take_pools`] removed to IPAM after network creation has failed.
@@ -73,7 +99,7 @@ pub(super) fn delete_pool_records(cx: &Context, pools: impl Iterator<Item = Pool
 
 /// Deletes any pending pool records for the subnets of `network`.
 pub(super) fn delete_network_pool_records(cx: &Context, network: &Network) -> Result<(), Error> {
-    delete_pool_records(cx, network.subnets.iter().map(|s| PoolId { subnet: s.prefix, range: s.range }))
+    delete_pool_records(cx, network.subnets.iter().flat_map(PoolId::all_of))
 }
 
 pub(super) fn save_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
@@ -138,7 +164,7 @@ pub(super) fn claim_static(
 
 /// Adds a pool and its reserved addresses to IPAM. Failures are logged.
 fn register_pool(registry: &mut Registry, pool: PendingPool) {
-    let spec = PoolSpec { range: pool.id.range, ..PoolSpec::new(pool.id.subnet) };
+    let spec = pool.id.spec();
     let Ok(holder) = pool.id.holder() else { return };
     if let Err(error) = registry.addresses.allocator_mut().add_network(holder.clone(), &[spec]) {
         return tracing::warn!(pool = %pool.id, %error, "failed to restore an address pool");

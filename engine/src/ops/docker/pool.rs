@@ -16,7 +16,6 @@ use crate::registry::reserved_addresses::AddressRequest;
 use crate::registry::runtime_networks::is_reserved;
 use crate::system::{entropy, now};
 use crate::{Error, schema};
-use ipam::PoolSpec;
 use ipnet::IpNet;
 use model::{Container, ErrorCode, Name, Network, Runtime};
 use std::collections::BTreeSet;
@@ -93,7 +92,7 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
         return Ok(Pool { id, gateway: None });
     }
     let holder = id.holder()?;
-    let spec = PoolSpec { range: id.range, ..PoolSpec::new(id.subnet) };
+    let spec = id.spec();
     if let Some(network) = registry.networks.values().find(|n| has_pool(n, &id)) {
         return Err(pool_in_use(&id, &network.name));
     }
@@ -246,7 +245,7 @@ fn has_link_local_router(cx: &Context) -> Result<bool, Error> {
 /// Returns the requested pool of an existing network, or its first pool in the address family.
 fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
     let fits = |s: &&model::Subnet| match requested {
-        Some(id) => s.prefix == id.subnet && (id.range.is_none() || s.range == id.range),
+        Some(id) => s.prefix == id.subnet && id.range.is_none_or(|range| s.ranges.contains(&range)),
         None => s.is_ipv6() == ipv6,
     };
     let Some(subnet) = network.subnets.iter().find(fits) else {
@@ -259,7 +258,9 @@ fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<P
         ));
     };
     let gateway = subnet.gateway.map(|g| cidr(g, subnet.prefix.prefix_len())).transpose()?;
-    Ok(Pool { id: PoolId { subnet: subnet.prefix, range: subnet.range }, gateway })
+    // Any of a subnet's pools gives access to all of its ranges.
+    let range = requested.and_then(|id| id.range).or(subnet.ranges.first().copied());
+    Ok(Pool { id: PoolId { subnet: subnet.prefix, range }, gateway })
 }
 
 fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {

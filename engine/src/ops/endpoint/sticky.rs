@@ -20,8 +20,8 @@ pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network:
     let addresses = {
         let registry = cx.registry.lock();
         let Some(previous) = restorable_assignment(&registry, network, request) else { return };
-        // Skip address families with a static address, which has already been probed.
-        let is_dynamic = |a: &&IpAddr| if a.is_ipv4() { request.ip.is_none() } else { request.ip6.is_none() };
+        // Skip addresses that a static one replaces. Those have already been probed.
+        let is_dynamic = |a: &&IpAddr| request.has_room_for(network, **a);
         let free =
             |a: &&IpAddr| !is_leased(network, **a) && registry.addresses.allocator().is_allocatable(&network.name, **a);
         previous.addresses.iter().filter(is_dynamic).filter(free).copied().collect()

@@ -14,8 +14,8 @@ use crate::ops::network::remove::remove_network;
 use crate::registry::{Registry, runtime_networks};
 use crate::{Error, reference};
 use model::{
-    Advertise, ErrorCode, LinkName, MacPolicy, Network, NetworkId, NetworkSpec, Parent, Resolved, Runtime, Settings,
-    Subnet,
+    Advertise, BroadcastQueue, ErrorCode, LinkName, MacPolicy, Network, NetworkId, NetworkSpec, Parent, Resolved,
+    Runtime, Settings, Subnet,
 };
 use std::net::IpAddr;
 use std::time::Duration;
@@ -169,7 +169,8 @@ fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName
         return Some(format!("its {option} option is {actual}, not {requested}"));
     }
     let own_dummy = parent.is_none() && network.has_own_dummy();
-    if network.parent.as_ref() != parent && !own_dummy {
+    let is_chosen_by_host = actual.default_parent && requested.default_parent;
+    if network.parent.as_ref() != parent && !own_dummy && !is_chosen_by_host {
         let name = |parent: Option<&LinkName>| parent.map_or_else(|| "none".to_owned(), ToString::to_string);
         return Some(format!("its parent interface is {}, not {}", name(network.parent.as_ref()), name(parent)));
     }
@@ -180,11 +181,25 @@ fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName
 }
 
 /// Returns the name and effective value of each option that [`difference`] does not compare individually.
-fn option_values(settings: &Settings) -> [(&'static str, String); 9] {
+fn option_values(settings: &Settings) -> [(&'static str, String); 11] {
     // The patterns are exhaustive so that a new setting cannot be left out of the comparison.
-    let Settings { driver: _, mtu: _, internal: _, mac, host_access, advertise, accept_ra, dad, probe, dhcp, names } =
-        settings;
+    let Settings {
+        driver: _,
+        mtu: _,
+        internal: _,
+        mac,
+        host_access,
+        advertise,
+        accept_ra,
+        dad,
+        probe,
+        dhcp,
+        names,
+        default_parent: _,
+        broadcast_queue,
+    } = settings;
     let Advertise { count, interval_ms } = advertise;
+    let BroadcastQueue { cutoff, length } = broadcast_queue.unwrap_or_default();
     let mac = match mac {
         MacPolicy::Ipv4 => "ipv4",
         MacPolicy::Random => "random",
@@ -199,6 +214,8 @@ fn option_values(settings: &Settings) -> [(&'static str, String); 9] {
         ("probe", probe.to_string()),
         ("dhcp", dhcp.to_string()),
         ("dns", names.to_string()),
+        ("bclim", cutoff.map_or_else(|| "unset".to_owned(), |cutoff| cutoff.to_string())),
+        ("bcqueuelen", length.map_or_else(|| "unset".to_owned(), |length| length.to_string())),
     ]
 }
 
@@ -216,8 +233,11 @@ fn subnets_difference(network: &Network, definition: &Resolved) -> Option<String
     }
     for requested in &definition.subnets {
         let Some(actual) = same(requested) else { continue };
-        if actual.range != requested.range {
-            let range = |s: &Subnet| s.range.map_or_else(|| s.prefix.to_string(), |r| r.to_string());
+        if actual.ranges != requested.ranges {
+            let range = |s: &Subnet| match s.ranges.as_slice() {
+                [] => s.prefix.to_string(),
+                ranges => ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
+            };
             return Some(format!("its IP range is {}, not {}", range(actual), range(requested)));
         }
         if requested.gateway.is_some() && actual.gateway != requested.gateway {

@@ -6,6 +6,7 @@ use crate::registry::address_space::NetworkPlacement;
 use crate::registry::phase::Phase;
 use crate::registry::pools::ula_prefix;
 use crate::registry::{Registry, address_space};
+use crate::schema::origin::is_defined_by_cni;
 use crate::system::now;
 use crate::{Error, reference};
 use ipnet::IpNet;
@@ -115,7 +116,9 @@ pub(super) fn build_draft(
     }
     warnings.extend(dhcp_pool_warning(&host.facts, &subnets).filter(|_| !settings.dhcp));
     warnings.extend(local_bridge_warning(&host, &subnets));
-    inherit_from_parent(&host, takes_gateway, &mut subnets, &mut warnings);
+    // In a CNI configuration, a missing gateway means that routes are on-link.
+    let inherits_gateway = takes_gateway && !is_defined_by_cni(&spec.labels);
+    inherit_from_parent(&host, inherits_gateway, &mut subnets, &mut warnings);
     let candidate = NetworkPlacement {
         name: name.as_str(),
         settings: &settings,
@@ -123,7 +126,7 @@ pub(super) fn build_draft(
         isolated: host.choice.to_create.first().is_some_and(|first| first.lower().is_none()),
     };
     address_space::choose(registry, records.origin(), &candidate, &mut subnets)?;
-    let requires = settings.dhcp.then(|| Network::DHCP.to_owned()).into_iter().collect();
+    let requires = settings.required_features();
     let network = Network {
         schema: Network::SCHEMA,
         id: host.id,
@@ -184,11 +187,8 @@ fn subnet_mismatch_warning(host: &HostFacts, subnets: &[Subnet]) -> Option<Strin
 
 /// Warns if the allocation range contains this host's DHCP address, and therefore overlaps the DHCP server's pool.
 fn dhcp_pool_warning(facts: &ParentFacts, subnets: &[Subnet]) -> Option<String> {
-    let in_range = |own: &IpAddr, subnet: &Subnet| match &subnet.range {
-        Some(range) => range.contains(own),
-        None => subnet.prefix.contains(own),
-    };
-    let own = facts.leased.iter().filter(|own| own.is_ipv4()).find(|own| subnets.iter().any(|s| in_range(own, s)))?;
+    let in_range = |own: &&IpAddr| subnets.iter().any(|subnet| subnet.is_dynamic(**own));
+    let own = facts.leased.iter().filter(|own| own.is_ipv4()).find(in_range)?;
     Some(format!(
         "this host got {own} from a DHCP server, which may also lease container addresses to other devices; hint: set \
          --ip-range to a range outside the DHCP pool"
@@ -199,7 +199,7 @@ fn dhcp_pool_warning(facts: &ParentFacts, subnets: &[Subnet]) -> Option<String> 
 fn local_bridge_warning(host: &HostFacts, subnets: &[Subnet]) -> Option<String> {
     let parent = host.choice.name.as_ref().filter(|_| host.facts.is_local_bridge)?;
     let has_own = |subnet: &&Subnet| host.facts.addresses.iter().any(|own| subnet.prefix.contains(&own.addr()));
-    let shared = subnets.iter().find(|subnet| subnet.range.is_none() && has_own(subnet))?.prefix;
+    let shared = subnets.iter().find(|subnet| subnet.ranges.is_empty() && has_own(subnet))?.prefix;
     Some(format!(
         "{parent} is a bridge for local containers or virtual machines, and its owner may also allocate addresses from \
          {shared}; hint: set --ip-range to a range that it does not use"

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
+use crate::ops::network::default_parent::default_route_interface;
 use crate::ops::network::draft::{HostFacts, ParentFacts};
 use crate::system::entropy;
 use ipnet::IpNet;
@@ -19,9 +20,12 @@ const DUMMY_MTU: u32 = 1500;
 /// Returns `spec` with the parent's primary name in place of an alternative name longer than [`LinkName::MAX`]. VLAN
 /// suffixes such as `.10` are preserved.
 ///
-/// Alternative names let one configuration work on hosts whose NICs are named differently.
+/// Also fills in a default parent. Both let one configuration work on hosts whose NICs are named differently.
 pub(crate) fn resolve_parent_altname(cx: &Context, spec: &NetworkSpec) -> Result<NetworkSpec, Error> {
     let mut spec = spec.clone();
+    if spec.default_parent {
+        spec.options.insert("parent".into(), default_route_interface(cx)?.to_string());
+    }
     for key in ["parent", "link"] {
         let Some(given) = spec.options.get_mut(key).filter(|name| name.len() > LinkName::MAX) else { continue };
         let vlans = given.char_indices().filter(|(_, c)| *c == '.').map(|(at, _)| at);

@@ -1,6 +1,7 @@
 //! Creates and removes networks.
 
 pub(crate) mod create;
+pub(crate) mod default_parent;
 pub(crate) mod define;
 mod draft;
 pub(crate) mod first_use;

@@ -8,6 +8,7 @@ use crate::host::links::watch_and_announce;
 use crate::locks::Lock;
 use crate::managers::host_access::link::repair_host_access_links;
 use crate::managers::overlay::links::{endpoint_plan, segment_of};
+use crate::managers::routes::restore_namespace_routes;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::link::reconcile_handoff;
@@ -182,6 +183,7 @@ fn repair_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, drift: 
                 cx.registry.lock().endpoints.set_link(&endpoint.id, link.clone());
                 if recreated {
                     watch_and_announce(cx, network, endpoint, &link);
+                    restore_namespace_routes(cx, endpoint);
                 }
             }
             cx.events.emit(EventKind::EndpointRepaired, endpoint.id.as_str(), &endpoint.display_name(), &[]);

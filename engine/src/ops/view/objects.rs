@@ -13,6 +13,8 @@ use kernel::LinkRef;
 use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, SubnetUse};
 use model::{Endpoint, EndpointId, EndpointRoute, Network, Problem, Sandbox, Stage};
 use plan::LinkTag;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// Refreshes the cached names of interfaces that still have their temporary name. A container runtime renames an
 /// interface after moving it, without notifying the daemon.
@@ -178,7 +180,7 @@ fn add_unwatched_endpoint(managers: &Managers, view: &mut NetworkView, registry:
     view.peers += 1;
     for address in other.ep_iface.addresses() {
         if let Some(subnet) = view.subnets.iter_mut().find(|used| used.subnet.prefix.contains(&address.addr())) {
-            let is_dynamic = subnet.subnet.range.is_none_or(|range| range.contains(&address.addr()));
+            let is_dynamic = subnet.subnet.is_dynamic(address.addr());
             subnet.ips_in_use += 1;
             subnet.dynamic_ips_available = subnet.dynamic_ips_available.saturating_sub(u128::from(is_dynamic));
         }
@@ -206,7 +208,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         namespace: endpoint.attachment.namespace.clone(),
         sandbox: sandbox.map(|s| s.name.to_string()),
         owner: endpoint.owner.clone(),
-        gateways: endpoint.ep_iface.addresses().filter_map(|a| network.subnet_of(a.addr())?.gateway).collect(),
+        gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),
         name_servers: plan::dns::servers(network),
         link: link.map(|l| l.name.clone()),
@@ -222,6 +224,13 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
     };
     managers.iter().for_each(|manager| manager.describe_endpoint(&mut view));
     Some(view)
+}
+
+/// Returns the gateways of an endpoint's subnets, each once.
+fn gateways(network: &Network, endpoint: &Endpoint) -> Vec<IpAddr> {
+    let mut seen = BTreeSet::new();
+    let all = endpoint.ep_iface.addresses().filter_map(|address| network.subnet_of(address.addr())?.gateway);
+    all.filter(|gateway| seen.insert(*gateway)).collect()
 }
 
 /// Returns the desired routes of an endpoint's primary interface, which exclude an overlay's egress routes.

@@ -29,9 +29,11 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         ep_iface: model::EndpointInterface {
             addr: Some(ipnet::Ipv4Net::new(address, 24).unwrap()),
             addrv6: None,
+            secondary: Vec::new(),
             mac: Some(model::MacAddr::from_ipv4(address)),
         },
         host,
+        parent: None,
         locator: Some(IpAddr::from([192, 168, 56, 12])),
         egress: Vec::new(),
         attachment: Attachment {
@@ -43,6 +45,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         owner: None,
         ifname: None,
         routes: None,
+        namespace_routes: Vec::new(),
         route_priority: 0,
         route_metric: None,
         mtu: None,

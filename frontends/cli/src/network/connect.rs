@@ -11,12 +11,12 @@ use std::path::Path;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConnectArgs {
-    /// Static IPv4 address
+    /// Static IPv4 address. Repeat the flag for several addresses
     #[arg(long, value_name = "IP")]
-    ip: Option<String>,
-    /// Static IPv6 address
+    ip: Vec<String>,
+    /// Static IPv6 address. Repeat the flag for several addresses
     #[arg(long, value_name = "IP")]
-    ip6: Option<String>,
+    ip6: Vec<String>,
     /// Static MAC address
     #[arg(long, value_name = "MAC")]
     mac_address: Option<String>,
@@ -82,11 +82,17 @@ pub(crate) fn non_empty(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 
+/// Returns the values of `--ip` and `--ip6` that follow the first one of each flag.
+pub(crate) fn secondary_ips(ip: &[String], ip6: &[String]) -> Vec<String> {
+    ip.iter().skip(1).chain(ip6.iter().skip(1)).filter(|text| !text.is_empty()).cloned().collect()
+}
+
 pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error> {
     let endpoint = EndpointSpec {
         network: args.network.clone(),
-        ip: non_empty(args.ip.as_ref()),
-        ip6: non_empty(args.ip6.as_ref()),
+        ip: non_empty(args.ip.first()),
+        ip6: non_empty(args.ip6.first()),
+        secondary_ips: secondary_ips(&args.ip, &args.ip6),
         mac_address: non_empty(args.mac_address.as_ref()),
         ifname: non_empty(args.ifname.as_ref()),
         publish: args.publish.clone(),

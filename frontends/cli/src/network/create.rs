@@ -18,8 +18,8 @@ pub(crate) struct Args {
     /// Default gateway for a subnet
     #[arg(long, value_name = "IP", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// Allocate IP addresses from this part of the subnet, given as a CIDR block or as `FIRST-LAST`. On a LAN, choose a
-    /// range outside your DHCP pool
+    /// Allocate IP addresses from this part of the subnet, given as a CIDR block or as `FIRST-LAST`. Repeat the flag
+    /// for several ranges. On a LAN, choose ranges outside your DHCP pool
     #[arg(long, value_name = "RANGE", value_delimiter = ',')]
     ip_range: Vec<String>,
     /// Reserve an IP address so that it is never assigned to a container
@@ -65,6 +65,7 @@ impl Args {
             internal: self.internal,
             labels: options::pairs("label", &self.label)?,
             options: options::pairs("option", &self.opt)?,
+            default_parent: false,
         })
     }
 }

@@ -20,7 +20,7 @@ mod terminal;
 mod user;
 
 use crate::error::Error;
-use crate::network::connect::non_empty;
+use crate::network::connect::{non_empty, secondary_ips};
 use crate::session::Session;
 use job::{Job, Setup, User};
 use model::PublishedPorts;
@@ -47,12 +47,12 @@ pub(crate) struct Args {
     /// to the first network
     #[arg(long, visible_alias = "net", value_name = "NETWORK", add = crate::complete::networks())]
     network: Vec<String>,
-    /// Static IPv4 address
+    /// Static IPv4 address. Repeat the flag for several addresses
     #[arg(long, value_name = "IP")]
-    ip: Option<String>,
-    /// Static IPv6 address
+    ip: Vec<String>,
+    /// Static IPv6 address. Repeat the flag for several addresses
     #[arg(long, value_name = "IP")]
-    ip6: Option<String>,
+    ip6: Vec<String>,
     /// Static MAC address
     #[arg(long, value_name = "MAC")]
     mac_address: Option<String>,
@@ -101,17 +101,19 @@ impl Args {
         let networks = self.network.iter().filter(|network| *network != "none");
         let bare = |network: &String| EndpointSpec { network: network.clone(), ..EndpointSpec::default() };
         let mut endpoints: Vec<EndpointSpec> = networks.map(bare).collect();
-        let flags = [("--ip", &self.ip), ("--ip6", &self.ip6), ("--mac-address", &self.mac_address)];
+        let flags =
+            [("--ip", self.ip.first()), ("--ip6", self.ip6.first()), ("--mac-address", self.mac_address.as_ref())];
         match endpoints.first_mut() {
             Some(first) => {
-                first.ip = non_empty(self.ip.as_ref());
-                first.ip6 = non_empty(self.ip6.as_ref());
+                first.ip = non_empty(self.ip.first());
+                first.ip6 = non_empty(self.ip6.first());
+                first.secondary_ips = secondary_ips(&self.ip, &self.ip6);
                 first.mac_address = non_empty(self.mac_address.as_ref());
                 first.publish.clone_from(&self.publish);
                 first.aliases.clone_from(&self.network_alias);
             }
             None => {
-                let given_flags = flags.into_iter().find_map(|(flag, v)| non_empty(v.as_ref()).map(|v| (flag, v)));
+                let given_flags = flags.into_iter().find_map(|(flag, v)| non_empty(v).map(|v| (flag, v)));
                 if let Some((what, value)) =
                     given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string())))
                 {

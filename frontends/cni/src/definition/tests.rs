@@ -113,9 +113,7 @@ fn invalid_configurations_return_cni_error_codes() {
         (r#""ipam": {"type": "whereabouts"}"#, 7),
         (r#""ipam": {"routes": [{"dst": "0.0.0.0/0"}]}"#, 7),
         (r#""vlanTag": 7, "ipam": {"subnet": "10.1.0.0/16"}"#, 2),
-        (r#""ipam": {"type": "spiderpool"}"#, 2),
         (r#""linkInContainer": true, "ipam": {"subnet": "10.1.0.0/16"}"#, 2),
-        (r#""bcqueuelen": 5000, "ipam": {"subnet": "10.1.0.0/16"}"#, 2),
         (r#""ipam": {"subnet": "10.1.0.5/16"}"#, 7),
         (r#""ipam": {"subnet": "10.1.0.0"}"#, 7),
         (r#""ipam": {"rangeStart": "10.1.0.5"}"#, 7),
@@ -123,15 +121,12 @@ fn invalid_configurations_return_cni_error_codes() {
         (r#""ipam": {"subnet": "10.1.0.0/16", "rangeStart": "10.1.0.5", "rangeEnd": "10.1.0.4"}"#, 7),
         (r#""ipam": {"subnet": "10.1.0.0/16", "gateway": "fd00::1"}"#, 7),
         (r#""ipam": {"ranges": [[{"subnet": "10.1.0.0/16"}, {"subnet": "fd00::/64"}]]}"#, 7),
-        (r#""ipam": {"ranges": [[{"subnet": "10.1.0.0/16"}], [{"subnet": "10.2.0.0/16"}]]}"#, 2),
-        (r#""ipam": {"ranges": [[{"subnet": "10.1.0.0/16"}, {"subnet": "10.1.0.0/16"}]]}"#, 2),
         (r#""ipam": {"type": "static", "addresses": [{"address": "10.1.0.5"}]}"#, 7),
         (r#""vlan": 5, "vlanId": 6, "ipam": {"subnet": "10.1.0.0/16"}"#, 7),
         (r#""options": {"parent": "eth1"}, "ipam": {"subnet": "10.1.0.0/16"}"#, 7),
     ] {
         assert_eq!(with(keys).unwrap_err().code(), code, "{keys}");
     }
-    assert_eq!(read(r#"{"name": "n", "ipam": {"subnet": "10.1.0.0/16"}}"#).unwrap_err().code(), 7);
     assert_eq!(read(r#"{"master": "eth0"}"#).unwrap_err().code(), 7);
     assert_eq!(read(r#"{"name": "-n"}"#).unwrap_err().code(), 7);
     assert_eq!(read("[]").unwrap_err().code(), 6);

@@ -21,7 +21,7 @@ pub(super) fn missing(kind: &str, op: String) -> Error {
 }
 
 fn removes(op: &Op) -> bool {
-    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_))
+    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_))
 }
 
 impl State {
@@ -182,6 +182,8 @@ impl State {
             Op::DelNeighbour(neighbour) => link.neighbours.retain(|there| there.address != neighbour.address),
             Op::AddRoute(route) => add_route(link, route, &taken)?,
             Op::DelRoute(route) => link.routes.retain(|there| there != route),
+            // The fake keeps routes per link, and the `Kernel` trait has no way to observe other routes.
+            Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) => {}
             // These operations were handled earlier.
             Op::AddLink(_) | Op::DelLink | Op::SetPort(_) => {}
         }

@@ -14,6 +14,7 @@ fn link(tag: u32, kind: LinkKind, lower: Option<&str>) -> Link {
         lower: lower.map(|name| name.parse().unwrap()),
         mac: None,
         mtu: None,
+        broadcast_queue: None,
         tag: LinkTag(tag),
         alias: "test".into(),
     }

@@ -97,5 +97,5 @@ fn await_addresses(socket: &mut Socket, ops: &[Op]) {
 }
 
 fn removes(op: &Op) -> bool {
-    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNeighbour(_))
+    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_) | Op::DelNeighbour(_))
 }

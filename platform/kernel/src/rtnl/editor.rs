@@ -96,12 +96,24 @@ impl<'a> LinkEditor<'a> {
                 self.enter()?;
                 sysctl::set(setting, &link.name, || describe::op(op, &link.name))
             }
+            Op::AddNamespaceRoute(route) => self.namespace_route(op, routes::add_unbound(route), NLM_F_CREATE),
+            Op::DelNamespaceRoute(route) => self.namespace_route(op, routes::delete_unbound(route), 0),
             Op::DelLink => match self.find()? {
                 Some(link) => self.delete(&link),
                 None => Ok(()),
             },
             Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNeighbour(_) if self.find()?.is_none() => Ok(()),
             op => self.change(op),
+        }
+    }
+
+    /// Adds or removes a route that belongs to no link. Succeeds if it is already present or absent.
+    fn namespace_route(&mut self, op: &Op, message: RouteNetlinkMessage, flags: u16) -> Result<(), Error> {
+        match self.socket()?.request(message, flags) {
+            Err(error) if ![libc::EEXIST, libc::ESRCH].contains(&error.errno) => {
+                Err(error.with_op(describe::op(op, "")))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -137,7 +149,9 @@ impl<'a> LinkEditor<'a> {
             Op::DelAddress(address) => (addresses::delete(index, *address), 0),
             Op::AddRoute(route) => (routes::add(index, route), create),
             Op::DelRoute(route) => (routes::delete(index, route), 0),
-            Op::AddLink(_) | Op::SetSysctl(_) | Op::DelLink => return Ok(()),
+            Op::AddLink(_) | Op::SetSysctl(_) | Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::DelLink => {
+                return Ok(());
+            }
         };
         match self.socket()?.request(message, flags) {
             Ok(()) => Ok(()),

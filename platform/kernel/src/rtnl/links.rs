@@ -1,7 +1,7 @@
 //! Builds and parses rtnetlink link messages.
 
 use super::{kinds, socket::text};
-use model::{IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
+use model::{BroadcastQueue, IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
 use netlink_packet_core::{DefaultNla, Emitable, NlaBuffer, NlasIterator, Parseable};
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
@@ -106,7 +106,7 @@ pub(crate) fn create_pair(
     let (kind, data) = match &link.kind {
         LinkKind::Vxlan(vxlan) => kinds::vxlan(vxlan, lower),
         LinkKind::Veth(other) => kinds::veth(other.as_ref(), link.mtu, peer),
-        kind => kind_and_data(kind),
+        kind => kind_and_data(kind, link.broadcast_queue.unwrap_or_default()),
     };
     attributes.push(kinds::info(kind, data));
     RouteNetlinkMessage::NewLink(message(0, attributes))
@@ -118,7 +118,7 @@ pub(crate) fn create_plain(name: &str, kind: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::NewLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), info]))
 }
 
-fn kind_and_data(kind: &LinkKind) -> (InfoKind, Option<InfoData>) {
+fn kind_and_data(kind: &LinkKind, queue: BroadcastQueue) -> (InfoKind, Option<InfoData>) {
     match *kind {
         LinkKind::Macvlan(mode) => {
             let mode = match mode {
@@ -126,8 +126,12 @@ fn kind_and_data(kind: &LinkKind) -> (InfoKind, Option<InfoData>) {
                 MacvlanMode::Private => MacVlanMode::Private,
                 MacvlanMode::Vepa => MacVlanMode::Vepa,
                 MacvlanMode::Passthru => MacVlanMode::Passthrough,
+                MacvlanMode::Source => MacVlanMode::Source,
             };
-            (InfoKind::MacVlan, Some(InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)])))
+            let mut data = vec![InfoMacVlan::Mode(mode)];
+            data.extend(queue.length.map(InfoMacVlan::BcQueueLen));
+            data.extend(queue.cutoff.map(InfoMacVlan::BcCutoff));
+            (InfoKind::MacVlan, Some(InfoData::MacVlan(data)))
         }
         LinkKind::Ipvlan(mode, flag) => {
             let mode = match mode {
@@ -281,6 +285,7 @@ fn read_macvlan(data: &[u8]) -> Option<ObservedKind> {
         InfoMacVlan::Mode(MacVlanMode::Private) => Some(ObservedKind::Macvlan(MacvlanMode::Private)),
         InfoMacVlan::Mode(MacVlanMode::Vepa) => Some(ObservedKind::Macvlan(MacvlanMode::Vepa)),
         InfoMacVlan::Mode(MacVlanMode::Passthrough) => Some(ObservedKind::Macvlan(MacvlanMode::Passthru)),
+        InfoMacVlan::Mode(MacVlanMode::Source) => Some(ObservedKind::Macvlan(MacvlanMode::Source)),
         _ => None,
     })
 }

@@ -1,6 +1,7 @@
 //! Builds and parses rtnetlink route messages.
 
 use ipnet::IpNet;
+use model::{NamespaceRoute, RouteTarget};
 use netlink_packet_core::Parseable;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
@@ -125,6 +126,30 @@ pub(crate) fn delete(index: u32, route: &Route) -> RouteNetlinkMessage {
     message.header.scope = RouteScope::NoWhere;
     message.header.protocol = RouteProtocol::Unspec;
     RouteNetlinkMessage::DelRoute(message)
+}
+
+/// Builds an RTM_NEWROUTE request for a route without an outgoing link.
+pub(crate) fn add_unbound(route: &NamespaceRoute) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::NewRoute(unbound_message(route))
+}
+
+/// Builds an RTM_DELROUTE request for a route that [`add_unbound`] created.
+pub(crate) fn delete_unbound(route: &NamespaceRoute) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::DelRoute(unbound_message(route))
+}
+
+fn unbound_message(route: &NamespaceRoute) -> RouteMessage {
+    let (kind, via) = match route.target {
+        RouteTarget::Via(gateway) => (RouteType::Unicast, Some(gateway)),
+        RouteTarget::Blackhole => (RouteType::BlackHole, None),
+        RouteTarget::Unreachable => (RouteType::Unreachable, None),
+        RouteTarget::Prohibit => (RouteType::Prohibit, None),
+    };
+    let mut message =
+        message(0, &Route { destination: route.destination, via, source: None, metric: Some(route.metric) });
+    (message.header.kind, message.header.scope) = (kind, RouteScope::Universe);
+    message.attributes.retain(|attribute| !matches!(attribute, RouteAttribute::Oif(_)));
+    message
 }
 
 /// Parses an RTM_NEWROUTE message into one route per next hop. Returns `None` unless it is a unicast route in the main

@@ -52,6 +52,7 @@ fn probe_in_current_namespace(kind: &str, op: &str) -> Result<(), Error> {
         lower: Some(name("lower")?),
         mac: None,
         mtu: None,
+        broadcast_queue: None,
         tag: LinkTag(1),
         alias: String::new(),
     };

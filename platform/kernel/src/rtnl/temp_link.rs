@@ -103,6 +103,7 @@ impl TempLink {
             lower: Some(parent.clone()),
             mac: Some(mac),
             mtu: None,
+            broadcast_queue: None,
             tag: LinkTag(1),
             alias: String::new(),
         };

@@ -123,6 +123,7 @@ fn new(kind: plan::LinkKind) -> plan::Link {
         lower: None,
         mac: None,
         mtu: Some(1450),
+        broadcast_queue: None,
         tag: plan::LinkTag(3),
         alias: String::new(),
     }

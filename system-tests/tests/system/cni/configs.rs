@@ -221,24 +221,3 @@ fn dhcp_ipam_leases_and_releases_address() {
         testkit::until!(server.leases().is_empty());
     });
 }
-
-#[test]
-fn unsupported_ipam_error_suggests_alternative() {
-    with_lan(|_, fixture| {
-        let c = Container::new("c");
-        let two = json!([{ "address": "10.20.0.90/24" }, { "address": "198.51.100.90/24" }]);
-        for (ipam, word) in [
-            (json!({ "type": "spiderpool" }), "ipam.subnet"),
-            (json!({ "type": "static", "addresses": two }), "second interface"),
-            (
-                json!({ "type": "host-local", "ranges": [[{ "subnet": "10.20.0.0/24" }],
-                    [{ "subnet": "10.21.0.0/24" }]] }),
-                "second interface",
-            ),
-        ] {
-            let (code, text) = fixture.add(&c, &config(fixture, &json!({ "ipam": ipam }))).error();
-            assert!(code == 2 && text.contains(word), "{text}");
-        }
-        assert_eq!(fixture.trunkline("network ls -q"), "");
-    });
-}

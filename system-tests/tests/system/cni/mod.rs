@@ -1,5 +1,6 @@
 //! Tests of the CNI plugin.
 
+mod addressing;
 mod configs;
 mod conformance;
 mod fixture;

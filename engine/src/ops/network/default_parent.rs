@@ -1,0 +1,47 @@
+//! Chooses the parent of a network whose Podman or CNI definition names none: the interface of the default route.
+//!
+//! Each host makes this choice for itself, because interface names differ between hosts. A host keeps its choice while
+//! it has endpoints on the network, and restores it from their records after a restart.
+
+use crate::Error;
+use crate::context::Context;
+use kernel::HostRoute;
+use model::{ErrorCode, LinkName, Network};
+
+/// Returns the interface of the preferred IPv4 default route or, if there is none, of the preferred IPv6 one.
+pub(super) fn default_route_interface(cx: &Context) -> Result<LinkName, Error> {
+    let failed = || Error::kernel("inspect", "the host's default route");
+    let routes = cx.kernel.host_routes(None).map_err(failed())?;
+    let defaults = routes.iter().filter(|found| found.route.destination.prefix_len() == 0);
+    let preferred = defaults.min_by_key(|HostRoute { route, .. }| match route.destination.addr().is_ipv6() {
+        true => (true, route.metric.unwrap_or(DEFAULT_IPV6_METRIC)),
+        false => (false, route.metric.unwrap_or(0)),
+    });
+    let links = cx.kernel.host_links().map_err(failed())?;
+    match links.iter().find(|link| preferred.is_some_and(|route| route.link == link.index)) {
+        Some(link) => Ok(link.name.parse()?),
+        None => Err(Error::Invalid(
+            ErrorCode::ParentRequired,
+            "the network has no parent interface, and this host has no default route; hint: add -o parent=INTERFACE, \
+             or `master` in a CNI configuration"
+                .into(),
+        )),
+    }
+}
+
+/// The metric of an IPv6 route that specifies none (`IP6_RT_PRIO_USER` in include/net/ip6_route.h).
+const DEFAULT_IPV6_METRIC: u32 = 1024;
+
+/// Returns `network` with the parent that a new endpoint on this host must use.
+pub(crate) fn with_local_parent(cx: &Context, network: Network) -> Result<Network, Error> {
+    if !network.settings.default_parent {
+        return Ok(network);
+    }
+    let is_idle = cx.registry.lock().endpoints.on(&network.id).is_empty();
+    let parent = is_idle.then(|| default_route_interface(cx)).transpose()?;
+    let mut registry = cx.registry.lock();
+    if let Some(parent) = parent.filter(|_| registry.endpoints.on(&network.id).is_empty()) {
+        registry.set_default_parent(&network.id, parent);
+    }
+    registry.network(network.id.as_str()).cloned()
+}

@@ -1,0 +1,64 @@
+//! Tests networks whose parent is the interface of each host's default route.
+
+use crate::assert_error;
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::{path, spec};
+use kernel::{Kernel, Netns};
+use model::request::{ConnectRequest, EndpointSpec, Target};
+use model::{ErrorCode, NetworkSpec};
+use trunkline_engine::Error;
+
+fn definition(options: &[(&str, &str)]) -> NetworkSpec {
+    NetworkSpec { default_parent: true, ..spec("macvlan", "n", &["192.0.2.0/24"], options) }
+}
+
+/// Adds a NIC with a default route, and returns its index.
+fn add_uplink(host: &TestHost, name: &str, destination: &str, metric: u32) -> u32 {
+    let index = host.kernel.add_physical(name);
+    let route =
+        plan::Route { destination: destination.parse().unwrap(), via: None, source: None, metric: Some(metric) };
+    host.kernel.add_host_route(name, route);
+    index
+}
+
+/// Attaches a new sandbox, and returns the index of its interface's parent.
+fn attach(host: &TestHost, name: &str) -> Result<u32, Error> {
+    let sandbox = Netns::Sandbox(host.sandbox(name));
+    let (target, endpoint) = (Target::Path(path(name)), EndpointSpec::default());
+    host.engine().connect("n", &ConnectRequest { target, endpoint, define: Some(definition(&[])) })?;
+    Ok(host.kernel.observe(&sandbox, None).unwrap().iter().find_map(|link| link.info.lower).unwrap())
+}
+
+#[test]
+fn each_host_keeps_its_own_parent_while_it_has_endpoints() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    assert_error(&attach(a, "a0").unwrap_err(), ErrorCode::ParentRequired, &["default route"]);
+    add_uplink(a, "ipv6", "::/0", 1);
+    let (on_a, on_b) = (add_uplink(a, "eno1", "0.0.0.0/0", 100), add_uplink(b, "ens3", "0.0.0.0/0", 100));
+    assert_eq!(attach(a, "a1").unwrap(), on_a);
+    cluster.await_network("n");
+    assert_eq!(attach(b, "b1").unwrap(), on_b);
+
+    let preferred = add_uplink(b, "ens4", "0.0.0.0/0", 50);
+    b.restart();
+    testkit::until!(b.store_reachable());
+    assert_eq!(b.engine().network("n").unwrap().parent, "ens3");
+    assert_eq!(attach(b, "b2").unwrap(), on_b);
+    assert_eq!([a.findings(), b.findings()].concat(), [""; 0]);
+    for name in ["b1", "b2"] {
+        b.detach("n", name).unwrap();
+    }
+    assert_eq!(attach(b, "b3").unwrap(), preferred);
+    assert_eq!(attach(a, "a2").unwrap(), on_a);
+}
+
+#[test]
+fn options_that_keep_a_host_interface_require_explicit_parent() {
+    let cluster = Cluster::new(1);
+    add_uplink(&cluster.hosts[0], "eno1", "0.0.0.0/0", 100);
+    for option in [("vlan", "10"), ("host_access", "true")] {
+        let error = cluster.hosts[0].engine().create_network(&definition(&[option])).unwrap_err();
+        assert_error(&error, ErrorCode::InvalidOption, &[option.0, "explicit parent"]);
+    }
+}

@@ -1,0 +1,119 @@
+//! Derives a network's subnets from the range sets or the static addresses of a CNI configuration.
+
+use crate::Error;
+use crate::address::StaticAddress;
+use crate::config::{Config, Ipam, Range};
+use crate::range::ParsedRange;
+use ipnet::IpNet;
+use model::{AddressRange, NetworkSpec};
+use std::net::IpAddr;
+
+/// A subnet that one range or static address refers to.
+struct SubnetRequest {
+    read: ParsedRange,
+    /// Whether the gateway defaults to the first host address, as it does in host-local.
+    first_is_gateway: bool,
+}
+
+/// Returns the configured range sets. The container gets one address from each set.
+pub(crate) fn range_sets(config: &Config) -> Result<Vec<Vec<AddressRange>>, Error> {
+    let sets = configured_sets(config, config.ipam.as_ref().unwrap_or(&Ipam::default()))?;
+    Ok(sets.into_iter().map(|set| set.into_iter().flat_map(|request| request.read.ranges).collect()).collect())
+}
+
+/// Adds the subnets of the range sets to `spec` or, if there are none, those of the `requested` addresses.
+pub(crate) fn add_subnets(
+    spec: &mut NetworkSpec,
+    config: &Config,
+    requested: &[StaticAddress],
+    infer_gateway: bool,
+) -> Result<(), Error> {
+    let sets = configured_sets(config, config.ipam.as_ref().unwrap_or(&Ipam::default()))?;
+    let mut remaining: Vec<SubnetRequest> = match sets.is_empty() {
+        true => requested.iter().map(prefix_of).collect::<Result<_, _>>()?,
+        false => sets.into_iter().flatten().collect(),
+    };
+    while let Some(subnet) = remaining.first().map(|request| request.read.subnet) {
+        let same: Vec<SubnetRequest> = remaining.extract_if(.., |request| request.read.subnet == subnet).collect();
+        add_subnet(spec, subnet, &same, infer_gateway);
+    }
+    Ok(())
+}
+
+/// Adds `subnet` with the ranges and gateways of all `requests` for it. The daemon rejects any that conflict.
+fn add_subnet(spec: &mut NetworkSpec, subnet: IpNet, requests: &[SubnetRequest], infer_gateway: bool) {
+    spec.subnets.push(subnet.to_string());
+    let ranges: Vec<AddressRange> = requests.iter().flat_map(|request| request.read.ranges.clone()).collect();
+    if ranges != [AddressRange::Prefix(subnet)] {
+        spec.ip_ranges.extend(ranges.iter().map(ToString::to_string));
+    }
+    let mut gateways: Vec<IpAddr> = requests.iter().filter_map(|request| request.read.gateway).collect();
+    gateways.dedup();
+    if gateways.is_empty() && infer_gateway && requests.iter().any(|request| request.first_is_gateway) {
+        gateways.extend(first_host(&subnet));
+    }
+    if gateways.iter().any(|gateway| !subnet.contains(gateway)) {
+        spec.options.entry("onlink".into()).or_insert_with(|| "true".into());
+    }
+    spec.gateways.extend(gateways.iter().map(ToString::to_string));
+}
+
+/// Collects sets from `runtimeConfig.ipRanges`, `ipam.subnet`, `ipam.ranges` and `ipam.ipRanges`, in that order.
+fn configured_sets(config: &Config, ipam: &Ipam) -> Result<Vec<Vec<SubnetRequest>>, Error> {
+    let read = |key: &str, range: &Range| {
+        let first_is_gateway = range.range.is_none();
+        ParsedRange::of(key, range).map(|read| SubnetRequest { read, first_is_gateway })
+    };
+    let nested = |key: &str, sets: Option<&Vec<Vec<Range>>>| -> Result<Vec<Vec<SubnetRequest>>, Error> {
+        let set = |(n, set): (usize, &Vec<Range>)| {
+            set.iter().enumerate().map(|(m, range)| read(&format!("{key}[{n}][{m}]"), range)).collect()
+        };
+        sets.into_iter().flatten().enumerate().map(set).collect()
+    };
+    // The container gets one address from each set.
+    let mut sets = nested("runtimeConfig.ipRanges", config.runtime_config.as_ref().and_then(|r| r.ip_ranges.as_ref()))?;
+    let ip_ranges = ipam.ip_ranges.as_deref().unwrap_or_default();
+    // In whereabouts format, `ipam.gateway` applies to `ipRanges` and does not define a range by itself.
+    let gateway = Range { gateway: ipam.range.gateway.clone(), ..Range::default() };
+    if ipam.range != Range::default() && (ip_ranges.is_empty() || ipam.range != gateway) {
+        sets.push(vec![read("ipam", &ipam.range)?]);
+    }
+    sets.extend(nested("ipam.ranges", ipam.ranges.as_ref())?);
+    for (n, range) in ip_ranges.iter().enumerate() {
+        let mut request = read(&format!("ipam.ipRanges[{n}]"), range)?;
+        let shared = gateway.gateway.as_deref().and_then(|text| text.parse::<IpAddr>().ok());
+        let fits = |gateway: &IpAddr| request.read.subnet.contains(gateway);
+        request.read.gateway = request.read.gateway.or(shared.filter(fits));
+        sets.push(vec![request]);
+    }
+    let is_mixed = |set: &Vec<SubnetRequest>| {
+        let has = |ipv6| set.iter().any(|request| request.read.subnet.addr().is_ipv6() == ipv6);
+        has(false) && has(true)
+    };
+    if sets.iter().any(is_mixed) {
+        return Err(Error::Config(
+            "a range set cannot mix IPv4 and IPv6; hint: use a separate set for each address family".into(),
+        ));
+    }
+    Ok(sets)
+}
+
+/// Derives a subnet from the prefix length of a static address.
+fn prefix_of(requested: &StaticAddress) -> Result<SubnetRequest, Error> {
+    let missing = || {
+        let StaticAddress { key, address, .. } = requested;
+        Error::Config(format!(
+            "{key} {address} has no prefix length; hint: use CIDR notation such as {address}/24, or set ipam.subnet"
+        ))
+    };
+    let subnet = requested.subnet.ok_or_else(missing)?;
+    let read = ParsedRange { subnet, ranges: Vec::new(), gateway: requested.gateway };
+    Ok(SubnetRequest { read, first_is_gateway: false })
+}
+
+/// Returns host-local's default gateway, the first host address. Returns `None` if the subnet has at most two
+/// addresses.
+fn first_host(subnet: &IpNet) -> Option<IpAddr> {
+    let large_enough = subnet.prefix_len() + 1 < subnet.max_prefix_len();
+    subnet.hosts().find(|address| *address != subnet.network()).filter(|_| large_enough)
+}

@@ -1,0 +1,97 @@
+//! Translates a Podman network's route options and static routes.
+
+use crate::document::{Attachment, Network, Route};
+use crate::spec::driver;
+use ipnet::IpNet;
+use model::request::EndpointSpec;
+use model::{DriverKind, EndpointRoute, NamespaceRoute, RouteTarget};
+use std::net::IpAddr;
+
+/// Default-route options that are also supported by Podman's built-in drivers.
+pub(crate) const METRIC: &str = "metric";
+pub(crate) const NO_DEFAULT_ROUTE: &str = "no_default_route";
+
+/// The default route's metric with Podman's macvlan and ipvlan drivers. Its bridge driver uses 100.
+const DEFAULT_ROUTE_METRIC: u32 = 99;
+/// The metric that netavark gives to a static route without one.
+const STATIC_ROUTE_METRIC: u32 = 100;
+
+/// Sets the routes and the default route's metric in `spec`.
+pub(crate) fn add(spec: &mut EndpointSpec, attachment: &Attachment) -> Result<(), String> {
+    let network = &attachment.network;
+    spec.metric = Some(metric(attachment)?);
+    let mut bound = Vec::new();
+    for route in network.routes.iter().flatten() {
+        let (destination, metric) = (route.destination.trunc(), route.metric.unwrap_or(STATIC_ROUTE_METRIC));
+        match unbound_target(network, route)? {
+            Some(target) => spec.namespace_routes.push(NamespaceRoute { destination, target, metric }),
+            None => bound.push(EndpointRoute { destination, gateway: route.gateway, metric: Some(metric) }),
+        }
+    }
+    let without_default = is_without_default_route(network)?;
+    if without_default || !bound.is_empty() {
+        // An explicit list replaces the network's routes, so it must repeat them.
+        let has_default = !without_default && network.internal != Some(true);
+        spec.routes = Some(default_routes(network).filter(|_| has_default).chain(bound).collect());
+    }
+    Ok(())
+}
+
+/// Returns the target of a route that need not use the endpoint's interface, or `None` if the route must use it.
+///
+/// Like netavark, this lets the kernel choose the interface, because the next hop may be on another network.
+fn unbound_target(network: &Network, route: &Route) -> Result<Option<RouteTarget>, String> {
+    let destination = route.destination;
+    let is_link_local = |gateway| matches!(gateway, IpAddr::V6(gateway) if gateway.is_unicast_link_local());
+    let target = match (route.route_type.as_deref().unwrap_or_default(), route.gateway) {
+        ("" | "unicast", Some(gateway)) if !is_link_local(gateway) => RouteTarget::Via(gateway),
+        ("" | "unicast", _) if driver(&network.driver) != Some(DriverKind::Overlay) => return Ok(None),
+        ("" | "unicast", _) => return Err(format!("route to {destination} requires a gateway that is not link-local")),
+        ("blackhole", None) => RouteTarget::Blackhole,
+        ("unreachable", None) => RouteTarget::Unreachable,
+        ("prohibit", None) => RouteTarget::Prohibit,
+        (kind, _) => {
+            return Err(format!(
+                "route to {destination} has invalid type {kind:?}: expected unicast, or blackhole, unreachable or \
+                 prohibit without a gateway"
+            ));
+        }
+    };
+    Ok(Some(target))
+}
+
+/// Returns a default route through the network's gateway for each address family that has one.
+fn default_routes(network: &Network) -> impl Iterator<Item = EndpointRoute> {
+    let has_gateway =
+        |all: &IpNet| network.subnets.iter().flatten().any(|s| all.contains(&s.subnet) && s.gateway.is_some());
+    let families = [IpNet::V4(Default::default()), IpNet::V6(Default::default())];
+    families.into_iter().filter(has_gateway).map(|destination| EndpointRoute {
+        destination,
+        gateway: None,
+        metric: None,
+    })
+}
+
+/// Returns the default route's metric: the `metric` option if set, or 99 - N for interface `ethN`.
+///
+/// Podman's drivers use the same metric for all interfaces, which makes the kernel prefer the last one. Distinct
+/// metrics keep that choice even with versions of netavark that set up networks in arbitrary order.
+fn metric(attachment: &Attachment) -> Result<u32, String> {
+    if let Some(text) = attachment.network.options.as_ref().and_then(|options| options.get(METRIC)) {
+        return text.parse().map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"));
+    }
+    let number = attachment.network_options.interface_name.strip_prefix("eth").and_then(|n| n.parse::<u32>().ok());
+    Ok(DEFAULT_ROUTE_METRIC - number.filter(|number| *number < DEFAULT_ROUTE_METRIC).unwrap_or(0))
+}
+
+/// Parses the `no_default_route` option.
+fn is_without_default_route(network: &Network) -> Result<bool, String> {
+    match network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)).map(String::as_str) {
+        None | Some("" | "0" | "false") => Ok(false),
+        Some("1" | "true") if driver(&network.driver) == Some(DriverKind::Overlay) => {
+            Err(format!("overlay networks do not support option {NO_DEFAULT_ROUTE}; hint: use --internal instead"))
+        }
+        Some("1" | "true") => Ok(true),
+        Some(text) => Err(format!("option {NO_DEFAULT_ROUTE}: expected true or false, got {text:?}")),
+    }
+}
