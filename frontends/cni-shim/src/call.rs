@@ -1,5 +1,6 @@
 //! Builds the HTTP request that forwards the CNI environment and configuration to the daemon.
 
+use crate::stream::read_all;
 use crate::{Error, Stdio};
 use alloc::format;
 use alloc::vec::Vec;
@@ -50,10 +51,23 @@ impl Call {
     pub fn read_configuration(&mut self, streams: Stdio<'_>) -> Result<&[u8], Error> {
         self.bytes.push(0);
         self.configuration = self.bytes.len();
-        if !streams.read(&mut self.bytes, HEADER_BYTES + MAX_BODY_BYTES).map_err(Error::Input)? {
+        if !read_all(streams.input, &mut self.bytes, HEADER_BYTES + MAX_BODY_BYTES).map_err(Error::Input)? {
             return Err(Error::TooLarge { max_bytes: MAX_BODY_BYTES });
         }
         Ok(&self.bytes[self.configuration..])
+    }
+
+    /// Returns the configuration that was read.
+    pub(crate) fn configuration(&self) -> &[u8] {
+        &self.bytes[self.configuration..]
+    }
+
+    /// Returns a copy of the request with the result of an IPAM plugin, which must not contain a NUL byte. With an
+    /// empty result, the daemon only checks whether the ADD may proceed.
+    pub(crate) fn with_ipam_result(&self, result: &[u8]) -> Self {
+        let (head, body) = self.bytes.split_at(HEADER_BYTES);
+        let bytes = [head, b"IPAM_RESULT=", result, b"\0", body].concat();
+        Self { configuration: self.configuration + bytes.len() - self.bytes.len(), bytes }
     }
 
     /// Writes the HTTP headers and returns the complete request.

@@ -1,9 +1,10 @@
-//! Parses the two configuration fields that the plugin binary needs: `cniVersion` and `socket`.
+//! Parses the configuration fields that the plugin binary needs: `cniVersion`, `socket` and `ipam.type`.
 
 use crate::Error;
 use alloc::string::String;
 use core::fmt;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::Value;
 
 /// The CNI versions that the daemon supports, oldest first.
 pub const VERSIONS: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
@@ -21,6 +22,8 @@ pub struct Configuration {
     pub version: Option<String>,
     /// Overrides the path of the daemon's socket.
     pub socket: Option<String>,
+    /// The `type` field of the `ipam` section.
+    ipam_kind: Option<String>,
 }
 
 /// Matches field names case-insensitively, like the reference plugins and the daemon.
@@ -41,6 +44,10 @@ impl<'de> Deserialize<'de> for Configuration {
                     let field = match () {
                         () if key.eq_ignore_ascii_case("cniVersion") => &mut read.version,
                         () if key.eq_ignore_ascii_case("socket") => &mut read.socket,
+                        () if key.eq_ignore_ascii_case("ipam") => {
+                            read.ipam_kind = type_of(&map.next_value()?);
+                            continue;
+                        }
                         () => {
                             map.next_value::<IgnoredAny>()?;
                             continue;
@@ -55,6 +62,12 @@ impl<'de> Deserialize<'de> for Configuration {
 
         from.deserialize_map(Keys)
     }
+}
+
+/// Returns the `type` of an `ipam` section. A malformed section is left to the daemon, so that DEL still works.
+fn type_of(ipam: &Value) -> Option<String> {
+    let (_, kind) = ipam.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case("type"))?;
+    kind.as_str().map(String::from)
 }
 
 impl Configuration {
@@ -73,6 +86,12 @@ impl Configuration {
     /// Returns the CNI version to use in responses, defaulting to the latest.
     pub fn version(&self) -> &str {
         self.version.as_deref().unwrap_or(NEWEST)
+    }
+
+    /// Returns the name of the IPAM plugin to execute, or `None` if the daemon implements the IPAM type.
+    pub fn ipam_plugin(&self) -> Option<&str> {
+        let built_in = ["", "dhcp", "host-local", "static", "trunkline", "whereabouts"];
+        self.ipam_kind.as_deref().filter(|kind| !built_in.contains(kind))
     }
 
     /// Returns the configured socket path, or the default path.

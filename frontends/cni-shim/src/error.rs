@@ -49,6 +49,24 @@ pub enum Error {
         "failed to parse the daemon's response: {0}; hint: check that the plugin and the daemon are the same version"
     )]
     InvalidResponse(String),
+    /// The configuration names an IPAM plugin that is not installed.
+    #[error("IPAM plugin {name} not found in CNI_PATH {path:?}; hint: install it, or check the spelling of ipam.type")]
+    IpamNotFound {
+        /// The plugin's name.
+        name: String,
+        /// The directories that were searched.
+        path: String,
+    },
+    /// An IPAM plugin could not be executed, or it reported an error.
+    #[error("IPAM plugin {name} failed: {reason}")]
+    IpamFailed {
+        /// The plugin's name.
+        name: String,
+        /// The CNI error code that the plugin returned, if any.
+        code: Option<u32>,
+        /// The plugin's or the operating system's error message.
+        reason: String,
+    },
 }
 
 /// The error object defined by the CNI specification.
@@ -68,7 +86,8 @@ impl Error {
         match self {
             Self::Input(_) => "io_error",
             Self::TooLarge { .. } => "request_too_large",
-            Self::Configuration(_) => "invalid_config",
+            Self::Configuration(_) | Self::IpamNotFound { .. } => "invalid_config",
+            Self::IpamFailed { .. } => "ipam_plugin_failed",
             Self::Unreachable { errno: Errno::ACCESS | Errno::PERM, .. } => "permission_denied",
             Self::Unreachable { .. } | Self::ConnectionLost { .. } => "daemon_unreachable",
             Self::NotStarted => "daemon_failed",
@@ -88,7 +107,10 @@ impl Error {
         match self {
             Self::Input(_) => 5,
             Self::Configuration(_) | Self::InvalidResponse(_) => 6,
-            Self::TooLarge { .. } => 7,
+            Self::IpamFailed { code: Some(code), .. } => *code,
+            Self::IpamNotFound { .. } | Self::IpamFailed { .. } if verb == b"STATUS" => 50,
+            Self::TooLarge { .. } | Self::IpamNotFound { .. } => 7,
+            Self::IpamFailed { .. } => 999,
             Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted
                 if verb == b"STATUS" =>
             {
@@ -114,7 +136,7 @@ impl Error {
 }
 
 /// Describes common socket and stream errors, because strerror(3) is unavailable without libc.
-fn reason(errno: Errno) -> &'static str {
+pub(crate) fn reason(errno: Errno) -> &'static str {
     match errno {
         Errno::NOENT => "No such file or directory",
         Errno::CONNREFUSED => "Connection refused",

@@ -1,17 +1,22 @@
-//! A minimal runtime for the build without libc: entry point, allocator, memory functions and exit.
+//! A minimal runtime for the build without libc: entry point, allocator, memory functions and process control.
 //!
 //! glibc's startup takes longer than the plugin's actual work. It processes relocations and executes CPUID 43 times,
 //! each of which traps to the hypervisor in a VM. The standard library also reads `/proc/self/maps`.
 //!
 //! The process is single-threaded and short-lived, so memory is never freed.
 
+mod process;
+
 use core::alloc::{GlobalAlloc, Layout};
-use core::arch::{asm, naked_asm};
+#[cfg(target_arch = "x86_64")]
+use core::arch::asm;
+use core::arch::naked_asm;
 use core::cell::{Cell, UnsafeCell};
 use core::ffi::{CStr, c_char, c_int};
 use core::mem::MaybeUninit;
 use core::panic::PanicInfo;
 use core::ptr;
+use process::exit;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use rustix::stdio;
 use trunkline_cni_shim::Stdio;
@@ -47,21 +52,11 @@ unsafe extern "C" fn entry(stack: *const usize) -> ! {
     // SAFETY: the standard descriptors are never closed here. If one was closed at startup, `stream::open` prevents the
     // socket from being used in its place.
     let streams = unsafe { Stdio { input: stdio::stdin(), output: stdio::stdout(), error: stdio::stderr() } };
-    exit(trunkline_cni_shim::run(program, variables, streams))
-}
-
-/// Terminates the process with exit_group(2).
-fn exit(status: u8) -> ! {
-    // SAFETY: `exit_group` takes no pointers and never returns.
-    unsafe {
-        #[cfg(target_arch = "x86_64")]
-        asm!("syscall", in("rax") 231, in("edi") i32::from(status), options(noreturn));
-        #[cfg(target_arch = "aarch64")]
-        asm!("svc #0", in("x8") 94, in("w0") i32::from(status), options(noreturn));
-    }
+    exit(trunkline_cni_shim::run(program, variables, streams, process::execute))
 }
 
 /// An iterator over a null-terminated array of C strings from the kernel, such as `argv`.
+#[derive(Clone)]
 struct CStrings(*const *const c_char);
 
 impl Iterator for CStrings {

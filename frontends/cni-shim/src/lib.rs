@@ -11,11 +11,13 @@ extern crate alloc;
 
 pub mod call;
 pub mod configuration;
+mod delegate;
 pub mod error;
 pub mod response;
 mod stream;
 mod verb;
 
+pub use delegate::{Execute, Program};
 pub use error::Error;
 pub use stream::Stdio;
 pub use verb::run;

@@ -3,6 +3,8 @@
 #![cfg_attr(not(feature = "std"), no_std, no_main)]
 
 #[cfg(not(feature = "std"))]
+extern crate alloc;
+#[cfg(not(feature = "std"))]
 mod freestanding;
 
 #[cfg(feature = "std")]
@@ -14,5 +16,22 @@ fn main() -> std::process::ExitCode {
         std::env::vars_os().map(|(name, value)| [name.into_vec(), value.into_vec()].join(&b'=')).collect();
     let (input, output, error) = (std::io::stdin(), std::io::stdout(), std::io::stderr());
     let streams = trunkline_cni_shim::Stdio { input: input.as_fd(), output: output.as_fd(), error: error.as_fd() };
-    trunkline_cni_shim::run(&program, variables.iter().map(Vec::as_slice), streams).into()
+    trunkline_cni_shim::run(&program, variables.iter().map(Vec::as_slice), streams, execute).into()
+}
+
+#[cfg(feature = "std")]
+fn execute(program: trunkline_cni_shim::Program<'_>) -> Result<bool, rustix::io::Errno> {
+    use rustix::io::Errno;
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+    let variables = program.environment.iter().filter_map(|variable| {
+        let mut parts = variable.to_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
+        parts.next().zip(parts.next())
+    });
+    let mut command = std::process::Command::new(OsStr::from_bytes(program.path.to_bytes()));
+    let run = || {
+        command.stdin(program.input.try_clone_to_owned()?).stdout(program.output.try_clone_to_owned()?);
+        command.env_clear().envs(variables).status()
+    };
+    run().map(|status| status.success()).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
 }

@@ -28,17 +28,6 @@ pub struct Stdio<'a> {
 }
 
 impl Stdio<'_> {
-    /// Appends standard input to `into` until EOF. Returns `false` if the buffer grows beyond `limit` bytes.
-    pub(crate) fn read(&self, into: &mut Vec<u8>, limit: usize) -> Result<bool, Errno> {
-        while into.len() <= limit {
-            into.reserve(READ_CHUNK_BYTES);
-            if retry_on_intr(|| read(self.input, spare_capacity(into)))? == 0 {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Writes to standard output and returns whether the write succeeded. Unless SIGPIPE is ignored, a closed pipe
     /// kills the process, which the container runtime also treats as a failure.
     pub(crate) fn print(&self, bytes: &[u8]) -> bool {
@@ -51,7 +40,19 @@ impl Stdio<'_> {
     }
 }
 
-fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8]) -> bool {
+/// Appends the contents of `from` to `into` until EOF. Returns `false` if the buffer grows beyond `limit` bytes.
+pub(crate) fn read_all(from: BorrowedFd<'_>, into: &mut Vec<u8>, limit: usize) -> Result<bool, Errno> {
+    while into.len() <= limit {
+        into.reserve(READ_CHUNK_BYTES);
+        if retry_on_intr(|| read(from, spare_capacity(into)))? == 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Writes all of `bytes` and returns whether it succeeded.
+pub(crate) fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         match retry_on_intr(|| write(to, bytes)) {
             Ok(written @ 1..) => bytes = &bytes[written..],

@@ -1,57 +1,116 @@
 //! Handles one invocation of the CNI plugin.
 
-use crate::configuration::{NEWEST, VERSIONS};
+use crate::configuration::VERSIONS;
+use crate::delegate::{Execute, IpamPlugin};
 use crate::{Error, Stdio, call::Call, configuration::Configuration, stream};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use serde::Serialize;
 
 /// Runs the plugin and returns its exit status. `program` is `argv[0]`, and `variables` yields `NAME=value` entries.
-pub fn run<'a>(program: &[u8], variables: impl Iterator<Item = &'a [u8]>, streams: Stdio<'_>) -> u8 {
-    let mut call = Call::new(variables);
+pub fn run<'a>(
+    program: &[u8],
+    variables: impl Iterator<Item = &'a [u8]> + Clone,
+    streams: Stdio<'_>,
+    execute: Execute,
+) -> u8 {
+    let mut call = Call::new(variables.clone());
     if call.variable("CNI_COMMAND").is_empty() {
         streams.print_diagnostic(&about(program));
         return 0;
     }
-    let mut version = String::from(NEWEST);
-    match execute(&mut call, &mut version, streams) {
-        Ok(success) => u8::from(!success),
-        Err(error) => {
-            let text = error.json(call.variable("CNI_COMMAND"), &version);
-            streams.print(format!("{text}\n").as_bytes());
-            1
+    let mut configuration = Configuration::default();
+    let reply = read_configuration(&mut call, streams).and_then(|read| {
+        configuration = read;
+        if call.variable("CNI_COMMAND") == b"VERSION" {
+            return Ok(Reply { success: true, text: versions(configuration.version()).into_bytes() });
         }
-    }
+        let Some(name) = configuration.ipam_plugin() else { return forward(&mut call, &configuration, streams) };
+        let variables: Vec<&[u8]> = variables.collect();
+        let plugin = IpamPlugin::find(name, &variables, call.configuration().to_vec(), execute);
+        match call.variable("CNI_COMMAND") {
+            b"ADD" => add_delegated(&call, &configuration, &plugin?, streams),
+            _ => forward_and_delegate(&mut call, &configuration, plugin, streams),
+        }
+    });
+    let Reply { success, mut text } = reply.unwrap_or_else(|error| Reply {
+        success: false,
+        text: error.json(call.variable("CNI_COMMAND"), configuration.version()).into_bytes(),
+    });
+    text.push(b'\n');
+    let printed = text.len() == 1 || streams.print(&text);
+    u8::from(!(success && printed))
 }
 
-/// Executes the request and returns whether it succeeded and its response was printed. Stores the configuration's CNI
-/// version in `version` for error reporting.
-fn execute(call: &mut Call, version: &mut String, streams: Stdio<'_>) -> Result<bool, Error> {
+/// The outcome of a request, with the CNI result or error to print.
+struct Reply {
+    success: bool,
+    text: Vec<u8>,
+}
+
+fn read_configuration(call: &mut Call, streams: Stdio<'_>) -> Result<Configuration, Error> {
     let is_version = call.variable("CNI_COMMAND") == b"VERSION";
     let text = call.read_configuration(streams)?;
-    let configuration =
-        if is_version && text.trim_ascii().is_empty() { Configuration::default() } else { Configuration::read(text)? };
-    version.clear();
-    version.push_str(configuration.version());
-    if is_version {
-        return Ok(streams.print(versions(version).as_bytes()));
-    }
+    if is_version && text.trim_ascii().is_empty() { Ok(Configuration::default()) } else { Configuration::read(text) }
+}
+
+/// Sends the request to the daemon.
+fn forward(call: &mut Call, configuration: &Configuration, streams: Stdio<'_>) -> Result<Reply, Error> {
     match stream::send_request(configuration.socket(), call.request()) {
-        Ok((response, mut received)) => {
-            received.truncate(response.body.end);
-            received.push(b'\n');
-            let printed = response.body.is_empty() || streams.print(&received[response.body.start..]);
-            Ok(response.success && printed)
+        Ok((response, mut text)) => {
+            text.truncate(response.body.end);
+            text.drain(..response.body.start);
+            Ok(Reply { success: response.success, text })
         }
         Err(error) if error.is_connection_error() && can_defer_delete(call) => {
             let container = String::from_utf8_lossy(call.variable("CNI_CONTAINERID"));
-            let line =
-                format!("trunkline-cni: deferred the cleanup of {container} until the daemon is running: {error}");
-            streams.print_diagnostic(&(line.replace(char::is_control, " ") + "\n"));
-            Ok(true)
+            warn(streams, &format!("deferred the cleanup of {container} until the daemon is running: {error}"));
+            Ok(Reply { success: true, text: Vec::new() })
         }
         Err(error) => Err(error),
     }
+}
+
+/// Gets addresses from `plugin` and has the daemon attach the container with them. Releases them if that fails.
+fn add_delegated(
+    call: &Call,
+    configuration: &Configuration,
+    plugin: &IpamPlugin,
+    streams: Stdio<'_>,
+) -> Result<Reply, Error> {
+    let admitted = forward(&mut call.with_ipam_result(b""), configuration, streams)?;
+    if !admitted.success {
+        return Ok(admitted);
+    }
+    let reply = plugin.call(b"ADD").and_then(|result| {
+        let result = if result.is_empty() { b"{}".as_slice() } else { &result };
+        forward(&mut call.with_ipam_result(result), configuration, streams)
+    });
+    // Without a response, the interface may exist. The container runtime's DEL removes it before its addresses.
+    let may_be_attached = matches!(reply, Ok(Reply { success: true, .. }) | Err(Error::ConnectionLost { .. }));
+    if !may_be_attached && let Err(error) = plugin.call(b"DEL") {
+        warn(streams, &format!("failed to release the addresses of a failed ADD: {error}"));
+    }
+    reply
+}
+
+/// Runs a command in the daemon and then in `plugin`, so that an address is released only after its interface is gone.
+fn forward_and_delegate(
+    call: &mut Call,
+    configuration: &Configuration,
+    plugin: Result<IpamPlugin, Error>,
+    streams: Stdio<'_>,
+) -> Result<Reply, Error> {
+    let reply = forward(call, configuration, streams)?;
+    if reply.success {
+        plugin?.call(call.variable("CNI_COMMAND"))?;
+    }
+    Ok(reply)
+}
+
+fn warn(streams: Stdio<'_>, message: &str) {
+    streams.print_diagnostic(&format!("trunkline-cni: {}\n", message.replace(char::is_control, " ")));
 }
 
 /// Returns whether this is a DEL that can succeed without the daemon, because the namespace no longer exists.
@@ -74,7 +133,7 @@ fn versions(version: &str) -> String {
     }
     let response = VersionResponse { cni_version: version, supported_versions: VERSIONS };
     // Serializing strings cannot fail.
-    serde_json::to_string(&response).unwrap_or_default() + "\n"
+    serde_json::to_string(&response).unwrap_or_default()
 }
 
 /// Returns the description printed when the plugin is run without `CNI_COMMAND`.

@@ -3,6 +3,7 @@
 mod addressing;
 mod configs;
 mod conformance;
+mod delegation;
 mod fixture;
 mod runtimes;
 mod standalone;
