@@ -41,6 +41,15 @@ fn ipam_driver(network: &Network) -> &str {
     network.ipam_options.as_ref().and_then(|options| options.get("driver")).map_or("", String::as_str)
 }
 
+/// Returns whether a LAN network names no source of addresses, which means DHCP for Podman's built-in driver.
+fn defaults_to_dhcp(kind: DriverKind, network: &Network, options: &BTreeMap<String, String>) -> bool {
+    let is_routed = options.get("ipvlan_mode").is_some_and(|mode| mode.starts_with("l3"));
+    let has_host_access = options.get("host_access").is_some_and(|value| value != "false");
+    let supports_dhcp = kind != DriverKind::Overlay && !is_routed && !has_host_access;
+    let has_subnet = network.subnets.iter().flatten().next().is_some();
+    supports_dhcp && !has_subnet && ipam_driver(network).is_empty() && !options.contains_key("dhcp")
+}
+
 /// Checks that `--ipam-driver` is supported and consistent with the other settings.
 fn validate_ipam(network: &Network) -> Result<(), String> {
     match ipam_driver(network) {
@@ -121,7 +130,7 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<NetworkTarget, Err
     }
     let off_subnet = options.remove(GATEWAY).map(|gateway| parse_gateway(&gateway)).transpose().map_err(unsupported)?;
     validate_ipam(network).map_err(unsupported)?;
-    if ipam_driver(network) == DHCP {
+    if ipam_driver(network) == DHCP || defaults_to_dhcp(kind, network, &options) {
         set_option(&mut options, "dhcp", "true".into()).map_err(unsupported)?;
     }
     let subnets = network.subnets.as_deref().unwrap_or_default();

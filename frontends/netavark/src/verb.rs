@@ -6,7 +6,7 @@ use crate::{API_VERSION, Error};
 use api::{Client, ClientError, call};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, Target};
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, NetworkSpec, Owner};
+use model::{DriverKind, ErrorCode, NetworkSpec, Owner};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -54,8 +54,14 @@ impl Plugin<'_> {
         let found = match &target {
             NetworkTarget::Defined(definition) => {
                 let planned = daemon.send(&call::plan_network(definition));
-                // Ignore planning errors such as a name conflict; the create request will report them.
-                let planned = planned.map(|planned| spec::with_gateways(definition, &planned.subnets));
+                let planned = match planned {
+                    // The create request would wait for the same DHCP server again.
+                    Err(error) if error.code() == ErrorCode::DhcpNoLease && definition.subnets.is_empty() => {
+                        return Err(error.into());
+                    }
+                    // Ignore planning errors such as a name conflict; the create request will report them.
+                    planned => planned.map(|planned| spec::with_gateways(definition, &planned.subnets)),
+                };
                 ensure_network(&mut daemon, planned.as_ref().unwrap_or(definition), definition)?
             }
             NetworkTarget::Bound { name, internal } => {

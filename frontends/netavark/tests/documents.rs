@@ -78,8 +78,15 @@ fn route_and_ipam_options_are_translated_or_rejected() {
     };
     assert!(driver("host-local", json!([])).is_ok() && driver("none", json!([])).is_ok());
     assert!(driver("none", json!([{ "subnet": "10.0.0.0/24" }])).is_err());
-    let spec::NetworkTarget::Defined(leased) = driver("dhcp", json!([])).unwrap() else { panic!("not defined") };
-    assert_eq!(leased.options["dhcp"], "true");
+    for (name, subnets, uses_dhcp) in [
+        ("dhcp", json!([]), true),
+        ("", json!([]), true),
+        ("", json!([{ "subnet": "10.0.0.0/24" }]), false),
+        ("none", json!([]), false),
+    ] {
+        let target = driver(name, subnets).unwrap();
+        assert_eq!(target.definition().unwrap().options.contains_key("dhcp"), uses_dhcp, "{name}");
+    }
 }
 
 #[test]

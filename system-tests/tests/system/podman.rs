@@ -171,12 +171,13 @@ fn dhcp_network_leases_and_releases_address() {
     let (_switch, host, router) = lan();
     let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
     let fixture = PodmanFixture::start(&host, &[]);
-    fixture.ok("network create -d trunkline-macvlan --ipam-driver dhcp -o parent=eth0 leased");
+    fixture.ok("network create -d trunkline-macvlan -o parent=eth0 leased");
     assert_eq!(fixture.json("network inspect leased")[0]["ipam_options"], json!({"driver": "dhcp"}));
     fixture.run("a", "--network leased");
     fixture.ping("a", "192.168.1.1");
     let known = fixture.network_of("a", "leased");
     assert!(server.leases().contains(known["IPAddress"].as_str().unwrap()), "{known}");
+    until!(server.leases().contains(" a "));
     // A restarted container keeps its DHCP identity.
     fixture.ok("restart -t 0 a");
     let again = fixture.network_of("a", "leased");
