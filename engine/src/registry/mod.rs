@@ -405,18 +405,24 @@ impl Registry {
         self.addresses.excluded().local_on(&self.networks, network)
     }
 
-    /// Excludes `address` from allocation because an external device uses it on the network's LAN.
-    pub(crate) fn add_external_device(&mut self, network: &Network, address: IpAddr, description: String) {
-        if let Some(subnet) = network.subnet_of(address) {
-            self.addresses.excluded_mut().add_device(subnet, address, description);
-            self.refresh_exclusions();
+    /// Records which device uses each address on the network's LAN, or `None` for an address that is free again.
+    ///
+    /// This rebuilds the allocator's exclusions, so pass all changes in one call.
+    pub(crate) fn update_external_devices(
+        &mut self,
+        network: &Network,
+        changes: impl IntoIterator<Item = (IpAddr, Option<String>)>,
+    ) {
+        let mut is_changed = false;
+        for (address, description) in changes {
+            let Some(subnet) = network.subnet_of(address) else { continue };
+            match description {
+                Some(description) => self.addresses.excluded_mut().add_device(subnet, address, description),
+                None => self.addresses.excluded_mut().remove_device(subnet, address),
+            }
+            is_changed = true;
         }
-    }
-
-    /// Makes `address` allocatable again after an external device stopped using it.
-    pub(crate) fn remove_external_device(&mut self, network: &Network, address: IpAddr) {
-        if let Some(subnet) = network.subnet_of(address) {
-            self.addresses.excluded_mut().remove_device(subnet, address);
+        if is_changed {
             self.refresh_exclusions();
         }
     }

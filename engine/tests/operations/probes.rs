@@ -234,3 +234,23 @@ fn new_host_address_is_excluded_from_allocation() {
     assert_error(&error, ErrorCode::AddressInUse, &["this host on eth0"]);
     assert_eq!(join(&fixture, "n", None).unwrap(), "192.0.2.4");
 }
+
+/// The device uses a different MAC address each time, so it is not recognized as an ARP proxy.
+#[test]
+fn device_that_answers_every_probe_fails_attach_and_is_reported() {
+    for (subnet, count, code) in
+        [("10.4.0.0/26", 64, ErrorCode::PoolExhausted), ("10.4.0.0/16", 7000, ErrorCode::AddressInUse)]
+    {
+        let fixture = TestEngine::new();
+        let claimed =
+            (0..count).map(u16::to_be_bytes).map(|[a, b]| ([10, 4, a, b], model::MacAddr([2, 0, 0, 0, a, b])));
+        claimed.clone().for_each(|(address, mac)| fixture.kernel().add_neighbor(&eth0(), address.into(), mac));
+        fixture.create(&spec("macvlan", "n", &[subnet], LAN)).unwrap();
+        let is_reported = || fixture.findings().concat().contains("[address_range_occupied]");
+        // On a slow machine, an attach gives up before it has seen enough addresses for the finding.
+        until!(join(&fixture, "n", None).unwrap_err().code() == code && is_reported());
+        claimed.for_each(|(address, _)| fixture.kernel().remove_neighbor(&eth0(), address.into()));
+        assert!(!is_reported());
+        join(&fixture, "n", None).unwrap();
+    }
+}

@@ -36,6 +36,9 @@ codes! {
         AddressConflict = "address_conflict",
             "Another device or the host itself uses an endpoint's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
+        AddressRangeOccupied = "address_range_occupied",
+            "Other devices on the LAN respond for all free addresses of a network, or for more than a thousand.",
+            "Move the range, or find the device that forges the replies. `-o probe=false` ignores them.";
         DhcpLeaseExpired = "dhcp_lease_expired",
             "A DHCP lease expired without a response from the server. The container keeps its address.",
             "Check that the DHCP server is running and reachable. The daemon keeps retrying.";
@@ -145,6 +148,9 @@ codes! {
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         OrphanedInterface = "orphaned_interface",
             "A removed container left an interface on the host.",
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+        UnusedSubnet = "unused_subnet",
+            "A subnet that was learned from a DHCP server no longer has any endpoints.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         UnusedReservation = "unused_reservation",
             "The container runtime reserved an IP address but never used it.",

@@ -107,7 +107,7 @@ pub(crate) fn migrate_host_addresses(manager: &HostAccessManager, cx: &Context) 
         let failed = || Error::store("save the host-access address of network", &name);
         let network_key = schema::network_key(&network.id);
         let Some(stored) = cx.store.get(&network_key).map_err(failed())? else { continue };
-        reprobe_next(&manager.probe, cx, &network);
+        reprobe_next(&manager.probe, cx, &network)?;
         {
             let mut registry = cx.registry.lock();
             // Reuse the previous addresses, because the interface may still have them.
@@ -154,7 +154,7 @@ pub(super) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network
             recorded_endpoint(cx, &registry, network).filter(|_| !manager.has_record(&network.id))
         };
         let Some(endpoint) = endpoint else { return Ok(()) };
-        reprobe_next(&manager.probe, cx, network);
+        reprobe_next(&manager.probe, cx, network)?;
         let addresses = choose(&mut cx.registry.lock(), network)?;
         let committed = cx.store.commit(put(network, &cx.this_host.id, &addresses, &endpoint));
         let Err(error) = committed else {

@@ -17,15 +17,20 @@ use crate::managers::probe::listen::{ensure_listener, existing_listener};
 use crate::registry::excluded_addresses::{describe_device, probed_lan};
 use kernel::AddressOwner;
 use model::{Driver, Endpoint, ErrorCode, MacAddr, MacvlanMode, Network};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Number of upcoming addresses to probe in advance.
 pub(super) const LOOKAHEAD: usize = 48;
 /// Probing resumes when fewer probed addresses than this remain, so this many concurrent attaches need not wait.
 pub(super) const LOW_WATERMARK: usize = 32;
 /// Maximum number of consecutive probe rounds when upcoming addresses turn out to be in use.
-const MAX_ROUNDS: usize = 32;
+const MAX_ROUNDS: usize = 64;
+/// Time limit for those rounds, because a device can make each of them wait.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of excluded addresses at which a network's exclusions are discarded, because a device can forge any number.
+const MAX_EXCLUSIONS: usize = 4096;
 
 /// Schedules background probing if the network is running low on probed addresses.
 pub(crate) fn schedule_probes(manager: &ProbeManager, cx: &Context, network: &Network) {
@@ -35,15 +40,30 @@ pub(crate) fn schedule_probes(manager: &ProbeManager, cx: &Context, network: &Ne
 }
 
 /// Blocks until the next address to be allocated has been probed. Usually returns immediately.
-pub(crate) fn probe_next(manager: &ProbeManager, cx: &Context, network: &Network) {
-    probe_ahead(manager, cx, network, 1);
+///
+/// Fails if devices keep replying for every address.
+pub(crate) fn probe_next(manager: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    if probe_ahead(manager, cx, network, 1) {
+        return Ok(());
+    }
+    let problem = describe_occupied_range(network);
+    Err(Error::Conflict(ErrorCode::AddressInUse, format!("network {}: {problem}", network.name)))
+}
+
+/// Describes a range for which other devices respond, with a hint.
+pub(super) fn describe_occupied_range(network: &Network) -> String {
+    format!(
+        "other devices on {} respond for every IP address that was probed; hint: choose another --ip-range, or use -o \
+         probe=false if the replies are forged",
+        crate::reference::display_or_empty(network.parent.as_ref())
+    )
 }
 
 /// Probes the next address to be allocated, ignoring cached results. Used for addresses that get no final probe.
-pub(crate) fn reprobe_next(manager: &ProbeManager, cx: &Context, network: &Network) {
+pub(crate) fn reprobe_next(manager: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
     let next = upcoming(cx, network, LOOKAHEAD);
     existing_listener(manager, network).inspect(|lan| lan.expire(|address| next.contains(address)));
-    probe_next(manager, cx, network);
+    probe_next(manager, cx, network)
 }
 
 /// Returns the next `count` addresses that the network will allocate from each subnet.
@@ -64,23 +84,39 @@ fn needs_probes(manager: &ProbeManager, cx: &Context, network: &Network, count: 
     probed_lan(network).is_some() && !filter_unprobed(manager, network, upcoming(cx, network, count)).is_empty()
 }
 
-/// Probes until the next `count` addresses are known to be unused.
-pub(super) fn probe_ahead(manager: &ProbeManager, cx: &Context, network: &Network, count: usize) {
+/// Probes until the next `count` addresses are known to be unused. Returns `false` if it gives up.
+pub(super) fn probe_ahead(manager: &ProbeManager, cx: &Context, network: &Network, count: usize) -> bool {
     // Watch the network first, or replies from remote endpoints would be attributed to external devices.
     if !needs_probes(manager, cx, network, count) || cx.records.watch_network(network).is_err() {
-        return;
+        return true;
     }
-    let Some(lan) = ensure_listener(manager, cx, network) else { return };
-    for _ in 0..MAX_ROUNDS {
+    let Some(lan) = ensure_listener(manager, cx, network) else { return true };
+    let excluded = cx.registry.lock().addresses.excluded().on(network);
+    if excluded.len() >= MAX_EXCLUSIONS {
+        discard_exclusions(cx, network, &lan, &excluded);
+    }
+    let deadline = Instant::now() + PROBE_TIMEOUT;
+    for round in 0..MAX_ROUNDS {
         let _guard = lan.lock_ahead();
         if lan.unprobed(upcoming(cx, network, count)).is_empty() || cx.threads.is_stopping() {
-            return;
+            return true;
+        }
+        // A slow machine alone must not cause a failure, so the first rounds always run.
+        if round > 2 && Instant::now() >= deadline {
+            break;
         }
         let mut replies = lan.find_owners(network, &lan.unprobed(upcoming(cx, network, LOOKAHEAD)), &[]);
         // Ignore addresses that were allocated to an endpoint during the probe.
         replies.retain(|(address, _)| !cx.registry.lock().addresses.has_claim(network, *address));
         update_exclusions(cx, network, &lan, &[], &replies);
     }
+    false
+}
+
+/// Makes the `excluded` addresses allocatable again. Each is probed before it is used.
+pub(super) fn discard_exclusions(cx: &Context, network: &Network, lan: &LanListener, excluded: &[IpAddr]) {
+    cx.registry.lock().update_external_devices(network, excluded.iter().map(|address| (*address, None)));
+    lan.evict(|address| network.subnet_of(*address).is_some());
 }
 
 /// Sends the final probe for newly allocated addresses.
@@ -131,16 +167,16 @@ fn fail_on_reply(cx: &Context, network: &Network, lan: &LanListener, replies: &R
 
 /// Excludes the addresses in `replies` from allocation, and frees the `excluded` addresses that got no reply.
 fn update_exclusions(cx: &Context, network: &Network, lan: &LanListener, excluded: &[IpAddr], replies: &Replies) {
-    let parent = &lan.place.parent;
-    let mut registry = cx.registry.lock();
     // Without a carrier, a missing reply proves nothing.
-    for address in excluded.iter().filter(|excluded| lan.has_carrier() && !has_reply(replies, **excluded)) {
-        registry.remove_external_device(network, *address);
+    let freed = excluded.iter().filter(|excluded| lan.has_carrier() && !has_reply(replies, **excluded));
+    let known: BTreeSet<&IpAddr> = excluded.iter().collect();
+    let found: Vec<_> = replies.iter().filter(|(address, _)| !known.contains(address)).collect();
+    if let Some((address, mac)) = found.first().filter(|_| lan.may_log()) {
+        let count = found.len();
+        tracing::info!(network = %network.name, %address, %mac, count, "skipping IP addresses in use on the LAN");
     }
-    for (address, mac) in replies.iter().filter(|(address, _)| !excluded.contains(address)) {
-        tracing::info!(network = %network.name, %address, %mac, "skipping IP address that is in use on the LAN");
-        registry.add_external_device(network, *address, describe_device(parent, *mac));
-    }
+    let found = found.iter().map(|(address, mac)| (*address, Some(describe_device(&lan.place.parent, *mac))));
+    cx.registry.lock().update_external_devices(network, freed.map(|address| (*address, None)).chain(found));
 }
 
 /// Probes unallocated `addresses` and updates which of them are excluded from allocation.
@@ -236,8 +272,7 @@ fn in_use_error(network: &Network, lan: &LanListener, address: IpAddr, mac: MacA
         ErrorCode::AddressInUse,
         format!(
             "network {name}: address {address} is already in use: {owner}; hint: if this is a false positive, create \
-             the \
-             network with -o probe=false to disable conflict detection"
+             the network with -o probe=false to disable conflict detection"
         ),
     )
 }

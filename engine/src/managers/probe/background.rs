@@ -3,21 +3,26 @@
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::addresses::{
-    LOOKAHEAD, LOW_WATERMARK, exclude_used_addresses, probe_ahead, schedule_probes, upcoming,
+    LOOKAHEAD, LOW_WATERMARK, describe_occupied_range, discard_exclusions, exclude_used_addresses, probe_ahead,
+    schedule_probes, upcoming,
 };
 use crate::managers::probe::conflicts::report_conflicts;
 use crate::managers::probe::lan::LanListener;
 use crate::managers::probe::listen::ensure_listener;
 use crate::managers::probe::listeners::Task;
 use crate::registry::excluded_addresses::probed_lan;
-use model::{Network, NetworkId};
+use model::view::Finding;
+use model::{FindingCode, Network, NetworkId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Limit on tracked addresses. Above it, a listener caches only upcoming addresses, and background probing stops for a
 /// network with this many exclusions, because one device may reply for an entire IPv6 range.
 const MAX_TRACKED_ADDRESSES: usize = 1024;
+/// Number of excluded addresses that are probed to find out whether the devices in an occupied range are still there.
+const SAMPLE_SIZE: usize = 8;
 /// Interval at which the listeners' sockets are drained, so that they do not overflow.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,7 +40,27 @@ fn probe_in_background(manager: &ProbeManager, cx: &Context, network: &NetworkId
     if excluded.len() < MAX_TRACKED_ADDRESSES {
         probe_ahead(manager, cx, &network, LOW_WATERMARK);
         exclude_used_addresses(manager, cx, &network, &excluded);
+    } else if let Some(lan) = ensure_listener(manager, cx, &network)
+        && !still_respond(&lan, &network, &excluded)
+    {
+        discard_exclusions(cx, &network, &lan, &excluded);
     }
+}
+
+/// Returns whether a device replies for any of a sample of the `excluded` addresses.
+fn still_respond(lan: &Arc<LanListener>, network: &Network, excluded: &[IpAddr]) -> bool {
+    let sample: Vec<IpAddr> = excluded.iter().copied().step_by(excluded.len().div_ceil(SAMPLE_SIZE).max(1)).collect();
+    !lan.find_owners(network, &sample, &sample).is_empty()
+}
+
+/// Reports a network whose free addresses are all, or in implausible numbers, in use by other devices.
+pub(super) fn occupied_range(manager: &ProbeManager, cx: &Context, network: &Network) -> Option<Finding> {
+    let excluded = cx.registry.lock().addresses.excluded().on(network);
+    let is_full = || excluded.len() >= SAMPLE_SIZE && upcoming(cx, network, 1).is_empty() && !network.settings.dhcp;
+    let is_occupied = (excluded.len() >= MAX_TRACKED_ADDRESSES || is_full())
+        && still_respond(&ensure_listener(manager, cx, network)?, network, &excluded);
+    let problem = is_occupied.then(|| describe_occupied_range(network))?;
+    Some(Finding::new(FindingCode::AddressRangeOccupied, "network", &network.name, problem))
 }
 
 /// Reports conflicts, closes idle listeners, and schedules more probing, because other hosts also consume addresses.
@@ -95,12 +120,25 @@ mod tests {
     fn final_probe_waits_for_slow_device_seen_earlier() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
-        probe_next(&host.engine.managers.probe, &host.engine.cx, &network);
+        probe_next(&host.engine.managers.probe, &host.engine.cx, &network).unwrap();
         let (second, mac) = (upcoming(&host.engine.cx, &network, 2)[1], "02:00:00:00:00:03".parse().unwrap());
         host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
         // Traffic from an address must be noticed even after its probe result has expired.
         existing_listener(&host.engine.managers.probe, &network).unwrap().expire(|_| true);
         assert!(send_final_probe(&host.engine.managers.probe, &host.engine.cx, &network, &[second]).is_err());
+    }
+
+    #[test]
+    fn forged_conflicts_cause_one_event_per_endpoint() {
+        let host = TestHost::new();
+        let network = host.network("macvlan", "n", &[("parent", "eth0")]);
+        let address = host.attach(&network, "a").ep_iface.addr.unwrap().addr().into();
+        for last in 0..20 {
+            let mac = model::MacAddr([2, 0, 0, 0, 0, last]);
+            host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), address, mac, Duration::ZERO);
+            review_listeners(&host.engine.managers.probe, &host.engine.cx, Instant::now());
+        }
+        testkit::until!(host.engine.event_counts().get(&("endpoint", "conflict")) == Some(&1));
     }
 
     #[test]

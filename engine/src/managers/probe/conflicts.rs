@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Emits one event for each new address conflict.
+/// Emits an event for each new address conflict, but at most one per endpoint and minute.
 ///
 /// Checks the endpoints whose address another device was seen using, or all endpoints if probes may have been lost.
 pub(super) fn report_conflicts(
@@ -48,7 +48,7 @@ pub(super) fn report_conflicts(
         // The replicas of a job have the same name, so find the endpoint by the address in the message.
         let is_subject = |e: &&Endpoint| e.ep_iface.addresses().any(|a| problem.contains(&format!(" {} ", a.addr())));
         let Some(endpoint) = examined.iter().find(is_subject) else { continue };
-        if lan.mark_reported(&problem) {
+        if lan.mark_reported(&endpoint.id, &problem) {
             let attributes = Problem { code, reason: problem, hint }.into_attributes();
             cx.events.emit(EventKind::EndpointConflict, endpoint.id.as_str(), &name, &attributes);
         }

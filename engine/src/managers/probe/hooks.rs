@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::addresses::schedule_probes;
-use crate::managers::probe::background::run_probes;
+use crate::managers::probe::background::{occupied_range, run_probes};
 use crate::managers::probe::conflicts::{conflicts, wrong_gateway};
 use model::view::Finding;
 use model::{Endpoint, Network};
@@ -26,7 +26,8 @@ impl Manager for ProbeManager {
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        Ok(conflicts(self, cx, network, endpoints).into_iter().chain(wrong_gateway(cx, network)).collect())
+        let conflicts = conflicts(self, cx, network, endpoints).into_iter();
+        Ok(conflicts.chain(wrong_gateway(cx, network)).chain(occupied_range(self, cx, network)).collect())
     }
 }
 

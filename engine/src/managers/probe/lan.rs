@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use kernel::{AddressOwner, LanInterface, LanProber};
-use model::{MacAddr, Network};
+use model::{EndpointId, MacAddr, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::LinkInfo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +26,15 @@ const LINGER: Duration = Duration::from_secs(30);
 const STP_REPROBE_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of tracked senders, because any device on the LAN can forge more.
 const MAX_SENDERS: usize = 4096;
+/// Maximum number of devices that one probe tests for proxy ARP, and that a listener remembers as proxies.
+const MAX_PROXY_TESTS: usize = 4;
+const MAX_PROXIES: usize = 256;
+/// Minimum interval between conflict reports for one endpoint.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a reported conflict is remembered, so that it is not reported again.
+const REPORT_RETENTION: Duration = Duration::from_secs(3600);
+/// Minimum interval between log messages about addresses that are in use.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of probes to send between socket reads. The receive buffer holds only about 200 frames.
 const BATCH_SIZE: usize = 32;
 /// Number of addresses sampled across a subnet to detect proxy ARP (RFC 1027).
@@ -70,8 +79,9 @@ struct State {
     senders: Replies,
     /// The external senders that were observed using an endpoint's address.
     suspects: Replies,
-    /// The conflicts that were already reported.
-    reported: BTreeSet<String>,
+    /// The latest conflict that was reported for each endpoint, and when.
+    reported: BTreeMap<EndpointId, (String, Instant)>,
+    last_logged: Option<Instant>,
 }
 
 /// The result of [`LanListener::review`].
@@ -103,6 +113,7 @@ impl LanListener {
             senders,
             suspects,
             reported,
+            last_logged: None,
         };
         Self { place, parent, prober, state: Mutex::new(state), ahead: Mutex::default() }
     }
@@ -179,12 +190,28 @@ impl LanListener {
     /// Records a sender that used an endpoint's address. Returns whether it was newly added.
     pub(crate) fn add_suspect(&self, sender: (IpAddr, MacAddr)) -> bool {
         let mut state = self.state.lock();
-        state.suspects.len() < MAX_SENDERS && state.suspects.insert(sender)
+        if state.suspects.len() >= MAX_SENDERS {
+            // Forged senders must not hide later conflicts.
+            state.suspects.clear();
+        }
+        state.suspects.insert(sender)
     }
 
-    /// Marks a conflict as reported. Returns `false` if it already was.
-    pub(crate) fn mark_reported(&self, conflict: &str) -> bool {
-        self.state.lock().reported.insert(conflict.to_owned())
+    /// Marks a conflict as reported. Returns `false` if it already was, or if `endpoint` had another one recently.
+    pub(crate) fn mark_reported(&self, endpoint: &EndpointId, conflict: &str) -> bool {
+        let reported = &mut self.state.lock().reported;
+        let is_new =
+            reported.get(endpoint).is_none_or(|(last, at)| last != conflict && at.elapsed() >= REPORT_INTERVAL);
+        if is_new {
+            reported.insert(endpoint.clone(), (conflict.to_owned(), Instant::now()));
+        }
+        is_new
+    }
+
+    /// Returns `true` at most once per [`LOG_INTERVAL`], so that forged replies cannot flood the log.
+    pub(crate) fn may_log(&self) -> bool {
+        let last = &mut self.state.lock().last_logged;
+        last.is_none_or(|at| at.elapsed() >= LOG_INTERVAL).then(|| *last = Some(Instant::now())).is_some()
     }
 
     /// Processes received frames, expires old results, and returns the activity since the last review.
@@ -195,6 +222,7 @@ impl LanListener {
             state.expire(|_| true);
         }
         state.addresses.retain(|_, status| !matches!(status, Status::Released(at, _) if *at + RELEASE_GRACE <= now));
+        state.reported.retain(|_, (_, at)| now < *at + REPORT_RETENTION);
         Review { idle: state.last_used + LINGER <= now, repeat, senders: std::mem::take(&mut state.senders) }
     }
 
@@ -274,6 +302,7 @@ impl LanListener {
         wait: Duration,
     ) {
         for subnet in network.subnets.iter().map(|subnet| &subnet.prefix) {
+            let mut tests = 0..MAX_PROXY_TESTS;
             let probed: Vec<IpAddr> = probed.iter().copied().filter(|address| subnet.contains(address)).collect();
             let of_subnet = replies.iter().filter(|(address, _)| subnet.contains(address));
             for mac in of_subnet.map(|(_, mac)| *mac).collect::<BTreeSet<_>>() {
@@ -283,14 +312,15 @@ impl LanListener {
                 if has_all(&probed, replies) == self.state.lock().proxies.contains(&key) {
                     continue;
                 }
-                let Some(samples) = samples(subnet) else { continue };
+                let Some(samples) = tests.next().and_then(|_| samples(subnet)) else { break };
                 let sampled = self.probe(&samples).replies(wait);
                 // Some proxies do not reply for devices that they know are on the LAN.
                 let is_proxy = samples.iter().all(|sample| has_reply(&sampled, *sample))
                     && 2 * sampled.iter().filter(|(_, by)| *by == mac).count() >= samples.len();
+                let proxies = &mut self.state.lock().proxies;
                 if !is_proxy {
-                    self.state.lock().proxies.remove(&key);
-                } else if self.state.lock().proxies.insert(key) {
+                    proxies.remove(&key);
+                } else if proxies.len() < MAX_PROXIES && proxies.insert(key) {
                     let parent = &self.place.parent;
                     tracing::warn!(%parent, %mac, "ignoring a device that responds for every IP address (proxy ARP)");
                 }
@@ -360,7 +390,7 @@ impl Drop for Probe {
 }
 
 pub(super) fn has_reply(replies: &Replies, address: IpAddr) -> bool {
-    replies.iter().any(|(answered, _)| *answered == address)
+    replies.range((address, MacAddr([0; 6]))..).next().is_some_and(|(answered, _)| *answered == address)
 }
 
 /// Returns evenly spaced host addresses in `subnet`, or `None` if it is too small for proxy detection.

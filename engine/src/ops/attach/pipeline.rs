@@ -24,12 +24,14 @@ use kernel::LinkRef;
 use model::request::ConnectRequest;
 use model::view::EndpointView;
 use model::{EndpointId, Runtime};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The highest route priority value to try when a sandbox already has unmanaged default routes.
 const MAX_ROUTE_PRIORITY: u32 = 8;
 /// The maximum number of retries after a store or address conflict.
 const MAX_RETRIES: u32 = 32;
+/// How long to keep retrying after the first address conflict. A device on the LAN can forge a conflict every time.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The step by which the delay grows after each store conflict.
 const BACKOFF_STEP: Duration = Duration::from_millis(5);
 
@@ -65,6 +67,7 @@ pub(crate) fn attach(
     workload: &Workload,
 ) -> Result<EndpointView, Error> {
     let (mut priority, mut retries) = (0, 0);
+    let mut first_conflict = None;
     loop {
         let AttachFailure { error, retry } = match try_attach(cx, managers, network, workload, priority) {
             Ok(view) => return Ok(view),
@@ -76,7 +79,9 @@ pub(crate) fn attach(
                 continue;
             }
             Retry::StoreConflict if retries < MAX_RETRIES => std::thread::sleep(BACKOFF_STEP * (retries + 1).min(10)),
-            Retry::AddressConflict if retries < MAX_RETRIES => {}
+            Retry::AddressConflict
+                if retries < MAX_RETRIES
+                    && first_conflict.get_or_insert_with(Instant::now).elapsed() < CONFLICT_TIMEOUT => {}
             _ if retries == 0
                 && matches!(error, Error::NoOfflineAddress { .. })
                 && cx.records.await_first_contact() => {}

@@ -32,7 +32,7 @@ fn probe_for_handoff(
 ) -> Result<(), Error> {
     let assigned: Vec<IpAddr> = v4.map(|a| a.addr().into()).into_iter().chain(v6.map(|a| a.addr().into())).collect();
     if assigned.is_empty() {
-        reprobe_next(&managers.probe, cx, network);
+        reprobe_next(&managers.probe, cx, network)?;
     }
     ensure_addresses_unused(&managers.probe, cx, network, &assigned).map_err(|error| {
         Error::Conflict(
@@ -54,7 +54,7 @@ fn check_address_conflicts(
         || network.ipv6() && request.ip6.is_none()
         || !request.range_sets.is_empty()
     {
-        probe_next(&managers.probe, cx, network);
+        probe_next(&managers.probe, cx, network)?;
     }
     let requested = request.addresses();
     if cx.records.outage().is_some() {

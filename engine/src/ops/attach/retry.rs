@@ -46,7 +46,7 @@ fn record_mac_conflict(cx: &Context, network: &Network, endpoint: &Endpoint, err
     let parent = reference::display_or_empty(network.parent.as_ref());
     let reason = format!("another interface on {parent} uses its MAC address {mac}");
     tracing::info!(network = %network.name, address = %addr.addr(), reason, "skipping IP address");
-    cx.registry.lock().add_external_device(network, addr.addr().into(), reason);
+    cx.registry.lock().update_external_devices(network, [(addr.addr().into(), Some(reason))]);
     true
 }
 

@@ -123,7 +123,7 @@ fn try_claim(
     let record = cx.registry.lock().network(network.as_str())?.clone();
     match request {
         AddressRequest::Address(address) => ensure_addresses_unused(&managers.probe, cx, &record, &[address])?,
-        AddressRequest::In(_) => probe_next(&managers.probe, cx, &record),
+        AddressRequest::In(_) => probe_next(&managers.probe, cx, &record)?,
     }
     let (network, claimed) = {
         let mut registry = cx.registry.lock();

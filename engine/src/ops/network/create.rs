@@ -151,7 +151,7 @@ fn apply_draft(cx: &Context, managers: &Managers, draft: &mut Draft) -> Result<(
     if has_host_access {
         // Create the parents before writing the record, because the host-access addresses are probed on them.
         provision_parents(cx, draft)?;
-        reprobe_next(&managers.probe, cx, &draft.network);
+        reprobe_next(&managers.probe, cx, &draft.network)?;
         cx.registry.lock().claim_host_access_addresses(&mut draft.network)?;
         cx.intents.write(&Intent::network(&draft.network, &draft.new_parents))?;
     }

@@ -41,7 +41,7 @@ pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Netwo
         // Probe even if the record disables probing, because the record is untrusted.
         let mut probing = network.clone();
         probing.settings.probe = true;
-        reprobe_next(&managers.probe, cx, &probing);
+        reprobe_next(&managers.probe, cx, &probing)?;
     }
     Ok(())
 }

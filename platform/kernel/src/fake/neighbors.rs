@@ -82,7 +82,8 @@ impl FakeKernel {
 
 impl LanProber for FakeProber {
     fn probe(&self, address: IpAddr) {
-        for ((_, mac), delay) in self.lan.lock().machines.iter().filter(|((has, _), _)| *has == address) {
+        let owners = (address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6]));
+        for ((_, mac), delay) in self.lan.lock().machines.range(owners) {
             self.inbox.lock().push((
                 *delay,
                 AddressOwner { address, mac: *mac, arp_reply: address.is_ipv4(), for_other_host: false },
