@@ -47,7 +47,8 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         host.plug(&switch, "eth0", &Port::Plain)?;
         host.add_address("eth0", address)?;
     }
-    let _server = DhcpServer::dnsmasq(&router, "10.65.1.0,10.65.200.0,1h", &[])?;
+    // The server's three-second ping check would hide the differences between the clients.
+    let _server = DhcpServer::dnsmasq(&router, "10.65.1.0,10.65.200.0,1h", &["--dhcp-authoritative", "--no-ping"])?;
     let daemon = TestDaemon::start_program_with(&host, &program, &[] as &[&str])?;
     let files = tempfile::tempdir().map_err(Error::io("create a directory"))?;
     let version = peer::version(Path::new("/"), "isc-dhcp-client")?;

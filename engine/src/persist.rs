@@ -58,8 +58,14 @@ pub(crate) fn rewrite_endpoint(
         cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?.revision;
     cx.records.save_local_copy(endpoint).map_err(failed())?;
     let mut registry = cx.registry.lock();
+    let is_renamed = registry.endpoints.get(&endpoint.id).is_some_and(|known| known.container != endpoint.container);
     registry.endpoints.update(endpoint);
     registry.endpoints.set_written(&endpoint.id, revision);
+    drop(registry);
+    if is_renamed {
+        // The DHCP thread sends the new name to the server.
+        cx.threads.signal.wake();
+    }
     Ok(())
 }
 

@@ -16,17 +16,19 @@ pub struct DhcpServer {
 }
 
 impl DhcpServer {
-    /// Starts dnsmasq with extra arguments. `range` includes the lease time: `192.168.1.100,192.168.1.110,2m`.
+    /// Starts dnsmasq without DNS. `range` includes the lease time: `192.168.1.100,192.168.1.110,2m`.
+    ///
+    /// Unless `extra` changes the defaults, it is not authoritative, and pings an address for 3 s before offering it.
     pub fn dnsmasq(host: &Host, range: &str, extra: &[&str]) -> Result<Self, Error> {
         Self::start(host, "dnsmasq", |directory| {
             let leases = format!("--dhcp-leasefile={}", leases(directory).display());
-            let fixed = ["-k", "--conf-file=/dev/null", "--port=0", "--user=root", "--dhcp-authoritative", "--no-ping"];
+            let fixed = ["-k", "--conf-file=/dev/null", "--port=0", "--user=root"];
             let given = fixed.iter().chain(extra).map(|argument| (*argument).to_owned());
             Ok(given.chain([leases, format!("--dhcp-range={range}")]).collect())
         })
     }
 
-    /// Starts dnsmasq with its default behavior, like a home router: it pings each address before offering it.
+    /// Starts dnsmasq like a home router, which also serves DNS.
     pub fn dnsmasq_with_defaults(host: &Host, range: &str) -> Result<Self, Error> {
         Self::start(host, "dnsmasq", |directory| {
             let leases = format!("--dhcp-leasefile={}", leases(directory).display());

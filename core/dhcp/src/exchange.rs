@@ -1,8 +1,8 @@
 //! The DHCPv4 client state machine.
 
+use crate::Policy;
 use crate::offer::{Reply, ReplyKind, Unusable};
-use crate::request::{discover, request};
-use ipnet::Ipv4Net;
+use crate::request::{Header, discover, request};
 use model::{Lease, LeaseClient, Timestamp};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -11,10 +11,17 @@ use std::time::Duration;
 ///
 /// RFC 2131 section 4.1 suggests four seconds, which is too long for container startup.
 const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of DHCPREQUESTs to send for an offer before restarting discovery.
+/// The longest retransmission timeout. It is short so that a port that starts forwarding is noticed promptly.
+const MAX_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
+/// The number of DHCPREQUESTs to send to a server before restarting discovery.
 const MAX_REQUEST_ATTEMPTS: u32 = 3;
 /// The delay before restarting discovery after a DHCPNAK.
 const NAK_BACKOFF: Duration = Duration::from_millis(500);
+/// How long a renewal still waits for a DHCPACK after a DHCPNAK, which may come from an unrelated server.
+const NAK_GRACE: Duration = Duration::from_secs(2);
+/// How long an offer from an unknown subnet waits for a better one, so that a rogue server cannot win by responding
+/// first. dnsmasq takes three seconds to make an offer.
+const FALLBACK_DELAY: Duration = Duration::from_secs(5);
 
 /// The purpose of a DHCPv4 exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +32,16 @@ pub enum Goal {
     Obtain(Option<Ipv4Addr>),
     /// Extend the lease on the given address (RFC 2131 section 3.2).
     Extend(Ipv4Addr),
+    /// Get a new lease for an address that is still in use. Accept another address only if a server refuses this one.
+    ///
+    /// Discovery alone would change the address: a server pings an address before it offers it, and the container
+    /// replies. Servers do not ping in response to a DHCPREQUEST.
+    Reclaim {
+        /// The address in use.
+        address: Ipv4Addr,
+        /// The server that leased it.
+        server: Ipv4Addr,
+    },
 }
 
 /// A DHCPv4 or DHCPv6 client state machine. All times are relative to the start of the exchange.
@@ -70,7 +87,7 @@ pub enum Outcome {
 enum Phase {
     /// Waiting for offers (SELECTING).
     Discovering,
-    /// Requesting an offered address from the given server (REQUESTING), or a previous one from any server (REBOOTING).
+    /// Requesting an address from the given server (REQUESTING), or a previous one from any server (REBOOTING).
     Requesting(Ipv4Addr, Option<Ipv4Addr>),
     Done(Outcome),
 }
@@ -83,16 +100,19 @@ pub struct Exchange {
     xid: u32,
     started_at: Timestamp,
     timeout: Duration,
-    within: Option<Ipv4Net>,
-    /// Whether to accept an address outside `within` if no server offers one inside it.
-    allow_fallback: bool,
-    /// The latest offer outside `within`.
-    fallback_offer: Option<Lease>,
+    policy: Policy,
+    /// The first offer outside the policy's subnets, and the time at which to request it.
+    fallback: Option<(Lease, Duration)>,
     phase: Phase,
     /// The number of times that the current message has been sent.
     attempts: u32,
-    last_sent: Duration,
     next_send: Duration,
+    /// The address that was requested last, and the time of the first request for it.
+    requested: Option<(Ipv4Addr, Duration)>,
+    /// The request to make next if the selected server stops responding.
+    runner_up: Option<Phase>,
+    /// Whether a server has made a usable offer.
+    has_offer: bool,
     last_nak: Option<(Ipv4Addr, Option<String>)>,
     unusable: Option<Unusable>,
 }
@@ -102,6 +122,7 @@ impl Exchange {
     pub fn new(client: LeaseClient, goal: Goal, xid: u32, started_at: Timestamp, timeout: Duration) -> Self {
         let phase = match goal {
             Goal::Extend(address) => Phase::Requesting(address, None),
+            Goal::Reclaim { address, server } => Phase::Requesting(address, Some(server)),
             Goal::Discover | Goal::Obtain(_) => Phase::Discovering,
         };
         Self {
@@ -110,56 +131,132 @@ impl Exchange {
             xid,
             started_at,
             timeout,
-            within: None,
-            allow_fallback: false,
-            fallback_offer: None,
+            policy: Policy::default(),
+            fallback: None,
             phase,
             attempts: 0,
-            last_sent: Duration::ZERO,
             next_send: Duration::ZERO,
+            requested: None,
+            runner_up: None,
+            has_offer: false,
             last_nak: None,
             unusable: None,
         }
     }
 
-    /// Rejects addresses outside `subnet`.
+    /// Accepts only the leases that `policy` allows.
     #[must_use]
-    pub fn within(mut self, subnet: Option<Ipv4Net>) -> Self {
-        self.within = subnet;
-        self
-    }
-
-    /// Prefers addresses in `subnet`, but accepts others if none is offered within half of the timeout.
-    ///
-    /// The fallback handles a renumbered LAN. The delay keeps a rogue server from winning by responding first.
-    #[must_use]
-    pub fn preferring(self, subnet: Option<Ipv4Net>) -> Self {
-        Self { allow_fallback: true, ..self.within(subnet) }
+    pub fn with_policy(self, policy: Policy) -> Self {
+        Self { policy, ..self }
     }
 
     fn enter_phase(&mut self, phase: Phase, at: Duration) {
         (self.phase, self.attempts, self.next_send) = (phase, 0, at);
     }
 
-    /// Converts a reply to a lease that starts when the request was sent. Records the reason if the reply is unusable.
-    fn validate(&mut self, reply: Reply) -> Option<Lease> {
-        let last_sent = u64::try_from(self.last_sent.as_millis()).unwrap_or_default();
-        let since = Timestamp(self.started_at.0.saturating_add(last_sent));
-        let outside = self.within.is_some_and(|subnet| !subnet.contains(&reply.address));
-        if outside && self.allow_fallback && reply.kind == ReplyKind::Offer {
-            self.fallback_offer = reply.clone().lease(&self.client, since, None).ok();
-        }
-        reply.lease(&self.client, since, self.within).map_err(|unusable| self.unusable = Some(unusable)).ok()
+    /// Converts a reply to a lease that starts at `since`. Records the reason if the reply is unusable.
+    fn validate(&mut self, reply: Reply, since: Duration) -> Option<Lease> {
+        let since = Timestamp(self.started_at.0.saturating_add(u64::try_from(since.as_millis()).unwrap_or_default()));
+        reply.lease(&self.client, since, &self.policy).map_err(|unusable| self.unusable = Some(unusable)).ok()
     }
 
-    /// Requests the fallback offer once half of the timeout has passed without an offer in the preferred subnet.
-    fn try_fallback(&mut self, now: Duration) {
-        if self.phase != Phase::Discovering || now < self.timeout / 2 {
+    fn handle_offer(&mut self, now: Duration, reply: Reply) {
+        if self.policy.subnet_of(reply.address).is_some() {
+            // The subnet is still served, so the LAN was not renumbered, even if this offer is never confirmed.
+            (self.policy.allow_other_subnets, self.fallback) = (false, None);
+        } else if self.policy.allow_other_subnets && self.fallback.is_none() {
+            let anywhere = Policy { subnets: Vec::new(), ..self.policy.clone() };
+            let offer = reply.clone().lease(&self.client, self.started_at, &anywhere).ok();
+            self.fallback = offer.map(|offer| (offer, now + FALLBACK_DELAY));
+        }
+        let is_discovering = self.phase == Phase::Discovering;
+        if !is_discovering && !matches!(self.phase, Phase::Requesting(_, Some(server)) if server != reply.server) {
             return;
         }
-        if let Some(offer) = self.fallback_offer.take() {
-            self.within = None;
+        let Some(offer) = self.validate(reply, now) else { return };
+        self.has_offer = true;
+        let address = match self.goal {
+            Goal::Discover => return self.phase = Phase::Done(Outcome::Lease(offer)),
+            // A /31 or /32 says nothing about the server's pool.
+            Goal::Reclaim { address, .. } if offer.address.contains(&address) || offer.address.prefix_len() >= 31 => {
+                address
+            }
+            _ => offer.address.addr(),
+        };
+        match Phase::Requesting(address, Some(offer.server)) {
+            request if is_discovering => self.enter_phase(request, now),
+            request => self.runner_up = Some(request),
+        }
+    }
+
+    /// Accepts a DHCPACK for the requested address even if discovery has restarted, because a busy server replies late.
+    fn handle_ack(&mut self, reply: Reply) {
+        let Some((_, since)) = self.requested.filter(|(address, _)| *address == reply.address) else { return };
+        if let Some(lease) = self.validate(reply, since) {
+            self.phase = Phase::Done(Outcome::Lease(lease));
+        }
+    }
+
+    fn handle_nak(&mut self, now: Duration, reply: Reply) {
+        match (&self.phase, &self.goal) {
+            (Phase::Requesting(_, None), _) => self.timeout = self.timeout.min(now + NAK_GRACE),
+            // Some servers reject any request that follows no offer, so this DHCPNAK is not a refusal of the address.
+            (Phase::Requesting(..), Goal::Reclaim { .. }) if !self.has_offer => {
+                self.enter_phase(Phase::Discovering, now);
+            }
+            (Phase::Requesting(_, Some(server)), goal) if reply.server == *server => {
+                if let Goal::Reclaim { address, .. } = goal {
+                    self.goal = Goal::Obtain(Some(*address));
+                }
+                self.enter_phase(Phase::Discovering, now + NAK_BACKOFF);
+            }
+            _ => return,
+        }
+        self.last_nak = Some((reply.server, reply.reason));
+    }
+
+    /// Makes the transitions that depend only on the time.
+    fn advance(&mut self, now: Duration) {
+        match self.phase {
+            Phase::Done(_) => return,
+            _ if now >= self.timeout => {
+                self.phase = Phase::Done(match self.last_nak.take() {
+                    Some((server, reason)) => Outcome::Rejected { server, reason },
+                    None => Outcome::TimedOut(self.unusable.take()),
+                });
+            }
+            // The server stopped responding, and would win a new discovery again if it is the fastest.
+            Phase::Requesting(_, Some(_)) if now >= self.next_send && self.attempts >= MAX_REQUEST_ATTEMPTS => {
+                let next = self.runner_up.take().unwrap_or(Phase::Discovering);
+                self.enter_phase(next, now);
+            }
+            _ => {}
+        }
+        let is_discovering = self.phase == Phase::Discovering;
+        if let Some((offer, _)) = self.fallback.take_if(|(_, at)| is_discovering && now >= *at) {
+            (self.policy.subnets, self.policy.allow_other_subnets, self.has_offer) = (Vec::new(), false, true);
             self.enter_phase(Phase::Requesting(offer.address.addr(), Some(offer.server)), now);
+        }
+    }
+
+    /// Builds the current phase's message and schedules its retransmission.
+    fn next_message(&mut self, now: Duration) -> Vec<u8> {
+        // Alternate the flag, because some LANs lose broadcast replies and others lose unicast ones.
+        let broadcast = self.attempts.is_multiple_of(2);
+        let header = Header { xid: self.xid, seconds: u16::try_from(now.as_secs()).unwrap_or(u16::MAX), broadcast };
+        // Add up to 255 ms of jitter because many containers may start at the same time.
+        let jitter = Duration::from_millis(u64::from(self.xid % 256));
+        let backoff = INITIAL_RETRY_TIMEOUT.saturating_mul(2_u32.saturating_pow(self.attempts));
+        (self.next_send, self.attempts) = (now + backoff.min(MAX_RETRY_TIMEOUT) + jitter, self.attempts + 1);
+        match (&self.phase, &self.goal) {
+            (Phase::Requesting(address, server), _) => {
+                self.requested = self.requested.filter(|(known, _)| known == address).or(Some((*address, now)));
+                request(&self.client, header, *address, *server)
+            }
+            (_, Goal::Obtain(Some(address)) | Goal::Reclaim { address, .. }) => {
+                discover(&self.client, header, Some(*address))
+            }
+            _ => discover(&self.client, header, None),
         }
     }
 }
@@ -168,71 +265,28 @@ impl StateMachine for Exchange {
     type Outcome = Outcome;
 
     fn poll(&mut self, now: Duration) -> Action {
-        if !matches!(self.phase, Phase::Done(_)) && now >= self.timeout {
-            self.phase = Phase::Done(match self.last_nak.take() {
-                Some((server, reason)) => Outcome::Rejected { server, reason },
-                None => Outcome::TimedOut(self.unusable.take()),
-            });
-        }
-        if matches!(self.phase, Phase::Requesting(_, Some(_)))
-            && now >= self.next_send
-            && self.attempts >= MAX_REQUEST_ATTEMPTS
-        {
-            // The server stopped responding, so restart discovery to find another.
-            self.enter_phase(Phase::Discovering, now);
-        }
-        self.try_fallback(now);
-        if let Phase::Done(outcome) = &self.phase {
-            return Action::Done(outcome.clone());
-        }
-        if now < self.next_send {
-            let half = self.fallback_offer.as_ref().map(|_| self.timeout / 2).filter(|half| now < *half);
-            return Action::Wait(self.next_send.min(half.unwrap_or(self.timeout)));
-        }
-        // Add up to 255 ms of jitter because many containers may start at the same time.
-        let jitter = Duration::from_millis(u64::from(self.xid % 256));
-        self.next_send = now + INITIAL_RETRY_TIMEOUT * 2_u32.pow(self.attempts.min(6)) + jitter;
-        (self.attempts, self.last_sent) = (self.attempts + 1, now);
-        let seconds = u16::try_from(now.as_secs()).unwrap_or(u16::MAX);
-        Action::Send(match &self.phase {
-            Phase::Requesting(address, server) => request(&self.client, self.xid, seconds, *address, *server),
-            Phase::Discovering | Phase::Done(_) => {
-                let preferred = if let Goal::Obtain(preferred) = self.goal { preferred } else { None };
-                discover(&self.client, self.xid, seconds, preferred)
+        self.advance(now);
+        match &self.phase {
+            Phase::Done(outcome) => Action::Done(outcome.clone()),
+            _ if now < self.next_send => {
+                let fallback_at = self.fallback.as_ref().map(|(_, at)| *at).filter(|at| now < *at);
+                Action::Wait(self.next_send.min(self.timeout).min(fallback_at.unwrap_or(Duration::MAX)))
             }
-        })
+            _ => Action::Send(self.next_message(now)),
+        }
     }
 
     fn handle_frame(&mut self, now: Duration, frame: &[u8]) {
         let Some(reply) = Reply::read(frame).filter(|r| r.xid == self.xid && r.mac == self.client.mac) else { return };
-        if reply.kind == ReplyKind::Offer && self.within.is_some_and(|subnet| subnet.contains(&reply.address)) {
-            // The subnet is still served, so the LAN was not renumbered, even if this offer is never confirmed.
-            (self.allow_fallback, self.fallback_offer) = (false, None);
-        }
-        match (&self.phase, reply.kind) {
-            (Phase::Discovering, ReplyKind::Offer) => {
-                let Some(offer) = self.validate(reply) else { return };
-                match self.goal {
-                    Goal::Discover => self.phase = Phase::Done(Outcome::Lease(offer)),
-                    _ => self.enter_phase(Phase::Requesting(offer.address.addr(), Some(offer.server)), now),
-                }
+        match reply.kind {
+            _ if matches!(self.phase, Phase::Done(_)) => {}
+            ReplyKind::Offer if !self.policy.allows_server(reply.server) => {
+                self.unusable.get_or_insert(Unusable::ServerNotAllowed { server: reply.server });
             }
-            (Phase::Requesting(address, server), ReplyKind::Ack)
-                if reply.address == *address && (server.is_none() || reply.server == *server) =>
-            {
-                if let Some(lease) = self.validate(reply) {
-                    self.phase = Phase::Done(Outcome::Lease(lease));
-                }
-            }
-            (Phase::Requesting(_, Some(server)), ReplyKind::Nak) if reply.server == Some(*server) => {
-                self.last_nak = Some((*server, reply.reason));
-                self.enter_phase(Phase::Discovering, now + NAK_BACKOFF);
-            }
-            // The NAK may come from a server that did not issue the lease, so keep waiting for an ACK.
-            (Phase::Requesting(_, None), ReplyKind::Nak) => {
-                self.last_nak = Some((reply.server.unwrap_or(Ipv4Addr::UNSPECIFIED), reply.reason));
-            }
-            _ => {}
+            _ if !self.policy.allows_server(reply.server) => {}
+            ReplyKind::Offer => self.handle_offer(now, reply),
+            ReplyKind::Ack => self.handle_ack(reply),
+            ReplyKind::Nak => self.handle_nak(now, reply),
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::{CLIENT_PORT, SERVER_PORT};
 use dhcproto::Encodable;
-pub use dhcproto::v4::MessageType;
 use dhcproto::v4::borrowed::Message;
-use dhcproto::v4::{DhcpOption, DhcpOptions, OptionCode};
+pub use dhcproto::v4::{DhcpOption, MessageType};
+use dhcproto::v4::{DhcpOptions, OptionCode};
 use ipnet::Ipv4Net;
 use model::MacAddr;
 use std::collections::BTreeMap;
@@ -21,6 +21,10 @@ pub struct Server {
     pub leases: BTreeMap<Vec<u8>, Ipv4Addr>,
     /// Addresses that clients have declined.
     pub declined: Vec<Ipv4Addr>,
+    /// Addresses that reply to the server's ping. They are not offered to a client that has no lease.
+    pub pingable: Vec<Ipv4Addr>,
+    /// The host name in the latest message that had one.
+    pub hostname: Option<String>,
     /// Additional options to include in replies.
     pub options: Vec<DhcpOption>,
     /// How long a lease lasts, in seconds.
@@ -39,6 +43,8 @@ impl Server {
             pool: pool.into_iter().collect(),
             leases: BTreeMap::new(),
             declined: Vec::new(),
+            pingable: Vec::new(),
+            hostname: None,
             options: vec![DhcpOption::Router(vec![address.addr()])],
             seconds: 3600,
             silent: false,
@@ -67,14 +73,17 @@ impl Server {
         if self.silent || chosen.is_some_and(|server| server != self.address.addr()) {
             return None;
         }
+        if let Some(DhcpOption::Hostname(hostname)) = options.get(&OptionCode::Hostname) {
+            self.hostname = Some(hostname.clone());
+        }
         let (kind, address) = match kind {
-            MessageType::Discover => (MessageType::Offer, self.choose(client, requested)?),
+            MessageType::Discover => (MessageType::Offer, self.choose(client, requested, &self.pingable)?),
             MessageType::Request => {
                 let assigned = self
                     .leases
                     .get(client)
                     .copied()
-                    .or_else(|| self.choose(client, requested).filter(|_| chosen.is_some()));
+                    .or_else(|| self.choose(client, requested, &[]).filter(|_| chosen.is_some()));
                 match assigned.filter(|address| requested == Some(*address)) {
                     Some(address) => {
                         self.leases.insert(client.clone(), address);
@@ -98,8 +107,8 @@ impl Server {
     }
 
     /// Selects the client's current address, then its requested address if free, then the first free address.
-    fn choose(&self, client: &[u8], requested: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
-        let free = |a: &Ipv4Addr| !self.declined.contains(a) && !self.leases.values().any(|leased| leased == a);
+    fn choose(&self, client: &[u8], requested: Option<Ipv4Addr>, skip: &[Ipv4Addr]) -> Option<Ipv4Addr> {
+        let free = |a: &Ipv4Addr| !self.declined.iter().chain(skip).chain(self.leases.values()).any(|used| used == a);
         let known = self.leases.get(client).copied();
         let requested = requested.filter(|address| self.pool.contains(address) && free(address));
         known.or(requested).or_else(|| self.pool.iter().copied().find(free))

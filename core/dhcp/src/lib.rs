@@ -1,10 +1,10 @@
 //! Sans-I/O clients for DHCPv4 (RFC 2131) and [DHCPv6](v6). The caller supplies frames and the current time.
 //!
 //! The DHCPv4 client acts for an endpoint whose interface does not exist yet or belongs to a container. It therefore
-//! broadcasts from the endpoint's MAC address and requests broadcast replies.
+//! broadcasts from the endpoint's MAC address and accepts both broadcast and unicast replies.
 //!
 //! Leases are extended with INIT-REBOOT requests. The reply to a normal renewal is unicast to the leased address (RFC
-//! 2131 section 4.1), so it would reach the container instead of the daemon.
+//! 2131 section 4.1), so it would reach the container, and the daemon cannot always observe it.
 
 #![forbid(unsafe_code)]
 
@@ -13,15 +13,18 @@ mod exchange;
 #[cfg(feature = "fake")]
 pub mod fake;
 mod offer;
+mod options;
+mod policy;
 mod request;
 pub mod v6;
 
 pub use client::stable_mac;
 pub use exchange::{Action, Exchange, Goal, Outcome, StateMachine};
 pub use offer::{Reply, ReplyKind, Unusable, is_host};
+pub use policy::Policy;
 pub use request::{decline, release};
 
 /// The port that clients listen on.
 const CLIENT_PORT: u16 = 68;
 /// The port that servers and relays listen on.
-const SERVER_PORT: u16 = 67;
+pub const SERVER_PORT: u16 = 67;

@@ -1,14 +1,19 @@
 //! Parsing and validation of DHCPv4 server replies.
 
-use crate::CLIENT_PORT;
+use crate::options::Options;
+use crate::{CLIENT_PORT, Policy};
 use dhcproto::v4::borrowed::Message;
-use dhcproto::v4::{DhcpOption, MessageType, OptionCode};
+use dhcproto::v4::{MessageType, OptionCode};
 use ipnet::Ipv4Net;
 use model::{Lease, LeaseClient, LeaseRoute, MacAddr, Timestamp};
 use std::net::Ipv4Addr;
 
 /// The prefix length of the largest private range, 10.0.0.0/8.
 const MIN_PREFIX_LENGTH: u8 = 8;
+/// The duration of a lease for which the server gives none, in seconds. udhcpc assumes the same.
+const DEFAULT_LEASE_SECONDS: u32 = 3600;
+/// The position of the IPv4 source address in an untagged Ethernet frame.
+const SOURCE_ADDRESS: std::ops::Range<usize> = 26..30;
 
 /// The message type of a server reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,8 +37,8 @@ pub struct Reply {
     pub mac: MacAddr,
     /// The offered address (`yiaddr`).
     pub address: Ipv4Addr,
-    /// The server identifier (option 54).
-    pub server: Option<Ipv4Addr>,
+    /// The server identifier (option 54), or else the sender's address.
+    pub server: Ipv4Addr,
     /// The subnet mask (option 1).
     pub mask: Option<Ipv4Addr>,
     /// The lease duration in seconds (option 51).
@@ -42,7 +47,7 @@ pub struct Reply {
     pub renew_after: Option<u32>,
     /// The first router (option 3).
     pub router: Option<Ipv4Addr>,
-    /// Classless static routes (option 121), which override `router`.
+    /// Classless static routes (option 121, falling back to option 249).
     pub routes: Vec<LeaseRoute>,
     /// The interface MTU in bytes (option 26).
     pub mtu: Option<u16>,
@@ -57,15 +62,11 @@ pub struct Reply {
 /// The reason that an offered lease was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// A required option is missing or invalid (see RFC 2131 section 4.3.1).
-    #[error("DHCP server {server} offered {address} without a {missing}")]
-    Missing {
-        /// The server's address, or 0.0.0.0 if unknown.
+    /// The server is not one of the allowed servers.
+    #[error("ignored an offer from DHCP server {server}, which is not in the network's dhcp_servers option")]
+    ServerNotAllowed {
+        /// The server's address.
         server: Ipv4Addr,
-        /// The offered address.
-        address: Ipv4Addr,
-        /// The name of the missing option.
-        missing: &'static str,
     },
     /// The offered address is not a valid host address.
     #[error("DHCP server {server} offered {address}, which is not a valid host address in a /{length}")]
@@ -87,7 +88,7 @@ pub enum Unusable {
         /// The network's subnet.
         subnet: Ipv4Net,
     },
-    /// The router is the client itself, or has an address that no host can have.
+    /// The router has an address that no host can have.
     #[error("DHCP server {server} offered {address} with invalid router {router}")]
     InvalidRouter {
         /// The server's address.
@@ -105,162 +106,118 @@ pub enum Unusable {
         /// The offered address with its prefix length.
         address: Ipv4Net,
     },
-    /// The router is not reachable from the offered subnet.
-    #[error("DHCP server {server} offered router {router}, which is outside the offered subnet {subnet}")]
-    RouterOutside {
-        /// The server's address.
-        server: Ipv4Addr,
-        /// The router.
-        router: Ipv4Addr,
-        /// The subnet.
-        subnet: Ipv4Net,
-    },
 }
 
 impl Reply {
     /// Parses an Ethernet frame. Returns `None` if it is not a DHCPv4 server reply.
     pub fn read(frame: &[u8]) -> Option<Self> {
-        let message = Message::new(packet::udp_payload(frame, CLIENT_PORT)?).ok()?;
+        let payload = packet::udp_payload(frame, CLIENT_PORT)?;
+        let (message, options) = (Message::new(payload).ok()?, Options::read(payload)?);
         // Check `hlen` first because dhcproto's `chaddr` does not validate it.
         let mac = (u8::from(message.opcode()) == 2 && message.hlen() == 6).then(|| message.chaddr())?;
-        let mut reply = Self {
-            kind: ReplyKind::Offer,
+        let kind = match options.array(OptionCode::MessageType).map(|[kind]| MessageType::from(kind))? {
+            MessageType::Offer => ReplyKind::Offer,
+            MessageType::Ack => ReplyKind::Ack,
+            MessageType::Nak => ReplyKind::Nak,
+            _ => return None,
+        };
+        let sender: [u8; 4] = frame.get(SOURCE_ADDRESS)?.try_into().ok()?;
+        Some(Self {
+            kind,
             xid: message.xid(),
             mac: MacAddr(mac.try_into().ok()?),
             address: message.yiaddr(),
-            server: None,
-            mask: None,
-            seconds: None,
-            renew_after: None,
-            router: None,
-            routes: Vec::new(),
-            mtu: None,
-            dns: Vec::new(),
-            search: Vec::new(),
-            reason: None,
-        };
-        let (mut kind, mut domain) = (None, None);
-        // Decode only the options that are needed, because dhcproto does not validate the length of every option.
-        for option in message.opts().filter(|option| is_supported(option.code())) {
-            match option.into_option() {
-                Ok(DhcpOption::MessageType(MessageType::Offer)) => kind = Some(ReplyKind::Offer),
-                Ok(DhcpOption::MessageType(MessageType::Ack)) => kind = Some(ReplyKind::Ack),
-                Ok(DhcpOption::MessageType(MessageType::Nak)) => kind = Some(ReplyKind::Nak),
-                Ok(DhcpOption::ServerIdentifier(server)) => reply.server = Some(server),
-                Ok(DhcpOption::SubnetMask(mask)) => reply.mask = Some(mask),
-                Ok(DhcpOption::AddressLeaseTime(seconds)) => reply.seconds = Some(seconds),
-                Ok(DhcpOption::Renewal(seconds)) => reply.renew_after = Some(seconds),
-                Ok(DhcpOption::Router(routers)) => reply.router = routers.first().copied(),
-                Ok(DhcpOption::ClasslessStaticRoute(routes)) => reply.routes = routes.into_iter().map(route).collect(),
-                Ok(DhcpOption::InterfaceMtu(mtu)) => reply.mtu = Some(mtu),
-                Ok(DhcpOption::DomainNameServer(servers)) => reply.dns = servers,
-                Ok(DhcpOption::DomainName(name)) => domain = Some(name).filter(|name| is_domain(name)),
-                Ok(DhcpOption::DomainSearch(domains)) => {
-                    let names = domains.iter().map(|name| name.to_string().trim_end_matches('.').to_owned());
-                    reply.search = names.filter(|name| is_domain(name)).collect();
-                }
-                Ok(DhcpOption::Message(reason)) => reply.reason = Some(reason.escape_debug().to_string()),
-                _ => {}
-            }
-        }
-        if reply.search.is_empty() {
-            reply.search.extend(domain);
-        }
-        reply.kind = kind?;
-        Some(reply)
+            server: options.array(OptionCode::ServerIdentifier).unwrap_or(sender).into(),
+            mask: options.addresses(OptionCode::SubnetMask).first().copied(),
+            seconds: options.array(OptionCode::AddressLeaseTime).map(u32::from_be_bytes),
+            renew_after: options.array(OptionCode::Renewal).map(u32::from_be_bytes),
+            router: options.addresses(OptionCode::Router).first().copied(),
+            routes: options.routes(),
+            mtu: options.array(OptionCode::InterfaceMtu).map(u16::from_be_bytes),
+            dns: options.addresses(OptionCode::DomainNameServer),
+            search: options.search_domains(),
+            reason: options.text(OptionCode::Message).map(|reason| reason.escape_debug().to_string()),
+        })
     }
 
-    /// Validates the reply and converts it to a lease that starts at `since`.
+    /// Validates the reply and converts it to a lease that starts at `since`. Missing options get defaults.
     ///
     /// # Errors
-    /// Fails if a required option is missing, the address, subnet or router is invalid, or the address is outside
-    /// `within`.
-    pub fn lease(mut self, client: &LeaseClient, since: Timestamp, within: Option<Ipv4Net>) -> Result<Lease, Unusable> {
-        let (server, address) = (self.server.unwrap_or(Ipv4Addr::UNSPECIFIED), self.address);
-        let missing = |missing| Unusable::Missing { server, address, missing };
-        let mask = self.mask.ok_or_else(|| missing("subnet mask"))?;
-        let length = ipnet::ipv4_mask_to_prefix(mask).map_err(|_| missing("subnet mask"))?;
-        let seconds = self.seconds.filter(|seconds| *seconds > 0).ok_or_else(|| missing("lease time"))?;
-        let offered = Ipv4Net::new(address, length).map_err(|_| missing("subnet mask"))?;
-        if self.server.is_none() {
-            return Err(missing("server identifier"));
+    /// Fails if the address, subnet or default gateway is invalid, or if `policy` excludes the server or the address.
+    pub fn lease(self, client: &LeaseClient, since: Timestamp, policy: &Policy) -> Result<Lease, Unusable> {
+        let (server, length) = (self.server, self.prefix_len(policy));
+        if !policy.allows_server(server) {
+            return Err(Unusable::ServerNotAllowed { server });
         }
-        if !is_host(offered) {
-            return Err(Unusable::NoHost { server, address, length });
-        }
-        if let Some(subnet) = within.filter(|subnet| !subnet.contains(&address)) {
-            return Err(Unusable::OtherSubnet { server, address: offered, subnet });
+        let address = Ipv4Net::new(self.address, length).ok().filter(|address| is_host(*address));
+        let address = address.ok_or(Unusable::NoHost { server, address: self.address, length })?;
+        if let (Some(subnet), None) = (policy.subnets.first(), policy.subnet_of(self.address)) {
+            return Err(Unusable::OtherSubnet { server, address, subnet: *subnet });
         }
         if length < MIN_PREFIX_LENGTH {
-            return Err(Unusable::SubnetTooLarge { server, address: offered });
+            return Err(Unusable::SubnetTooLarge { server, address });
         }
-        // Some servers mark an on-link route by naming the client as its next hop.
-        for route in &mut self.routes {
-            route.gateway = route.gateway.filter(|gateway| *gateway != address);
-        }
-        let gateway = self.router.filter(|_| self.routes.is_empty());
-        let on_link = |router: &Ipv4Addr| {
-            let by_link = |route: &LeaseRoute| route.gateway.is_none() && route.destination.contains(router);
-            // A /31 or /32 may use a router outside the subnet. An on-link route also allows this (RFC 3442).
-            offered.contains(router) || offered.prefix_len() >= 31 || self.routes.iter().any(by_link)
+        let mut routes = self.usable_routes(address, policy);
+        // A lease has either a plain gateway or a list of routes.
+        let gateway = match routes.as_slice() {
+            [only] if only.destination.prefix_len() == 0 => only.gateway.inspect(|_| routes.clear()),
+            _ => None,
         };
-        let mut next_hops = self.routes.iter().filter_map(|route| route.gateway).chain(gateway);
-        if let Some(router) = next_hops.clone().find(|router| !on_link(router)) {
-            return Err(Unusable::RouterOutside { server, router, subnet: offered.trunc() });
-        }
-        let is_router = |router: Ipv4Addr| {
-            let length = if offered.contains(&router) { length } else { 32 };
-            router != address && Ipv4Net::new(router, length).is_ok_and(is_host)
-        };
-        if let Some(router) = next_hops.find(|router| !is_router(*router)) {
-            return Err(Unusable::InvalidRouter { server, address: offered, router });
-        }
-        Ok(Lease {
+        let seconds = self.seconds.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_LEASE_SECONDS);
+        let lease = Lease {
             client: client.clone(),
-            address: offered,
+            address,
             server,
             since,
             seconds,
             renew_after: self.renew_after.filter(|after| (1..seconds).contains(after)).unwrap_or(seconds / 2),
             gateway,
-            routes: self.routes,
+            routes,
             mtu: self.mtu,
             dns: self.dns,
             search: self.search,
-        })
+        };
+        match lease.default_gateway().filter(|router| !is_router(address, *router)) {
+            Some(router) => Err(Unusable::InvalidRouter { server, address, router }),
+            None => Ok(lease),
+        }
+    }
+
+    /// Returns the prefix length of the subnet mask, of the network's subnet, or of the address's class (RFC 791).
+    fn prefix_len(&self, policy: &Policy) -> u8 {
+        let offered = self.mask.and_then(|mask| ipnet::ipv4_mask_to_prefix(mask).ok());
+        let classful = match self.address.octets() {
+            [..128, ..] => 8,
+            [..192, ..] => 16,
+            _ => 24,
+        };
+        offered.or_else(|| Some(policy.subnet_of(self.address)?.prefix_len())).unwrap_or(classful)
+    }
+
+    /// Returns the routes to install for `address`, including the default route.
+    fn usable_routes(&self, address: Ipv4Net, policy: &Policy) -> Vec<LeaseRoute> {
+        let is_default = |route: &LeaseRoute| route.destination.prefix_len() == 0;
+        let mut routes = self.routes.clone();
+        routes.retain(|route| {
+            // The kernel adds the route to the subnet itself, and rejects a duplicate.
+            let is_valid = route.destination != address.trunc() && route.gateway.is_none_or(|g| is_router(address, g));
+            is_default(route) || is_valid && !policy.ignore_routes
+        });
+        // RFC 3442 ignores the router if there are classless routes, but many servers omit the default route from
+        // them. NetworkManager makes the same exception.
+        if self.router.is_some() && !routes.iter().any(is_default) {
+            routes.push(LeaseRoute { destination: Ipv4Net::default(), gateway: self.router });
+        }
+        // Some servers mark an on-link route by naming the client as its next hop.
+        routes.iter_mut().for_each(|route| route.gateway = route.gateway.filter(|g| *g != address.addr()));
+        routes
     }
 }
 
-fn is_supported(code: OptionCode) -> bool {
-    use OptionCode as O;
-    matches!(
-        code,
-        O::MessageType
-            | O::ServerIdentifier
-            | O::SubnetMask
-            | O::AddressLeaseTime
-            | O::Renewal
-            | O::Router
-            | O::ClasslessStaticRoute
-            | O::InterfaceMtu
-            | O::DomainNameServer
-            | O::DomainName
-            | O::DomainSearch
-            | O::Message
-    )
-}
-
-/// Converts a classless static route. A next hop of 0.0.0.0 means on-link (RFC 3442).
-fn route((destination, gateway): (Ipv4Net, Ipv4Addr)) -> LeaseRoute {
-    let gateway = Some(gateway).filter(|gateway| !gateway.is_unspecified());
-    LeaseRoute { destination: destination.trunc(), gateway }
-}
-
-/// Returns whether `name` is a domain name that is safe to write to `resolv.conf`.
-fn is_domain(name: &str) -> bool {
-    let label = |label: &str| (1..=63).contains(&label.len());
-    let letters = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-    letters && name.len() <= 253 && name.split('.').all(label)
+/// Returns whether `router` can be a next hop for `address`. A router outside the subnet is treated as on-link.
+fn is_router(address: Ipv4Net, router: Ipv4Addr) -> bool {
+    let length = if address.contains(&router) { address.prefix_len() } else { 32 };
+    Ipv4Net::new(router, length).is_ok_and(is_host)
 }
 
 /// Returns whether a host can have this IP address in its subnet.

@@ -1,5 +1,6 @@
 //! Encoding of DHCPv4 client messages.
 
+use crate::options::MICROSOFT_ROUTES;
 use crate::{CLIENT_PORT, SERVER_PORT};
 use dhcproto::Encodable;
 use dhcproto::v4::{DhcpOption, DhcpOptions, MessageType, OptionCode};
@@ -27,25 +28,36 @@ const MIN_MESSAGE_LEN: usize = 300;
 /// The maximum length of a DNS label, in bytes.
 const MAX_LABEL_LEN: usize = 63;
 
-/// Builds a DHCPDISCOVER frame, optionally with a preferred address.
-pub(crate) fn discover(client: &LeaseClient, xid: u32, seconds: u16, address: Option<Ipv4Addr>) -> Vec<u8> {
-    let mut options = common_options(client, MessageType::Discover);
-    options.extend(address.map(DhcpOption::RequestedIpAddress));
-    broadcast(client, xid, seconds, Ipv4Addr::UNSPECIFIED, options)
+/// The header fields that vary between messages.
+#[derive(Clone, Copy)]
+pub(crate) struct Header {
+    pub(crate) xid: u32,
+    /// The time since the start of the exchange, in seconds.
+    pub(crate) seconds: u16,
+    /// Whether to request a broadcast reply.
+    pub(crate) broadcast: bool,
 }
 
-/// Builds a DHCPREQUEST frame for an offer from `server`, or for a previous lease if `server` is `None`.
-pub(crate) fn request(
-    client: &LeaseClient,
-    xid: u32,
-    seconds: u16,
-    address: Ipv4Addr,
-    server: Option<Ipv4Addr>,
-) -> Vec<u8> {
+impl Header {
+    /// Returns the header of a message that gets no reply.
+    fn one_way(xid: u32) -> Self {
+        Self { xid, seconds: 0, broadcast: false }
+    }
+}
+
+/// Builds a DHCPDISCOVER frame, optionally with a preferred address.
+pub(crate) fn discover(client: &LeaseClient, header: Header, address: Option<Ipv4Addr>) -> Vec<u8> {
+    let mut options = common_options(client, MessageType::Discover);
+    options.extend(address.map(DhcpOption::RequestedIpAddress));
+    broadcast(client, header, Ipv4Addr::UNSPECIFIED, options)
+}
+
+/// Builds a DHCPREQUEST frame for `server`, or for any server that knows the lease if `server` is `None`.
+pub(crate) fn request(client: &LeaseClient, header: Header, address: Ipv4Addr, server: Option<Ipv4Addr>) -> Vec<u8> {
     let mut options = common_options(client, MessageType::Request);
     options.push(DhcpOption::RequestedIpAddress(address));
     options.extend(server.map(DhcpOption::ServerIdentifier));
-    broadcast(client, xid, seconds, Ipv4Addr::UNSPECIFIED, options)
+    broadcast(client, header, Ipv4Addr::UNSPECIFIED, options)
 }
 
 /// Builds a DHCPRELEASE frame. Servers do not reply to it.
@@ -55,7 +67,7 @@ pub fn release(lease: &Lease, xid: u32) -> Vec<u8> {
         client_id(&lease.client),
         DhcpOption::ServerIdentifier(lease.server),
     ];
-    broadcast(&lease.client, xid, 0, lease.address.addr(), options)
+    broadcast(&lease.client, Header::one_way(xid), lease.address.addr(), options)
 }
 
 /// Builds a DHCPDECLINE frame, which reports that another device uses the address. Servers do not reply to it.
@@ -66,7 +78,7 @@ pub fn decline(lease: &Lease, xid: u32) -> Vec<u8> {
         DhcpOption::RequestedIpAddress(lease.address.addr()),
         DhcpOption::ServerIdentifier(lease.server),
     ];
-    broadcast(&lease.client, xid, 0, Ipv4Addr::UNSPECIFIED, options)
+    broadcast(&lease.client, Header::one_way(xid), Ipv4Addr::UNSPECIFIED, options)
 }
 
 /// Builds the client identifier option with hardware type 1, Ethernet (RFC 2132 section 9.14).
@@ -79,7 +91,7 @@ fn common_options(client: &LeaseClient, kind: MessageType) -> Vec<DhcpOption> {
         DhcpOption::MessageType(kind),
         client_id(client),
         DhcpOption::MaxMessageSize(1500),
-        DhcpOption::ParameterRequestList(REQUESTED_OPTIONS.to_vec()),
+        DhcpOption::ParameterRequestList(REQUESTED_OPTIONS.into_iter().chain([MICROSOFT_ROUTES.into()]).collect()),
     ];
     options.extend(client.hostname.as_deref().map(label).filter(|name| !name.is_empty()).map(DhcpOption::Hostname));
     options
@@ -93,13 +105,12 @@ fn label(name: &str) -> String {
 }
 
 /// Encodes a message (RFC 2131 section 2) as a broadcast frame. `source` is the client's address, or 0.0.0.0.
-fn broadcast(client: &LeaseClient, xid: u32, seconds: u16, source: Ipv4Addr, options: Vec<DhcpOption>) -> Vec<u8> {
+fn broadcast(client: &LeaseClient, header: Header, source: Ipv4Addr, options: Vec<DhcpOption>) -> Vec<u8> {
     // op = BOOTREQUEST, htype = Ethernet, hlen = 6, hops = 0.
     let mut message = vec![1, 1, 6, 0];
-    message.extend(xid.to_be_bytes());
-    message.extend(seconds.to_be_bytes());
-    // Set the BROADCAST flag only if the client has no address.
-    message.extend(if source.is_unspecified() { [0x80, 0] } else { [0, 0] });
+    message.extend(header.xid.to_be_bytes());
+    message.extend(header.seconds.to_be_bytes());
+    message.extend(if header.broadcast { [0x80, 0] } else { [0, 0] });
     message.extend(source.octets());
     message.extend([0; 12]);
     message.extend(client.mac.0);

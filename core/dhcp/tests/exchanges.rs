@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use trunkline_dhcp::fake::Server;
-use trunkline_dhcp::{Action, Exchange, Goal, Outcome, Reply, StateMachine, Unusable, decline, release};
+use trunkline_dhcp::{Action, Exchange, Goal, Outcome, Policy, Reply, StateMachine, Unusable, decline, release};
 
 const START_TIME: Timestamp = Timestamp(1_000_000);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +46,11 @@ fn run(servers: &mut [Server], mut exchange: Exchange) -> (Outcome, Duration) {
 
 fn exchange(client: LeaseClient, goal: Goal) -> Exchange {
     Exchange::new(client, goal, 0x0102_0304, START_TIME, TIMEOUT)
+}
+
+/// Returns a policy that requires `subnet`, or only prefers it.
+fn within(subnet: &str, allow_other_subnets: bool) -> Policy {
+    Policy { subnets: vec![subnet.parse().unwrap()], allow_other_subnets, ..Policy::default() }
 }
 
 fn leased(outcome: Outcome) -> Lease {
@@ -117,23 +122,22 @@ fn renewal_prefers_ack_over_nak_from_other_server() {
 /// The client must follow a renumbered LAN but ignore a rogue server while the original subnet is still served.
 #[test]
 fn client_changes_subnet_only_when_old_subnet_is_not_offered() {
-    let old_subnet = || Some("10.0.0.0/24".parse().unwrap());
     let rogue = || Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
     let obtain = || exchange(client(1), Goal::Obtain(None));
     let address = |outcome| leased(outcome).address.to_string();
-    let (outcome, _) = run(&mut [rogue(), server(1)], obtain().preferring(old_subnet()));
+    let (outcome, _) = run(&mut [rogue(), server(1)], obtain().with_policy(within("10.0.0.0/24", true)));
     assert_eq!(address(outcome), "10.0.0.10/24");
-    let (outcome, spent) = run(&mut [rogue()], obtain().preferring(old_subnet()));
+    let (outcome, spent) = run(&mut [rogue()], obtain().with_policy(within("10.0.0.0/24", true)));
     assert_eq!(address(outcome), "10.8.0.5/24");
     assert!((TIMEOUT / 2..TIMEOUT).contains(&spent), "{spent:?}");
-    let (outcome, _) = run(&mut [rogue()], obtain().within(old_subnet()));
+    let (outcome, _) = run(&mut [rogue()], obtain().with_policy(within("10.0.0.0/24", false)));
     assert!(matches!(outcome, Outcome::TimedOut(Some(Unusable::OtherSubnet { .. }))), "{outcome:?}");
 }
 
 #[test]
 fn unconfirmed_offer_in_preferred_subnet_prevents_fallback() {
     let mut rogue = Server::new("10.8.0.1/24".parse().unwrap(), [[10, 8, 0, 5].into()]);
-    let mut exchange = exchange(client(1), Goal::Obtain(None)).preferring("10.0.0.0/24".parse().ok());
+    let mut exchange = exchange(client(1), Goal::Obtain(None)).with_policy(within("10.0.0.0/24", true));
     let Action::Send(discover) = exchange.poll(Duration::ZERO) else { panic!("no DISCOVER was sent") };
     exchange.handle_frame(Duration::ZERO, &rogue.respond(&discover).unwrap());
     exchange.handle_frame(Duration::ZERO, &server(2).respond(&discover).unwrap());
@@ -144,7 +148,7 @@ fn unconfirmed_offer_in_preferred_subnet_prevents_fallback() {
 #[test]
 fn implausible_offers_are_rejected() {
     let outcome = |server| run(&mut [server], exchange(client(1), Goal::Obtain(None))).0;
-    for last in [0, 10, 255] {
+    for last in [0, 255] {
         let mut server = server(1);
         server.options = vec![DhcpOption::Router(vec![[10, 0, 0, last].into()])];
         assert!(matches!(outcome(server), Outcome::TimedOut(Some(Unusable::InvalidRouter { .. }))), "{last}");
@@ -191,44 +195,84 @@ fn client_tries_another_server_when_first_stops_responding() {
 }
 
 #[test]
+fn faster_server_that_never_confirms_does_not_block_lease() {
+    let mut exchange = exchange(client(1), Goal::Obtain(None));
+    let Action::Send(discover) = exchange.poll(Duration::ZERO) else { panic!("no DISCOVER was sent") };
+    let mut healthy = [server(2)];
+    exchange.handle_frame(Duration::ZERO, &server(1).respond(&discover).unwrap());
+    exchange.handle_frame(Duration::ZERO, &healthy[0].respond(&discover).unwrap());
+    leased(run(&mut healthy, exchange).0);
+    assert_eq!(healthy[0].received.iter().filter(|kind| **kind == MessageType::Discover).count(), 1);
+}
+
+#[test]
 fn unusable_offers_are_rejected_with_reason() {
     let rejection = |change: &dyn Fn(&mut Server)| {
         let mut server = server(1);
         change(&mut server);
-        let outside = exchange(client(1), Goal::Obtain(None)).within(Some("10.0.0.0/16".parse().unwrap()));
+        let outside = exchange(client(1), Goal::Obtain(None)).with_policy(within("10.0.0.0/16", false));
         match run(&mut [server], outside).0 {
             Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
             outcome => panic!("{outcome:?}"),
         }
     };
-    let router = |s: &mut Server| s.options = vec![DhcpOption::Router(vec![[192, 0, 2, 1].into()])];
-    assert_eq!(
-        rejection(&router),
-        "DHCP server 10.0.0.1 offered router 192.0.2.1, which is outside the offered subnet 10.0.0.0/24"
-    );
-    let route = |s: &mut Server| {
-        let to = ("192.0.2.0/24".parse().unwrap(), [10, 9, 9, 9].into());
-        s.options = vec![DhcpOption::ClasslessStaticRoute(vec![to])];
-    };
-    assert!(rejection(&route).contains("router 10.9.9.9"));
-    assert_eq!(rejection(&|s| s.seconds = 0), "DHCP server 10.0.0.1 offered 10.0.0.10 without a lease time");
     assert!(rejection(&|s| s.pool = vec![[10, 0, 0, 255].into()]).contains("not a valid host address in a /24"));
     assert!(rejection(&|s| s.pool = vec![[127, 0, 0, 5].into()]).contains("not a valid host address"));
     let elsewhere = |s: &mut Server| s.pool = vec![[10, 7, 0, 9].into()];
     assert!(rejection(&elsewhere).contains("10.7.0.9/24, which is outside the network's subnet 10.0.0.0/16"));
 }
 
+/// Runs an exchange for up to a minute. `delay` maps the time and contents of a request to the time of the reply, or
+/// to `None` if it is lost.
+fn run_delayed(server: &mut Server, mut delay: impl FnMut(Duration, &[u8]) -> Option<Duration>) -> Outcome {
+    let mut exchange = Exchange::new(client(1), Goal::Obtain(None), 1, START_TIME, Duration::from_secs(60));
+    let (mut now, mut replies) = (Duration::ZERO, std::collections::VecDeque::new());
+    loop {
+        match exchange.poll(now) {
+            Action::Send(frame) => {
+                replies.extend(delay(now, &frame).and_then(|at| Some((at, server.respond(&frame)?))))
+            }
+            Action::Wait(until) if replies.front().is_none_or(|(at, _)| *at > until) => now = until,
+            Action::Wait(_) => {
+                let (at, frame) = replies.pop_front().unwrap();
+                now = at;
+                exchange.handle_frame(now, &frame);
+            }
+            Action::Done(outcome) => return outcome,
+        }
+    }
+}
+
 #[test]
-fn classless_routes_override_router_option() {
-    let mut server = server(1);
-    let routes = vec![
-        ("0.0.0.0/0".parse().unwrap(), Ipv4Addr::new(10, 0, 0, 2)),
-        ("192.0.2.0/24".parse().unwrap(), Ipv4Addr::UNSPECIFIED),
-        ("198.51.100.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 7)),
-    ];
-    server.options.push(DhcpOption::ClasslessStaticRoute(routes));
-    let lease = leased(run(&mut [server], exchange(client(1), Goal::Obtain(None))).0);
-    assert_eq!((lease.gateway, lease.routes.len(), lease.routes[1].gateway), (None, 3, None));
+fn lease_is_obtained_from_slow_late_and_selective_servers() {
+    let seconds = Duration::from_secs;
+    // Spanning tree blocks the port for 50 seconds, and the server then needs three for each reply.
+    leased(run_delayed(&mut server(1), |now, _| (now >= seconds(50)).then_some(now + seconds(3))));
+    // Each reply arrives after the client has given up on its request.
+    leased(run_delayed(&mut server(1), |now, _| Some(now + seconds(20))));
+    // The server handles one message at a time, including retransmissions.
+    let mut busy_until = Duration::ZERO;
+    leased(run_delayed(&mut server(1), |now, _| {
+        busy_until = busy_until.max(now) + seconds(6);
+        Some(busy_until)
+    }));
+    // Only broadcast replies arrive, or only unicast ones.
+    for flags in [0x80, 0] {
+        leased(run_delayed(&mut server(1), |now, frame| (frame[42 + 10] == flags).then_some(now)));
+    }
+}
+
+#[test]
+fn reclaim_keeps_address_unless_server_refuses_it() {
+    let (own, other) = (Ipv4Addr::new(10, 0, 0, 12), Ipv4Addr::new(10, 0, 0, 10));
+    // The server has forgotten the lease, and may have a new address too.
+    for (known_server, is_reassigned, expected) in [(1, false, own), (2, false, own), (1, true, other)] {
+        let mut server = server(1);
+        server.pingable.push(own);
+        server.leases.extend(is_reassigned.then(|| (vec![9], own)));
+        let goal = Goal::Reclaim { address: own, server: Ipv4Addr::new(10, 0, 0, known_server) };
+        assert_eq!(leased(run(&mut [server], exchange(client(1), goal)).0).address.addr(), expected);
+    }
 }
 
 /// Builds a server reply with arbitrary raw options.
@@ -257,17 +301,17 @@ proptest! {
     /// Generates options with valid codes but arbitrary lengths and contents.
     #[test]
     fn malformed_options_never_produce_invalid_lease(
-        options in collection::vec((0_usize..13, any::<u8>(), collection::vec(any::<u8>(), 0..40)), 0..12),
+        options in collection::vec((0_usize..15, any::<u8>(), collection::vec(any::<u8>(), 0..40)), 0..12),
         kind in 0_u8..9,
     ) {
-        let codes = [53, 54, 1, 51, 58, 3, 121, 26, 6, 15, 119, 56, 81];
+        let codes = [53, 54, 1, 51, 58, 3, 121, 26, 6, 15, 119, 56, 81, 52, 249];
         let mut bytes = vec![53, 1, kind];
         for (code, length, value) in options {
             bytes.extend([codes[code], length.min(50)]);
             bytes.extend(value);
         }
         if let Some(reply) = Reply::read(&reply_with(&bytes)) {
-            let usable = reply.lease(&client(1), START_TIME, None);
+            let usable = reply.lease(&client(1), START_TIME, &Policy::default());
             if let Ok(lease) = usable {
                 prop_assert!(lease.renew_after <= lease.seconds && lease.seconds > 0);
                 prop_assert!(lease.search.iter().all(|domain| !domain.contains(char::is_whitespace)));
@@ -288,8 +332,4 @@ fn reply_requires_six_byte_hardware_address() {
         frame[14 + 20 + 8 + 2] = length;
         assert_eq!(Reply::read(&frame).is_some(), length == 6);
     }
-    assert!(matches!(
-        Reply::read(&reply_with(&[53, 1, 2])).unwrap().lease(&client(1), START_TIME, None),
-        Err(Unusable::Missing { missing: "subnet mask", .. })
-    ));
 }

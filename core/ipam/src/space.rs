@@ -118,6 +118,26 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(())
     }
 
+    /// Removes one subnet from a network.
+    ///
+    /// # Errors
+    /// Fails if the network or subnet is unknown, or if the network has claimed addresses in the subnet.
+    pub fn remove_pool(&mut self, network: &N, subnet: &IpNet) -> Result<()> {
+        let unknown = || Error::UnknownSubnet { network: network.to_string(), subnet: *subnet };
+        let entry = self.networks.get_mut(network).ok_or_else(unknown)?;
+        let (index, (plan, _)) = entry.pools().enumerate().find(|(_, key)| key.1 == *subnet).ok_or_else(unknown)?;
+        let (&key, pool) = containing_mut(&mut self.pools, plan, subnet.addr()).ok_or_else(unknown)?;
+        if let claims @ 1.. = pool.claims(network, subnet) {
+            return Err(Error::HasClaims { network: network.to_string(), claims });
+        }
+        entry.subnets.remove(index);
+        entry.plans.remove(index);
+        if pool.leave(network, subnet) {
+            self.pools.remove(&key);
+        }
+        Ok(())
+    }
+
     /// Removes a network and its reservations. Pools that become unused are dropped with their release history.
     ///
     /// # Errors

@@ -5,6 +5,37 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 
+/// The settings of a network's DHCP client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DhcpSettings {
+    /// Identifiers of the servers whose leases are accepted. If empty, any server is accepted.
+    pub servers: Vec<Ipv4Addr>,
+    /// Whether to install classless static routes (options 121 and 249).
+    pub routes: bool,
+    /// How long a new endpoint waits for a lease, in seconds.
+    pub timeout: u32,
+}
+
+impl Default for DhcpSettings {
+    /// Uses dhclient's timeout, which outlasts the 50 s for which spanning tree can block a port (IEEE 802.1D).
+    fn default() -> Self {
+        Self { servers: Vec::new(), routes: true, timeout: 60 }
+    }
+}
+
+impl DhcpSettings {
+    /// Returns whether the settings limit what a server is trusted with.
+    pub fn is_restricted(&self) -> bool {
+        !self.servers.is_empty() || !self.routes
+    }
+
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 /// The DHCP client identity of an endpoint. It is stable for a given endpoint name and network, so a recreated
 /// container gets the same IP address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +45,7 @@ pub struct LeaseClient {
     pub mac: MacAddr,
     /// Per-endpoint MAC address from which the client identifier (option 61) is derived.
     pub id: MacAddr,
-    /// Host name (option 12). Omitted if the endpoint's name was generated.
+    /// Host name (option 12). Omitted if the container's name is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
 }

@@ -45,7 +45,7 @@ pub use error::Error;
 pub use handoff::{Handoff, Stage};
 pub use host::Host;
 pub use id::{EndpointId, HostId, NetworkId, SandboxId};
-pub use lease::{Lease, LeaseClient, LeaseRoute};
+pub use lease::{DhcpSettings, Lease, LeaseClient, LeaseRoute};
 pub use lease6::{Duid, Lease6};
 pub use link::LinkName;
 pub use mac::MacAddr;

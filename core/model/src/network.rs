@@ -1,6 +1,6 @@
 //! Network records and settings.
 
-use crate::{Driver, DriverKind, LinkName, Name, NetworkId, Subnet, Timestamp, Vni};
+use crate::{DhcpSettings, Driver, DriverKind, LinkName, Name, NetworkId, Subnet, Timestamp, Vni};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -73,6 +73,9 @@ pub struct Settings {
     /// Whether endpoints get their IPv4 addresses from the LAN's DHCP server. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dhcp: bool,
+    /// Settings of the DHCP client. Omitted if they are the defaults.
+    #[serde(default, skip_serializing_if = "DhcpSettings::is_default")]
+    pub dhcp_client: DhcpSettings,
     /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
@@ -89,6 +92,7 @@ impl Settings {
     pub fn required_features(&self) -> Vec<String> {
         let features = [
             (Network::DHCP, self.dhcp),
+            (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
         ];
@@ -151,10 +155,13 @@ impl Network {
     pub const SCHEMA: u32 = 1;
 
     /// The features in [`Network::requires`] that this version supports.
-    pub const SUPPORTED: &[&str] = &[Self::DHCP, Self::DEFAULT_PARENT, Self::BROADCAST_QUEUE];
+    pub const SUPPORTED: &[&str] = &[Self::DHCP, Self::DHCP_RESTRICTIONS, Self::DEFAULT_PARENT, Self::BROADCAST_QUEUE];
 
     /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
     pub const DHCP: &str = "dhcp";
+
+    /// The feature name for `dhcp_servers` and `dhcp_routes`. A host without it would trust every lease.
+    pub const DHCP_RESTRICTIONS: &str = "dhcp_restrictions";
 
     /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
     pub const DEFAULT_PARENT: &str = "default_parent";

@@ -179,6 +179,7 @@ impl NetworkSpec {
             count: number("advertise_addr_nmsgs", get, 0..=3)?.unwrap_or(default_count),
             interval_ms: number("advertise_addr_ms", get, 100..=2000)?.unwrap_or(Advertise::default().interval_ms),
         };
+        let dhcp = boolean("dhcp", get("dhcp"))?;
         Ok(Settings {
             driver,
             mtu: number("mtu", get, 68..=65_535)?,
@@ -189,7 +190,8 @@ impl NetworkSpec {
             dad: boolean("dad", get("dad"))?,
             internal: self.internal,
             probe: get("probe").is_none() || boolean("probe", get("probe"))?,
-            dhcp: boolean("dhcp", get("dhcp"))?,
+            dhcp,
+            dhcp_client: dhcp::settings(dhcp, get)?,
             names: boolean("dns", get("dns"))?,
             default_parent: self.default_parent,
             broadcast_queue: broadcast_queue(get)?,
@@ -304,6 +306,7 @@ fn number<'a>(
         .ok_or_else(|| value_error(option, text, &format!("a number from {} to {}", range.start(), range.end())))
 }
 
+mod dhcp;
 mod overlay;
 #[cfg(test)]
 mod tests;

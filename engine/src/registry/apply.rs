@@ -6,7 +6,7 @@ mod tests;
 use crate::registry::apply_hosts::{host_deleted, host_put, known_host_deleted, known_host_put};
 use crate::registry::change::{Change, Listing};
 use crate::registry::hosts::Eviction;
-use crate::registry::learned_subnets::add_learned_subnets;
+use crate::registry::learned_subnets::sync_learned_subnets;
 use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::runtime_networks::adopt_names;
@@ -228,7 +228,7 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
     if let Some(known) = registry.networks.get_mut(&network.id) {
         known.in_delete = network.in_delete;
         known.requires.clone_from(&network.requires);
-        add_learned_subnets(registry, &network);
+        sync_learned_subnets(registry, &network);
         return;
     }
     if let Some(other) = short_id_collision(registry, &network.id) {

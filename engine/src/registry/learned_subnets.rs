@@ -1,11 +1,15 @@
-//! Adds the subnets that a DHCP network learns after its creation.
+//! Adds and removes the subnets that a DHCP network learns after its creation.
 
 use crate::registry::{Registry, pools};
 use model::{Network, Subnet};
 
-/// Adds the DHCP-learned subnets in `recorded` that the registry's copy of the network lacks.
-pub(crate) fn add_learned_subnets(registry: &mut Registry, recorded: &Network) {
+/// Gives the registry's copy of a network the DHCP-learned subnets of `recorded`. Keeps a subnet that is still in use.
+pub(crate) fn sync_learned_subnets(registry: &mut Registry, recorded: &Network) {
     let Some(known) = registry.networks.get_mut(&recorded.id).filter(|_| recorded.settings.dhcp) else { return };
+    known.subnets.retain(|subnet| {
+        let is_removed = subnet.learnt && !recorded.subnets.iter().any(|has| has.prefix == subnet.prefix);
+        !is_removed || registry.addresses.allocator_mut().remove_pool(&known.name, &subnet.prefix).is_err()
+    });
     let is_new = |subnet: &&Subnet| subnet.learnt && !known.subnets.iter().any(|has| has.prefix == subnet.prefix);
     for subnet in recorded.subnets.iter().filter(is_new).cloned().collect::<Vec<_>>() {
         let pools = pools::pools(&Network { subnets: vec![subnet.clone()], ..known.clone() });

@@ -298,7 +298,7 @@ pub(crate) fn delete_sandbox(sandbox: &Sandbox) -> Txn {
 }
 
 /// Reads every record under `prefix`. Fails if any of them is invalid.
-pub(crate) fn list<T: DeserializeOwned>(store: &dyn Store, prefix: &'static str) -> Result<Vec<T>, Error> {
+pub(crate) fn list<T: DeserializeOwned>(store: &dyn Store, prefix: &str) -> Result<Vec<T>, Error> {
     let (entries, _) = store.list(prefix).map_err(Error::store("list", prefix))?;
     entries.into_iter().map(|entry| read(&entry.key, &entry.value)).collect()
 }

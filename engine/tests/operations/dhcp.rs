@@ -7,21 +7,27 @@ use model::ErrorCode;
 use model::request::EndpointSpec;
 use model::view::EndpointView;
 use std::sync::{Arc, Mutex};
+use store::Store;
 use trunkline_engine::{Error, Kind};
 
-const DHCP: &[(&str, &str)] = &[("parent", "eth0"), ("dhcp", "true")];
+pub(crate) const DHCP: &[(&str, &str)] = &[("parent", "eth0"), ("dhcp", "true")];
 
 /// Creates a test engine with a fake DHCP server on the LAN of `eth0`.
 pub(crate) fn with_dhcp_server() -> (TestEngine, Arc<Mutex<Server>>) {
     let fixture = TestEngine::new();
+    let server = add_dhcp_server(&fixture);
+    (fixture, server)
+}
+
+pub(crate) fn add_dhcp_server(fixture: &TestEngine) -> Arc<Mutex<Server>> {
     let pool = (100..104).map(|last| [192, 0, 2, last].into());
     let server = Arc::new(Mutex::new(Server::new("192.0.2.1/24".parse().unwrap(), pool)));
     let responder = Arc::clone(&server);
     fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
-    (fixture, server)
+    server
 }
 
-fn join(fixture: &TestEngine, name: &str) -> Result<EndpointView, Error> {
+pub(crate) fn join(fixture: &TestEngine, name: &str) -> Result<EndpointView, Error> {
     fixture.sandbox(name);
     fixture.connect("n", name, EndpointSpec { name: name.into(), ..EndpointSpec::default() })
 }
@@ -54,6 +60,7 @@ fn lease_survives_restart_and_is_released_on_detach() {
     assert_eq!(join(&fixture, "web").unwrap().mac, web.mac);
     fixture.disconnect("n", "web").unwrap();
     fixture.engine.remove_network("n").unwrap();
+    assert!(fixture.process.store.list("last-lease/").unwrap().0.is_empty());
     assert!(fixture.keys().is_empty() && fixture.intents() == 0, "{:?}", fixture.keys());
 }
 
@@ -75,6 +82,41 @@ fn unresponsive_server_causes_error_without_leaks() {
     }
     assert_error(&join(&fixture, "e").unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
     assert_eq!(leases(&server), 4);
+}
+
+#[test]
+fn returning_client_gets_previous_address_with_or_without_server() {
+    let (mut fixture, server) = with_dhcp_server();
+    fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
+    let [_, first] = ["db", "web"].map(|name| join(&fixture, name).unwrap().addresses);
+    ["db", "web"].iter().for_each(|name| drop(fixture.disconnect("n", name).unwrap()));
+    assert_eq!(join(&fixture, "web").unwrap().addresses, first);
+    fixture.disconnect("n", "web").unwrap();
+    server.lock().unwrap().silent = true;
+    fixture.reopen();
+    assert_eq!(join(&fixture, "web").unwrap().addresses, first);
+    assert!(fixture.findings().concat().contains("[dhcp_lease_expired]"), "{:?}", fixture.findings());
+    // Another device has taken the address of `db`.
+    let mac = "02:00:00:00:00:02".parse().unwrap();
+    fixture.kernel().add_neighbor(&"eth0".parse().unwrap(), [192, 0, 2, 100].into(), mac);
+    assert_error(&join(&fixture, "db").unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
+}
+
+#[test]
+fn host_masks_share_one_learned_subnet() {
+    let (fixture, server) = with_dhcp_server();
+    server.lock().unwrap().address = "192.0.2.1/32".parse().unwrap();
+    fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
+    let addresses = ["a", "b"].map(|name| join(&fixture, name).unwrap().addresses[0].to_string());
+    assert_eq!(addresses, ["192.0.2.100/32", "192.0.2.101/32"]);
+    assert_eq!(fixture.engine.network("n").unwrap().subnets.len(), 1);
+}
+
+#[test]
+fn lease_may_be_in_any_subnet_of_network() {
+    let (fixture, _) = with_dhcp_server();
+    fixture.create(&spec("macvlan", "n", &["198.51.100.0/24", "192.0.2.0/24"], DHCP)).unwrap();
+    assert_eq!(join(&fixture, "web").unwrap().addresses[0].to_string(), "192.0.2.100/24");
 }
 
 #[test]
@@ -132,6 +174,9 @@ fn incompatible_options_are_rejected() {
     assert!(create_error("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]).contains("ipvlan_mode=l2"));
     assert!(create_error("macvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("host_access"));
     assert!(create_error("macvlan", &[("parent", "eth0.7")]).contains("add --subnet"));
+    assert!(create_error("macvlan", &[("parent", "eth0"), ("dhcp_servers", "router")]).contains("dhcp_servers"));
+    let unused = spec("macvlan", "n", &["192.0.2.0/24"], &[("parent", "eth0"), ("dhcp_routes", "false")]);
+    assert!(fixture.create(&unused).unwrap_err().to_string().contains("-o dhcp=true"));
     fixture.kernel().change_host_link("eth1", |link| link.up = false);
     assert!(create_error("macvlan", &[("parent", "eth1")]).contains("ip link set eth1 up"));
     let mut ranged = spec("macvlan", "n", &["192.0.2.0/24"], DHCP);

@@ -17,6 +17,7 @@ mod cluster_random;
 mod cluster_watch_scope;
 mod default_parent;
 mod dhcp;
+mod dhcp_trust;
 mod endpoints;
 mod faults;
 mod handoff;

@@ -1,7 +1,7 @@
 //! Fuzzes the DHCP clients with server replies.
 
 use crate::message::check_message;
-use ::dhcp::{Action, Exchange, Goal, Reply, StateMachine, v6};
+use ::dhcp::{Action, Exchange, Goal, Policy, Reply, StateMachine, v6};
 use model::{LeaseClient, MacAddr, Timestamp};
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) fn reply(input: &[u8]) {
     }
     assert!(matches!(exchange.poll(Duration::from_secs(9)), Action::Done(_)));
     let Some(reply) = Reply::read(&frame) else { return };
-    match reply.lease(&client, Timestamp(0), None) {
+    match reply.lease(&client, Timestamp(0), &Policy::default()) {
         Ok(lease) => {
             assert!(lease.seconds > 0 && lease.renew_after <= lease.seconds);
             assert!(lease.search.iter().all(|domain| !domain.contains(|c: char| c.is_control() || c == ' ')));

@@ -95,6 +95,31 @@ fn watched_sandboxes_are_found_by_mount_or_process() {
     });
 }
 
+/// The kernel strips VLAN tags before a packet socket on a trunk sees the frames.
+#[test]
+fn dhcp_socket_ignores_other_vlans() {
+    with_host(|kernel| {
+        parent("eth9");
+        let open = |parent: &str, use_macvlan| {
+            let place = LanInterface { parent: parent.parse().unwrap(), use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
+            kernel.open_dhcp_socket(&place).unwrap()
+        };
+        let reply = |text| packet::udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), [10, 0, 0, 1].into(), [67, 68], text);
+        let tagged = |id: u8, frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, id], &frame[12..]].concat();
+        for use_macvlan in [false, true] {
+            let (client, server) = (open("eth9", use_macvlan), open("eth9p", false));
+            let mut received = None;
+            testkit::until("a reply arrives", || {
+                server.send(&tagged(30, reply(b"other VLAN")));
+                server.send(&tagged(0, reply(b"priority tag")));
+                received = client.receive(Duration::from_millis(100)).unwrap();
+                received.is_some()
+            });
+            assert_eq!(received, Some(reply(b"priority tag")));
+        }
+    });
+}
+
 /// The prober finds both external devices and local containers, and leaves no link on the parent.
 #[test]
 fn lan_prober_finds_address_owners() {

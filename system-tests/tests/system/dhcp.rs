@@ -57,12 +57,67 @@ fn dnsmasq_lease_configures_container() {
     fixture.ok("network rm lan");
 }
 
+/// dnsmasq checks one address at a time, and handles no messages meanwhile.
+#[test]
+fn burst_of_containers_gets_leases_once_link_comes_up() {
+    let host = Host::new("host").unwrap();
+    let router = Host::new("router").unwrap();
+    host.wire("eth0", &router, "eth0").unwrap();
+    router.add_address("eth0", "192.168.1.1/24").unwrap();
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &[]).unwrap();
+    router.run("ip", ["link", "set", "eth0", "down"]).unwrap();
+    let fixture = TestHost::start(&host);
+    fixture.ok(&format!("network create --subnet 192.168.1.0/24 {NETWORK}"));
+    let names: Vec<String> = (0..8).map(|n| format!("c{n}")).collect();
+    std::thread::scope(|scope| {
+        for name in &names {
+            scope.spawn(|| fixture.ok(&format!("run -d --net lan --name {} sleep 600", *name)));
+        }
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        router.run("ip", ["link", "set", "eth0", "up"]).unwrap();
+    });
+    until!(server.leases().lines().count() == names.len());
+    fixture.ok(&format!("rm -f {}", names.join(" ")));
+}
+
+/// The returning server has no leases, and the container would answer its ping check.
+#[test]
+fn container_starts_during_outage_and_keeps_address_afterward() {
+    let host = Host::new("host").unwrap();
+    let (_switch, router) = lan(&host);
+    let start_server = || DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &[]).unwrap();
+    let server = start_server();
+    let fixture = TestHost::start(&host);
+    fixture.ok(&format!("network create --subnet 192.168.1.0/24 -o dhcp_timeout=10 {NETWORK}"));
+    fixture.ok("run -d --net lan --name web sleep 600");
+    let first = endpoint(&fixture, "web")["addresses"].clone();
+    drop(server);
+    fixture.ok("rm -f web");
+    fixture.ok("run -d --net lan --name web sleep 600");
+    assert!(fixture.cli("check").stdout.contains("dhcp_lease_expired"));
+    let server = start_server();
+    until!(server.leases().contains(" web ") && fixture.cli("check").success());
+    assert_eq!(endpoint(&fixture, "web")["addresses"], first);
+    fixture.ok("rm -f web");
+}
+
+#[test]
+fn error_explains_why_server_on_parent_is_unreachable() {
+    let host = Host::new("host").unwrap();
+    let (_switch, _router) = lan(&host);
+    host.add_address("eth0", "192.168.1.2/24").unwrap();
+    let _server = DhcpServer::dnsmasq(&host, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
+    let error = TestHost::start(&host).cli(&format!("network create -o dhcp_timeout=1 {NETWORK}")).stderr;
+    assert!(error.contains("a DHCP server runs on this host"), "{error}");
+}
+
 /// Addresses and routes that the user added to the container must survive the renumbering.
 #[test]
 fn revoked_lease_renumbers_running_container() {
     let host = Host::new("host").unwrap();
     let (_switch, router) = lan(&host);
-    let renewed_soon = ["--dhcp-option=option:T1,10"];
+    // Only an authoritative server revokes a lease that it does not know.
+    let renewed_soon = ["--dhcp-option=option:T1,10", "--dhcp-authoritative"];
     let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &renewed_soon).unwrap();
     let fixture = TestHost::start(&host);
     fixture.create_with_warning(NETWORK);
@@ -91,7 +146,8 @@ fn revoked_lease_renumbers_running_container() {
 fn subnet_change_renumbers_network() {
     let host = Host::new("host").unwrap();
     let (_switch, router) = lan(&host);
-    let renewed_soon = ["--dhcp-option=option:T1,10"];
+    // Only an authoritative server revokes a lease that it does not know.
+    let renewed_soon = ["--dhcp-option=option:T1,10", "--dhcp-authoritative"];
     let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &renewed_soon).unwrap();
     let fixture = TestHost::start(&host);
     fixture.create_with_warning(NETWORK);

@@ -412,6 +412,25 @@ fn check_ipv6_only_dns(node: &DockerHost<'_>) {
 }
 
 #[test]
+fn dhcp_routes_yield_to_other_networks_of_container() {
+    let (host, router) = lan();
+    let routes = ["--dhcp-option=121,10.9.0.128/25,192.168.1.254,198.51.100.0/24,0.0.0.0"];
+    let _server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &routes).unwrap();
+    let node = DockerHost::start(&host);
+    node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal --subnet 10.9.0.0/24 back");
+    node.docker("network create -d trunkline-macvlan -o parent=eth0 -o dhcp=true --ipam-driver null leased");
+    node.start_container("--net leased", "c0");
+    let has_route = |route: &str| node.inside("c0", "ip route").contains(route);
+    assert!(has_route("198.51.100.0/24 dev eth0") && has_route("default via 192.168.1.254"));
+    // The route is withheld until the daemon knows that the container is not on the overlay.
+    until!(has_route("10.9.0.128/25"));
+    node.docker("network connect back c0");
+    until!(!has_route("10.9.0.128/25"));
+    assert!(has_route("198.51.100.0/24"));
+    node.docker("rm -f c0");
+}
+
+#[test]
 fn dhcp_network_leases_and_releases_address() {
     let (host, router) = lan();
     let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
@@ -427,7 +446,7 @@ fn dhcp_network_leases_and_releases_address() {
     let addresses = node.inside("c0", "ip address show eth0");
     assert!(addresses.contains("192.168.1.1") && addresses.contains("02:11:22:33:44:55"), "{addresses}");
     assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254"));
-    assert!(server.leases().contains("02:11:22:33:44:55"));
+    until!(server.leases().contains("02:11:22:33:44:55") && server.leases().contains(" c0 "));
     node.ping("c0", "192.168.1.254");
     node.docker("restart -t 0 c0");
     node.ping("c0", "192.168.1.254");

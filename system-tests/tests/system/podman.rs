@@ -249,7 +249,7 @@ fn networks_are_recreated_from_podman_definition() {
             "dual",
             "-d trunkline-macvlan --ipv6 --subnet 10.6.0.0/24 --subnet fd00:6::/64 --gateway 10.6.0.9 -o parent=eth0",
         ),
-        ("chosen", "-d trunkline-macvlan --ipv6 -o parent=eth0 --label a=b"),
+        ("chosen", "-d trunkline-macvlan --ipam-driver host-local --ipv6 -o parent=eth0 --label a=b"),
         ("linked", "-d trunkline-macvlan --interface-name eth0 --subnet 10.8.0.0/24"),
         ("routed", "-d trunkline-macvlan --subnet 10.9.0.0/24 --route 10.99.0.0/16,10.9.0.5 -o parent=eth0"),
         ("ov", "-d trunkline-overlay"),

@@ -165,6 +165,31 @@ pub const TABLE: &[DriverOption] = &[
                cannot be combined with an IPv4 `--ip-range`, `host_access` or a routed ipvlan mode",
     },
     DriverOption {
+        key: "dhcp_timeout",
+        alias: None,
+        drivers: LAN,
+        values: "1-3600",
+        default: Some("60"),
+        help: "Number of seconds that a starting container waits for a DHCP lease",
+    },
+    DriverOption {
+        key: "dhcp_servers",
+        alias: None,
+        drivers: LAN,
+        values: "IP[,IP...]",
+        default: Some("any server"),
+        help: "Accept IPv4 leases only from the DHCP servers with these addresses",
+    },
+    DriverOption {
+        key: "dhcp_routes",
+        alias: None,
+        drivers: LAN,
+        values: "true|false",
+        default: Some("true"),
+        help: "Install the classless static routes in a DHCP lease (options 121 and 249). If false, containers get \
+               only a default route",
+    },
+    DriverOption {
         key: DNS,
         alias: Some(LEGACY_DNS),
         drivers: ALL,

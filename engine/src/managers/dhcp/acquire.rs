@@ -8,29 +8,34 @@ use crate::context::Context;
 use crate::host::lan::{lan_interface, lan_interface_on};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::claims::release_claim;
-use crate::managers::dhcp::client::{describe_failure, new_exchange, no_lease, run_exchange, send_message, xid};
+use crate::managers::dhcp::client::{
+    describe_failure, hostname_of, new_exchange, no_lease, run_exchange, send_message, xid,
+};
 use crate::managers::dhcp::ipv6_autoconf::release_lease6;
 use crate::managers::dhcp::keys::lease_key;
+use crate::managers::dhcp::last_lease::last_lease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord};
-use crate::managers::dhcp::subnet::{ensure_lease_subnet, restrict_to_subnet};
+use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, routes};
+use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
 use crate::managers::probe::addresses::ensure_addresses_unused;
+use crate::netns::netns_of;
 use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
 use crate::schema::access::commit_to;
+use crate::system::now;
 use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
-use ipnet::{IpNet, Ipv4Net};
 use kernel::LanInterface;
 use model::{
-    Attachment, Driver, EndpointId, EndpointRoute, ErrorCode, Lease, LeaseClient, LinkName, Network, Parent, Resolved,
-    VlanStep,
+    Attachment, Driver, EndpointId, ErrorCode, FindingCode, Lease, LeaseClient, LinkName, Network, Parent, Problem,
+    Resolved, VlanStep,
 };
 use plan::LinkInfo;
 use std::net::IpAddr;
 use std::time::Duration;
 use store::Txn;
 
-/// Timeout for obtaining a lease. Servers can spend three seconds checking that an address is unused.
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for an exchange that may fail without harm. Servers can spend three seconds checking an address.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of leases to request when the offered addresses turn out to be in use.
 const MAX_ATTEMPTS: usize = 3;
 /// Minimum MTUs in bytes for IPv4 (RFC 791 section 3.1) and IPv6 (RFC 8200 section 5).
@@ -56,9 +61,12 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option
     let lan = lan_interface_on(cx, parent.clone(), driver);
     let client_id = lan.mac;
     let client = LeaseClient { mac: mac_on_lan(name, driver, client_id, &link)?, id: client_id, hostname: None };
-    match run_exchange(cx, &lan, new_exchange(client, Goal::Discover, ACQUIRE_TIMEOUT)?)? {
+    let timeout = Duration::from_secs(resolved.settings.dhcp_client.timeout.into());
+    let timeout = if resolved.learns_ipv4() { timeout } else { timeout.min(SHORT_TIMEOUT) };
+    let exchange = new_exchange(client, Goal::Discover, lease_policy(&resolved.settings, &[]), timeout)?;
+    match run_exchange(cx, &lan, exchange, &|| false)? {
         Outcome::Lease(offer) => Ok(Some(offer)),
-        failed => Err(no_lease(name, describe_failure(&failed, parent))),
+        failed => Err(no_lease(name, describe_failure(cx, &failed, &lan))),
     }
 }
 
@@ -114,27 +122,35 @@ pub(crate) fn obtain_lease(
         .or(request.client_id)
         .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
     let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
-    let hostname = named.then(|| name.to_string());
+    let hostname = hostname_of(&request.container).or(named.then(|| name.as_str())).map(str::to_owned);
     let client = LeaseClient { mac, id: client_id, hostname };
     // Some servers always unicast to the client's MAC address, and the NIC drops frames for unknown MAC addresses.
     lan.mac = mac;
-    let lease = obtain_free(manager, cx, &network, &lan, &client, request)?;
-    // Reload the network, because the lease may have added a subnet.
-    let network = cx.registry.lock().network(reference)?.clone();
-    // Save the lease before using it, so that it can be released after a crash.
-    if let Err(error) = save_lease(cx, &network, id, &lease, None) {
-        send_message(cx, &lan, dhcp::release(&lease, xid()?));
-        return Err(error);
+    let mut held = obtain_free(manager, cx, &network, &lan, &client, request, attachment)?;
+    if remove_foreign_routes(cx, &network, id, attachment, &mut held.lease) && awaits_sandbox(cx, attachment) {
+        // The renewal adds the routes that turn out to be harmless.
+        held.renew_soon(now());
     }
+    let lease = &held.lease;
+    // Save the lease before using it, so that it can be released after a crash. That also keeps its subnet in use.
+    let saved = save_lease(cx, &network, id, lease, None).and_then(|()| ensure_lease_subnet(cx, &network, lease));
+    let network = match saved {
+        Ok(network) => network,
+        Err(error) => {
+            send_message(cx, &lan, dhcp::release(lease, xid()?));
+            release_unused_lease(manager, cx, &network, id);
+            return Err(error);
+        }
+    };
     (request.ip, request.prefix) = (Some(lease.address.addr()), Some(lease.address.prefix_len()));
     request.mac = Some(client_id).filter(|_| network.settings.driver.traits().has_own_mac);
     if request.routes.is_none() && !network.settings.internal {
-        request.routes = routes(&network, &lease);
+        request.routes = routes(&network, lease);
     }
     // The kernel rejects an MTU above the parent's, and IPv6 requires a minimum MTU.
     let min_mtu = if network.ipv6() { MIN_IPV6_MTU } else { MIN_IPV4_MTU };
     request.mtu = lease.mtu.map(u32::from).filter(|mtu| (min_mtu..parent.mtu).contains(mtu));
-    Ok(Some(HeldLease::new(lease)))
+    Ok(Some(held))
 }
 
 /// Obtains a lease for an unused address, declining addresses that are already in use.
@@ -145,13 +161,31 @@ fn obtain_free(
     lan: &LanInterface,
     client: &LeaseClient,
     request: &EndpointRequest,
-) -> Result<Lease, Error> {
+    attachment: &Attachment,
+) -> Result<HeldLease, Error> {
+    let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
+    let mut last = last_lease(cx, network, client).filter(|last| request.ip.is_none_or(|ip| ip == last.address.addr()));
+    // A runtime that gives up on the attach deletes the namespace.
+    let netns = netns_of(attachment);
+    let is_canceled = || netns.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
     let mut taken = String::new();
     for _ in 0..MAX_ATTEMPTS {
-        let exchange = new_exchange(client.clone(), Goal::Obtain(request.ip.or(request.previous_ip)), ACQUIRE_TIMEOUT)?;
-        let lease = match run_exchange(cx, lan, restrict_to_subnet(exchange, network, request.ip))? {
+        let last = last.take();
+        // Docker attaches one container at a time, so only the first should wait long for a server that is down.
+        let timeout = if last.is_some() && has_expired_lease(manager, cx, network) {
+            timeout.min(SHORT_TIMEOUT)
+        } else {
+            timeout
+        };
+        let goal = Goal::Obtain(request.ip.or(request.previous_ip).or(last.as_ref().map(|last| last.address.addr())));
+        let exchange = new_exchange(client.clone(), goal, lease_policy(&network.settings, &network.subnets), timeout)?;
+        let lease = match run_exchange(cx, lan, exchange, &is_canceled)? {
             Outcome::Lease(lease) => lease,
-            failed => return Err(no_lease(&network.name, describe_failure(&failed, &lan.parent))),
+            failed => {
+                let is_silent = failed == Outcome::TimedOut(None) && !cx.threads.is_stopping() && !is_canceled();
+                let resumed = last.filter(|_| is_silent).and_then(|last| resume_lease(manager, cx, network, last));
+                return resumed.ok_or_else(|| no_lease(&network.name, describe_failure(cx, &failed, lan)));
+            }
         };
         let network = &match ensure_lease_subnet(cx, network, &lease) {
             Ok(network) => network,
@@ -171,10 +205,47 @@ fn obtain_free(
         }
         match decline_if_in_use(manager, cx, network, lan, &lease)? {
             Some(reason) => taken = reason,
-            None => return Ok(lease),
+            None => return Ok(HeldLease::new(lease)),
         }
     }
     Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
+}
+
+/// Returns whether an endpoint of `network` has a lease that expired because no server responded.
+fn has_expired_lease(manager: &DhcpManager, cx: &Context, network: &Network) -> bool {
+    manager.leased(&cx.registry.lock()).iter().any(|(endpoint, held)| {
+        endpoint.network == network.id && held.problem.as_ref().is_some_and(|p| p.code == FindingCode::DhcpLeaseExpired)
+    })
+}
+
+/// Resumes a client's previous lease without a server, unless its address is in use or the network's settings exclude
+/// it. The lease counts as expired, so the renewal thread reclaims it as soon as a server responds.
+fn resume_lease(manager: &DhcpManager, cx: &Context, network: &Network, mut lease: Lease) -> Option<HeldLease> {
+    let policy = lease_policy(&network.settings, &network.subnets);
+    if !policy.allows_server(lease.server) || find_conflict(manager, cx, network, &lease).is_some() {
+        return None;
+    }
+    lease.routes.retain(|route| !policy.ignore_routes || route.destination.prefix_len() == 0);
+    let age = u32::try_from(now().0.saturating_sub(lease.since.0) / 1000).unwrap_or(u32::MAX);
+    (lease.seconds, lease.renew_after) = (lease.seconds.min(age).max(1), 0);
+    let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
+    tracing::warn!(network = %network.name, "{reason}");
+    Some(HeldLease { problem: Some(Problem::new(FindingCode::DhcpLeaseExpired, reason)), ..HeldLease::new(lease) })
+}
+
+/// Describes the endpoint or device that already uses the address of `lease`, if there is one.
+fn find_conflict(manager: &DhcpManager, cx: &Context, network: &Network, lease: &Lease) -> Option<String> {
+    let address = IpAddr::from(lease.address.addr());
+    let is_assigned = {
+        let registry = cx.registry.lock();
+        // The store may still hold the claim of a local endpoint that was already detached.
+        let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
+        registry.addresses.has_claim(network, address) && !was_released()
+    };
+    match is_assigned {
+        true => Some(format!("address {address} is assigned to another endpoint")),
+        false => ensure_addresses_unused(&manager.probe, cx, network, &[address]).err().map(|error| error.to_string()),
+    }
 }
 
 /// Declines `lease` if its address is in use. Returns a description of the conflict, or `None` if there is none.
@@ -185,22 +256,9 @@ pub(super) fn decline_if_in_use(
     lan: &LanInterface,
     lease: &Lease,
 ) -> Result<Option<String>, Error> {
-    let address = IpAddr::from(lease.address.addr());
-    let is_assigned = {
-        let registry = cx.registry.lock();
-        // The store may still hold the claim of a local endpoint that was already detached.
-        let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
-        registry.addresses.has_claim(network, address) && !was_released()
-    };
-    let taken = match is_assigned {
-        true => format!("address {address} is assigned to another endpoint"),
-        false => match ensure_addresses_unused(&manager.probe, cx, network, &[address]) {
-            Ok(()) => return Ok(None),
-            Err(error) => error.to_string(),
-        },
-    };
+    let Some(taken) = find_conflict(manager, cx, network, lease) else { return Ok(None) };
     tracing::warn!(
-        network = %network.name, %address, server = %lease.server, reason = taken,
+        network = %network.name, address = %lease.address.addr(), server = %lease.server, reason = taken,
         "declining DHCP lease"
     );
     send_message(cx, lan, dhcp::decline(lease, xid()?));
@@ -240,7 +298,7 @@ pub(super) fn release_lease(
     let key = lease_key(&network.id, id);
     let Some(entry) = cx.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(()) };
     let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
-    if let Some(before) = before {
+    if let Some(before) = before.filter(|before| before.address.addr() != lease.address.addr()) {
         // A claim without its endpoint is released by the next audit.
         let _ = release_claim(cx, network, id, before.address.addr());
         cx.registry.lock().addresses.release(network, before.address.addr().into());
@@ -260,31 +318,6 @@ pub(crate) fn release_unused_lease(manager: &DhcpManager, cx: &Context, network:
     if let Err(error) = release_lease(manager, cx, network, id) {
         tracing::warn!(network = %network.name, %error, "failed to release the DHCP lease");
     }
-}
-
-/// Returns the lease's routes, which replace all of the network's routes, or `None` if the network's routes apply.
-pub(super) fn routes(network: &Network, lease: &Lease) -> Option<Vec<EndpointRoute>> {
-    let known = network.subnet_of(lease.address.addr().into()).and_then(|subnet| subnet.gateway);
-    let mut routes: Vec<EndpointRoute> = lease
-        .routes
-        .iter()
-        .map(|r| EndpointRoute { destination: r.destination.into(), gateway: r.gateway.map(Into::into), metric: None })
-        .collect();
-    if lease.routes.is_empty() {
-        let gateway = lease.gateway.map(IpAddr::V4).filter(|gateway| known != Some(*gateway))?;
-        routes.push(EndpointRoute { destination: default(false), gateway: Some(gateway), metric: None });
-    }
-    let ipv6 = network.subnets.iter().filter(|subnet| subnet.is_ipv6()).find_map(|subnet| subnet.gateway);
-    routes.extend(ipv6.map(|gateway| EndpointRoute {
-        destination: default(true),
-        gateway: Some(gateway),
-        metric: None,
-    }));
-    Some(routes)
-}
-
-fn default(ipv6: bool) -> IpNet {
-    if ipv6 { ipnet::Ipv6Net::default().into() } else { Ipv4Net::default().into() }
 }
 
 /// Returns the MAC address that an endpoint uses on the wire. Fails if the parent is down.

@@ -3,33 +3,52 @@
 use crate::Error;
 use crate::context::Context;
 use crate::system::{entropy, now};
-use dhcp::{Action, Exchange, Goal, Outcome, StateMachine};
+use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
-use model::{LeaseClient, LinkName};
+use model::{Container, LeaseClient, PortProtocol};
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-/// Interval at which a running exchange checks for shutdown.
-const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which a running exchange checks whether it was canceled.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The length of the hostname that Docker and Podman derive from a container's ID.
+const SHORT_ID_LEN: usize = 12;
 
-pub(super) fn new_exchange(client: LeaseClient, goal: Goal, timeout: Duration) -> Result<Exchange, Error> {
-    Ok(Exchange::new(client, goal, xid()?, now(), timeout))
+/// Returns the name to register with the DHCP server: the container's hostname if the user chose one, else its name.
+pub(super) fn hostname_of(container: &Container) -> Option<&str> {
+    let is_generated = |name: &&str| name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // The server appends its own domain.
+    let hostname = container.hostname.as_ref().and_then(|hostname| hostname.as_str().split('.').next());
+    hostname.filter(|name| !is_generated(name)).or_else(|| Some(container.name.as_ref()?.as_str()))
 }
 
-/// Runs a DHCP exchange to completion. The exchange times out early if the engine shuts down.
+pub(super) fn new_exchange(
+    client: LeaseClient,
+    goal: Goal,
+    policy: Policy,
+    timeout: Duration,
+) -> Result<Exchange, Error> {
+    Ok(Exchange::new(client, goal, xid()?, now(), timeout).with_policy(policy))
+}
+
+/// Runs a DHCP exchange to completion. It times out early on shutdown, or once `is_canceled` returns `true`.
 pub(super) fn run_exchange<C: StateMachine>(
     cx: &Context,
     lan: &LanInterface,
     mut exchange: C,
+    is_canceled: &dyn Fn() -> bool,
 ) -> Result<C::Outcome, Error> {
     let socket = cx.kernel.open_dhcp_socket(lan).map_err(Error::kernel("send a DHCP request on", &lan.parent))?;
     let (started, mut now) = (Instant::now(), Duration::ZERO);
     loop {
+        if now >= CANCEL_POLL_INTERVAL && (cx.threads.is_stopping() || is_canceled()) {
+            now = Duration::MAX;
+        }
         match exchange.poll(now) {
             Action::Send(frame) => socket.send(&frame),
-            // Force a timeout on shutdown.
-            Action::Wait(_) if cx.threads.is_stopping() => now = Duration::MAX,
             Action::Wait(until) => {
-                let until = until.min(now + SHUTDOWN_POLL_INTERVAL);
+                let until = until.min(now + CANCEL_POLL_INTERVAL);
                 let received = socket.receive(until.saturating_sub(now));
                 match received.map_err(Error::kernel("receive DHCP replies on", &lan.parent))? {
                     Some(frame) => {
@@ -66,16 +85,52 @@ pub(super) fn no_lease(network: impl ToString, reason: String) -> Error {
 }
 
 /// Returns a user-facing explanation of why an exchange produced no lease.
-pub(super) fn describe_failure(outcome: &Outcome, parent: &LinkName) -> String {
+pub(super) fn describe_failure(cx: &Context, outcome: &Outcome, lan: &LanInterface) -> String {
     match outcome {
         Outcome::Rejected { server, reason } => {
             let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
             format!("DHCP server {server} rejected the request{reason}")
         }
         Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
-        _ => format!(
-            "no DHCP offer received on {parent}; hint: check that the DHCP server is running and has free leases, and \
-             that the switch allows multiple MAC addresses; to debug, run `tcpdump -ni {parent} port 67`"
-        ),
+        _ => format!("no DHCP offer received on {}; hint: {}", lan.parent, silence_hint(cx, lan)),
+    }
+}
+
+/// Returns the most likely remedy for a LAN on which no server responds.
+fn silence_hint(cx: &Context, lan: &LanInterface) -> String {
+    let parent = &lan.parent;
+    if cx.kernel.host_link(parent).is_ok_and(|link| link.is_some_and(|link| !link.carrier)) {
+        return format!("{parent} has no carrier, so check its cable and switch port");
+    }
+    let server_port = cx.kernel.reserve_port((Ipv4Addr::UNSPECIFIED, dhcp::SERVER_PORT).into(), PortProtocol::Udp);
+    if server_port.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+        return format!(
+            "a DHCP server runs on this host, but containers cannot reach one that listens on their parent interface \
+             {parent}; move it to a macvlan interface on {parent} or into a container, or check the LAN's server"
+        );
+    }
+    format!(
+        "check that the DHCP server is running and has free leases, and that the switch allows multiple MAC \
+         addresses; to debug, run `tcpdump -ni {parent} port 67`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hostname_is_preferred_unless_runtime_generated_it() {
+        for (hostname, name, expected) in [
+            ("pihole", "dns-1", Some("pihole")),
+            ("wiki.example.net", "web", Some("wiki")),
+            ("341ca2933b89", "web", Some("web")),
+            ("", "web", Some("web")),
+            ("341ca2933b89", "", None),
+        ] {
+            let container =
+                Container { hostname: Container::field(hostname), name: Container::field(name), ..Default::default() };
+            assert_eq!(hostname_of(&container), expected);
+        }
     }
 }

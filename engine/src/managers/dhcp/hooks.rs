@@ -4,14 +4,18 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::dhcp::acquire::release_lease;
+use crate::managers::dhcp::confine::{confine_all, confine_siblings};
 use crate::managers::dhcp::ipv6_autoconf::renew_leases6;
+use crate::managers::dhcp::last_lease::{forget_leases, remember_lease};
 use crate::managers::dhcp::renewal::{load_leases, renew_leases};
+use crate::managers::dhcp::unused_subnets::collect_subnets;
 use crate::managers::dhcp::{DhcpManager, DynamicAddresses};
 use ipnet::IpNet;
 use model::view::{EndpointView, Finding, Health};
 use model::{Endpoint, Network};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
@@ -19,8 +23,39 @@ impl Manager for DhcpManager {
     }
 
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
+        let (manager, context) = (Arc::clone(&self), Arc::clone(cx));
+        cx.threads.spawn("dhcp", move || {
+            repeat(&context, || {
+                confine_all(&manager, &context);
+                renew_leases(&manager, &context)
+            })
+        })?;
         let context = Arc::clone(cx);
-        cx.threads.spawn("dhcp", move || run_renewals(&self, &context))
+        cx.threads.spawn("dhcp6", move || repeat(&context, || renew_leases6(&self, &context)))
+    }
+
+    fn setup(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        confine_siblings(self, cx, &endpoint.id)
+    }
+
+    fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        self.lease(&endpoint.id).inspect(|held| remember_lease(cx, network, &held.lease));
+    }
+
+    /// Also runs when Docker has moved an endpoint into its sandbox.
+    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        confine_siblings(self, cx, &endpoint.id)
+    }
+
+    fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if network.settings.dhcp { forget_leases(cx, |id| *id == network.id) } else { Ok(()) }
+    }
+
+    fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+        if !dry_run && !cx.registry.lock().sync.first_pending() {
+            forget_leases(cx, |id| cx.registry.lock().networks.get(id).is_none())?;
+        }
+        collect_subnets(cx, dry_run)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
@@ -52,12 +87,11 @@ impl Manager for DhcpManager {
     }
 }
 
-/// Renews leases as they become due, until shutdown.
-fn run_renewals(manager: &DhcpManager, cx: &Context) {
+/// Runs `pass` after the delay that it returns or when the thread is woken, until shutdown.
+fn repeat(cx: &Context, pass: impl Fn() -> Duration) {
     loop {
         let wakes = cx.threads.signal.wakes();
-        let delay = renew_leases(manager, cx).min(renew_leases6(manager, cx));
-        if !cx.threads.signal.wait(wakes, delay) {
+        if !cx.threads.signal.wait(wakes, pass()) {
             return;
         }
     }

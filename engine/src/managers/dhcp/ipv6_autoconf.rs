@@ -116,7 +116,7 @@ fn maintain_lease6(
     let Some(lan) = lan_interface(cx, network) else { return Ok(true) };
     let Some(client) = client6(manager, endpoint, link) else { return Ok(true) };
     let [_, xid @ ..] = xid()?.to_be_bytes();
-    match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT))? {
+    match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT), &|| false)? {
         v6::Outcome::Lease(lease) => {
             let record = Txn::new().put(lease6_key(&network.id, &endpoint.id), schema::json(&lease));
             commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", endpoint.display_name(), record)?;

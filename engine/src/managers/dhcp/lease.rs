@@ -31,17 +31,25 @@ pub(crate) struct HeldLease {
     pub(crate) next: Option<Timestamp>,
     /// The problem to report if the lease has expired or its renewal was rejected.
     pub(crate) problem: Option<Problem>,
+    /// The host name to send. It differs from the lease's until the server has acknowledged a new name.
+    pub(crate) hostname: Option<String>,
 }
 
 impl HeldLease {
     pub(crate) fn new(lease: Lease) -> Self {
         let next = lease.renew_at().map(|at| at.max(Timestamp(lease.since.0.saturating_add(MIN_RETRY_MS))));
-        Self { lease, before: None, next, problem: None }
+        Self { hostname: lease.client.hostname.clone(), lease, before: None, next, problem: None }
     }
 
     /// Creates a lease that replaces `before`. It is due immediately, so that the renumbering gets completed.
     pub(crate) fn replacing(before: Lease, lease: Lease) -> Self {
         Self { next: Some(lease.since), before: Some(before), ..Self::new(lease) }
+    }
+
+    /// Brings the next renewal forward to shortly after `now`.
+    pub(crate) fn renew_soon(&mut self, now: Timestamp) {
+        let soon = Timestamp(now.0.saturating_add(MIN_RETRY_MS));
+        self.next = Some(self.next.map_or(soon, |next| next.min(soon)));
     }
 
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
@@ -61,7 +69,8 @@ impl HeldLease {
     pub(crate) fn postpone(&mut self, now: Timestamp) {
         let left = self.lease.expires_at().map_or(0, |end| end.0.saturating_sub(now.0));
         let delay = if left == 0 || self.problem.is_some() { EXPIRED_RETRY_MS } else { (left / 2).max(MIN_RETRY_MS) };
-        self.next = Some(Timestamp(now.0.saturating_add(delay)));
+        let limit = if self.hostname == self.lease.client.hostname { u64::MAX } else { EXPIRED_RETRY_MS };
+        self.next = Some(Timestamp(now.0.saturating_add(delay.min(limit))));
     }
 }
 

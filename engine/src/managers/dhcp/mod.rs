@@ -3,14 +3,18 @@
 pub(crate) mod acquire;
 mod claims;
 mod client;
+mod confine;
 mod hooks;
 pub(crate) mod ipv6_autoconf;
 pub(crate) mod keys;
+mod last_lease;
 pub(crate) mod lease;
 mod lease6;
 mod renewal;
 mod renumber;
+mod routes;
 pub(crate) mod subnet;
+mod unused_subnets;
 
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::lease6::HeldLease6;
@@ -22,7 +26,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Owns the leases of local endpoints, which are stored under `lease/` and `lease6/`.
+/// Owns the leases of local endpoints, which are stored under `lease/`, `lease6/` and `last-lease/`.
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
@@ -46,12 +50,22 @@ impl DhcpManager {
         self.endpoints.lock().values().filter_map(|held| Some(held.lease.as_ref()?.lease.client.id)).collect()
     }
 
+    /// Returns whether no endpoint has a dynamic address.
+    fn is_idle(&self) -> bool {
+        self.endpoints.lock().is_empty()
+    }
+
     fn lease(&self, id: &EndpointId) -> Option<HeldLease> {
         self.endpoints.lock().get(id)?.lease.clone()
     }
 
     fn set_lease(&self, id: &EndpointId, lease: HeldLease) {
         self.endpoints.lock().entry(id.clone()).or_default().lease = Some(lease);
+    }
+
+    /// Changes the renewal state of an endpoint's lease, if it has one.
+    fn update_lease(&self, id: &EndpointId, update: impl FnOnce(&mut HeldLease)) {
+        self.endpoints.lock().get_mut(id).and_then(|held| held.lease.as_mut()).map(update);
     }
 
     fn lease6(&self, id: &EndpointId) -> Option<HeldLease6> {

@@ -8,27 +8,30 @@ use crate::events::EventKind;
 use crate::host::lan::lan_interface;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::acquire::{release_lease, save_lease};
-use crate::managers::dhcp::client::{describe_failure, new_exchange, run_exchange};
+use crate::managers::dhcp::client::{describe_failure, hostname_of, new_exchange, run_exchange};
 use crate::managers::dhcp::ipv6_autoconf::load_leases6;
 use crate::managers::dhcp::keys::{LEASES, parse_lease_key};
+use crate::managers::dhcp::last_lease::remember_lease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
-use crate::managers::dhcp::renumber::{change_lease, finish_renumbering};
-use crate::managers::dhcp::subnet::restrict_to_subnet;
+use crate::managers::dhcp::renumber::{change_lease, finish_renumbering, renumber_blocker};
+use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, routes};
+use crate::managers::dhcp::subnet::lease_policy;
 use crate::registry::Registry;
 use crate::schema::access::commit_to;
 use crate::system::now;
 use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
-use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Problem};
-use std::collections::BTreeSet;
+use model::{Endpoint, EndpointId, FindingCode, Lease, LeaseClient, Network, NetworkId, Problem};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use store::Txn;
 
-/// Timeout for extending a lease. It is short because the exchange blocks detaching the endpoint, and the server does
-/// not need to check the address.
-const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for obtaining a replacement lease. dnsmasq spends three seconds checking that an address is unused.
-const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Timeout for extending a lease.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for obtaining a replacement lease. dnsmasq can spend 18 seconds on the ping checks for a burst of clients.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
+const MAX_CONCURRENT_RENEWALS: usize = 16;
 
 /// Loads the leases of local endpoints at startup, and releases any that an interrupted attach left behind.
 pub(super) fn load_leases(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
@@ -59,77 +62,87 @@ pub(super) fn load_leases(manager: &DhcpManager, cx: &Context) -> Result<(), Err
     load_leases6(manager, cx)
 }
 
-/// Renews all leases that are due. Returns the delay until the next pass.
+/// Renews the leases that are due. Returns the delay until the next pass.
 pub(super) fn renew_leases(manager: &DhcpManager, cx: &Context) -> Duration {
-    // After one timeout, skip the network's other endpoints in this pass.
-    let mut silent: BTreeSet<NetworkId> = BTreeSet::new();
-    for (id, network) in due_leases(manager, cx) {
-        if cx.threads.is_stopping() || silent.contains(&network) {
-            continue;
+    schedule_hostname_updates(manager, cx);
+    let due = due_leases(manager, cx);
+    std::thread::scope(|scope| {
+        for id in &due {
+            let renew = move || renew_lease(manager, cx, id);
+            if std::thread::Builder::new().name("dhcp-renew".into()).spawn_scoped(scope, renew).is_err() {
+                renew();
+            }
         }
-        // A locked endpoint is retried in the next pass.
-        let Some(_guard) = cx.locks.try_endpoint(&id) else { continue };
-        if !renew_lease(manager, cx, &id) {
-            silent.insert(network);
-        }
-    }
+    });
     let now = now();
     let next = manager.leased(&cx.registry.lock()).iter().filter_map(|(_, held)| held.next).min();
     let delay = next.map_or(MAX_SLEEP, |next| Duration::from_millis(next.0.saturating_sub(now.0)));
     delay.clamp(Duration::from_secs(1), MAX_SLEEP)
 }
 
-/// Returns the endpoints whose leases are due for renewal, most overdue first.
-fn due_leases(manager: &DhcpManager, cx: &Context) -> Vec<(EndpointId, NetworkId)> {
+/// Makes a lease due if its container has a new name, so that the server learns it. Docker reveals a name only after
+/// the container has started.
+fn schedule_hostname_updates(manager: &DhcpManager, cx: &Context) {
+    let registry = cx.registry.lock();
+    for (endpoint, held) in manager.leased(&registry) {
+        if let Some(name) = hostname_of(&endpoint.container).filter(|name| held.hostname.as_deref() != Some(name)) {
+            manager.update_lease(&endpoint.id, |held| (held.hostname, held.next) = (Some(name.into()), Some(now())));
+        }
+    }
+}
+
+/// Returns the most overdue endpoints of each network.
+fn due_leases(manager: &DhcpManager, cx: &Context) -> Vec<EndpointId> {
     let now = now();
     let registry = cx.registry.lock();
     let is_ready = |e: &Endpoint| !registry.endpoints.is_changing(&e.id);
     let mut due: Vec<_> =
         manager.leased(&registry).into_iter().filter(|(e, held)| held.is_due(now) && is_ready(e)).collect();
     due.sort_by_key(|(_, held)| held.next);
-    due.into_iter().map(|(endpoint, _)| (endpoint.id.clone(), endpoint.network.clone())).collect()
+    let mut by_network: BTreeMap<&NetworkId, Vec<EndpointId>> = BTreeMap::new();
+    due.iter().for_each(|(endpoint, _)| by_network.entry(&endpoint.network).or_default().push(endpoint.id.clone()));
+    by_network.into_values().flat_map(|ids| ids.into_iter().take(MAX_CONCURRENT_RENEWALS)).collect()
 }
 
-/// Renews one endpoint's lease and updates its health. Returns `false` if no server responded.
-fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> bool {
-    let found = cx.registry.lock().endpoint_with_network(id);
-    let Some(((network, endpoint), held)) = found.zip(manager.lease(id)) else { return true };
-    let (responded, renewed) = match &held.before {
+/// Renews one endpoint's lease and updates its health.
+fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) {
+    let current = || {
+        let found = cx.registry.lock().endpoint_with_network(id);
+        found.zip(manager.lease(id))
+    };
+    let Some(((network, _), held)) = current() else { return };
+    // The endpoint is not locked during the exchange, so that a slow server cannot delay a detach.
+    let is_detached = || manager.lease(id).is_none();
+    let outcome = held.before.is_none().then(|| request_renewal(cx, &network, &held, &is_detached));
+    let _guard = cx.locks.endpoint(id);
+    let Some(((network, endpoint), _)) = current().filter(|(_, latest)| *latest == held) else { return };
+    let responded = !matches!(outcome, Some(Ok(Outcome::TimedOut(None)) | Err(_)));
+    let renewed = match (outcome, &held.before) {
+        _ if cx.threads.is_stopping() => return,
+        (Some(outcome), _) => {
+            outcome.and_then(|outcome| apply_outcome(manager, cx, &network, &endpoint, &held, outcome))
+        }
         // Complete an interrupted renumbering before renewing.
-        Some(before) => {
-            let finished = finish_renumbering(manager, cx, &network, &endpoint, before, &held.lease, true);
-            (true, finished.map(|()| held.lease.clone()))
-        }
-        None => {
-            let outcome = request_renewal(cx, &network, &held);
-            let responded = !matches!(outcome, Ok(Outcome::TimedOut(None)) | Err(_));
-            (responded, outcome.and_then(|outcome| apply_outcome(manager, cx, &network, &endpoint, &held, outcome)))
-        }
+        (None, Some(before)) => finish_renumbering(manager, cx, &network, &endpoint, before, &held.lease, true)
+            .map(|()| HeldLease::new(held.lease.clone())),
+        (None, None) => return,
     };
     let next = match renewed {
-        Ok(lease) => {
-            tracing::debug!(endpoint = %endpoint.display_name(), address = %lease.address, "DHCP lease renewed");
-            if let Err(error) = save_lease(cx, &network, id, &lease, None) {
+        Ok(next) => {
+            tracing::debug!(endpoint = %endpoint.display_name(), address = %next.lease.address, "DHCP lease renewed");
+            if let Err(error) = save_lease(cx, &network, id, &next.lease, None) {
                 // The lease is still valid on the server, and is renewed again after a restart.
                 tracing::warn!(%error, "failed to save the renewed DHCP lease");
             }
-            HeldLease::new(lease)
+            remember_lease(cx, &network, &next.lease);
+            next
         }
         Err(error) => {
-            let now = now();
+            tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to renew the DHCP lease");
             // Reload the lease, because the failed attempt may have started a renumbering.
             let mut next = manager.lease(id).unwrap_or_else(|| held.clone());
-            let expired_at = held.lease.expires_at().filter(|end| *end <= now);
-            tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to renew the DHCP lease");
-            next.problem = match (responded, expired_at) {
-                (true, _) => Some(Problem::new(FindingCode::DhcpRenewalFailed, error)),
-                (false, Some(end)) => Some(Problem::new(
-                    FindingCode::DhcpLeaseExpired,
-                    format!("DHCP lease for {} expired at {end}: {error}", held.lease.address),
-                )),
-                (false, None) => held.problem.clone(),
-            };
-            next.postpone(now);
+            next.problem = renewal_problem(&held, responded, error);
+            next.postpone(now());
             next
         }
     };
@@ -141,29 +154,45 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> bool {
         cx.events.emit(kind, id.as_str(), &endpoint.display_name(), &reason);
     }
     manager.set_lease(id, next);
-    responded
 }
 
-fn request_renewal(cx: &Context, network: &Network, held: &HeldLease) -> Result<Outcome, Error> {
-    let Some(lan) = lan_interface(cx, network) else { return Ok(Outcome::TimedOut(None)) };
-    let address = held.lease.address.addr();
-    let request = |goal| {
-        let timeout = if matches!(goal, Goal::Extend(_)) { RENEW_TIMEOUT } else { REACQUIRE_TIMEOUT };
-        let exchange = new_exchange(held.lease.client.clone(), goal, timeout)?;
-        run_exchange(cx, &lan, restrict_to_subnet(exchange, network, Some(address)))
-    };
-    let obtain = Goal::Obtain(Some(address));
-    if held.should_rebind(now()) || held.problem.is_some() {
-        return request(obtain);
+/// Returns the problem to report after a failed renewal. A silent server is not one until the lease has expired.
+fn renewal_problem(held: &HeldLease, responded: bool, error: Error) -> Option<Problem> {
+    match (responded, held.lease.expires_at().filter(|end| *end <= now())) {
+        (true, _) => Some(Problem::new(FindingCode::DhcpRenewalFailed, error)),
+        (false, Some(end)) => Some(Problem::new(
+            FindingCode::DhcpLeaseExpired,
+            format!("DHCP lease for {} expired at {end}: {error}", held.lease.address),
+        )),
+        (false, None) => held.problem.clone(),
     }
-    match request(Goal::Extend(address))? {
-        // A server that lost its lease database may still offer the same address.
-        Outcome::Rejected { .. } => request(obtain),
+}
+
+fn request_renewal(
+    cx: &Context,
+    network: &Network,
+    held: &HeldLease,
+    is_canceled: &dyn Fn() -> bool,
+) -> Result<Outcome, Error> {
+    let Some(lan) = lan_interface(cx, network) else { return Ok(Outcome::TimedOut(None)) };
+    let request = |goal, timeout| {
+        let client = LeaseClient { hostname: held.hostname.clone(), ..held.lease.client.clone() };
+        let exchange = new_exchange(client, goal, lease_policy(&network.settings, &network.subnets), timeout)?;
+        run_exchange(cx, &lan, exchange, is_canceled)
+    };
+    let address = held.lease.address.addr();
+    let reclaim = || request(Goal::Reclaim { address, server: held.lease.server }, RECLAIM_TIMEOUT);
+    if held.should_rebind(now()) || held.problem.is_some() {
+        return reclaim();
+    }
+    match request(Goal::Extend(address), RENEW_TIMEOUT)? {
+        // A server that lost its lease database may still grant the same address.
+        Outcome::Rejected { .. } => reclaim(),
         outcome => Ok(outcome),
     }
 }
 
-/// Returns the lease that a renewal produced, after renumbering the endpoint if the address changed.
+/// Returns the lease that a renewal produced, after applying a changed address or changed routes to the endpoint.
 fn apply_outcome(
     manager: &DhcpManager,
     cx: &Context,
@@ -171,16 +200,26 @@ fn apply_outcome(
     endpoint: &Endpoint,
     held: &HeldLease,
     outcome: Outcome,
-) -> Result<Lease, Error> {
-    let reason = match (outcome, lan_interface(cx, network)) {
-        (Outcome::Lease(lease), _) if lease.address == held.lease.address => return Ok(lease),
-        (Outcome::Lease(other), Some(lan)) => {
-            return change_lease(manager, cx, network, endpoint, &lan, &held.lease, other);
-        }
-        (failed, Some(lan)) => describe_failure(&failed, &lan.parent),
-        (_, None) => "the network no longer has a parent interface".into(),
+) -> Result<HeldLease, Error> {
+    let fail = |reason| Err(Error::NoLease { network: network.name.to_string(), reason });
+    let Some(lan) = lan_interface(cx, network) else {
+        return fail("the network no longer has a parent interface".into());
     };
-    Err(Error::NoLease { network: network.name.to_string(), reason })
+    let Outcome::Lease(mut lease) = outcome else { return fail(describe_failure(cx, &outcome, &lan)) };
+    let (before, attachment) = (&held.lease, &endpoint.attachment);
+    let is_incomplete =
+        remove_foreign_routes(cx, network, &endpoint.id, attachment, &mut lease) && awaits_sandbox(cx, attachment);
+    if lease.address == before.address && renumber_blocker(cx, endpoint).is_some() {
+        // A later renewal applies any new routes.
+        (lease.gateway, lease.routes) = (before.gateway, before.routes.clone());
+    } else if lease.address != before.address || routes(network, &lease) != routes(network, before) {
+        lease = change_lease(manager, cx, network, endpoint, &lan, before, lease)?;
+    }
+    let mut renewed = HeldLease::new(lease);
+    if is_incomplete {
+        renewed.renew_soon(now());
+    }
+    Ok(renewed)
 }
 
 /// Reserves an endpoint's previous address at startup if its renumbering may be incomplete.
@@ -244,7 +283,7 @@ pub(crate) mod tests {
     #[test]
     fn lease_is_renewed_after_half_its_lifetime() {
         let (host, endpoint, server) = leased();
-        let age = |lease: &Lease| (now().0 - lease.since.0) / 1000;
+        let age = |lease: &Lease| now().0.saturating_sub(lease.since.0) / 1000;
         assert_eq!(age(&renew_at_age(&host, &endpoint, 1700).0), 1700);
         assert_eq!(age(&renew_at_age(&host, &endpoint, 1801).0), 0);
         // Renewal also succeeds if the server lost its lease database, both before and after expiry.
@@ -254,6 +293,37 @@ pub(crate) mod tests {
         server.lock().unwrap().leases.clear();
         assert_eq!(age(&renew_at_age(&host, &endpoint, 4000).0), 0);
         assert_eq!(server.lock().unwrap().leases.len(), 1);
+    }
+
+    #[test]
+    fn expired_lease_keeps_address_although_container_answers_server_ping() {
+        let (host, endpoint, server) = leased();
+        server.lock().unwrap().leases.clear();
+        server.lock().unwrap().pingable.push([10, 9, 0, 100].into());
+        assert_eq!(renew_at_age(&host, &endpoint, 4000).1, None);
+        assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24"]);
+    }
+
+    #[test]
+    fn renewal_applies_new_router() {
+        let (host, endpoint, server) = leased();
+        server.lock().unwrap().options = vec![dhcp::fake::DhcpOption::Router(vec![[10, 9, 0, 2].into()])];
+        renew_at_age(&host, &endpoint, 1801);
+        let links = host.engine.cx.kernel.observe(&crate::netns::netns_of(&endpoint.attachment), None).unwrap();
+        let routers: Vec<_> = links.iter().flat_map(|link| &link.routes).filter_map(|route| route.via).collect();
+        assert_eq!(routers, [std::net::IpAddr::from([10, 9, 0, 2])]);
+    }
+
+    #[test]
+    fn new_container_name_is_sent_to_server() {
+        let (host, mut endpoint, server) = leased();
+        for name in ["web", "renamed"] {
+            endpoint.container.name = model::Container::field(name);
+            let guard = host.engine.cx.locks.endpoint(&endpoint.id);
+            crate::persist::rewrite_endpoint(&host.engine.cx, &endpoint, |txn| txn).unwrap();
+            drop(guard);
+            until!(server.lock().unwrap().hostname.as_deref() == Some(name));
+        }
     }
 
     #[test]
@@ -297,7 +367,7 @@ pub(crate) mod tests {
         host.restart();
         until("the lease is resumed", || {
             let held = host.engine.managers.dhcp.lease(&endpoint.id).unwrap();
-            held.before.is_none() && now().0 - held.lease.since.0 < u64::from(lease.renew_after) * 1000
+            held.before.is_none() && now().0.saturating_sub(held.lease.since.0) < u64::from(lease.renew_after) * 1000
         });
         server.lock().unwrap().received.clone()
     }

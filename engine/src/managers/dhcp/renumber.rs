@@ -1,4 +1,4 @@
-//! Changes the address of a running endpoint when the DHCP server assigns a different one.
+//! Changes the address and routes of a running endpoint when its lease changes.
 //!
 //! The steps are: save both leases, claim the new address and update the endpoint record, reconfigure the interface,
 //! and release the old claim. Each step is idempotent, so the renewal thread can resume after a failure or a crash.
@@ -8,10 +8,11 @@ use crate::events::EventKind;
 use crate::host::lan::lan_interface;
 use crate::host::links::{apply_skipping_existing_routes, watch_and_announce};
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::acquire::{decline_if_in_use, routes, save_lease};
+use crate::managers::dhcp::acquire::{decline_if_in_use, save_lease};
 use crate::managers::dhcp::claims::{owner, release_claim};
 use crate::managers::dhcp::client::{no_lease, send_message, xid};
 use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::routes::routes;
 use crate::managers::dhcp::subnet::ensure_lease_subnet;
 use crate::managers::dns::link::refresh_dns_link;
 use crate::netns::netns_of;
@@ -58,8 +59,26 @@ pub(super) fn change_lease(
     Ok(lease)
 }
 
+/// Gives an endpoint's interface the routes of `lease`, which has the address of `before`. The caller must hold the
+/// endpoint's lock.
+///
+/// This does not need the shared store, because the renewal thread updates the endpoint's record afterward.
+pub(super) fn start_route_change(
+    manager: &DhcpManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    before: Lease,
+    lease: Lease,
+) -> Result<(), Error> {
+    change_link(cx, network, endpoint, &with_lease(network, endpoint, &before, &lease), false)?;
+    save_lease(cx, network, &endpoint.id, &lease, Some(&before))?;
+    manager.set_lease(&endpoint.id, HeldLease::replacing(before, lease));
+    Ok(())
+}
+
 /// Returns the reason why the endpoint cannot be renumbered now, if any.
-fn renumber_blocker(cx: &Context, endpoint: &Endpoint) -> Option<String> {
+pub(super) fn renumber_blocker(cx: &Context, endpoint: &Endpoint) -> Option<String> {
     if let Some(reason) = cx.records.outage() {
         return Some(format!("the store is unreachable: {reason}"));
     }
@@ -96,6 +115,9 @@ pub(super) fn finish_renumbering(
         release_claim(cx, network, &endpoint.id, before.address.addr())?;
         cx.registry.lock().addresses.release(network, before.address.addr().into());
     }
+    if before.address == lease.address {
+        return Ok(());
+    }
     refresh_dns_link(cx, network);
     let attributes = [
         ("network", network.name.to_string()),
@@ -117,7 +139,7 @@ fn undo_change(
     lease: &Lease,
     error: &Error,
 ) {
-    if error.kind() != Kind::Conflict {
+    if error.kind() != Kind::Conflict || !address_differs(before, lease) {
         return;
     }
     if let (Some(lan), Ok(xid)) = (lan_interface(cx, network), xid()) {

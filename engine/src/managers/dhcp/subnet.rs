@@ -1,22 +1,27 @@
 //! Adds a subnet to a network when its DHCP server starts leasing addresses from a new one.
 //!
 //! This applies to networks that learned their subnet through DHCP. The old subnet remains for existing endpoints.
+//! The server is not authenticated, so the size and number of these subnets are limited.
 
 use crate::context::Context;
 use crate::registry::address_space::{NetworkPlacement, choose};
-use crate::registry::learned_subnets::add_learned_subnets;
+use crate::registry::learned_subnets::sync_learned_subnets;
 use crate::registry::pools;
 use crate::schema::rewrite::rewritten;
 use crate::schema::validate;
 use crate::{Error, schema};
-use dhcp::Exchange;
+use dhcp::Policy;
 use ipnet::{IpNet, Ipv4Net};
-use model::{ErrorCode, Lease, Network, Subnet};
-use std::net::{IpAddr, Ipv4Addr};
+use model::{ErrorCode, Lease, Network, Settings, Subnet};
+use std::net::IpAddr;
 use store::Txn;
 
 /// Maximum attempts to update the network record when other hosts write it concurrently.
 const MAX_ATTEMPTS: usize = 8;
+/// Maximum number of learned subnets per network.
+const MAX_LEARNED_SUBNETS: usize = 8;
+/// The prefix length of the largest subnet that a lease can add to an existing network.
+const MIN_ADDED_PREFIX_LENGTH: u8 = 16;
 
 /// Returns the current network, first adding the lease's subnet if no existing subnet contains the address.
 pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Network, Error> {
@@ -29,8 +34,7 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
         }
         let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
         let Some(stored) = stored else { break };
-        let mut subnet =
-            [Subnet { prefix: non_overlapping_prefix(&changed, lease).into(), ..subnet_from_offer(lease) }];
+        let mut subnet = [additional_subnet(cx, &changed, lease)?];
         choose(&cx.registry.lock(), cx.records.origin(), &NetworkPlacement::from(&changed), &mut subnet)?;
         // The store validates the record in isolation. This also catches conflicts with other networks.
         let mut trial = cx.registry.lock().addresses.allocator().clone();
@@ -41,7 +45,7 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
                 added => added.map_err(Error::ipam(&changed.name))?,
             }
         }
-        // Insert at the front, because new endpoints prefer the first subnet.
+        // Insert at the front, because the last subnet is the original one.
         changed.subnets.splice(0..0, subnet);
         let record = rewritten(&stored.value, &changed);
         let txn = Txn::new().unchanged(key.clone(), stored.revision).put(key.clone(), record);
@@ -56,7 +60,7 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
                     "DHCP server is using a new subnet; adding it to the network"
                 );
                 let mut registry = cx.registry.lock();
-                add_learned_subnets(&mut registry, &changed);
+                sync_learned_subnets(&mut registry, &changed);
                 return registry.network(network.id.as_str()).cloned();
             }
         }
@@ -71,37 +75,71 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
 fn reload_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     let key = schema::network_key(&network.id);
     if let Some(entry) = cx.store.get(&key).map_err(Error::store("read network", &network.name))? {
-        add_learned_subnets(&mut cx.registry.lock(), &validate::network(&entry.key, &entry.value)?);
+        sync_learned_subnets(&mut cx.registry.lock(), &validate::network(&entry.key, &entry.value)?);
     }
     Ok(())
 }
 
-/// Returns the largest part of the lease's subnet that contains its address and overlaps no existing subnet.
+/// Builds the subnet to add for `lease`. Fails if the network has too many, or if it overlaps an overlay.
+fn additional_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Subnet, Error> {
+    let prefix = IpNet::V4(non_overlapping_prefix(network, lease));
+    let reject = |reason: String| {
+        let reason = format!("DHCP server {} offered {}, but {reason}", lease.server, lease.address);
+        Err(Error::NoLease { network: network.name.to_string(), reason })
+    };
+    if network.subnets.iter().filter(|subnet| subnet.learnt).count() >= MAX_LEARNED_SUBNETS {
+        return reject(format!("the network has already learned {MAX_LEARNED_SUBNETS} other subnets"));
+    }
+    let registry = cx.registry.lock();
+    if let Some(overlay) = registry.networks.values().find(|n| n.settings.driver.is_overlay() && overlaps(n, prefix)) {
+        return reject(format!("that subnet overlaps overlay network {}", overlay.name));
+    }
+    let mut subnet = Subnet { prefix, ..subnet_from_offer(lease) };
+    // Only a lease may name an off-subnet gateway, because a lease's routes are checked for each container.
+    subnet.gateway.take_if(|gateway| !prefix.contains(&*gateway));
+    Ok(subnet)
+}
+
+fn overlaps(network: &Network, prefix: IpNet) -> bool {
+    network.subnets.iter().any(|subnet| subnet.prefix.contains(&prefix) || prefix.contains(&subnet.prefix))
+}
+
+/// Returns the largest allowed part of the lease's subnet that contains its address and overlaps no existing subnet.
 ///
 /// This matters when the LAN's subnet was enlarged and now contains the old one.
 fn non_overlapping_prefix(network: &Network, lease: &Lease) -> Ipv4Net {
-    let overlaps = |part: IpNet| network.subnets.iter().any(|s| s.prefix.contains(&part) || part.contains(&s.prefix));
-    let parts = (lease.address.prefix_len()..=32).filter_map(|length| Ipv4Net::new(lease.address.addr(), length).ok());
-    parts.map(|part| part.trunc()).find(|part| !overlaps((*part).into())).unwrap_or(lease.address.trunc())
+    let lengths = lan_prefix(lease).prefix_len().max(MIN_ADDED_PREFIX_LENGTH)..=32;
+    let parts = lengths.filter_map(|length| Ipv4Net::new(lease.address.addr(), length).ok());
+    parts.map(|part| part.trunc()).find(|part| !overlaps(network, (*part).into())).unwrap_or(lease.address.trunc())
+}
+
+/// Returns the subnet from which the server leases addresses.
+///
+/// A /32 does not reveal it, so the estimate is the smallest /24 to /16 that includes the router, or else the /24.
+fn lan_prefix(lease: &Lease) -> Ipv4Net {
+    let lengths = (MIN_ADDED_PREFIX_LENGTH..=24).rev().filter(|_| lease.address.prefix_len() == 32);
+    let candidates = lengths.filter_map(|length| Ipv4Net::new(lease.address.addr(), length).ok());
+    let mut candidates = candidates.filter(|candidate| dhcp::is_host(*candidate));
+    let has_router = |candidate: &Ipv4Net| lease.default_gateway().is_some_and(|router| candidate.contains(&router));
+    candidates.clone().find(has_router).or_else(|| candidates.next()).unwrap_or(lease.address).trunc()
 }
 
 /// Builds a learned subnet from the prefix and gateway in a DHCP offer.
 pub(crate) fn subnet_from_offer(offer: &Lease) -> Subnet {
-    let mut subnet = Subnet::bare(offer.address.trunc().into());
+    let mut subnet = Subnet::bare(lan_prefix(offer).into());
     subnet.gateway = offer.default_gateway().map(IpAddr::V4);
     subnet.learnt = true;
     subnet
 }
 
-/// Restricts `exchange` to the network's subnet. A subnet that was learned through DHCP is only preferred.
-pub(super) fn restrict_to_subnet(exchange: Exchange, network: &Network, address: Option<Ipv4Addr>) -> Exchange {
-    let ipv4 =
-        |subnet: &Subnet| if let IpNet::V4(prefix) = subnet.prefix { Some((prefix, subnet.learnt)) } else { None };
-    let holds = |(prefix, _): &(Ipv4Net, bool)| address.is_none_or(|address| prefix.contains(&address));
-    match network.subnets.iter().filter_map(ipv4).find(holds) {
-        Some((prefix, true)) => exchange.preferring(Some(prefix)),
-        Some((prefix, false)) => exchange.within(Some(prefix)),
-        None => exchange,
+/// Returns the restrictions on a network's leases. Subnets that were learned through DHCP are only preferred.
+pub(super) fn lease_policy(settings: &Settings, subnets: &[Subnet]) -> Policy {
+    let ipv4 = |subnet: &Subnet| if let IpNet::V4(prefix) = subnet.prefix { Some(prefix) } else { None };
+    Policy {
+        subnets: subnets.iter().filter_map(ipv4).collect(),
+        allow_other_subnets: subnets.iter().any(|subnet| subnet.learnt),
+        servers: settings.dhcp_client.servers.clone(),
+        ignore_routes: !settings.dhcp_client.routes,
     }
 }
 

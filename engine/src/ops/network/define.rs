@@ -181,7 +181,7 @@ fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName
 }
 
 /// Returns the name and effective value of each option that [`difference`] does not compare individually.
-fn option_values(settings: &Settings) -> [(&'static str, String); 11] {
+fn option_values(settings: &Settings) -> [(&'static str, String); 14] {
     // The patterns are exhaustive so that a new setting cannot be left out of the comparison.
     let Settings {
         driver: _,
@@ -194,6 +194,7 @@ fn option_values(settings: &Settings) -> [(&'static str, String); 11] {
         dad,
         probe,
         dhcp,
+        dhcp_client,
         names,
         default_parent: _,
         broadcast_queue,
@@ -213,6 +214,9 @@ fn option_values(settings: &Settings) -> [(&'static str, String); 11] {
         ("dad", dad.to_string()),
         ("probe", probe.to_string()),
         ("dhcp", dhcp.to_string()),
+        ("dhcp_servers", format!("{:?}", dhcp_client.servers)),
+        ("dhcp_routes", dhcp_client.routes.to_string()),
+        ("dhcp_timeout", dhcp_client.timeout.to_string()),
         ("dns", names.to_string()),
         ("bclim", cutoff.map_or_else(|| "unset".to_owned(), |cutoff| cutoff.to_string())),
         ("bcqueuelen", length.map_or_else(|| "unset".to_owned(), |length| length.to_string())),

@@ -173,16 +173,19 @@ const JUMP_EQUAL: u16 = 0x15;
 const JUMP_SET: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
-/// Attaches a filter that accepts only ARP and neighbor advertisements. It drops frames from other VLANs, which a
-/// socket on a trunk would receive with their tags stripped.
+/// Drops frames from other VLANs, which a socket on a trunk would receive with their tags stripped. VLAN ID 0 only
+/// carries a priority.
+const DROP_OTHER_VLANS: [(u16, u8, u8, u32); 5] = [
+    (LOAD_BYTE, 0, 0, (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG_PRESENT) as u32),
+    (JUMP_EQUAL, 3, 0, 0),
+    (LOAD_HALF, 0, 0, (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG) as u32),
+    (JUMP_SET, 0, 1, 0x0fff),
+    (RETURN, 0, 0, 0),
+];
+
+/// Attaches a filter that accepts only ARP and neighbor advertisements.
 fn filter_address_owners(socket: &OwnedFd) -> io::Result<()> {
-    const VLAN_PRESENT: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG_PRESENT) as u32;
-    const VLAN_TAG: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_VLAN_TAG) as u32;
     let program = [
-        (LOAD_BYTE, 0, 0, VLAN_PRESENT),
-        (JUMP_EQUAL, 2, 0, 0),
-        (LOAD_HALF, 0, 0, VLAN_TAG),
-        (JUMP_SET, 8, 0, 0x0fff),
         (LOAD_HALF, 0, 0, 12),
         (JUMP_EQUAL, 5, 0, 0x0806),
         (JUMP_EQUAL, 0, 5, 0x86dd),
@@ -219,10 +222,11 @@ fn filter_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
     attach_filter(socket, program)
 }
 
-/// Attaches a classic BPF filter. Filtering happens in the kernel because a parent may receive millions of frames per
-/// second.
+/// Attaches a classic BPF filter for the parent's own VLAN. Filtering happens in the kernel because a parent may
+/// receive millions of frames per second.
 fn attach_filter<const N: usize>(socket: &OwnedFd, program: [(u16, u8, u8, u32); N]) -> io::Result<()> {
-    let mut program = program.map(|(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k });
+    let instructions = DROP_OTHER_VLANS.into_iter().chain(program);
+    let mut program: Vec<_> = instructions.map(|(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
     let filter = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
     // `filter` points into `program`, which outlives the call.
     set_option(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &filter)

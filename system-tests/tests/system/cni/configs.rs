@@ -211,8 +211,16 @@ fn dhcp_ipam_leases_and_releases_address() {
         let server = testkit::DhcpServer::dnsmasq(&lan.router, "10.20.0.200,10.20.0.210,2m", &options).unwrap();
         let c = Container::new("c");
         let config = config(fixture, &json!({ "name": "leased", "ipam": { "type": "dhcp" } }));
-        let result = fixture.add(&c, &config).result();
+        let netns = c.host.path();
+        let variables = [
+            ("CNI_CONTAINERID", "c"),
+            ("CNI_NETNS", netns.to_str().unwrap()),
+            ("CNI_IFNAME", "eth0"),
+            ("CNI_ARGS", "IgnoreUnknown=1;K8S_POD_NAME=wiki"),
+        ];
+        let result = fixture.call_with("ADD", &variables, &config).result();
         assert!(result["ips"][0]["address"].as_str().unwrap().starts_with("10.20.0.2"), "{result}");
+        testkit::until!(server.leases().contains(" wiki "));
         assert_eq!(result["dns"], json!({ "nameservers": ["10.20.0.53"], "search": ["home.arpa"] }));
         assert!(c.ping("10.20.0.1"), "{}", c.ip("route"));
         assert!(c.ip("route").contains("default via 10.20.0.1"));

@@ -1,0 +1,59 @@
+//! Removes leased routes from a running container when it joins a network whose traffic they would capture.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::dhcp::DhcpManager;
+use crate::managers::dhcp::renumber::start_route_change;
+use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes};
+use model::{Endpoint, EndpointId, Lease, Network};
+
+/// Confines the leases of the other endpoints in the sandbox of `joining`, whose lock the caller holds.
+pub(super) fn confine_siblings(manager: &DhcpManager, cx: &Context, joining: &EndpointId) -> Result<(), Error> {
+    if manager.is_idle() {
+        return Ok(());
+    }
+    let siblings: Vec<EndpointId> = {
+        let registry = cx.registry.lock();
+        let Some(joining) = registry.endpoints.get(joining) else { return Ok(()) };
+        let inside = registry.endpoints.inside(&joining.attachment.namespace).into_iter();
+        inside.filter(|e| e.id != joining.id).map(|e| e.id.clone()).collect()
+    };
+    for id in siblings.iter().filter(|id| confined_lease(manager, cx, id).is_some()) {
+        // Waiting for a second endpoint lock could deadlock, so a busy endpoint is left to the renewal thread.
+        cx.threads.signal.wake();
+        if let Some(_guard) = cx.locks.try_endpoint(id) {
+            confine(manager, cx, id)?;
+        }
+    }
+    Ok(())
+}
+
+/// Confines every lease. This catches endpoints that joined one sandbox concurrently.
+pub(super) fn confine_all(manager: &DhcpManager, cx: &Context) {
+    let leased: Vec<EndpointId> = manager.leased(&cx.registry.lock()).iter().map(|(e, _)| e.id.clone()).collect();
+    for id in leased.iter().filter(|id| confined_lease(manager, cx, id).is_some()) {
+        let _guard = cx.locks.endpoint(id);
+        if let Err(error) = confine(manager, cx, id) {
+            tracing::warn!(%error, "failed to remove a leased route; will retry");
+        }
+    }
+}
+
+/// Removes an endpoint's foreign routes. The caller must hold the endpoint's lock.
+fn confine(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> Result<(), Error> {
+    let Some((network, endpoint, before, lease)) = confined_lease(manager, cx, id) else { return Ok(()) };
+    tracing::info!(endpoint = %endpoint.display_name(), "removing leased routes that lead into another network");
+    start_route_change(manager, cx, &network, &endpoint, before, lease)?;
+    cx.threads.signal.wake();
+    Ok(())
+}
+
+/// Returns an endpoint's lease with and without its foreign routes, or `None` if there is nothing to remove now.
+fn confined_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint, Lease, Lease)> {
+    let held = manager.lease(id).filter(|held| held.before.is_none())?;
+    let (network, endpoint) = cx.registry.lock().endpoint_with_network(id)?;
+    let mut lease = held.lease.clone();
+    let has_foreign = !awaits_sandbox(cx, &endpoint.attachment)
+        && remove_foreign_routes(cx, &network, id, &endpoint.attachment, &mut lease);
+    has_foreign.then_some((network, endpoint, held.lease, lease))
+}
