@@ -69,6 +69,11 @@ impl LinkInfo {
         }
     }
 
+    /// Returns whether the link is a veth, tun or tap interface, which may lead to a container or a virtual machine.
+    pub fn is_virtual(&self) -> bool {
+        self.kind == ObservedKind::Veth || matches!(&self.kind, ObservedKind::Other(kind) if kind == "tun")
+    }
+
     /// Returns whether the link's group matches `tag`.
     pub fn has_tag(&self, tag: LinkTag) -> bool {
         self.group == tag.0

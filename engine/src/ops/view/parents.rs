@@ -62,8 +62,12 @@ fn parent_view(cx: &Context, link: &LinkInfo, links: &[LinkInfo]) -> ParentView 
     }
 }
 
+/// Returns whether `link` is worth listing. The bridge ports of containers and virtual machines are not.
 fn is_candidate(link: &LinkInfo) -> bool {
-    !matches!(link.kind, ObservedKind::Loopback | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))
+    let is_guest_port = link.is_virtual() && link.master.is_some();
+    !is_guest_port
+        && !link.has_tag(plan::overlay::GATEWAY_TAG)
+        && !matches!(link.kind, ObservedKind::Loopback | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))
 }
 
 fn kind_name(kind: &ObservedKind) -> String {
