@@ -58,11 +58,18 @@ pub(crate) fn underlay_mtu(cx: &Context) -> u32 {
     cx.this_host.vtep().and_then(|vtep| mtu_of_address(cx, vtep)).unwrap_or(DEFAULT_MTU)
 }
 
-/// Returns the MTU of the host interface that has `address`.
+/// Returns the MTU of the host interface that has `address`, or of the default route if that is the loopback interface.
 fn mtu_of_address(cx: &Context, address: IpAddr) -> Option<u32> {
     let addresses = cx.kernel.host_addresses(None).ok()?;
     let observed = addresses.into_iter().find(|observed| observed.address.addr() == address)?;
-    cx.kernel.host_links().ok()?.into_iter().find(|l| l.index == observed.link).map(|l| l.mtu)
+    let link = cx.kernel.host_links().ok()?.into_iter().find(|l| l.index == observed.link)?;
+    if link.kind == plan::ObservedKind::Loopback { default_route_mtu(cx) } else { Some(link.mtu) }
+}
+
+/// Returns the MTU of the host's IPv4 default route in bytes, or `None` if there is no such route.
+pub(crate) fn default_route_mtu(cx: &Context) -> Option<u32> {
+    // Look up a documentation address (RFC 5737), which normally matches only the default route.
+    cx.kernel.route_to(IpAddr::from([192, 0, 2, 1])).ok().flatten().map(|route| route.mtu)
 }
 
 /// Returns the prefixes that this host uses: its subnets, its non-default routes and the services that it needs.

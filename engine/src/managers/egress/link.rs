@@ -2,13 +2,13 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::addresses::default_route_mtu;
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::bridge::{ensure_egress_bridge, inbound_routes};
 use crate::netns::netns_of;
 use kernel::{LinkRef, Netns};
 use model::{Endpoint, Network};
 use plan::{LinkPlan, ObservedLink, Op};
-use std::net::IpAddr;
 
 /// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
 const MIN_MTU: u32 = 1280;
@@ -37,7 +37,7 @@ pub(crate) fn repair_egress_link(
     };
     let observed = observe(&netns, &plan)?;
     if observed.is_none() {
-        plan.link.mtu = egress_mtu(cx);
+        plan.link.mtu = default_route_mtu(cx).filter(|mtu| *mtu >= MIN_MTU);
     }
     let link = repair(&netns, &plan, observed.as_ref(), &plan::restore(&plan, observed.as_ref()))?;
     manager.links.lock().extend(link.map(|link| (endpoint.id.clone(), link)));
@@ -49,11 +49,4 @@ pub(crate) fn repair_egress_link(
     }
     let routes: Vec<Op> = inbound_routes(cx, endpoint).into_iter().map(Op::AddRoute).collect();
     cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &routes).map(drop).map_err(failed())
-}
-
-/// Returns the MTU of the host's default route, or `None` if it is unknown or too small for IPv6.
-fn egress_mtu(cx: &Context) -> Option<u32> {
-    // Look up a documentation address (RFC 5737), which normally matches only the default route.
-    let anywhere = IpAddr::from([192, 0, 2, 1]);
-    cx.kernel.route_to(anywhere).ok().flatten().map(|route| route.mtu).filter(|mtu| *mtu >= MIN_MTU)
 }
