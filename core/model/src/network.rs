@@ -79,6 +79,9 @@ pub struct Settings {
     /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
+    /// The addresses of the overlay endpoints that may send packets from any source address. Empty if omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routers: Vec<ipnet::IpNet>,
     /// Whether each host uses the interface of its own default route as the parent. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default_parent: bool,

@@ -106,6 +106,7 @@ impl NetworkSpec {
         }
         if settings.driver.is_overlay() {
             overlay::check(&settings, &parent, vni)?;
+            overlay::check_routers(&settings.routers, &subnets)?;
             let outside = |s: &Subnet| s.gateway.filter(|gateway| !s.prefix.contains(gateway));
             if let Some(gateway) = subnets.iter().find_map(outside) {
                 // Overlay gateways are assigned to each host's bridge, so they must be inside the subnet.
@@ -193,6 +194,7 @@ impl NetworkSpec {
             dhcp,
             dhcp_client: dhcp::settings(dhcp, get)?,
             names: boolean("dns", get("dns"))?,
+            routers: overlay::routers(get("routers"))?,
             default_parent: self.default_parent,
             broadcast_queue: broadcast_queue(get)?,
         })

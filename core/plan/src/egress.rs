@@ -3,6 +3,7 @@
 //! The policy allows replies, DNS, essential ICMP and external destinations other than the cluster's own services. The
 //! kernel crate translates it into nftables rules that reject all other traffic.
 
+use crate::{Neighbour, SysctlFamily};
 use ipnet::IpNet;
 use model::PublishedPorts;
 use serde::{Deserialize, Serialize};
@@ -32,4 +33,19 @@ pub struct EgressRules {
     pub closed_servers: BTreeSet<SocketAddr>,
     /// Published ports. If two mappings overlap, the first takes precedence.
     pub published: Vec<Publication>,
+    /// The source addresses that each container's MAC address may use.
+    pub sources: BTreeSet<Neighbour>,
+}
+
+impl EgressRules {
+    /// Returns whether `address` is in one of the bridge's subnets.
+    pub fn is_on_bridge(&self, address: IpAddr) -> bool {
+        self.prefixes.iter().any(|prefix| prefix.contains(&address))
+    }
+
+    /// Returns whether the host must forward packets of `family`, because a container has such an egress address.
+    pub fn forwards(&self, family: SysctlFamily) -> bool {
+        let in_family = |address: &IpAddr| address.is_ipv4() == (family == SysctlFamily::Ipv4);
+        self.sources.iter().map(|source| source.address).filter(in_family).any(|address| self.is_on_bridge(address))
+    }
 }

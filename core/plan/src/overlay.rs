@@ -12,6 +12,7 @@ use crate::object::{
 };
 use ipnet::{IpNet, Ipv6Net};
 use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
@@ -45,7 +46,8 @@ pub fn vxlan_tag(network: &Network) -> LinkTag {
 /// The name of an overlay's VXLAN device in its namespace.
 pub const VXLAN: &str = "vxlan0";
 
-const BRIDGE: &str = "br0";
+/// The name of an overlay's bridge in its namespace.
+pub const BRIDGE: &str = "br0";
 
 /// Plans an overlay's bridge and VXLAN device, in that order. Returns `None` if `network` is not an overlay.
 ///
@@ -164,6 +166,12 @@ pub fn neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
     assigned.chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
 }
 
+/// Returns the MAC addresses of the endpoints that may send packets from any IP address (`-o routers`).
+pub fn routers(network: &Network, endpoints: &[&Endpoint]) -> BTreeSet<MacAddr> {
+    let is_router = |entry: &Neighbour| network.settings.routers.iter().any(|range| range.contains(&entry.address));
+    endpoints.iter().flat_map(|endpoint| neighbours(endpoint)).filter(is_router).map(|entry| entry.mac).collect()
+}
+
 fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
     LinkPlan {
         link: Link {
@@ -188,6 +196,9 @@ fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkP
 
 /// The name of the egress bridge, the equivalent of `docker_gwbridge`.
 pub const GATEWAY_BRIDGE: &str = "trunkline-gw";
+
+/// The prefix of the names of the egress bridge's ports.
+pub const GATEWAY_PORT_PREFIX: &str = "tl-gw";
 
 /// The tag of the egress bridge.
 pub const GATEWAY_TAG: LinkTag = LinkTag(0x7472_6775);
@@ -244,7 +255,7 @@ fn derived_mac(addresses: &[IpNet]) -> Option<MacAddr> {
 
 /// Derives an endpoint's egress IPv6 address by embedding its egress IPv4 address in `prefix`.
 ///
-/// The MAC address ends in the same four bytes, which lets the firewall detect spoofed source addresses.
+/// The MAC address ends in the same four bytes, so the IPv4 address identifies the endpoint in both families.
 pub fn gateway_ipv6(prefix: &Ipv6Net, ipv4: Ipv4Addr) -> Ipv6Addr {
     (prefix.network().to_bits() | u128::from(ipv4.to_bits())).into()
 }
@@ -298,7 +309,11 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
     LinkPlan {
         link: Link {
             title: LinkNameSpec::Numbered(name.into()),
-            kind: LinkKind::Veth(Some(VethPeer { place: None, title: LinkNameSpec::Numbered("tl-gw".into()), tag })),
+            kind: LinkKind::Veth(Some(VethPeer {
+                place: None,
+                title: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()),
+                tag,
+            })),
             lower: None,
             mac: derived_mac(addresses),
             mtu: None,

@@ -27,7 +27,7 @@ pub enum KernelEvent {
     },
     /// A watched sandbox's namespace was destroyed (RTM_DELNSID).
     NamespaceGone(NamespaceId),
-    /// This or another process changed the host's nftables rules (NFT_MSG_NEWGEN). Reported at most twice per second.
+    /// A program such as `nft` changed the host's nftables rules (NFT_MSG_NEWGEN). Reported at most twice per second.
     RulesChanged,
     /// Notifications were lost (ENOBUFS). The subscriber must reread all state.
     Overrun,

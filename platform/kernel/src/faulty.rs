@@ -5,12 +5,12 @@
 //! a crash, earlier changes persist and further calls fail until [`FaultyKernel::revive`].
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, HostAddress, HostRoute, HostSettings, Kernel, LanInterface, LanProber,
-    LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, describe,
+    Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, describe,
 };
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
-use plan::{Hardware, LinkInfo, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
+use plan::{Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
@@ -306,6 +306,26 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
 
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
         self.step(&format!("configure NAT for {bridge}"), || self.inner.masquerade(bridge, rules))
+    }
+
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.update_egress_sources(bridge, add, remove)
+    }
+
+    fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.delete_stale_flows(rules, active)
+    }
+
+    fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.install_filter(filter)
+    }
+
+    fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.has_filter(filter)
     }
 
     fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {

@@ -32,8 +32,8 @@ pub use rtnl::Rtnl;
 pub use rtnl::fuzzing;
 pub use stream::{CloseGuard, Events};
 pub use traits::{
-    AddressOwner, Announcement, EgressStatus, HostAddress, HostRoute, HostSettings, Kernel, LanInterface, LanProber,
-    LanSocket, LinkRef, RouteTo,
+    AddressOwner, Announcement, EgressStatus, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
+    LanProber, LanSocket, LinkRef, RouteTo,
 };
 
 /// Low-level rtnetlink access, for test networks and for baseline benchmarks.

@@ -3,7 +3,7 @@
 use crate::{Error, Events, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
-use plan::{Hardware, LinkInfo, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules};
+use plan::{Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
@@ -153,6 +153,22 @@ pub struct EgressStatus {
     pub blocked: Vec<String>,
 }
 
+/// A packet filter that protects overlays.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Filter {
+    /// Lets each port of an overlay's bridge use only the addresses in the bridge's permanent neighbor entries.
+    /// [`Kernel::apply`] updates the filter whenever it changes these entries.
+    OverlaySources {
+        /// The overlay's namespace.
+        overlay: SandboxPath,
+        /// The endpoints that may send IP packets from any address.
+        routers: BTreeSet<MacAddr>,
+    },
+    /// Keeps containers behind other software's NAT from sending from or to these UDP ports. An empty set removes the
+    /// filter.
+    VxlanPorts(BTreeSet<u16>),
+}
+
 /// Access to a real or fake kernel's links, addresses and routes.
 ///
 /// Methods block and may be called concurrently.
@@ -249,6 +265,12 @@ pub trait Kernel: Send + Sync {
     /// this process. Idempotent. The watch lasts until the namespace is removed.
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error>;
 
+    /// Installs `filter`, atomically replacing an earlier or modified version. Idempotent.
+    fn install_filter(&self, filter: &Filter) -> Result<(), Error>;
+
+    /// Returns whether the kernel has exactly the rules of `filter`.
+    fn has_filter(&self, filter: &Filter) -> Result<bool, Error>;
+
     /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;
 
@@ -278,6 +300,14 @@ pub trait Kernel: Send + Sync {
     /// forbids. If IP forwarding is off, enables it for the bridge only. Adds accept rules to other firewalls, such as
     /// Docker's or firewalld's, that would drop the traffic.
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error>;
+
+    /// Changes [`EgressRules::sources`] in the installed rules, which is much faster than replacing them. Fails if the
+    /// rules or a source to remove are missing.
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error>;
+
+    /// Deletes the connection tracking entries that contradict the published ports in `rules`, and those of all
+    /// containers on the bridge whose address is not in `active`. Reads the host's whole table.
+    fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error>;
 
     /// Reports missing [`Kernel::masquerade`] configuration and foreign rules that block egress. Changes nothing.
     fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error>;

@@ -48,7 +48,7 @@ fn forwarding_is_enabled_only_for_containers() {
 }
 
 #[test]
-fn host_accepts_router_advertisements_only_on_uplink() {
+fn forwarding_preserves_ipv6_autoconfiguration() {
     nat::router_advertisements();
 }
 

@@ -3,7 +3,8 @@
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
 use serde_json::Value;
-use testkit::{EtcdCluster, until};
+use std::net::UdpSocket;
+use testkit::{EtcdCluster, Sandbox, until};
 
 const OVERLAY: &str = "network create -d trunkline-overlay --ipam-driver trunkline";
 
@@ -125,4 +126,73 @@ fn docker_hosts_share_pool_and_have_egress() {
     // No address was leaked.
     assert_eq!(nodes[0].json("gc"), Value::Array(Vec::new()));
     nodes.iter().for_each(DockerHost::check);
+}
+
+/// Opens the network namespace of a Docker container.
+fn namespace(node: &DockerHost<'_>, container: &str) -> Sandbox {
+    let pid = node.docker(&format!("inspect -f {{{{.State.Pid}}}} {container}"));
+    Sandbox::open(format!("/proc/{pid}/ns/net").as_ref()).unwrap()
+}
+
+#[test]
+fn docker_containers_cannot_use_vxlan_port() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let node = node(&underlay, &etcd, 0);
+    // These sockets stand in for another host's VXLAN device, which sends from a different port for each flow.
+    let [first, second, peer_vxlan] = [40000, 40001, 4789]
+        .map(|port| underlay.hosts[1].enter(|| UdpSocket::bind(("192.168.56.12", port)).unwrap()).unwrap());
+    let bind =
+        |container, port| namespace(&node, container).enter(|| UdpSocket::bind(("0.0.0.0", port)).unwrap()).unwrap();
+    node.docker("network create plain");
+    node.start_container("--net plain", "early");
+    // Take the port before the host has an overlay.
+    let early = bind("early", 4789);
+    early.send_to(b"early", first.local_addr().unwrap()).unwrap();
+    assert_eq!(first.recv_from(&mut [0; 8]).unwrap().1.port(), 4789);
+    node.docker(&format!("{OVERLAY} --subnet 10.9.0.0/24 app"));
+    node.start_container("--net app", "late");
+    for (container, attacker, peer) in [("early", early, first), ("late", bind("late", 4789), second)] {
+        let ordinary = bind(container, 5000);
+        attacker.send_to(b"capture", peer.local_addr().unwrap()).unwrap();
+        ordinary.send_to(b"inject", "192.168.56.12:4789").unwrap();
+        ordinary.send_to(b"ordinary", peer.local_addr().unwrap()).unwrap();
+        let (length, from) = peer.recv_from(&mut [0; 16]).unwrap();
+        assert_eq!(length, "ordinary".len(), "{container}");
+        peer.send_to(b"overlay packet", "192.168.56.11:4789").unwrap();
+        peer.send_to(b"reply", from).unwrap();
+        ordinary.recv(&mut [0; 16]).unwrap();
+        for socket in [&attacker, &peer_vxlan] {
+            socket.set_nonblocking(true).unwrap();
+            assert!(socket.recv(&mut [0; 16]).is_err(), "{container}: {socket:?}");
+        }
+    }
+    // The rules return after a firewall reload, and disappear with the last overlay endpoint.
+    let is_guarded = || node.host.output("nft", ["list table inet trunkline-vxlan"]).unwrap().success();
+    node.host.run("nft", ["delete table inet trunkline-vxlan"]).unwrap();
+    until!(is_guarded());
+    node.docker("rm -f late");
+    until!(!is_guarded());
+}
+
+#[test]
+fn overlay_containers_reach_only_published_ports_of_docker_networks() {
+    let underlay = Underlay::new(1);
+    let etcd = underlay.etcd(1);
+    let node = node(&underlay, &etcd, 0);
+    node.ok("network create -d overlay --subnet 10.9.0.0/24 app");
+    node.ok("run -d --net app --name c sleep 3600");
+    let client = format!("/proc/{}/ns/net", node.json("ps")[0]["pid"]);
+    let client = Sandbox::open(client.as_ref()).unwrap().enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()).unwrap();
+    // Docker's networks come later, and one has a bridge name that does not reveal its owner.
+    node.docker("network create --subnet 172.20.0.0/24 -o com.docker.network.bridge.name=custom plain");
+    node.start_container("--net plain --ip 172.20.0.2 -p 8080:80/udp", "server");
+    let [private, public] =
+        [81, 80].map(|port| namespace(&node, "server").enter(|| UdpSocket::bind(("0.0.0.0", port)).unwrap()).unwrap());
+    assert!(!node.daemon.cli("exec c ping -c 1 -W 1 172.20.0.2".split(' ')).unwrap().success());
+    client.send_to(b"private", "172.20.0.2:81").unwrap();
+    client.send_to(b"public", "192.168.56.11:8080").unwrap();
+    public.recv(&mut [0; 8]).unwrap();
+    private.set_nonblocking(true).unwrap();
+    assert!(private.recv(&mut [0; 8]).is_err());
 }

@@ -1,5 +1,8 @@
 //! Tests of overlay egress and published ports under various host configurations.
 
+mod flows;
+mod sysctls;
+
 use crate::fixtures::cluster::{Cluster, Underlay};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -198,6 +201,41 @@ fn attach_reports_vxlan_port_conflict() {
     assert!(["4789", "ext7", "-o vxlan_port="].iter().all(|word| rejected.stderr.contains(word)), "{rejected}");
     cluster.ok(0, "network create -d overlay --internal --subnet 10.10.0.0/24 -o vxlan_port=4790 other");
     cluster.ok(0, "run -d --net other --name c sleep 3600");
+}
+
+#[test]
+fn attach_reports_vni_conflict() {
+    let underlay = Underlay::new(1);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::start(&underlay, &etcd);
+    cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 -o vxlanid_list=300 net");
+    underlay.hosts[0].run("ip", "link add ext7 type vxlan id 300 dstport 4789".split(' ')).unwrap();
+    cluster.assert_fails(0, "run --net net true", &["[vni_in_use]", "300", "ext7", "vxlanid_list"]);
+}
+
+#[test]
+fn overlay_mtu_follows_default_route_when_vtep_is_on_loopback() {
+    let underlay = Underlay::new(1);
+    let etcd = underlay.etcd(1);
+    let (store, host) = (etcd.url(), &underlay.hosts[0]);
+    host.add_address("lo", "10.255.0.11/32").unwrap();
+    host.run("ip", ["route", "add", "default", "via", STORE, "mtu", "1400"]).unwrap();
+    let daemon = TestDaemon::start_with(host, &["--store", &store, "--advertise", "10.255.0.11"]).unwrap();
+    daemon.ok("network create -d overlay --internal --subnet 10.9.0.0/24 net".split(' ')).unwrap();
+    assert_eq!(daemon.ok("run --rm --net net cat /sys/class/net/eth0/mtu".split(' ')).unwrap().trim(), "1350");
+}
+
+/// The container replies through its first egress interface, even from an address of the second overlay.
+#[test]
+fn host_reaches_container_on_each_of_its_overlays() {
+    let underlay = Underlay::new(1);
+    let etcd = underlay.etcd(1);
+    let cluster = with_container(&underlay, &etcd, "");
+    cluster.ok(0, "network create -d overlay --subnet 10.10.0.0/24 second");
+    cluster.ok(0, "network connect --ip 10.10.0.10 second c");
+    for address in ["10.9.0.10", "10.10.0.10"] {
+        underlay.hosts[0].run("ping", ["-c", "1", "-W", "20", address]).unwrap();
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Each test sends real packets. Packets on one path arrive in order, so the tests follow a forged packet with a
 //! genuine one instead of sleeping.
 
+mod sources;
+
 use crate::fixtures::cluster::{Cluster, Underlay};
 use model::MacAddr;
 use packet::icmpv6_checksum;

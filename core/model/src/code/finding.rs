@@ -79,6 +79,9 @@ codes! {
         OverlayInterfaceDrift = "overlay_interface_drift",
             "An overlay's bridge, VXLAN device, bridge port or egress interface is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, reconnect the container.";
+        OverlayFilterMissing = "overlay_filter_missing",
+            "The nftables rules that protect an overlay from spoofing or interception are missing or were modified.",
+            "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
         PeerEntryMissing = "peer_entry_missing",
             "A neighbor or FDB entry for a remote endpoint is missing or incorrect.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

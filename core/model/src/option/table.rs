@@ -230,6 +230,15 @@ pub const TABLE: &[DriverOption] = &[
         help: "UDP port for VXLAN traffic",
     },
     DriverOption {
+        key: "routers",
+        alias: None,
+        drivers: OVERLAY,
+        values: "IP|CIDR[,...]",
+        default: None,
+        help: "Overlay addresses of the containers that may forward traffic, such as VPN gateways. All other \
+               containers can send only from their own addresses",
+    },
+    DriverOption {
         key: "remote",
         alias: None,
         drivers: OVERLAY,

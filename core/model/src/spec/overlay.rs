@@ -2,7 +2,8 @@
 
 use super::{number, parsed, value_error};
 use crate::network::Settings;
-use crate::{Driver, Error, Parent, Resolution, Vni};
+use crate::{Driver, Error, Parent, Resolution, Subnet, Vni};
+use ipnet::IpNet;
 use std::net::IpAddr;
 
 /// The UDP port that IANA assigned to VXLAN.
@@ -49,6 +50,33 @@ pub(super) fn vni(list: Option<&str>, warnings: &mut Vec<String>) -> Result<Opti
         warnings.push(format!("a network uses one VNI for all of its subnets; using {first} and ignoring the rest"));
     }
     Ok(first)
+}
+
+/// Parses `routers`, a list of IP addresses and prefixes. Sorts it, so that equivalent definitions compare equal.
+pub(super) fn routers(list: Option<&str>) -> Result<Vec<IpNet>, Error> {
+    let Some(list) = list.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
+    let parse = |text: &str| {
+        // Reject `10.9.0.5/24`, which is more likely to mean one address than the whole subnet.
+        let prefix = text.parse().ok().filter(|prefix: &IpNet| *prefix == prefix.trunc());
+        let parsed = prefix.or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+        parsed.ok_or_else(|| value_error("routers", text, "IP addresses or prefixes, such as 10.9.0.5,10.9.0.248/29"))
+    };
+    let mut routers = list.split(',').map(str::trim).map(parse).collect::<Result<Vec<_>, _>>()?;
+    routers.sort();
+    routers.dedup();
+    Ok(routers)
+}
+
+/// Rejects an entry of `routers` that can match no endpoint. Accepts any entry if the subnets are not chosen yet.
+pub(super) fn check_routers(routers: &[IpNet], subnets: &[Subnet]) -> Result<(), Error> {
+    let overlaps = |router: &IpNet| subnets.iter().any(|s| s.prefix.contains(router) || router.contains(&s.prefix));
+    match routers.iter().find(|router| !subnets.is_empty() && !overlaps(router)) {
+        Some(router) => Err(Error::Options(format!(
+            "option routers contains {router}, which is outside the network's subnets; hint: list the overlay \
+             addresses of the containers that forward traffic"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Checks that the `remote`, `group`, `parent` and `vxlanid_list` options are consistent.

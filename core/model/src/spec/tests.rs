@@ -190,3 +190,16 @@ fn dns_requires_known_subnet_and_bridge_mode() {
             .contains("ipvlan_flag=bridge")
     );
 }
+
+#[test]
+fn routers_must_be_addresses_or_prefixes_that_overlap_a_subnet() {
+    let routers = |list| {
+        let resolved = with_ipam(spec("overlay", &[("routers", list)]), &["10.9.0.0/24"], &[], &[]).resolve();
+        resolved.map(|resolved| resolved.settings.routers.iter().map(ToString::to_string).collect::<Vec<_>>())
+    };
+    assert_eq!(routers("10.9.0.248/29, 10.9.0.5,10.9.0.5").unwrap(), ["10.9.0.5/32", "10.9.0.248/29"]);
+    assert_eq!(routers("0.0.0.0/0").unwrap(), ["0.0.0.0/0"]);
+    for list in ["true", "10.9.0.5/24", "10.9.0.5,", "10.8.0.5", "fd00::5"] {
+        assert!(routers(list).is_err(), "{list}");
+    }
+}

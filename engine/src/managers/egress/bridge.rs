@@ -2,23 +2,18 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::addresses;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::pool::FirewallState;
 use crate::managers::egress::published_ports::{publications, save_published_ports};
+use crate::managers::egress::rules::{DesiredEgress, desired_egress};
 use crate::registry::Registry;
 use ipnet::IpNet;
 use kernel::Netns;
-use model::{Driver, Endpoint, LinkName, Network};
+use model::{Endpoint, LinkName};
 use plan::egress::EgressRules;
-use plan::{ObservedLink, Route};
-use std::net::SocketAddr;
-
-/// Default ports of etcd (client, peer) and Consul (RPC, gossip, HTTP, gRPC), which endpoints must not reach.
-const STORE_PORTS: [u16; 9] = [2379, 2380, 8300, 8301, 8302, 8500, 8501, 8502, 8503];
-/// Default gossip port of Serf and memberlist.
-const GOSSIP_PORT: u16 = 7946;
+use plan::{ObservedLink, Route, SysctlFamily};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// Returns whether a registered local endpoint uses the egress bridge.
 fn is_needed(registry: &Registry) -> bool {
@@ -40,33 +35,6 @@ pub(crate) fn egress_prefixes(manager: &EgressManager) -> Vec<IpNet> {
     manager.pool.lock().subnets()
 }
 
-/// Computes the desired firewall rules for the egress bridge.
-fn egress_rules(manager: &EgressManager, cx: &Context) -> EgressRules {
-    let prefixes = egress_prefixes(manager);
-    let registry = cx.registry.lock();
-    // Block the VXLAN port of every overlay, so that containers cannot inject frames into other hosts. Block a port
-    // below 1024 only if its overlay is in use locally; otherwise a forged record could block a well-known service. All
-    // hosts are assumed to use the same gossip port.
-    let is_closed = |network: &Network, port: u16| port >= 1024 || !registry.endpoints.on(&network.id).is_empty();
-    let overlay = |network: &Network| match network.settings.driver {
-        Driver::Overlay { port, .. } => Some(port).filter(|port| is_closed(network, *port)),
-        _ => None,
-    };
-    let gossip = cx.this_host.address().gossip.map(|address| address.port());
-    let defaults = [addresses::VXLAN_PORT, GOSSIP_PORT];
-    let closed_ports = registry.networks.values().filter_map(overlay).chain(gossip).chain(defaults);
-    let ports = |server: &SocketAddr| {
-        let ip = server.ip();
-        STORE_PORTS.into_iter().chain([server.port()]).map(move |port| SocketAddr::new(ip, port))
-    };
-    EgressRules {
-        prefixes,
-        closed_ports: closed_ports.collect(),
-        closed_servers: cx.this_host.store_servers.iter().flat_map(ports).collect(),
-        published: publications(&registry),
-    }
-}
-
 /// Takes the lock required to create, change or remove the egress bridge.
 ///
 /// Check whether the bridge is needed only after locking, because the last endpoint may be detached during the wait.
@@ -86,24 +54,63 @@ pub(super) fn ensure_egress_bridge(manager: &EgressManager, cx: &Context, force:
         // Only orphaned interfaces use the bridge, so leave it unchanged.
         return Ok(());
     }
-    let rules = egress_rules(manager, cx);
-    let installed = manager.firewall.lock().rules.clone().filter(|_| !force);
-    if installed.as_ref() == Some(&rules) {
-        return Ok(());
-    }
-    let same_bridge = |installed: &EgressRules| {
-        installed.prefixes == rules.prefixes && installed.published.is_empty() == rules.published.is_empty()
+    update_rules(manager, cx, force)
+}
+
+/// Brings the firewall rules and the tracked flows up to date. The caller must hold the bridge lock.
+///
+/// An endpoint's interface is created only after this has run, so it never receives the flows of an earlier endpoint
+/// that had the same address.
+fn update_rules(manager: &EgressManager, cx: &Context, force: bool) -> Result<(), Error> {
+    let prefixes = egress_prefixes(manager);
+    let (installed, known) = {
+        let firewall = manager.firewall.lock();
+        (firewall.rules.clone(), firewall.endpoints.clone())
     };
-    if !installed.as_ref().is_some_and(same_bridge) {
-        repair_bridge(manager, cx)?;
-    }
+    let DesiredEgress { rules, endpoints, active } = desired_egress(cx, prefixes, &known);
+    let trusted = installed.as_ref().filter(|_| !force);
     let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-    cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
-    if installed.is_none_or(|installed| installed.published != rules.published) {
+    if !trusted.is_some_and(|installed| update_sources(cx, &bridge, installed, &rules)) {
+        let same_bridge = |installed: &EgressRules| {
+            installed.prefixes == rules.prefixes && installed.published.is_empty() == rules.published.is_empty()
+        };
+        if !trusted.is_some_and(same_bridge) {
+            repair_bridge(manager, cx)?;
+        }
+        cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
+    }
+    // A forced update follows a period in which the rules may have been missing.
+    let ports_changed = trusted.map_or(!rules.published.is_empty(), |trusted| trusted.published != rules.published);
+    if ports_changed || installed.is_none() {
         save_published_ports(cx, &rules.published);
     }
-    manager.firewall.lock().rules = Some(rules);
+    let released = installed.is_none_or(|installed| !installed.sources.is_subset(&rules.sources));
+    if ports_changed || released || !known.is_subset(&endpoints) {
+        delete_stale_flows(cx, &rules, &active);
+    }
+    let mut firewall = manager.firewall.lock();
+    (firewall.rules, firewall.endpoints) = (Some(rules), endpoints);
     Ok(())
+}
+
+/// Applies the change from `installed` to `rules` if it affects only the source addresses, as for most attaches.
+/// Returns `false` if the rules must be replaced instead.
+fn update_sources(cx: &Context, bridge: &LinkName, installed: &EgressRules, rules: &EgressRules) -> bool {
+    let same_families =
+        [SysctlFamily::Ipv4, SysctlFamily::Ipv6].iter().all(|f| installed.forwards(*f) == rules.forwards(*f));
+    if !same_families || *rules != (EgressRules { sources: rules.sources.clone(), ..installed.clone() }) {
+        return false;
+    }
+    let added: Vec<_> = rules.sources.difference(&installed.sources).copied().collect();
+    let removed: Vec<_> = installed.sources.difference(&rules.sources).copied().collect();
+    installed.sources == rules.sources || cx.kernel.update_egress_sources(bridge, &added, &removed).is_ok()
+}
+
+/// Deletes stale flows. A failure is only logged, so that containers can start on a kernel without ctnetlink.
+fn delete_stale_flows(cx: &Context, rules: &EgressRules, active: &BTreeSet<IpAddr>) {
+    if let Err(error) = cx.kernel.delete_stale_flows(rules, active) {
+        tracing::warn!(%error, "failed to delete stale NAT flows; existing UDP flows may reach the wrong container");
+    }
 }
 
 /// Repairs the bridge interface, but not its firewall rules. The caller must hold the bridge lock.
@@ -115,15 +122,22 @@ fn repair_bridge(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
 
 /// Removes the bridge and its NAT rules. The caller must hold the bridge lock and have checked that it is unused.
 fn remove_egress_bridge(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    if egress_prefixes(manager).is_empty() {
+    let prefixes = egress_prefixes(manager);
+    if prefixes.is_empty() {
         return Ok(());
     }
-    *manager.firewall.lock() = FirewallState::default();
+    // Once the bridge is gone, other software may use its subnets, and the flows in them are no longer ours to delete.
+    let had_rules = std::mem::take(&mut *manager.firewall.lock()).rules.is_some();
+    let existed = had_rules || observe_bridge(cx)?.is_some();
     let failed = || Error::kernel("remove", "the egress bridge");
     let result = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
     result.map_err(failed())?;
     let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-    cx.kernel.unmasquerade(&bridge).map_err(failed())
+    cx.kernel.unmasquerade(&bridge).map_err(failed())?;
+    if existed {
+        delete_stale_flows(cx, &EgressRules { prefixes, ..EgressRules::default() }, &BTreeSet::new());
+    }
+    Ok(())
 }
 
 /// Updates the installed egress rules after the ports used by networks or hosts may have changed.
@@ -207,10 +221,12 @@ pub(super) fn repair_egress_bridge(manager: &EgressManager, cx: &Context) {
 
 /// Removes a detached endpoint's rules and entries from the bridge, or the whole bridge if it is now unused.
 pub(super) fn drop_idle_egress(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    let publishes = |rules: &EgressRules| rules.published != publications(&cx.registry.lock());
-    if manager.firewall.lock().rules.as_ref().is_some_and(publishes) {
-        ensure_egress_bridge(manager, cx, false)?;
-    }
     let _guard = lock_egress_bridge(cx);
-    if is_used(&cx.registry.lock()) { repair_bridge(manager, cx) } else { remove_egress_bridge(manager, cx) }
+    if !is_used(&cx.registry.lock()) {
+        return remove_egress_bridge(manager, cx);
+    }
+    if manager.firewall.lock().rules.is_some() {
+        update_rules(manager, cx, false)?;
+    }
+    repair_bridge(manager, cx)
 }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
 use crate::host::addresses::needed_addresses;
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::bridge::{egress_prefixes, is_egress_needed, reconcile_egress};
+use crate::managers::egress::bridge::{egress_prefixes, is_egress_needed, lock_egress_bridge, reconcile_egress};
 use kernel::EgressStatus;
 use model::view::Finding;
 use model::{FindingCode, LinkName};
@@ -34,6 +34,8 @@ fn inspect_firewall(manager: &EgressManager, cx: &Context) -> Result<Option<Egre
     if !is_egress_needed(cx) {
         return Ok(None);
     }
+    // Without the lock, an update in progress would look like a change by another program.
+    let _guard = lock_egress_bridge(cx);
     let rules = manager.firewall.lock().rules.clone();
     let Some(rules) = rules else { return Ok(None) };
     let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
@@ -62,7 +64,7 @@ pub(super) fn restore_missing_rules(manager: &EgressManager, cx: &Context) {
         manager.firewall.lock().restore_attempts = 0;
         return;
     }
-    tracing::info!(rules = missing.join(", "), "restoring missing egress rules");
+    tracing::info!(rules = missing.join(", "), "adding missing egress rules");
     reconcile_egress(manager, cx);
     let restored = missing_rules().is_empty();
     let mut firewall = manager.firewall.lock();

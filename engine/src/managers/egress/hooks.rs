@@ -56,6 +56,10 @@ impl Manager for EgressManager {
             KernelEvent::LinkChanged(link) if link.has_tag(plan::overlay::GATEWAY_TAG) && !link.up => {
                 repair_egress_bridge(self, cx)
             }
+            // A NIC or tap interface turns a bridge into one that containers may reach.
+            KernelEvent::LinkChanged(link) if link.master.is_some() && link.kind != plan::ObservedKind::Veth => {
+                restore_missing_rules(self, cx)
+            }
             KernelEvent::LinkChanged(link) if link.group != 0 && (!link.up || link.master.is_none()) => {
                 let registry = cx.registry.lock();
                 let owns_port = |e: &&Endpoint| !e.egress.is_empty() && link.has_tag(plan::overlay::egress_tag(e));

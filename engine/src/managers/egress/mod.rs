@@ -7,6 +7,7 @@ mod hooks;
 pub(crate) mod link;
 mod pool;
 pub(crate) mod published_ports;
+mod rules;
 pub(crate) mod subnets;
 
 use crate::managers::egress::held_ports::HeldPorts;

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::registry::Registry;
 use ipam::{AddressSpace, Family, PoolSpec};
 use ipnet::IpNet;
-use model::{Name, NameKind, Network};
+use model::{EndpointId, Name, NameKind, Network};
 use plan::egress::EgressRules;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,6 +18,8 @@ pub(crate) struct FirewallState {
     pub(crate) restore_attempts: u32,
     /// The most recently installed rules, or `None` if the bridge is not set up.
     pub(crate) rules: Option<EgressRules>,
+    /// The endpoints that `rules` was computed for.
+    pub(crate) endpoints: BTreeSet<EndpointId>,
 }
 
 /// Returns the network name under which IPAM tracks the egress subnets.

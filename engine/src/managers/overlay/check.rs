@@ -4,6 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, changes};
 use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay::filters::check_filters;
 use crate::managers::overlay::namespace::{namespace_exists, segment_plans};
 use crate::managers::overlay::peers::{overlay_namespace, peer_drift};
 use crate::netns::netns_of;
@@ -34,7 +35,7 @@ pub(crate) fn check_overlay(
     else {
         return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
     };
-    let mut findings = Vec::new();
+    let mut findings = check_filters(manager, cx, network, &overlay_ns);
     for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
         let title = plan.link.alias.clone();
         findings.extend(

@@ -4,17 +4,19 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::with_gc_hint;
 use crate::host::namespaces::orphaned_namespaces;
+use crate::locks::Lock;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::check::check_overlay;
+use crate::managers::overlay::filters::{filter_sources, repair_vxlan_guard};
 use crate::managers::overlay::gossip::broadcast_endpoint;
 use crate::managers::overlay::lazy::{expire_idle_peers, resolve_miss};
 use crate::managers::overlay::limits::{mtu_findings, neighbor_findings};
 use crate::managers::overlay::links::repair_port;
 use crate::managers::overlay::namespace::{
-    drop_idle_namespace, drop_stray_namespaces, prune_neighbors, reconcile_overlay,
+    drop_idle_namespace, drop_stray_namespaces, reconcile_overlay, refresh_segment,
 };
 use crate::managers::overlay::peers::{
-    apply_peer_change, network_of_namespace, repair_peer_entries, resync_after_overrun, update_peers,
+    apply_peer_change, network_of_namespace, overlay_namespace, repair_peer_entries, resync_after_overrun, update_peers,
 };
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
@@ -28,6 +30,15 @@ impl Manager for OverlayManager {
         self.peer_queries.close();
     }
 
+    fn setup(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        if !network.settings.routers.is_empty() {
+            let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+            // A namespace that does not exist yet gets its filter when it is created.
+            overlay_namespace(self, &network.id).iter().for_each(|overlay| filter_sources(self, cx, network, overlay));
+        }
+        Ok(())
+    }
+
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         broadcast_endpoint(cx, network, endpoint, "join");
     }
@@ -35,7 +46,7 @@ impl Manager for OverlayManager {
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         if network.settings.driver.is_overlay() {
             drop_idle_namespace(self, cx, network)?;
-            prune_neighbors(self, cx, network)?;
+            refresh_segment(self, cx, network)?;
         }
         Ok(())
     }
@@ -66,6 +77,7 @@ impl Manager for OverlayManager {
                 repair_peer_entries(self, cx, namespace, &[entry.to_key()], Some(entry))
             }
             KernelEvent::Miss { namespace, target, .. } => resolve_miss(self, cx, namespace, target),
+            KernelEvent::RulesChanged => repair_vxlan_guard(self, cx),
             KernelEvent::OverlayOverrun(namespace) => resync_after_overrun(self, cx, namespace),
             KernelEvent::OverlayLinkGone { namespace, .. } | KernelEvent::OverlayLinkChanged { namespace, .. } => {
                 return Vec::from_iter(
@@ -80,6 +92,7 @@ impl Manager for OverlayManager {
     fn reconcile(&self, cx: &Context) {
         expire_idle_peers(self, cx);
         drop_stray_namespaces(self, cx);
+        repair_vxlan_guard(self, cx);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {

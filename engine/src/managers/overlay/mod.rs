@@ -1,6 +1,8 @@
 //! VXLAN overlays: their namespaces, the endpoints' bridge ports, and the FDB and neighbor entries of remote peers.
 
 pub(crate) mod check;
+mod conflicts;
+mod filters;
 pub(crate) mod gossip;
 mod hooks;
 pub(crate) mod lazy;
@@ -24,6 +26,7 @@ use parking_lot::Mutex;
 use plan::PeerTable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// Owns the overlay namespaces on this host. It is the only writer of their FDB and neighbor entries.
 pub(crate) struct OverlayManager {
@@ -34,12 +37,15 @@ pub(crate) struct OverlayManager {
     tables: Mutex<PeerTables>,
     peer_queries: PeerQueries,
     counters: Mutex<Counters>,
+    /// Held while the rules for the VXLAN ports are computed and installed. Taken before the registry lock.
+    vxlan_guard: Mutex<()>,
+    logged_filter_error: AtomicBool,
 }
 
 impl OverlayManager {
     pub(crate) fn new(underlay: Box<dyn Underlay>, egress: Arc<EgressManager>) -> Self {
-        let (namespaces, tables, peer_queries, counters) = Default::default();
-        Self { underlay, egress, namespaces, tables, peer_queries, counters }
+        let (namespaces, tables, peer_queries, counters, vxlan_guard, logged_filter_error) = Default::default();
+        Self { underlay, egress, namespaces, tables, peer_queries, counters, vxlan_guard, logged_filter_error }
     }
 
     pub(crate) fn counters(&self) -> Counters {

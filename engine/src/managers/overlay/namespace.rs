@@ -4,11 +4,13 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::namespaces::{has_ports, namespace_path, orphaned_namespaces};
 use crate::locks::Lock;
+use crate::managers::overlay::conflicts::{port_in_use_error, vni_in_use_error};
+use crate::managers::overlay::filters::{filter_sources, guard_vxlan_ports};
 use crate::managers::overlay::peers::{overlay_namespace, sync_peers};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use kernel::SandboxPath;
-use model::{ErrorCode, Network};
-use plan::{LinkInfo, LinkKind, LinkPlan, ObservedKind};
+use model::Network;
+use plan::LinkPlan;
 
 /// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
 pub(super) fn overlay_mtu(manager: &OverlayManager, cx: &Context, network: &Network) -> u32 {
@@ -59,6 +61,7 @@ fn create_overlay_namespace(
     let existed = cx.kernel.namespace(&path).is_ok();
     let id = cx.kernel.create_namespace(&path, true).map_err(failed())?;
     let overlay_ns = OverlayNamespace { namespace: SandboxPath { path, id }, mtu };
+    guard_vxlan_ports(manager, cx);
     let result = repair_segment(manager, cx, network, &overlay_ns).and_then(|()| {
         cx.kernel.watch_overlay(&overlay_ns.namespace).map_err(failed())?;
         // Hold the lock until the namespace is registered, so that it misses no peer update.
@@ -101,39 +104,13 @@ fn repair_segment(
         if !ops.is_empty() {
             let result = cx.kernel.apply(&overlay_ns.place(), plan.link.tag, &ops);
             result.map_err(|error| {
-                port_in_use_error(cx, &plan, &error).unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
+                let conflict = port_in_use_error(cx, &plan, &error).or_else(|| vni_in_use_error(cx, &plan, &error));
+                conflict.unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
             })?;
         }
     }
+    filter_sources(manager, cx, network, overlay_ns);
     Ok(())
-}
-
-/// Converts `EADDRINUSE` on a VXLAN interface into an error that names the likely owner of the UDP port.
-fn port_in_use_error(cx: &Context, plan: &LinkPlan, error: &kernel::Error) -> Option<Error> {
-    let LinkKind::Vxlan(vxlan) = &plan.link.kind else { return None };
-    if !error.is_address_in_use() {
-        return None;
-    }
-    let may_use_port = |link: &&LinkInfo| match &link.kind {
-        ObservedKind::Vxlan(other) => other.port == vxlan.port,
-        ObservedKind::Other(kind) => kind == "vxlan" || kind == "geneve",
-        _ => false,
-    };
-    let links = cx.kernel.host_links().unwrap_or_default();
-    let names: Vec<&str> = links.iter().filter(may_use_port).map(|link| link.name.as_str()).collect();
-    let owner = match names.is_empty() {
-        true => format!("another process (see `ss -lunp 'sport = {}'`)", vxlan.port),
-        false => format!("another VXLAN interface ({})", names.join(", ")),
-    };
-    Some(Error::Conflict(
-        ErrorCode::PortInUse,
-        format!(
-            "VXLAN port {port}/udp is already in use by {owner}; hint: create the network with a different port, \
-             for example -o vxlan_port={}",
-            vxlan.port.wrapping_add(1).max(1024),
-            port = vxlan.port,
-        ),
-    ))
 }
 
 /// Unregisters a namespace that was deleted externally, so that the next attach recreates it.
@@ -149,8 +126,8 @@ pub(super) fn unregister_lost_namespace(
     }
 }
 
-/// Removes the overlay bridge's entries for endpoints that are no longer registered.
-pub(super) fn prune_neighbors(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Updates the overlay bridge's entries and filter to match the registered endpoints, if the namespace exists.
+pub(super) fn refresh_segment(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
     if let Some(overlay_ns) =
         overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
@@ -183,7 +160,11 @@ fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Netwo
     }
     manager.tables.lock().lazy.remove_network(&network.id);
     let failed = Error::kernel("remove the namespace of overlay", &network.name);
-    cx.kernel.remove_namespace(&namespace_path(cx, network)).map(|()| true).map_err(failed)
+    cx.kernel.remove_namespace(&namespace_path(cx, network)).map_err(failed)?;
+    if network.settings.driver.is_overlay() {
+        guard_vxlan_ports(manager, cx);
+    }
+    Ok(true)
 }
 
 /// Repairs the namespace, bridge, VXLAN interface and peer entries of an overlay that has local endpoints.
@@ -222,7 +203,9 @@ pub(super) fn drop_stray_namespaces(manager: &OverlayManager, cx: &Context) {
             Some(network) => remove_idle_namespace(manager, cx, &network),
             None => {
                 let failed = Error::kernel("remove namespace", path.display());
-                cx.kernel.remove_namespace(&path).map(|()| true).map_err(failed)
+                let removed = cx.kernel.remove_namespace(&path).map(|()| true).map_err(failed);
+                guard_vxlan_ports(manager, cx);
+                removed
             }
         };
         match removed {

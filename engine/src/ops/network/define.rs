@@ -181,7 +181,7 @@ fn difference(network: &Network, definition: &Resolved, parent: Option<&LinkName
 }
 
 /// Returns the name and effective value of each option that [`difference`] does not compare individually.
-fn option_values(settings: &Settings) -> [(&'static str, String); 14] {
+fn option_values(settings: &Settings) -> [(&'static str, String); 15] {
     // The patterns are exhaustive so that a new setting cannot be left out of the comparison.
     let Settings {
         driver: _,
@@ -196,6 +196,7 @@ fn option_values(settings: &Settings) -> [(&'static str, String); 14] {
         dhcp,
         dhcp_client,
         names,
+        routers,
         default_parent: _,
         broadcast_queue,
     } = settings;
@@ -218,6 +219,7 @@ fn option_values(settings: &Settings) -> [(&'static str, String); 14] {
         ("dhcp_routes", dhcp_client.routes.to_string()),
         ("dhcp_timeout", dhcp_client.timeout.to_string()),
         ("dns", names.to_string()),
+        ("routers", routers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")),
         ("bclim", cutoff.map_or_else(|| "unset".to_owned(), |cutoff| cutoff.to_string())),
         ("bcqueuelen", length.map_or_else(|| "unset".to_owned(), |length| length.to_string())),
     ]

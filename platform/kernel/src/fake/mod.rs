@@ -10,15 +10,16 @@ mod rules;
 mod tests;
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, stream::Publisher,
+    Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use network::{FakeLink, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkTag, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules,
+    Hardware, LinkInfo, LinkTag, Neighbour, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
+    egress::EgressRules,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,6 +45,9 @@ struct State {
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
     masquerades: BTreeMap<LinkName, EgressRules>,
+    vxlan_ports: BTreeSet<u16>,
+    /// The routers of each overlay namespace that has a filter.
+    routers: BTreeMap<u64, BTreeSet<MacAddr>>,
     /// The simulated devices that reply to address probes.
     neighbours: neighbors::Neighbors,
     machines: lan::Machines,
@@ -371,6 +375,38 @@ impl Kernel for FakeKernel {
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
         self.state().masquerades.insert(bridge.clone(), rules.clone());
         Ok(())
+    }
+
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error> {
+        let mut state = self.state();
+        let rules = state.masquerades.get_mut(bridge).ok_or_else(|| Error::refused("update sources", libc::ENOENT))?;
+        rules.sources.retain(|source| !remove.contains(source));
+        rules.sources.extend(add);
+        Ok(())
+    }
+
+    fn delete_stale_flows(&self, _rules: &EgressRules, _active: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
+        let mut state = self.state();
+        match filter {
+            Filter::OverlaySources { overlay, routers } => {
+                let key = state.sandbox(overlay)?;
+                state.routers.insert(key, routers.clone());
+            }
+            Filter::VxlanPorts(ports) => state.vxlan_ports.clone_from(ports),
+        }
+        Ok(())
+    }
+
+    fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
+        let state = self.state();
+        Ok(match filter {
+            Filter::OverlaySources { overlay, routers } => state.routers.get(&state.sandbox(overlay)?) == Some(routers),
+            Filter::VxlanPorts(ports) => state.vxlan_ports == *ports,
+        })
     }
 
     fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {

@@ -15,9 +15,6 @@ const CHAIN: &str = "FORWARD";
 /// Docker's chain for the administrator's rules. On restart, Docker moves the jump to it back to the top of FORWARD.
 const USER: &str = "DOCKER-USER";
 
-/// Docker's chain that drops traffic to its bridges. Jumping to it isolates Docker's networks from the egress bridge.
-const ISOLATION: &str = "DOCKER-ISOLATION-STAGE-2";
-
 /// The iptables command for one address family and one backend (nft or legacy).
 struct Iptables {
     program: String,
@@ -44,7 +41,7 @@ pub(super) fn comment(bridge: &LinkName) -> String {
 }
 
 /// Returns the desired rules for `bridge` in chain order, as iptables arguments.
-fn desired_rules(bridge: &LinkName, isolated: bool) -> Vec<Vec<String>> {
+fn desired_rules(bridge: &LinkName) -> Vec<Vec<String>> {
     let out = ["-i", bridge.as_str(), "!", "-o", bridge.as_str()];
     // DNAT admits connections to published ports.
     let inbound = ["-o", bridge.as_str(), "-m", "conntrack", "--ctstate", "RELATED,ESTABLISHED,DNAT"];
@@ -53,13 +50,7 @@ fn desired_rules(bridge: &LinkName, isolated: bool) -> Vec<Vec<String>> {
         let args = [matches, &["-m", "comment", "--comment", &comment, "-j", target]].concat();
         args.into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
-    let mut rules = Vec::new();
-    if isolated {
-        rules.push(rule(&out, ISOLATION));
-    }
-    rules.push(rule(&out, "ACCEPT"));
-    rules.push(rule(&inbound, "ACCEPT"));
-    rules
+    vec![rule(&out, "ACCEPT"), rule(&inbound, "ACCEPT")]
 }
 
 /// Returns whether the `iptables -S` output shows Docker or a FORWARD chain that drops traffic.
@@ -115,8 +106,7 @@ pub(super) fn missing(bridge: &LinkName, prefixes: &[IpNet], op: &str) -> Result
 
 /// Returns the accept rules for `bridge`, or `None` if the listed ruleset needs none.
 fn required_rules(listing: &str, bridge: &LinkName) -> Option<Vec<Vec<String>>> {
-    let isolated = listing.lines().any(|line| line == format!("-N {ISOLATION}"));
-    needs_accept_rules(listing).then(|| desired_rules(bridge, isolated))
+    needs_accept_rules(listing).then(|| desired_rules(bridge))
 }
 
 /// Removes the accept rules for `bridge` from every address family and backend.
@@ -210,7 +200,7 @@ mod tests {
     #[test]
     fn accept_rules_may_follow_foreign_rules_but_not_precede_docker_user() {
         let bridge: LinkName = "gw".parse().unwrap();
-        let rules = desired_rules(&bridge, false);
+        let rules = desired_rules(&bridge);
         let line = |rule: &Vec<String>| {
             let quoted = |word: &String| if word.contains(' ') { format!("\"{word}\"") } else { word.clone() };
             format!("-A FORWARD {}\n", rule.iter().map(quoted).collect::<Vec<_>>().join(" "))
@@ -231,7 +221,7 @@ mod tests {
     fn listed_rule_splits_into_original_arguments() {
         let rule = "-A FORWARD -i gw ! -o gw -m comment --comment \"trunkline gw\" -j ACCEPT";
         let bridge = "gw".parse().unwrap();
-        assert_eq!(split_args(rule)[2..], desired_rules(&bridge, false)[0]);
+        assert_eq!(split_args(rule)[2..], desired_rules(&bridge)[0]);
         assert_eq!(managed_rules(rule, &bridge), [rule]);
         assert!(managed_rules(rule, &"g".parse().unwrap()).is_empty());
     }

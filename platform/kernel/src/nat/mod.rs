@@ -6,45 +6,49 @@
 //! per network rather than per attach.
 
 mod firewalld;
+pub(crate) mod flows;
 pub(crate) mod foreign;
 mod forwarding;
 pub(crate) mod iptables;
+mod links;
 mod nft;
 mod program;
 mod ruleset;
+mod translate;
+
+pub(crate) use links::HostLinks;
+pub(crate) use ruleset::{PAIRS4, PAIRS6, table};
 
 use crate::{EgressStatus, Error};
-use forwarding::Guarded;
 use model::LinkName;
-use plan::{LinkInfo, egress::EgressRules};
+use plan::egress::EgressRules;
 use ruleset::Ruleset;
 
-fn ruleset<'a>(bridge: &'a LinkName, rules: &'a EgressRules, links: &'a [LinkInfo]) -> Ruleset<'a> {
-    let uplinks = forwarding::uplinks(links, bridge.as_str());
-    Ruleset { bridge, rules, guarded: Guarded::current(), uplinks }
+fn ruleset<'a>(bridge: &'a LinkName, rules: &'a EgressRules, host: &'a HostLinks) -> Ruleset<'a> {
+    Ruleset { bridge, rules, guarded: forwarding::guarded(rules), host }
 }
 
 /// Configures NAT and forwarding for `bridge` in the calling thread's namespace, whose links are `links`.
-pub(crate) fn masquerade(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]) -> Result<(), Error> {
+pub(crate) fn masquerade(bridge: &LinkName, rules: &EgressRules, links: &HostLinks) -> Result<(), Error> {
     let (op, prefixes) = (format!("configure NAT for {bridge}"), &rules.prefixes);
+    // Forwarding must be enabled only while the rules that restrict it are loaded.
+    forwarding::restore(rules, &op)?;
     ruleset(bridge, rules, links).load(&op)?;
-    // Enable forwarding only after the rules that restrict it are loaded.
-    forwarding::enable(prefixes, links, &op)?;
+    forwarding::enable(rules, &op)?;
     iptables::install(bridge, prefixes, &op)?;
     foreign::install(bridge, prefixes, &op)
 }
 
 /// Reports how the host differs from the state that [`masquerade`] configures. Changes nothing.
-pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]) -> Result<EgressStatus, Error> {
+pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &HostLinks) -> Result<EgressStatus, Error> {
     let (op, prefixes) = (format!("inspect egress rules for {bridge}"), &rules.prefixes);
     let (ruleset, table) = (ruleset(bridge, rules, links), ruleset::table(bridge));
-    let up_to_date = match program::run("nft", &["-j", "list", "table", "inet", &table], "", &op) {
+    let listed = match program::run("nft", &["-j", "list", "table", "inet", &table], "", &op) {
         // The table does not exist.
-        Err(Error::Program { .. }) if program::exists("nft") => false,
-        listed => serde_json::from_str(&listed?).is_ok_and(|listed| ruleset.matches(&listed)),
+        Err(Error::Program { .. }) if program::exists("nft") => serde_json::Value::Null,
+        listed => serde_json::from_str(&listed?).unwrap_or_default(),
     };
-    let mut missing: Vec<String> = forwarding::missing(prefixes, links).collect();
-    missing.extend((!up_to_date).then(|| format!("nftables table inet {table}")));
+    let mut missing: Vec<String> = forwarding::missing(rules).chain(ruleset.missing(&listed)).collect();
     missing.extend(iptables::missing(bridge, prefixes, &op)?);
     let (lacking, refused) = foreign::examine(bridge, prefixes, &op)?;
     missing.extend(lacking);
@@ -55,7 +59,7 @@ pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &[LinkInfo]
 pub(crate) fn unmasquerade(bridge: &LinkName) -> Result<(), Error> {
     let op = format!("remove NAT for {bridge}");
     // Disable forwarding before removing the rules that restrict it.
-    forwarding::restore(&op)?;
+    forwarding::restore(&EgressRules::default(), &op)?;
     match nft::apply(ruleset::delete_tables(bridge), &op) {
         // Without `nft` there is normally no table, and an attach that failed for that reason must still roll back.
         Err(error) if !program::exists("nft") => {

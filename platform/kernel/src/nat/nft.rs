@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 pub(super) type Command = NfCmd<'static>;
 pub(super) type Expression = expr::Expression<'static>;
 pub(super) type Statement = stmt::Statement<'static>;
+pub(super) type Rule = Vec<Statement>;
 
 pub(super) const ACCEPT: Statement = Statement::Accept(None);
 pub(super) const DROP: Statement = Statement::Drop(None);
@@ -125,4 +126,26 @@ pub(super) fn ct_dnat() -> Statement {
 
 pub(super) fn jump(chain: &'static str) -> Statement {
     Statement::Jump(JumpTarget { target: chain.into() })
+}
+
+/// Builds an anonymous set. Returns `None` if there are no elements, because nft rejects an empty one.
+pub(super) fn nonempty_set(elements: impl Iterator<Item = Expression>) -> Option<Expression> {
+    let mut elements = elements.peekable();
+    elements.peek().is_some().then(|| set(elements))
+}
+
+pub(super) fn is_loopback(address: Expression) -> Statement {
+    eq(address, prefix("127.0.0.0", 8))
+}
+
+pub(super) fn nfproto(family: &str) -> Statement {
+    eq(meta(MetaKey::Nfproto), value(family))
+}
+
+/// Yields the nft keyword of each address family in `prefixes`, with the set of the prefixes in that family.
+pub(super) fn families(prefixes: &[IpNet]) -> impl Iterator<Item = (&'static str, Expression)> {
+    [(true, "ip"), (false, "ip6")].into_iter().filter_map(|(v4, family)| {
+        let subnets = prefixes.iter().filter(|prefix| prefix.addr().is_ipv4() == v4);
+        Some((family, nonempty_set(subnets.map(subnet))?))
+    })
 }

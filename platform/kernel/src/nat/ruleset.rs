@@ -1,39 +1,43 @@
 //! The nftables table that filters and masquerades an egress bridge's traffic.
 
 use super::{
-    forwarding::Guarded,
+    links::{HostLinks, OPEN_BRIDGES, ROUTED, UPLINKS},
     nft::{
-        self, ACCEPT, Command, DROP, Expression, MASQUERADE, RETURN, Statement, and, concat, ct, ct_dnat,
-        ct_established, ct_flags, eq, fib, field, iifname, jump, meta, ne, oifname, one_of, port, port_range, prefix,
-        set, subnet, value,
+        self, ACCEPT, Command, DROP, Expression, RETURN, Rule, Statement, and, concat, ct, ct_dnat, ct_established,
+        ct_flags, eq, families, fib, field, iifname, is_loopback, jump, meta, ne, nfproto, nonempty_set, oifname,
+        one_of, port, prefix, set, value,
     },
-    program,
+    program, translate,
 };
 use crate::Error;
 use model::LinkName;
 use nftables::{
     expr::{BinaryOperation, CTDir, FibFlag, FibResult, MetaKey, NamedExpression, RT, RTKey, TcpOption},
     schema::{self, NfListObject as Object, SetType, SetTypeValue},
-    stmt::{Mangle, NAT, NATFamily, Reject, RejectType},
+    stmt::{Mangle, Reject, RejectType},
     types::{NfChainPolicy, NfChainType, NfFamily, NfHook, RejectCode},
 };
-use plan::egress::{EgressRules, Publication};
+use plan::{Neighbour, SysctlFamily, egress::EgressRules, overlay::GATEWAY_PORT_PREFIX};
 use serde::Serialize;
 use serde_json::Value;
 use std::{
+    borrow::Cow,
     collections::BTreeSet,
     fmt::Write,
     hash::{DefaultHasher, Hash, Hasher},
-    net::{Ipv4Addr, Ipv6Addr},
-    ops::RangeInclusive,
 };
+
+/// The set of allowed sources of type `ether_addr . ipv4_addr`. Each overlay has such a set too.
+pub(crate) const PAIRS4: &str = "pairs4";
+/// The set of allowed sources of type `ipv6_addr . ether_addr`.
+pub(crate) const PAIRS6: &str = "pairs6";
 
 /// Lets the sender fail immediately instead of timing out. Requires the `nft_reject_inet` kernel module.
 const REJECT: Statement =
     Statement::Reject(Some(Reject { _type: Some(RejectType::ICMPX), expr: Some(RejectCode::AdminProhibited) }));
 
 /// Returns the table name for `bridge`. Bridge names that are not valid nft identifiers are hex-encoded.
-pub(super) fn table(bridge: &LinkName) -> String {
+pub(crate) fn table(bridge: &LinkName) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let name = bridge.as_str();
     if name.bytes().all(plain) {
@@ -61,12 +65,10 @@ pub(super) fn delete_tables(bridge: &LinkName) -> Vec<Command> {
 pub(super) struct Ruleset<'a> {
     pub(super) bridge: &'a LinkName,
     pub(super) rules: &'a EgressRules,
-    pub(super) guarded: Guarded,
-    /// The links between which traffic is blocked while forwarding is enabled only for the bridge.
-    pub(super) uplinks: Vec<&'a str>,
+    /// The address families in which forwarding is enabled only for the bridge.
+    pub(super) guarded: Vec<SysctlFamily>,
+    pub(super) host: &'a HostLinks,
 }
-
-type Rule = Vec<Statement>;
 
 #[derive(Serialize)]
 struct Chain {
@@ -76,30 +78,27 @@ struct Chain {
     rules: Vec<Rule>,
 }
 
-/// Returns the longest part of the default ephemeral port range (net.ipv4.ip_local_port_range) without a `closed` port.
-fn ephemeral_ports(closed: &BTreeSet<u16>) -> RangeInclusive<u16> {
-    const DEFAULT: RangeInclusive<u16> = 32768..=60999;
-    let ends = closed.range(DEFAULT).copied().chain([DEFAULT.end() + 1]);
-    let free = ends.scan(*DEFAULT.start(), |start, end| Some(std::mem::replace(start, end + 1)..=end - 1));
-    free.max_by_key(ExactSizeIterator::len).unwrap_or(DEFAULT)
-}
-
-/// Builds an anonymous set. Returns `None` if there are no elements, because nft rejects an empty one.
-fn nonempty_set(elements: impl Iterator<Item = Expression>) -> Option<Expression> {
-    let mut elements = elements.peekable();
-    elements.peek().is_some().then(|| set(elements))
-}
-
-fn is_loopback(address: Expression) -> Statement {
-    eq(address, prefix("127.0.0.0", 8))
-}
-
 fn tcp_or_udp() -> Statement {
     one_of(meta(MetaKey::L4proto), &["tcp", "udp"])
 }
 
-fn nfproto(family: &str) -> Statement {
-    eq(meta(MetaKey::Nfproto), value(family))
+/// Returns the key and the set with which to check that `address` belongs to the sender of a frame.
+fn sender_pair(family: &str, address: Expression) -> (Expression, Expression) {
+    match family {
+        "ip" => (concat(field("ether", "saddr"), address), set_named(PAIRS4)),
+        _ => (concat(address, field("ether", "saddr")), set_named(PAIRS6)),
+    }
+}
+
+fn set_named(name: &str) -> Expression {
+    value(format!("@{name}"))
+}
+
+/// Parses an element of either set of sources in the output of `nft -j`.
+fn read_source(element: &Value) -> Option<Neighbour> {
+    let parts = || element.get("concat").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    let address = parts().find_map(|part| part.parse().ok())?;
+    Some(Neighbour { address, mac: parts().find_map(|part| part.parse().ok())? })
 }
 
 /// Builds a rule that clamps the MSS of TCP SYN packets matching `condition` to the route's MTU.
@@ -124,8 +123,8 @@ fn sort_flags(json: &mut Value) {
 }
 
 impl Ruleset<'_> {
-    /// Returns a hash of the rules, which is stored as each rule's comment to detect stale and foreign rules. Uplinks
-    /// are not hashed, because extra set elements are harmless.
+    /// Returns a hash of the rules, which is stored as each rule's comment to detect stale and foreign rules. The
+    /// elements of named sets are not hashed, because they change independently.
     fn fingerprint(&self) -> String {
         let mut chains = serde_json::to_value(self.chains(&REJECT)).unwrap_or_default();
         sort_flags(&mut chains);
@@ -134,42 +133,72 @@ impl Ruleset<'_> {
         format!("rules {:016x}", hasher.finish())
     }
 
-    /// Returns whether the output of `nft -j list table` has exactly these rules and at least these uplinks.
-    pub(super) fn matches(&self, listed: &Value) -> bool {
+    /// Describes what the output of `nft -j list table` lacks, or returns `None` if the table is up to date.
+    pub(super) fn missing(&self, listed: &Value) -> Option<String> {
         let items = || listed.get("nftables").and_then(Value::as_array).into_iter().flatten();
-        let fingerprint = self.fingerprint();
-        let current = |rule: &&Value| rule.get("comment").and_then(Value::as_str) == Some(&fingerprint);
-        let rules: Vec<_> = items().filter_map(|item| item.get("rule")).collect();
-        let expected = self.chains(&REJECT).iter().map(|chain| chain.rules.len()).sum::<usize>();
-        let elements = items().filter_map(|item| item.get("set")?.get("elem")?.as_array()).flatten();
-        let uplinks: Vec<_> = elements.filter_map(Value::as_str).collect();
-        rules.len() == expected && rules.iter().all(current) && self.uplinks.iter().all(|link| uplinks.contains(link))
+        let elements = |name: &'static str| {
+            let sets = items().filter_map(|item| item.get("set")).filter(move |set| set["name"] == name);
+            sets.filter_map(|set| set.get("elem")?.as_array()).flatten()
+        };
+        let (table, fingerprint) = (table(self.bridge), self.fingerprint());
+        let comments: Vec<_> =
+            items().filter_map(|item| item.get("rule")).map(|rule| rule["comment"].as_str()).collect();
+        let count = self.chains(&REJECT).iter().map(|chain| chain.rules.len()).sum();
+        let sources: BTreeSet<_> = elements(PAIRS4).chain(elements(PAIRS6)).filter_map(read_source).collect();
+        if comments != vec![Some(fingerprint.as_str()); count] || sources != self.rules.sources {
+            return Some(format!("nftables table inet {table}"));
+        }
+        self.host.sets(self.bridge.as_str()).into_iter().find_map(|(set, links)| {
+            let mut required = links.into_iter().filter(|link| self.host.is_configured(link));
+            let link = required.find(|link| !elements(set).any(|element| *element == link.name))?;
+            Some(format!("entry for interface {} in nftables table inet {table}", link.name))
+        })
     }
 
     /// Creates or replaces the table. Falls back to dropping denied packets if the kernel cannot reject them.
     pub(super) fn load(&self, op: &str) -> Result<(), Error> {
         nft::apply(self.commands(&REJECT), op).or_else(|_| nft::apply(self.commands(&DROP), op))?;
-        // Add the uplinks whose names cannot be expressed in JSON.
-        for link in self.uplinks.iter().filter(|link| nft::is_reserved(link)) {
-            let command = format!("add element inet {} uplinks {{ \"{}\" }}\n", table(self.bridge), nft::escape(link));
-            program::run("nft", &["-f", "-"], &command, op)?;
+        // Add the interfaces whose names cannot be expressed in JSON.
+        for (set, links) in self.host.sets(self.bridge.as_str()) {
+            for link in links.iter().filter(|link| nft::is_reserved(&link.name)) {
+                let (table, name) = (table(self.bridge), nft::escape(&link.name));
+                program::run("nft", &["-f", "-"], &format!("add element inet {table} {set} {{ \"{name}\" }}\n"), op)?;
+            }
         }
         Ok(())
     }
 
+    /// Builds the named sets of interfaces and source addresses.
+    fn sets(&self) -> Vec<Object<'static>> {
+        let named = |name: &'static str, set_type, elements: Vec<Expression>| {
+            let (family, table, elem) = (NfFamily::INet, table(self.bridge).into(), elements.into());
+            let elem = Some(elem).filter(|elem: &Cow<'_, [_]>| !elem.is_empty());
+            Object::Set(Box::new(schema::Set {
+                family,
+                table,
+                name: name.into(),
+                set_type,
+                elem,
+                ..Default::default()
+            }))
+        };
+        let links = self.host.sets(self.bridge.as_str()).map(|(name, links)| {
+            let names = links.iter().filter(|link| !nft::is_reserved(&link.name)).map(|link| nft::escape(&link.name));
+            named(name, SetTypeValue::Single(SetType::Ifname), names.map(value).collect())
+        });
+        let pair = |first, second| SetTypeValue::Concatenated(vec![first, second].into());
+        let sources = |v4: bool| self.rules.sources.iter().filter(move |source| source.address.is_ipv4() == v4);
+        let v4 = sources(true).map(|source| concat(value(source.mac), value(source.address))).collect();
+        let v6 = sources(false).map(|source| concat(value(source.address), value(source.mac))).collect();
+        let mut sets = Vec::from(links);
+        sets.push(named(PAIRS4, pair(SetType::EtherAddr, SetType::Ipv4Addr), v4));
+        sets.push(named(PAIRS6, pair(SetType::Ipv6Addr, SetType::EtherAddr), v6));
+        sets
+    }
+
     fn commands(&self, deny: &Statement) -> Vec<Command> {
         let (family, table, fingerprint) = (NfFamily::INet, table(self.bridge), self.fingerprint());
-        let uplinks = self.uplinks.iter().filter(|link| !nft::is_reserved(link));
-        let uplinks: Vec<_> = uplinks.map(|link| value(nft::escape(link))).collect();
-        let uplinks = schema::Set {
-            family,
-            table: table.clone().into(),
-            name: "uplinks".into(),
-            set_type: SetTypeValue::Single(SetType::Ifname),
-            elem: (!uplinks.is_empty()).then(|| uplinks.into()),
-            ..Default::default()
-        };
-        let mut objects = vec![table_object(self.bridge, family), Object::Set(Box::new(uplinks))];
+        let mut objects = [vec![table_object(self.bridge, family)], self.sets()].concat();
         for Chain { name, base, rules } in self.chains(deny) {
             objects.push(Object::Chain(schema::Chain {
                 family,
@@ -207,17 +236,20 @@ impl Ruleset<'_> {
             vec![tcp_or_udp(), eq(field("th", "dport"), port(53)), ACCEPT],
             vec![deny.clone()],
         ];
+        // A frame for an address that IEEE 802.1D reserves bypasses the bridge and arrives on the port itself
+        // (net/bridge/br_input.c, `br_handle_frame`).
+        let from_port = vec![eq(meta(MetaKey::Iifname), value(format!("{GATEWAY_PORT_PREFIX}*"))), DROP];
         let mut chains = vec![
-            regular("sender", self.anti_spoof()),
+            regular("sender", anti_spoof()),
             regular("error", self.icmp_errors()),
             regular("to_host", to_host),
             regular("outward", self.outbound(deny)),
-            // Validate sources before conntrack (priority -200) can match a spoofed packet to an existing flow.
-            filter("senders", NfHook::Prerouting, -300, from_bridge("sender")),
+            // Validate sources before a spoofed packet can join another container's fragments (priority -400) or flow.
+            filter("senders", NfHook::Prerouting, -450, [from_bridge("sender"), vec![from_port]].concat()),
             filter("tracked", NfHook::Prerouting, -150, self.after_conntrack()),
             filter("input", NfHook::Input, 0, from_bridge("to_host")),
             filter("forward", NfHook::Forward, 0, self.forward()),
-            nat("postrouting", NfHook::Postrouting, 100, self.masquerade()),
+            nat("postrouting", NfHook::Postrouting, 100, translate::masquerade(self.bridge, self.rules)),
         ];
         if !self.rules.published.is_empty() {
             let translate = vec![eq(fib(&[FibFlag::Daddr], FibResult::Type), value("local")), jump("published")];
@@ -229,7 +261,7 @@ impl Ruleset<'_> {
                 translate.clone(),
             ];
             chains.extend([
-                regular("published", self.published()),
+                regular("published", translate::published(self.rules)),
                 nat("from_others", NfHook::Prerouting, -100, from_others),
                 nat("from_host", NfHook::Output, -100, vec![translate]),
             ]);
@@ -252,11 +284,14 @@ impl Ruleset<'_> {
         // Enabling egress must not turn the host into a router: traffic from an uplink may reach only published ports,
         // even on links added later. Container and VM bridges keep their egress, because Docker may start while the
         // daemon is not running.
-        let families = [self.guarded.v4.then_some("ipv4"), self.guarded.v6.then_some("ipv6")];
-        for family in families.into_iter().flatten() {
-            let from_uplink = |rest: &[Statement]| [&[nfproto(family), iifname("@uplinks")], rest].concat();
+        if self.guarded.contains(&SysctlFamily::Ipv4) {
+            rules.push(vec![nfproto("ipv4"), eq(meta(MetaKey::Iifname), set_named(ROUTED)), ACCEPT]);
+        }
+        for family in &self.guarded {
+            let condition = [nfproto(&family.to_string()), eq(meta(MetaKey::Iifname), set_named(UPLINKS))];
+            let from_uplink = |rest: &[Statement]| [&condition, rest].concat();
             rules.extend([
-                from_uplink(&[oifname("@uplinks"), DROP]),
+                from_uplink(&[eq(meta(MetaKey::Oifname), set_named(UPLINKS)), DROP]),
                 from_uplink(&[ct_established(), ACCEPT]),
                 from_uplink(&[ct_dnat(), ACCEPT]),
                 from_uplink(&[DROP]),
@@ -275,7 +310,7 @@ impl Ruleset<'_> {
             vec![iifname(bridge), one_of(field("icmpv6", "type"), &v6), jump("error")],
         ];
         // A container may use its overlay address on this bridge only to reply from a published port.
-        for (family, subnets) in self.families() {
+        for (family, subnets) in families(&self.rules.prefixes) {
             let mut rule = vec![iifname(bridge), ct_flags("state", &["new"]), ne(field(family, "saddr"), subnets)];
             if family == "ip6" {
                 rule.push(ne(field(family, "saddr"), set([value("::"), prefix("fe80::", 10)])));
@@ -286,114 +321,20 @@ impl Ruleset<'_> {
         rules
     }
 
-    /// Builds the DNAT rules for published ports.
-    fn published(&self) -> Vec<Rule> {
-        let mut rules = Vec::new();
-        for Publication { ports, to } in &self.rules.published {
-            for to in to.iter().filter(|to| ports.address.is_none_or(|address| address.is_ipv4() == to.is_ipv4())) {
-                let (header, version, family) =
-                    if to.is_ipv4() { ("ip", "ipv4", NATFamily::IP) } else { ("ip6", "ipv6", NATFamily::IP6) };
-                let destination = match ports.address {
-                    Some(address) => eq(field(header, "daddr"), value(address)),
-                    None => nfproto(version),
-                };
-                let rule = |host_port, port| {
-                    let dport = eq(field(&ports.protocol.to_string(), "dport"), host_port);
-                    let nat = NAT { addr: Some(value(to)), family: Some(family), port, flags: None };
-                    vec![destination.clone(), dport, Statement::DNAT(Some(nat))]
-                };
-                if ports.host == ports.endpoint {
-                    // DNAT without a port preserves the destination port, so one rule covers the range.
-                    rules.push(rule(port_range(ports.host_ports()), None));
-                    continue;
-                }
-                for (host, endpoint) in ports.host_ports().zip(ports.endpoint..) {
-                    rules.push(rule(port(host), Some(port(endpoint))));
-                }
-            }
-        }
-        rules
-    }
-
-    /// Yields the nft keyword of each address family in use, with the set of the bridge's subnets in that family.
-    fn families(&self) -> impl Iterator<Item = (&'static str, Expression)> {
-        [(true, "ip"), (false, "ip6")].into_iter().filter_map(|(v4, family)| {
-            let subnets = self.rules.prefixes.iter().filter(|prefix| prefix.addr().is_ipv4() == v4);
-            Some((family, nonempty_set(subnets.map(subnet))?))
-        })
-    }
-
-    /// Builds the source NAT rules.
-    ///
-    /// Source ports are mapped into the ephemeral range. Otherwise a container could send from the VXLAN port or from
-    /// another container's published port, and conntrack would deliver that port's traffic to it as replies.
-    fn masquerade(&self) -> Vec<Rule> {
-        let bridge = self.bridge.as_str();
-        let port = Some(port_range(ephemeral_ports(&self.rules.closed_ports)));
-        let remap = Statement::Masquerade(Some(NAT { addr: None, family: None, port, flags: None }));
-        let leaving = ne(meta(MetaKey::Oifname), value(nft::escape(bridge)));
-        let mut rules = Vec::new();
-        for (family, subnets) in self.families() {
-            let source = eq(field(family, "saddr"), subnets);
-            rules.push(vec![source.clone(), leaving.clone(), tcp_or_udp(), remap.clone()]);
-            rules.push(vec![source, leaving.clone(), MASQUERADE]);
-        }
-        // Hairpin NAT: a container would otherwise reply directly to a client on the same bridge, which port isolation
-        // blocks.
-        for (family, subnets) in self.families().filter(|_| !self.rules.published.is_empty()) {
-            if family == "ip" {
-                rules.push(vec![is_loopback(field(family, "saddr")), oifname(bridge), MASQUERADE]);
-            }
-            rules.push(vec![eq(field(family, "saddr"), subnets), oifname(bridge), ct_dnat(), MASQUERADE]);
-        }
-        rules
-    }
-
-    /// Builds the source address checks. The source must be routed through the bridge. A source in the bridge's subnets
-    /// must also match the MAC address derived from it (`plan::overlay`), which the bridge ports enforce.
-    fn anti_spoof(&self) -> Vec<Rule> {
-        let no_reverse_path = eq(fib(&[FibFlag::Saddr, FibFlag::Iif], FibResult::Oif), Expression::Boolean(false));
-        let mut rules = vec![
-            // `route_localnet` disables these two kernel checks on the bridge. Replies to the host's loopback clients
-            // pass, because they are still addressed to the bridge at this point.
-            vec![is_loopback(field("ip", "saddr")), DROP],
-            vec![is_loopback(field("ip", "daddr")), DROP],
-            vec![nfproto("ipv4"), no_reverse_path.clone(), DROP],
-            // Duplicate address detection uses the unspecified source address (RFC 4862 section 5.4.2).
-            vec![ne(field("ip6", "saddr"), value("::")), no_reverse_path, DROP],
-        ];
-        let v4 = self.rules.prefixes.iter().filter(|prefix| prefix.addr().is_ipv4());
-        let host_bits = v4.map(|prefix| 32 - u32::from(prefix.prefix_len())).max().unwrap_or_default();
-        // nftables can compare two packet fields only against a set of pairs, so compare four bits at a time.
-        for (family, subnets) in self.families() {
-            for shift in (0..host_bits).step_by(4) {
-                let mac = |bits: u32| {
-                    let [a, b, c, d] = (bits << shift).to_be_bytes();
-                    value(format!("00:00:{a:02x}:{b:02x}:{c:02x}:{d:02x}"))
-                };
-                let address = |bits: u32| match family {
-                    "ip" => value(Ipv4Addr::from(bits << shift)),
-                    _ => value(Ipv6Addr::from(u128::from(bits << shift))),
-                };
-                let actual = concat(and(field("ether", "saddr"), mac(15)), and(field(family, "saddr"), address(15)));
-                let valid = set((0..16).map(|bits| concat(mac(bits), address(bits))));
-                rules.push(vec![eq(field(family, "saddr"), subnets.clone()), ne(actual, valid), DROP]);
-            }
-        }
-        rules
-    }
-
-    /// Builds the rules that drop ICMP errors unrelated to a container's flow. Such errors could change the path MTUs
-    /// of the host and its peers.
+    /// Builds the rules that drop ICMP errors about any flow but the sender's own. Such errors could end the flows of
+    /// other containers, or change the path MTUs of the host and its peers.
     fn icmp_errors(&self) -> Vec<Rule> {
-        let related = self.families().flat_map(|(family, subnets)| {
-            [CTDir::Original, CTDir::Reply]
-                .map(|dir| vec![eq(ct(Some(dir), &format!("{family} saddr")), subnets.clone()), RETURN])
+        let related = families(&self.rules.prefixes).flat_map(|(family, _)| {
+            [CTDir::Original, CTDir::Reply].map(|dir| {
+                let (key, allowed) = sender_pair(family, ct(Some(dir), &format!("{family} saddr")));
+                vec![eq(key, allowed), RETURN]
+            })
         });
         related.chain([vec![DROP]]).collect()
     }
 
-    /// Builds the rules for forwarded container traffic, which must not reach the cluster's ports and servers.
+    /// Builds the rules for forwarded container traffic, which must not reach the cluster's ports and servers, or the
+    /// unpublished ports of other containers.
     fn outbound(&self, deny: &Statement) -> Vec<Rule> {
         let dport = || field("th", "dport");
         let ports = nonempty_set(self.rules.closed_ports.iter().copied().map(port)).map(|ports| eq(dport(), ports));
@@ -405,9 +346,33 @@ impl Ruleset<'_> {
         let closed = [ports, servers(true, "ip"), servers(false, "ip6")].into_iter().flatten();
         let mut rules: Vec<_> = closed.map(|destination| vec![tcp_or_udp(), destination, deny.clone()]).collect();
         rules.extend([vec![ct_established(), ACCEPT], vec![ct_dnat(), ACCEPT]]);
-        rules.extend([vec![oifname(self.bridge.as_str()), DROP], vec![ACCEPT]]);
+        rules.push(vec![oifname(self.bridge.as_str()), DROP]);
+        // The accept rules in other firewalls bypass those with which Docker and Podman isolate their own bridges.
+        let to_bridge = eq(meta(MetaKey::Oifkind), value("bridge"));
+        rules
+            .extend([vec![to_bridge, ne(meta(MetaKey::Oifname), set_named(OPEN_BRIDGES)), deny.clone()], vec![ACCEPT]]);
         rules
     }
+}
+
+/// Builds the source address checks. The source must be routed through the bridge, and must belong to the sender's MAC
+/// address, to which its bridge port is locked.
+fn anti_spoof() -> Vec<Rule> {
+    let no_reverse_path = eq(fib(&[FibFlag::Saddr, FibFlag::Iif], FibResult::Oif), Expression::Boolean(false));
+    let is_foreign = |family| {
+        let (key, allowed) = sender_pair(family, field(family, "saddr"));
+        ne(key, allowed)
+    };
+    vec![
+        // `route_localnet` disables the kernel's check on the bridge. Replies to the host's loopback clients pass,
+        // because they are still addressed to the bridge at this point.
+        vec![is_loopback(field("ip", "daddr")), DROP],
+        // Duplicate address detection uses the unspecified source address (RFC 4862 section 5.4.2).
+        vec![eq(field("ip6", "saddr"), set([value("::"), prefix("fe80::", 10)])), RETURN],
+        vec![is_foreign("ip"), DROP],
+        vec![is_foreign("ip6"), DROP],
+        vec![no_reverse_path, DROP],
+    ]
 }
 
 #[cfg(test)]
@@ -426,59 +391,20 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_ports_exclude_cluster_ports() {
-        assert_eq!(ephemeral_ports(&[4789, 7946].into()), 32768..=60999);
-        assert_eq!(ephemeral_ports(&[32768, 60999].into()), 32769..=60998);
-        assert_eq!(ephemeral_ports(&[40000, 40001].into()), 40002..=60999);
-        assert_eq!(ephemeral_ports(&[50000].into()), 32768..=49999);
-    }
-
-    #[test]
-    fn published_ports_become_dnat_rules() {
-        let (v4, v6) = ((NATFamily::IP, "172.31.0.5"), (NATFamily::IP6, "fd00::ac1f:5"));
-        let to = vec![v4.1.parse().unwrap(), v6.1.parse().unwrap()];
-        let publication = |text: &str| Publication { ports: text.parse().unwrap(), to: to.clone() };
-        let texts = ["8080:80", "192.0.2.1:53:53/udp", "7000-7001:9000-9001"];
-        let rules = EgressRules { published: texts.map(publication).to_vec(), ..EgressRules::default() };
-        let gw = "gw".parse().unwrap();
-        let of = |rules| Ruleset { bridge: &gw, rules, guarded: Guarded { v4: false, v6: false }, uplinks: vec![] };
-        let dnat = |(family, to): (_, &str), port| {
-            Statement::DNAT(Some(NAT { addr: Some(value(to)), family: Some(family), port, flags: None }))
-        };
-        let tcp = |version, host, to, endpoint| {
-            vec![nfproto(version), eq(field("tcp", "dport"), port(host)), dnat(to, Some(port(endpoint)))]
-        };
-        let expected = [
-            tcp("ipv4", 8080, v4, 80),
-            tcp("ipv6", 8080, v6, 80),
-            vec![
-                eq(field("ip", "daddr"), value("192.0.2.1")),
-                eq(field("udp", "dport"), port_range(53..=53)),
-                dnat(v4, None),
-            ],
-            tcp("ipv4", 7000, v4, 9000),
-            tcp("ipv4", 7001, v4, 9001),
-            tcp("ipv6", 7000, v6, 9000),
-            tcp("ipv6", 7001, v6, 9001),
-        ];
-        assert_eq!(of(&rules).published(), expected);
-        assert!(!json(&of(&EgressRules::default())).contains(r#"{"dnat":"#));
-    }
-
-    #[test]
     fn rules_and_fingerprint_reflect_inputs() {
         let rules = EgressRules {
             prefixes: ["172.31.0.1/20", "10.0.0.0/24", "fd00::/64"].map(|text| text.parse().unwrap()).to_vec(),
             closed_ports: [4789, 7946].into(),
             closed_servers: ["192.0.2.5:2379", "[fd00::5]:2379"].map(|text| text.parse().unwrap()).into(),
-            published: Vec::new(),
+            ..EgressRules::default()
         };
         let gw = "gw".parse().unwrap();
-        let of = |rules, v4, uplinks| Ruleset { bridge: &gw, rules, guarded: Guarded { v4, v6: false }, uplinks };
-        let all = of(&rules, true, vec!["eth0"]);
+        let host = HostLinks::default();
+        let of = |rules, guarded| Ruleset { bridge: &gw, rules, guarded, host: &host };
+        let all = of(&rules, vec![SysctlFamily::Ipv4]);
         let actual: Vec<_> = all.chains(&REJECT).into_iter().flat_map(|chain| chain.rules).collect();
         let masquerade = |family, subnets| {
-            vec![eq(field(family, "saddr"), subnets), ne(meta(MetaKey::Oifname), value("gw")), MASQUERADE]
+            vec![eq(field(family, "saddr"), subnets), ne(meta(MetaKey::Oifname), value("gw")), nft::MASQUERADE]
         };
         let reject = |key, values| vec![tcp_or_udp(), eq(key, values), REJECT];
         let server = |family, address: &str| {
@@ -494,13 +420,14 @@ mod tests {
         ] {
             assert!(actual.contains(&rule), "missing {rule:?}");
         }
-        assert!(json(&all).contains(r#""elem":["eth0"]"#));
-        assert!(!actual.concat().contains(&nfproto("ipv6")));
+        assert!(!json(&all).contains(r#"{"dnat":"#) && !actual.concat().contains(&nfproto("ipv6")));
+        let source = Neighbour { address: [172, 31, 0, 2].into(), mac: model::MacAddr([2, 0x42, 172, 31, 0, 2]) };
+        let with_source = EgressRules { sources: [source].into(), ..rules.clone() };
         // Repeat to detect a dependence on hash set order.
         for _ in 0..16 {
-            assert_eq!(all.fingerprint(), of(&rules, true, vec!["eth1"]).fingerprint());
+            assert_eq!(all.fingerprint(), of(&with_source, vec![SysctlFamily::Ipv4]).fingerprint());
         }
-        assert_ne!(all.fingerprint(), of(&rules, false, vec!["eth0"]).fingerprint());
-        assert_ne!(all.fingerprint(), of(&EgressRules::default(), true, vec!["eth0"]).fingerprint());
+        assert_ne!(all.fingerprint(), of(&rules, Vec::new()).fingerprint());
+        assert_ne!(all.fingerprint(), of(&EgressRules::default(), vec![SysctlFamily::Ipv4]).fingerprint());
     }
 }

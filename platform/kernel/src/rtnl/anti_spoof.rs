@@ -1,91 +1,135 @@
-//! ARP and NDP spoofing protection for overlays.
+//! Spoofing protection for overlays.
 //!
-//! A bridge-family nftables table in the overlay's namespace accepts ARP and NDP messages from a port only if their IP
-//! and MAC address pair belongs to a local endpoint, and drops redirects. The VXLAN device replies for remote
-//! endpoints.
-//!
-//! The rules are sent over netlink, because `nft` may not be installed and takes longer than the rest of an attach.
+//! A bridge-family nftables table in the overlay's namespace accepts IP packets and ARP and NDP messages from a port
+//! only if their IP and MAC address pair belongs to a local endpoint, and drops redirects. Each port is locked to its
+//! MAC address. Frames from the VXLAN device were checked by the host that sent them.
 
 use super::{
-    nft::{
-        self, Attributes, Base, Comparison::Equal, Comparison::Greater, Comparison::Less, Expression, MessageType,
-        Meta, Verdict, compare, load, lookup, mask, meta, verdict,
+    nft::{self, Chain, Change, Family, Hook, MessageType, Set, Table},
+    nft_rule::{
+        Base,
+        Comparison::{Equal, Greater, Less, NotEqual},
+        Expression, Meta, Verdict, compare, interface, load, lookup, mask, meta, verdict,
     },
     socket::NetlinkError,
 };
+use crate::nat::{PAIRS4, PAIRS6};
+use model::MacAddr;
 use plan::{Neighbour, overlay::VXLAN};
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 const TABLE: &str = "trunkline";
-const CHAIN: &str = "claims";
-/// The sets of allowed (MAC, IPv4) and (IPv6, MAC) address pairs.
-const PAIRS4: &str = "pairs4";
-const PAIRS6: &str = "pairs6";
+/// The set of MAC addresses that may send from any IP address.
+const ROUTERS: &str = "routers";
 
-/// Each set's name, key type and key length in bytes. The types are `ether_addr . ipv4_addr` and `ipv6_addr .
-/// ether_addr` (nftables, datatype.h). Each key component is padded to 4 bytes.
-const KEYS: [(&str, u32, u32); 2] = [(PAIRS4, 9 << 6 | 7, 12), (PAIRS6, 8 << 6 | 9, 24)];
+// The data types of set keys (nftables, datatype.h).
+const IPV4_ADDR: u32 = 7;
+const IPV6_ADDR: u32 = 8;
+const ETHER_ADDR: u32 = 9;
 
-/// Adds address pairs to the allowed sets, creating the table if necessary.
+/// NF_BR_PRI_FILTER_BRIDGED.
+const PRIORITY: i32 = -200;
+
+/// Allows address pairs in an overlay. Does nothing if the table is missing, because it is created with all pairs.
 pub(super) fn allow(pairs: &[Neighbour]) -> Result<(), NetlinkError> {
-    let elements = elements(MessageType::NewElement, pairs);
-    match nft::commit(&elements) {
-        Err(error) if error.errno == libc::ENOENT => nft::commit(&[table(), elements].concat()),
-        done => done,
-    }
+    ignore_missing(nft::commit(Family::Bridge, &elements(pairs)))
 }
 
-/// Removes an address pair from the allowed sets. A missing pair is not an error.
+/// Removes an address pair from an overlay's allowed sets. A missing pair is not an error.
 pub(super) fn forbid(pair: Neighbour) -> Result<(), NetlinkError> {
-    match nft::commit(&elements(MessageType::DeleteElement, &[pair])) {
-        Err(error) if error.errno == libc::ENOENT => Ok(()),
-        done => done,
+    ignore_missing(nft::commit(Family::Bridge, &pair_changes(MessageType::DeleteElement, TABLE, &[pair])))
+}
+
+fn ignore_missing(result: Result<(), NetlinkError>) -> Result<(), NetlinkError> {
+    result.or_else(|error| if error.errno == libc::ENOENT { Ok(()) } else { Err(error) })
+}
+
+/// Builds the changes that add address pairs to an overlay's table.
+pub(super) fn elements(pairs: &[Neighbour]) -> Vec<Change> {
+    pair_changes(MessageType::NewElement, TABLE, pairs)
+}
+
+/// Builds the changes that add or delete address pairs in `table`. Each key component is padded to 4 bytes.
+pub(super) fn pair_changes(message_type: MessageType, table: &str, pairs: &[Neighbour]) -> Vec<Change> {
+    let (mut v4, mut v6) = (Vec::new(), Vec::new());
+    for Neighbour { address, mac } in pairs {
+        match address {
+            IpAddr::V4(address) => v4.push([&mac.0[..], &[0, 0], &address.octets()].concat()),
+            IpAddr::V6(address) => v6.push([&address.octets()[..], &mac.0, &[0, 0]].concat()),
+        }
+    }
+    [(PAIRS4, v4), (PAIRS6, v6)]
+        .iter()
+        .flat_map(|(set, keys)| nft::set_elements(message_type, table, set, keys))
+        .collect()
+}
+
+/// Builds an overlay's table, without the address pairs.
+pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
+    let set = |name, key_type, key_bytes, keys| Set { name, key_type, key_bytes, keys };
+    // The bridge passes frames for the addresses that IEEE 802.1D reserves to the port's IP stack, without running the
+    // prerouting hook or checking the port's lock (net/bridge/br_input.c, `br_handle_frame`).
+    let reserved = [load(Base::LinkLayer, 0, 5, 0), compare(0, Equal, &[0x01, 0x80, 0xc2, 0, 0])];
+    Table {
+        family: Family::Bridge,
+        name: TABLE,
+        sets: vec![
+            set(PAIRS4, ETHER_ADDR << 6 | IPV4_ADDR, 12, Vec::new()),
+            set(PAIRS6, IPV6_ADDR << 6 | ETHER_ADDR, 24, Vec::new()),
+            set(ROUTERS, ETHER_ADDR, 6, routers.iter().map(|mac| mac.0.to_vec()).collect()),
+        ],
+        chains: vec![
+            Chain { name: "claims", hook: Hook::Prerouting, priority: PRIORITY, rules: rules() },
+            Chain {
+                name: "input",
+                hook: Hook::Input,
+                priority: PRIORITY,
+                rules: vec![rule(&[&reserved], Verdict::Drop)],
+            },
+        ],
     }
 }
 
-fn elements(message_type: MessageType, pairs: &[Neighbour]) -> Vec<(MessageType, Attributes)> {
-    let element = |pair: &Neighbour| {
-        let padded = |mac: [u8; 6]| [&mac[..], &[0, 0]].concat();
-        let (set, key) = match pair.address {
-            IpAddr::V4(address) => (PAIRS4, [padded(pair.mac.0), address.octets().to_vec()].concat()),
-            IpAddr::V6(address) => (PAIRS6, [address.octets().to_vec(), padded(pair.mac.0)].concat()),
-        };
-        let key = Attributes::default().nest(1, Attributes::default().bytes(1, &key));
-        let list = Attributes::default().nest(1, key);
-        (message_type, Attributes::default().text(1, TABLE).text(2, set).nest(3, list))
-    };
-    pairs.iter().map(element).collect()
+fn rule(parts: &[&[Expression]], then: Verdict) -> Vec<Expression> {
+    [parts.concat(), vec![verdict(then)]].concat()
 }
 
-/// Builds the messages that create the table with its sets, chain and rules.
-fn table() -> Vec<(MessageType, Attributes)> {
-    let in_table = || Attributes::default().text(1, TABLE);
-    let set = |(number, (name, kind, length)): (usize, (&str, u32, u32))| {
-        (
-            MessageType::NewSet,
-            in_table().text(2, name).number(3, 0).number(4, kind).number(5, length).number(10, 1 + number as u32),
-        )
-    };
-    // Hook NF_BR_PRE_ROUTING at priority NF_BR_PRI_FILTER_BRIDGED, which runs before the bridge processes a frame.
-    let hook = Attributes::default().number(1, 0).number(2, -200_i32 as u32);
-    let chain = in_table().text(3, CHAIN).nest(4, hook).number(5, Verdict::Accept as u32).text(7, "filter");
-    let mut all = vec![(MessageType::NewTable, in_table())];
-    all.extend(KEYS.into_iter().enumerate().map(set));
-    all.push((MessageType::NewChain, chain));
-    all.extend(
-        rules()
-            .into_iter()
-            .map(|rule| (MessageType::NewRule, in_table().text(2, CHAIN).nest(4, nft::expressions(rule)))),
-    );
-    all
+fn ether_type(kind: u16) -> [Expression; 2] {
+    [meta(Meta::Protocol, 0), compare(0, Equal, &kind.to_be_bytes())]
 }
 
-/// Builds the chain's rules in order. Each register holds 4 bytes.
+/// Builds the prerouting chain's rules in order. Each register holds 4 bytes.
 fn rules() -> Vec<Vec<Expression>> {
-    let mut device = [0; 16];
-    device.iter_mut().zip(VXLAN.bytes()).for_each(|(to, from)| *to = from);
-    let from_vxlan = [meta(Meta::Device, 0), compare(0, Equal, &device)];
-    let arp = [meta(Meta::Protocol, 0), compare(0, Equal, &[0x08, 0x06])];
+    let first = vec![
+        rule(&[&interface(Meta::Device, VXLAN)], Verdict::Accept),
+        // The kernel has already stripped the first VLAN tag. The receiver also strips further tags with VID 0
+        // (`__netif_receive_skb_core`), so double-tagged frames could bypass the other rules.
+        rule(&[&ether_type(0x8100)], Verdict::Drop),
+        rule(&[&ether_type(0x88a8)], Verdict::Drop),
+    ];
+    [first, source_rules(), neighbor_rules()].concat()
+}
+
+/// Builds the rules that drop IP packets whose source address does not belong to the sender.
+fn source_rules() -> Vec<Vec<Expression>> {
+    let sender = |to| load(Base::LinkLayer, 6, 6, to);
+    let source4 = |to| load(Base::Network, 12, 4, to);
+    let source6 = |to| load(Base::Network, 8, 16, to);
+    let not_router = [sender(0), lookup(ROUTERS, 0, false)];
+    let foreign4 = [&ether_type(0x0800)[..], &[sender(0), source4(2), lookup(PAIRS4, 0, false)], &not_router].concat();
+    let foreign6 = [&ether_type(0x86dd)[..], &[source6(0), sender(4), lookup(PAIRS6, 0, false)], &not_router].concat();
+    // DHCP, duplicate address detection and MLD send from the unspecified address to broadcast or multicast addresses.
+    vec![
+        rule(&[&foreign4, &[source4(0), compare(0, NotEqual, &[0; 4])]], Verdict::Drop),
+        rule(&[&foreign4, &[load(Base::Network, 16, 4, 0), compare(0, NotEqual, &[0xff; 4])]], Verdict::Drop),
+        rule(&[&foreign6, &[source6(0), compare(0, NotEqual, &[0; 16])]], Verdict::Drop),
+        rule(&[&foreign6, &[load(Base::Network, 24, 1, 0), compare(0, NotEqual, &[0xff])]], Verdict::Drop),
+    ]
+}
+
+/// Builds the rules that keep an endpoint from changing the neighbor and routing tables of others.
+fn neighbor_rules() -> Vec<Vec<Expression>> {
+    let arp = ether_type(0x0806);
     let icmpv6 = [meta(Meta::Transport, 0), compare(0, Equal, &[58])];
     let kind = |how, kind| [&icmpv6[..], &[load(Base::Transport, 0, 1, 0), compare(0, how, &[kind])]].concat();
     let (solicitation, advertisement) = (kind(Equal, 135), kind(Equal, 136));
@@ -95,18 +139,11 @@ fn rules() -> Vec<Vec<Expression>> {
         |kind: u8| [&length(32)[..], &[load(Base::Transport, 24, 2, 0), compare(0, Equal, &[kind, 1])]].concat();
     let unspecified_source4 = [load(Base::Network, 14, 4, 0), compare(0, Equal, &[0; 4])];
     let unspecified_source6 = [load(Base::Network, 8, 16, 0), compare(0, Equal, &[0; 16])];
-    let rule = |parts: &[&[Expression]], then| [parts.concat(), vec![verdict(then)]].concat();
-    // The kernel has already stripped the first VLAN tag. The receiver also strips further tags with VID 0
-    // (`__netif_receive_skb_core`), so double-tagged frames could bypass these rules.
-    let tagged_twice = |kind: [u8; 2]| rule(&[&[meta(Meta::Protocol, 0), compare(0, Equal, &kind)]], Verdict::Drop);
     // Overlay gateways never send IPv4 redirects. Check only first fragments, because later ones have no ICMP header.
     let first_fragment = [load(Base::Network, 6, 2, 0), mask(0, &[0x1f, 0xff]), compare(0, Equal, &[0, 0])];
     let icmp = [meta(Meta::Transport, 0), compare(0, Equal, &[1])];
     let redirect = [load(Base::Transport, 0, 1, 0), compare(0, Equal, &[5])];
     vec![
-        rule(&[&from_vxlan], Verdict::Accept),
-        tagged_twice([0x81, 0x00]),
-        tagged_twice([0x88, 0xa8]),
         rule(&[&icmp, &first_fragment, &redirect], Verdict::Drop),
         // An ARP probe has no sender address to spoof (RFC 5227 section 1.1).
         rule(&[&arp, &unspecified_source4], Verdict::Accept),

@@ -172,9 +172,7 @@ impl<'a> LinkEditor<'a> {
             self.enter()?;
             if let Err(error) = change() {
                 let error = error.with_op("configure nftables bridge rules");
-                WARNED.call_once(
-                    || tracing::warn!(%error, "ARP and NDP spoofing protection is unavailable on overlay networks"),
-                );
+                WARNED.call_once(|| tracing::warn!(%error, "failed to update the anti-spoofing rules of an overlay"));
             }
         }
         Ok(())

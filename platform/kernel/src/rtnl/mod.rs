@@ -8,8 +8,10 @@ pub(crate) mod addresses;
 mod announce;
 mod anti_spoof;
 mod apply;
+mod conntrack;
 mod delete;
 mod editor;
+mod filters;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod host;
@@ -18,7 +20,9 @@ mod lan_prober;
 mod lan_socket;
 pub(crate) mod links;
 pub(crate) mod neighbors;
+mod nfnetlink;
 mod nft;
+mod nft_rule;
 mod notifications;
 mod observe;
 mod overlays;
@@ -32,14 +36,15 @@ mod temp_link;
 #[cfg(test)]
 mod tests;
 mod unreachable;
+mod vxlan_guard;
 mod watch;
 mod watch_overlay;
 mod watch_rules;
 mod watched;
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, HostAddress, HostRoute, HostSettings, Kernel, LanInterface, LanProber,
-    LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, hardware,
+    Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, hardware,
     namespace::{self, Namespace},
     nat,
     workers::Workers,
@@ -50,7 +55,7 @@ use lan_socket::Traffic;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::Mutex;
 use peers::OverlaySockets;
-use plan::{Hardware, LinkInfo, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
+use plan::{Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -135,6 +140,11 @@ impl Rtnl {
             // A later `watch_sandbox` call retries and reports the error.
             watcher.invalidate(id);
         }
+    }
+
+    fn nat_links(&self) -> Result<nat::HostLinks, Error> {
+        let (links, addresses) = (self.host_links()?, self.host_addresses(None)?);
+        Ok(nat::HostLinks { links, addresses, routes: self.host_routes(None)? })
     }
 
     fn unwatch(&self, overlay: &NamespaceId) {
@@ -283,6 +293,14 @@ impl Kernel for Rtnl {
         self.watcher()?.watch_overlay(&namespace, &overlay.id)
     }
 
+    fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
+        filters::install(self, filter)
+    }
+
+    fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
+        filters::is_installed(self, filter)
+    }
+
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
         self.context.sockets.with(|socket| reach::route_to(socket, address))
     }
@@ -320,13 +338,28 @@ impl Kernel for Rtnl {
     }
 
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
-        let links = self.host_links()?;
+        let links = self.nat_links()?;
         let _guard = self.context.host.enter()?;
         nat::masquerade(bridge, rules, &links)
     }
 
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error> {
+        let _guard = self.context.host.enter()?;
+        let changes = |message_type, pairs| anti_spoof::pair_changes(message_type, &nat::table(bridge), pairs);
+        let changes = [changes(nft::MessageType::DeleteElement, remove), changes(nft::MessageType::NewElement, add)];
+        let result = nft::commit(nft::Family::Inet, &changes.concat());
+        result.map_err(|error| error.with_op(format!("update the source addresses of {bridge}")))
+    }
+
+    fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        let local = self.host_addresses(None)?.iter().map(|local| local.address.addr()).collect();
+        let _guard = self.context.host.enter()?;
+        let result = conntrack::delete(|flow| nat::flows::is_stale(flow, rules, active, &local));
+        result.map_err(|error| error.with_op("delete connection tracking entries"))
+    }
+
     fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
-        let links = self.host_links()?;
+        let links = self.nat_links()?;
         let _guard = self.context.host.enter()?;
         nat::examine(bridge, rules, &links)
     }

@@ -1,195 +1,185 @@
-//! A minimal nftables netlink encoder for the overlay anti-spoofing rules (linux/netfilter/nf_tables.h, nfnetlink.h).
+//! A minimal nftables netlink encoder for the rules that change during an attach (linux/netfilter/nf_tables.h).
 
-use super::socket::NetlinkError;
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
-
-const NLM_F_REQUEST: u16 = 1;
-const NLM_F_ACK: u16 = 4;
-const NLM_F_CREATE: u16 = 0x400;
-const NLM_F_APPEND: u16 = 0x800;
-const NLMSG_ERROR: u16 = 2;
+use super::{
+    nfnetlink::{self, Attributes, Message},
+    nft_rule::{self, Expression, Verdict},
+    ports::find,
+    socket::{Messages, NetlinkError, acknowledgement},
+};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLMSG_ERROR};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 
-const NFPROTO_BRIDGE: u8 = 7;
+/// The sequence number of every batch. The kernel copies it into the change notification, which lets the watcher ignore
+/// Trunkline's own changes (nf_tables_api.c, `nf_tables_gen_notify`).
+pub(super) const BATCH_SEQUENCE: u32 = u32::from_be_bytes(*b"trnk");
 
-/// The combined length of `nlmsghdr` and `nfgenmsg` in bytes.
-const HEADER_LEN: usize = 20;
+/// The number of set elements per message, which keeps their list below the 64 KiB limit of an attribute.
+const MAX_ELEMENTS: usize = 1024;
+
+const NFTA_RULE_USERDATA: u16 = 7;
+
+/// A table's protocol family (NFPROTO_*).
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Family {
+    Inet = 1,
+    Bridge = 7,
+}
 
 /// An nftables message type (`nf_tables_msg_types`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageType {
     NewTable = 0,
+    DeleteTable = 2,
     NewChain = 3,
     NewRule = 6,
+    GetRule = 7,
     NewSet = 9,
     NewElement = 12,
     DeleteElement = 14,
 }
 
-/// A sequence of encoded netlink attributes.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Attributes(Vec<u8>);
+/// One step of a transaction.
+pub(super) type Change = (MessageType, Attributes);
 
-impl Attributes {
-    pub(super) fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
-        self.0.extend((4 + value.len() as u16).to_ne_bytes());
-        self.0.extend(kind.to_ne_bytes());
-        self.0.extend(value);
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
-        self
+/// A netfilter hook. The numbers are the same in the inet and bridge families.
+#[derive(Debug, Clone, Copy, Hash)]
+pub(super) enum Hook {
+    Prerouting = 0,
+    Input = 1,
+    Postrouting = 4,
+}
+
+/// A base chain of type `filter` that accepts by default.
+#[derive(Hash)]
+pub(super) struct Chain {
+    pub(super) name: &'static str,
+    pub(super) hook: Hook,
+    pub(super) priority: i32,
+    pub(super) rules: Vec<Vec<Expression>>,
+}
+
+/// A named set.
+#[derive(Hash)]
+pub(super) struct Set {
+    pub(super) name: &'static str,
+    /// The key's data type, which only `nft` uses (nftables, datatype.h).
+    pub(super) key_type: u32,
+    pub(super) key_bytes: u32,
+    /// The elements that are part of the table's definition. Others can be added without making it outdated.
+    pub(super) keys: Vec<Vec<u8>>,
+}
+
+/// The desired state of a table in the calling thread's namespace. A table without rules should not exist.
+pub(super) struct Table {
+    pub(super) family: Family,
+    pub(super) name: &'static str,
+    pub(super) sets: Vec<Set>,
+    pub(super) chains: Vec<Chain>,
+}
+
+impl Table {
+    /// Returns whether the kernel has exactly this table's rules.
+    pub(super) fn is_installed(&self) -> Result<bool, NetlinkError> {
+        let count = self.chains.iter().map(|chain| chain.rules.len()).sum();
+        Ok(self.installed_comments()? == vec![self.comment(); count])
     }
 
-    pub(super) fn text(self, kind: u16, value: &str) -> Self {
-        self.bytes(kind, &[value.as_bytes(), &[0]].concat())
-    }
-
-    /// Appends an integer attribute in network byte order, as nftables requires.
-    pub(super) fn number(self, kind: u16, value: u32) -> Self {
-        self.bytes(kind, &value.to_be_bytes())
-    }
-
-    pub(super) fn nest(self, kind: u16, within: Self) -> Self {
-        const NESTED: u16 = 0x8000;
-        self.bytes(kind | NESTED, &within.0)
-    }
-}
-
-/// The packet header that a payload offset is relative to.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Base {
-    Network = 1,
-    Transport = 2,
-}
-
-/// A packet metadata key (`nft_meta_keys`).
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Meta {
-    /// The packet's EtherType.
-    Protocol = 1,
-    /// The input interface's name, padded to 16 bytes.
-    Device = 6,
-    /// The layer 4 protocol number.
-    Transport = 16,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Comparison {
-    Equal = 0,
-    Less = 2,
-    Greater = 4,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Verdict {
-    Drop = 0,
-    Accept = 1,
-}
-
-/// A rule expression's name and attributes. Register numbers refer to the 4-byte registers.
-pub(super) type Expression = (&'static str, Attributes);
-
-fn register(number: u32) -> u32 {
-    // The 4-byte registers start at NFT_REG32_00, which is 8.
-    8 + number
-}
-
-pub(super) fn meta(key: Meta, to: u32) -> Expression {
-    ("meta", Attributes::default().number(1, register(to)).number(2, key as u32))
-}
-
-pub(super) fn load(base: Base, offset: u32, length: u32, to: u32) -> Expression {
-    let place = Attributes::default().number(1, register(to)).number(2, base as u32);
-    ("payload", place.number(3, offset).number(4, length))
-}
-
-pub(super) fn compare(from: u32, how: Comparison, with: &[u8]) -> Expression {
-    let value = Attributes::default().bytes(1, with);
-    ("cmp", Attributes::default().number(1, register(from)).number(2, how as u32).nest(3, value))
-}
-
-/// Builds an expression that ANDs a register with `bits`.
-pub(super) fn mask(register_number: u32, bits: &[u8]) -> Expression {
-    let at = register(register_number);
-    let value = |bytes: &[u8]| Attributes::default().bytes(1, bytes);
-    let place = Attributes::default().number(1, at).number(2, at).number(3, bits.len() as u32);
-    ("bitwise", place.nest(4, value(bits)).nest(5, value(&vec![0; bits.len()])))
-}
-
-/// Builds an expression that matches if the key starting at register `from` is in `set`, or is absent if `is_in` is
-/// false.
-pub(super) fn lookup(set: &str, from: u32, is_in: bool) -> Expression {
-    ("lookup", Attributes::default().text(1, set).number(2, register(from)).number(5, u32::from(!is_in)))
-}
-
-pub(super) fn verdict(verdict: Verdict) -> Expression {
-    let code = Attributes::default().nest(2, Attributes::default().number(1, verdict as u32));
-    // Register 0 is NFT_REG_VERDICT.
-    ("immediate", Attributes::default().number(1, 0).nest(2, code))
-}
-
-/// Encodes a rule's expressions as the value of NFTA_RULE_EXPRESSIONS.
-pub(super) fn expressions(rule: Vec<Expression>) -> Attributes {
-    rule.into_iter()
-        .fold(Attributes::default(), |all, (name, data)| all.nest(1, Attributes::default().text(1, name).nest(2, data)))
-}
-
-/// Applies `messages` in one transaction in the calling thread's namespace.
-pub(super) fn commit(messages: &[(MessageType, Attributes)]) -> Result<(), NetlinkError> {
-    let socket = Socket::new(NETLINK_NETFILTER)?;
-    let mut bytes = Vec::new();
-    // nfgenmsg's last field names the subsystem of a batch.
-    write(&mut bytes, BATCH_BEGIN, NLM_F_REQUEST, 0, [0, 0, 0, SUBSYSTEM as u8], &[]);
-    for (place, (message_type, attributes)) in messages.iter().enumerate() {
-        let flags = match message_type {
-            MessageType::NewRule => NLM_F_CREATE | NLM_F_APPEND,
-            MessageType::DeleteElement => 0,
-            _ => NLM_F_CREATE,
-        };
-        let kind = SUBSYSTEM << 8 | *message_type as u16;
-        let flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-        write(&mut bytes, kind, flags, 1 + place as u32, [NFPROTO_BRIDGE, 0, 0, 0], &attributes.0);
-    }
-    write(&mut bytes, BATCH_END, NLM_F_REQUEST, 0, [0, 0, 0, SUBSYSTEM as u8], &[]);
-    socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
-    // The kernel acknowledges each message, or sends a single error if it rejects the whole batch.
-    let (mut left, mut outcome) = (messages.len(), Ok(()));
-    while left > 0 {
-        receive(&socket, |kind, sequence, payload| {
-            let errno = payload.get(..4).and_then(|code| code.try_into().ok()).map_or(0, i32::from_ne_bytes);
-            if kind != NLMSG_ERROR {
-                return;
+    /// Creates, replaces or deletes the table atomically. `elements` adds set elements in the same transaction.
+    pub(super) fn replace(&self, elements: Vec<Change>) -> Result<(), NetlinkError> {
+        let in_table = || Attributes::default().text(1, self.name);
+        let mut changes = Vec::new();
+        // Delete only if necessary, because a deletion waits for an RCU grace period.
+        if !self.installed_comments()?.is_empty() {
+            changes.push((MessageType::DeleteTable, in_table()));
+        }
+        if self.chains.iter().all(|chain| chain.rules.is_empty()) {
+            return commit(self.family, &changes);
+        }
+        changes.push((MessageType::NewTable, in_table()));
+        for (id, set) in (1..).zip(&self.sets) {
+            let key = in_table().text(2, set.name).number(3, 0).number(4, set.key_type).number(5, set.key_bytes);
+            changes.push((MessageType::NewSet, key.number(10, id)));
+            changes.extend(set_elements(MessageType::NewElement, self.name, set.name, &set.keys));
+        }
+        let comment = self.comment();
+        for Chain { name, hook, priority, rules } in &self.chains {
+            let hook = Attributes::default().number(1, *hook as u32).number(2, *priority as u32);
+            let chain = in_table().text(3, name).nest(4, hook).number(5, Verdict::Accept as u32).text(7, "filter");
+            changes.push((MessageType::NewChain, chain));
+            for rule in rules {
+                let rule = in_table().text(2, name).nest(4, nft_rule::encode(rule)).bytes(NFTA_RULE_USERDATA, &comment);
+                changes.push((MessageType::NewRule, rule));
             }
-            left = if sequence == 0 { 0 } else { left.saturating_sub(1) };
-            if errno != 0 && outcome.is_ok() {
-                outcome = Err(NetlinkError::of(-errno));
-            }
+        }
+        commit(self.family, &[changes, elements].concat())
+    }
+
+    /// Returns the comment of every rule: a hash of the definition, which reveals stale and foreign rules.
+    fn comment(&self) -> Vec<u8> {
+        let mut hasher = DefaultHasher::new();
+        (&self.sets, &self.chains).hash(&mut hasher);
+        let text = format!("rules {:016x}\0", hasher.finish());
+        // The type NFTNL_UDATA_RULE_COMMENT and a length precede the text (libnftnl, udata.h).
+        [&[0, text.len() as u8], text.as_bytes()].concat()
+    }
+
+    fn installed_comments(&self) -> Result<Vec<Vec<u8>>, NetlinkError> {
+        let request = message(self.family, &(MessageType::GetRule, Attributes::default().text(1, self.name)));
+        let mut comments = Vec::new();
+        nfnetlink::request(&nfnetlink::open()?, &request, |_, rule| {
+            comments.push(find(rule, NFTA_RULE_USERDATA).unwrap_or_default().to_vec());
         })?;
+        Ok(comments)
     }
-    outcome
 }
 
-fn receive(socket: &Socket, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(), NetlinkError> {
-    let (response, _) = socket.recv_from_full()?;
-    let mut rest = &response[..];
-    while let Some((header, _)) = rest.split_first_chunk::<16>() {
-        let [l0, l1, l2, l3, k0, k1, _, _, s0, s1, s2, s3, ..] = *header;
-        let length = u32::from_ne_bytes([l0, l1, l2, l3]) as usize;
-        let Some(payload) = rest.get(16..length) else { break };
-        each(u16::from_ne_bytes([k0, k1]), u32::from_ne_bytes([s0, s1, s2, s3]), payload);
-        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-    }
-    Ok(())
+/// Builds the changes that add `keys` to a set or delete them from it.
+pub(super) fn set_elements(message_type: MessageType, table: &str, set: &str, keys: &[Vec<u8>]) -> Vec<Change> {
+    let element = |key: &Vec<u8>| Attributes::default().nest(1, Attributes::default().bytes(1, key));
+    let change = |keys: &[Vec<u8>]| {
+        let list = keys.iter().fold(Attributes::default(), |list, key| list.nest(1, element(key)));
+        (message_type, Attributes::default().text(1, table).text(2, set).nest(3, list))
+    };
+    keys.chunks(MAX_ELEMENTS).map(change).collect()
 }
 
-fn write(bytes: &mut Vec<u8>, kind: u16, flags: u16, sequence: u32, family: [u8; 4], attributes: &[u8]) {
-    bytes.extend(((HEADER_LEN + attributes.len()) as u32).to_ne_bytes());
-    bytes.extend(kind.to_ne_bytes());
-    bytes.extend(flags.to_ne_bytes());
-    bytes.extend(sequence.to_ne_bytes());
-    bytes.extend([0; 4]);
-    bytes.extend(family);
-    bytes.extend(attributes);
+fn message(family: Family, (message_type, attributes): &Change) -> Message {
+    let flags = match message_type {
+        MessageType::GetRule => NLM_F_DUMP,
+        MessageType::NewRule => NLM_F_CREATE | NLM_F_APPEND,
+        MessageType::DeleteTable | MessageType::DeleteElement => 0,
+        _ => NLM_F_CREATE,
+    };
+    let kind = SUBSYSTEM << 8 | *message_type as u16;
+    Message { kind, flags, family: family as u8, resource: 0, attributes: attributes.clone() }
+}
+
+/// Applies `changes` in one transaction in the calling thread's namespace.
+pub(super) fn commit(family: Family, changes: &[Change]) -> Result<(), NetlinkError> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let marker = |kind| Message { kind, flags: 0, family: 0, resource: SUBSYSTEM, attributes: Attributes::default() };
+    let mut bytes = Vec::new();
+    marker(BATCH_BEGIN).write(BATCH_SEQUENCE, &mut bytes);
+    for (sequence, change) in (1..).zip(changes) {
+        let mut message = message(family, change);
+        if sequence == changes.len() {
+            message.flags |= NLM_F_ACK;
+        }
+        message.write(sequence as u32, &mut bytes);
+    }
+    marker(BATCH_END).write(BATCH_SEQUENCE, &mut bytes);
+    let socket = nfnetlink::open()?;
+    // A batch must fit into one datagram. If this fails, the default size still fits thousands of elements.
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(&socket, bytes.len());
+    nfnetlink::send(&socket, &bytes)?;
+    // Errors, including one for the whole batch, arrive before the acknowledgment of the last message.
+    let response = nfnetlink::receive(&socket)?;
+    let first = Messages(&response).find(|message| message.message_type() == NLMSG_ERROR);
+    first.map_or(Err(NetlinkError::of(libc::EBADMSG)), |first| acknowledgement(&first))
 }

@@ -96,7 +96,8 @@ pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
     Some(read)
 }
 
-fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+/// Returns the value of the first netlink attribute of type `kind`.
+pub(super) fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
     let length = |at: usize| Some(usize::from(u16::from_ne_bytes(attributes.get(at..at + 2)?.try_into().ok()?)));
     let mut at = 0;
     while let Some(length) = length(at).filter(|length| *length >= 4) {

@@ -1,6 +1,10 @@
 //! Watches the host's nftables ruleset, because a firewall reload removes the accept rules for egress bridges.
 
-use super::notifications::{RECEIVE_BUFFER_BYTES, Received, filter_types, receive, set_buffer_size};
+use super::{
+    nft::BATCH_SEQUENCE,
+    notifications::{RECEIVE_BUFFER_BYTES, Received, filter_types, receive, set_buffer_size},
+    socket::Messages,
+};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use std::{
     io,
@@ -44,17 +48,22 @@ impl RulesWatcher {
         self.debounce_until
     }
 
-    /// Drains the socket and returns whether the rules changed or a notification was lost.
+    /// Drains the socket and returns whether the rules changed or a notification was lost. Ignores the changes
+    /// that Trunkline makes over netlink, because every attach makes one.
     pub(super) fn have_changed(&mut self, buffer: &mut [u8]) -> bool {
         let mut changed = false;
         loop {
             match receive(&self.socket, buffer) {
-                Received::Datagram { .. } | Received::Overrun => changed = true,
+                Received::Datagram { length, .. } => {
+                    let mut messages = Messages(buffer.get(..length).unwrap_or_default());
+                    changed |= messages.any(|message| message.sequence_number() != BATCH_SEQUENCE);
+                }
+                Received::Overrun => changed = true,
                 Received::Ignored => {}
                 Received::Empty => break,
             }
         }
-        self.debounce_until = Some(Instant::now() + DEBOUNCE);
+        self.debounce_until = changed.then(|| Instant::now() + DEBOUNCE);
         changed
     }
 }

@@ -42,3 +42,8 @@ fn egress_coexists_with_docker_iptables_nft() {
 fn egress_coexists_with_docker_iptables_legacy() {
     nat::check_with_docker("legacy");
 }
+
+#[test]
+fn forwarding_preserves_ipv6_autoconfiguration() {
+    nat::router_advertisements();
+}
