@@ -28,7 +28,9 @@ use crate::ops::endpoint::detach::disconnect_for;
 use crate::ops::export::export;
 use crate::ops::metrics::{Gauges, gauges};
 use crate::ops::network::create::{create_network, plan_network};
+use crate::ops::network::define::ensure_network;
 use crate::ops::network::remove::{force_remove_network, prune_networks, remove_network};
+use crate::ops::network::update::update_network;
 use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
@@ -44,6 +46,7 @@ use ipnet::IpNet;
 use kernel::{Kernel, Netns};
 use model::dns::DnsListener;
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, ExitReport, SandboxRequest, Target};
+use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     Collected, DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
     ParentView, PeerView, Pruned, SandboxView, Status, StoreState,
@@ -193,6 +196,31 @@ impl Engine {
     /// Returns the errors of [`Engine::create_network`] that can be detected in advance.
     pub fn plan_network(&self, spec: &NetworkSpec) -> Result<DryRun, Error> {
         plan_network(&self.cx, &self.managers, spec)
+    }
+
+    /// Changes a network's settings on every host. With `dry_run`, only validates and reports the changes.
+    ///
+    /// # Errors
+    ///
+    /// Fails without changing anything if `update` is invalid, would strand an endpoint or cannot be followed by Docker,
+    /// or if the store is unreachable.
+    pub fn update_network(
+        &self,
+        reference: &str,
+        update: &NetworkUpdate,
+        dry_run: bool,
+    ) -> Result<NetworkUpdated, Error> {
+        update_network(&self.cx, &self.managers, reference, update, dry_run)
+    }
+
+    /// Creates, updates or replaces the network `name` so that it follows a container runtime's definition.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a network with that name differs from `spec` and cannot be changed. See also
+    /// [`Engine::create_network`].
+    pub fn define_network(&self, name: &str, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
+        ensure_network(&self.cx, &self.managers, name, spec).map(|(_, defined)| defined)
     }
 
     /// Removes a network and any managed parent interfaces that become unused.

@@ -176,7 +176,7 @@ pub enum Error {
     /// A network with the requested name exists but has different settings.
     #[error(
         "network {network} already exists with different settings: {difference}; hint: match the existing settings, \
-         choose another name, or run `trunkline network rm {network}`"
+         choose another name, or change the network with `trunkline network update` or `trunkline network rm {network}`"
     )]
     NetworkMismatch {
         /// The network name.

@@ -23,6 +23,8 @@ pub(crate) enum EventKind {
     EndpointRenumber,
     /// Another device on the LAN uses the endpoint's address.
     EndpointConflict,
+    /// The endpoint's routes or MTU followed an update of its network.
+    EndpointUpdate,
     EndpointRepaired,
     EndpointDegraded,
     EndpointReady,
@@ -34,6 +36,7 @@ pub(crate) enum EventKind {
     HostReleased,
     HostRemove,
     NetworkCreate,
+    NetworkUpdate,
     /// The network was mapped to a container runtime's network.
     NetworkBind,
     /// The network took the name of the container runtime's network.
@@ -58,6 +61,7 @@ impl EventKind {
             Self::EndpointDisconnect => ("endpoint", "disconnect"),
             Self::EndpointRenumber => ("endpoint", "renumber"),
             Self::EndpointConflict => ("endpoint", "conflict"),
+            Self::EndpointUpdate => ("endpoint", "update"),
             Self::EndpointRepaired => ("endpoint", "repaired"),
             Self::EndpointDegraded => ("endpoint", "degraded"),
             Self::EndpointReady => ("endpoint", "ready"),
@@ -69,6 +73,7 @@ impl EventKind {
             Self::HostRemove => ("host", "remove"),
             Self::NetworkCreate => ("network", "create"),
             Self::NetworkRename => ("network", "rename"),
+            Self::NetworkUpdate => ("network", "update"),
             Self::NetworkBind => ("network", "bind"),
             Self::NetworkDegraded => ("network", "degraded"),
             Self::NetworkReady => ("network", "ready"),

@@ -267,6 +267,15 @@ impl<N: NetworkKey> Pool<N> {
         self.members.entry(key).and_modify(|m| m.range = range);
     }
 
+    /// Replaces the range and reservations of a network's subnet. Claimed addresses stay claimed.
+    pub(crate) fn reconfigure(&mut self, network: &N, spec: PoolSpec) {
+        let key = (network.clone(), spec.subnet);
+        let Some(old) = self.members.remove(&key) else { return };
+        self.join(network.clone(), spec);
+        self.members.entry(key).and_modify(|member| member.claims = old.claims);
+        old.spec.reservations().into_iter().for_each(|address| self.sync_reservation(number(address)));
+    }
+
     /// Computes the current state of the dynamic range of `spec`.
     fn dynamic_range(&self, spec: &PoolSpec) -> DynamicRange {
         let spans = spans(&spec.dynamic());

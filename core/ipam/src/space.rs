@@ -138,6 +138,28 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(())
     }
 
+    /// Atomically replaces the ranges, gateways and auxiliary addresses of a network's subnets.
+    ///
+    /// Existing claims are kept, even outside the new range. An address that is claimed becomes reserved when it is
+    /// released.
+    ///
+    /// # Errors
+    /// Fails if the network or a subnet is unknown, or if a spec is inconsistent.
+    pub fn update_network(&mut self, network: &N, specs: &[PoolSpec]) -> Result<()> {
+        for spec in specs {
+            spec.validate()?;
+            if !self.entry(network)?.pools().any(|key| key == (spec.plan, spec.subnet)) {
+                return Err(Error::UnknownSubnet { network: network.to_string(), subnet: spec.subnet });
+            }
+        }
+        for spec in specs {
+            if let Some((_, pool)) = containing_mut(&mut self.pools, spec.plan, spec.subnet.addr()) {
+                pool.reconfigure(network, spec.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// Removes a network and its reservations. Pools that become unused are dropped with their release history.
     ///
     /// # Errors

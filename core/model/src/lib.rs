@@ -33,6 +33,7 @@ mod sandbox;
 mod spec;
 mod subnet;
 mod time;
+pub mod update;
 pub mod view;
 mod vlan;
 mod vni;

@@ -1,5 +1,6 @@
 //! Network records and settings.
 
+use crate::update::History;
 use crate::{DhcpSettings, Driver, DriverKind, LinkName, Name, NetworkId, Subnet, Timestamp, Vni};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -148,6 +149,9 @@ pub struct Network {
     /// Without this list, an older host would ignore unknown settings and attach endpoints incorrectly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
+    /// What is retained about earlier versions of the network.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
     /// Creation time. Stored as `created_ms` because libnetwork's records use `created` for a string.
     #[serde(rename = "created_ms")]
     pub created: Timestamp,
@@ -158,7 +162,8 @@ impl Network {
     pub const SCHEMA: u32 = 1;
 
     /// The features in [`Network::requires`] that this version supports.
-    pub const SUPPORTED: &[&str] = &[Self::DHCP, Self::DHCP_RESTRICTIONS, Self::DEFAULT_PARENT, Self::BROADCAST_QUEUE];
+    pub const SUPPORTED: &[&str] =
+        &[Self::DHCP, Self::DHCP_RESTRICTIONS, Self::DEFAULT_PARENT, Self::BROADCAST_QUEUE, Self::UPDATE];
 
     /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
     pub const DHCP: &str = "dhcp";
@@ -171,6 +176,9 @@ impl Network {
 
     /// The feature name for [`Settings::broadcast_queue`].
     pub const BROADCAST_QUEUE: &str = "broadcast_queue";
+
+    /// The feature name for updates. A host without support for them would keep using the old settings.
+    pub const UPDATE: &str = "update";
 
     /// Returns the required features that this version does not support.
     pub fn unsupported(&self) -> Vec<&str> {

@@ -69,6 +69,21 @@ fn rename(options: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<
     options.iter().map(|(key, value)| (if key == from { to } else { key }.to_owned(), value.clone())).collect()
 }
 
+/// Returns the canonical key for a key or alias. Unknown keys are returned unchanged.
+pub fn canonical_key(key: &str) -> &str {
+    TABLE.iter().find(|option| option.alias == Some(key)).map_or(key, |option| option.key)
+}
+
+/// Returns the known options that differ from their defaults, by canonical key.
+pub fn effective(options: &BTreeMap<String, String>) -> BTreeMap<&'static str, String> {
+    let value = |option: &DriverOption| {
+        let given = options.get(option.key).or_else(|| options.get(option.alias?))?;
+        let value = if option.is_boolean() && given.is_empty() { "true" } else { given };
+        (!value.is_empty() && Some(value) != option.default).then(|| (option.key, value.to_owned()))
+    };
+    TABLE.iter().filter_map(value).collect()
+}
+
 /// Returns the options that apply to `driver`, by canonical key, and warnings about ignored options.
 ///
 /// Options of other drivers are ignored for compatibility with existing Docker scripts.

@@ -25,6 +25,16 @@ impl Runtime {
             Self::Podman => "Podman",
         }
     }
+
+    /// Returns the key of the label that marks a network as defined by this runtime, and holds the runtime's ID for it.
+    pub fn network_label(self) -> String {
+        format!("{self}.network")
+    }
+
+    /// Returns whether `key` names a network label that Trunkline maintains, for itself or for a runtime.
+    pub fn owns_label(key: &str) -> bool {
+        matches!(key.split_once('.'), Some(("cni" | "docker" | "podman" | "trunkline", _)))
+    }
 }
 
 impl fmt::Display for Runtime {

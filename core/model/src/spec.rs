@@ -19,6 +19,9 @@ pub struct NetworkSpec {
     pub driver: String,
     /// Subnets in CIDR notation.
     pub subnets: Vec<String>,
+    /// Whether to give endpoints no IP addresses, instead of using the parent interface's subnet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_subnet: bool,
     /// Gateway IP addresses, at most one per subnet.
     pub gateways: Vec<String>,
     /// Ranges for dynamic allocation, in CIDR notation or as `FIRST-LAST`. Each must be inside a subnet, and a
@@ -131,6 +134,11 @@ impl NetworkSpec {
         check_dns(&settings, &parent, &subnets)?;
         // A default subnet would not match an existing LAN, so only isolated networks get one.
         let isolated = parent == Parent::None || settings.driver.is_overlay();
+        if self.no_subnet && (isolated || settings.dhcp || !subnets.is_empty()) {
+            return Err(Error::Options(
+                "--no-subnet requires a macvlan or ipvlan network with a parent, and without --subnet or DHCP".into(),
+            ));
+        }
         Ok(Resolved {
             default_ipv4: subnets.is_empty() && isolated,
             default_ipv6: self.ipv6 && !settings.accept_ra && !subnets.iter().any(Subnet::is_ipv6),

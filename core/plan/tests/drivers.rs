@@ -39,6 +39,7 @@ fn network(
         options: BTreeMap::new(),
         host_access_addresses: vec!["192.168.1.250".parse().unwrap()],
         requires: Vec::new(),
+        history: Default::default(),
         vni: resolved.vni,
         in_delete: false,
         created: Timestamp(0),

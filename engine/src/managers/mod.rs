@@ -86,6 +86,12 @@ pub(crate) trait Manager: Send + Sync {
     /// Runs after a detach has completed.
     fn on_detached(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) {}
 
+    /// Applies an update to what this manager set up for `previous`, an earlier version of `network`. Runs under the
+    /// network's lock, before its endpoints are updated. Must be idempotent, because an error causes a retry.
+    fn update_network(&self, _cx: &Context, _previous: &Network, _network: &Network) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Removes this manager's kernel objects for `network`, before its parent is removed. Must be idempotent.
     fn remove_network(&self, _cx: &Context, _network: &Network) -> Result<(), Error> {
         Ok(())

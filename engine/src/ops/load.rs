@@ -5,6 +5,7 @@ use crate::managers::host_access::addresses::migrate_host_addresses;
 use crate::managers::set::Managers;
 use crate::ops::cluster::migration::{delete_snapshot, migrate_to_standalone};
 use crate::ops::docker::network::load_bindings;
+use crate::ops::network::rollout::load_pending_updates;
 use crate::persist::load_handoff;
 use crate::registry::phase::Phase;
 use crate::registry::sticky::load_previous_assignments;
@@ -27,6 +28,7 @@ pub(crate) fn load_host_records(cx: &Context) -> Result<(), Error> {
     }
     load_handoff(cx)?;
     load_bindings(cx)?;
+    load_pending_updates(cx)?;
     let mut registry = cx.registry.lock();
     registry.add_parents(&parents);
     sandboxes.into_iter().for_each(|sandbox| registry.sandboxes.insert(sandbox, Phase::Ready));

@@ -13,6 +13,7 @@ use crate::registry::address_space::originates_from;
 use crate::registry::docker_assignments::docker_assignments;
 use crate::registry::pools::PoolId;
 use crate::registry::runtime_networks::{Binding, adopt_names, generated_name, label, name_label, runtime_name};
+use crate::registry::updates::adopt_update;
 use crate::schema::rewrite::rewritten;
 use crate::{Error, reference, schema};
 use model::{Container, Endpoint, Name, Network, Runtime};
@@ -49,7 +50,7 @@ pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
             id: id.clone(),
             needs_name: name.is_none() || can_rename(&registry, runtime, id, network),
             name,
-            pools: network.subnets.iter().flat_map(PoolId::all_of).collect(),
+            pools: network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).collect(),
             has_previous_addresses: docker_assignments(&registry, network)
                 .any(|(_, old)| is_detached(&old.container.name)),
             attached,
@@ -145,6 +146,8 @@ fn write_names(
     let updated = {
         let mut registry = cx.registry.lock();
         adopt_names(&mut registry, &after)?;
+        // Attaches are conditional on the revision that is confirmed below, so they must use that revision's settings.
+        adopt_update(&mut registry, &after);
         registry.networks.get(&after.id).cloned()
     };
     Ok(updated.inspect(|updated| cx.records.confirm_network(updated, revision)))

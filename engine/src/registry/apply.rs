@@ -11,6 +11,7 @@ use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::runtime_networks::adopt_names;
 use crate::registry::sticky::load_previous_assignments;
+use crate::registry::updates::adopt_update;
 use crate::registry::watch_scope::Listed;
 use crate::registry::{Registry, network_record, reserved_addresses};
 use crate::schema;
@@ -27,6 +28,8 @@ use store::{Entry, Event, EventKind};
 pub(crate) struct SyncActions {
     /// Networks that another host removed.
     pub(crate) removed: Vec<Network>,
+    /// Networks whose record was written and has been updated at some time.
+    pub(crate) updated: Vec<NetworkId>,
     /// Local endpoints whose records or claims are missing from the store.
     pub(crate) lost: Vec<EndpointId>,
     /// Set if another host evicted this host from the cluster.
@@ -35,7 +38,7 @@ pub(crate) struct SyncActions {
     pub(crate) unregistered: bool,
     /// Whether this host's persistent `known-host/` record was deleted.
     pub(crate) unknown: bool,
-    /// Whether the store must be listed again, because a removed network reappeared or the gossip key was deleted.
+    /// Whether the store must be listed again, for example because a removed network reappeared.
     pub(crate) relist: bool,
     /// Hosts whose record was added, changed or deleted.
     pub(crate) hosts: Vec<HostId>,
@@ -229,6 +232,12 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
         known.in_delete = network.in_delete;
         known.requires.clone_from(&network.requires);
         sync_learned_subnets(registry, &network);
+        adopt_update(registry, &network);
+        if network.history.generation > 0 {
+            // The watch may have started before host access was enabled, and then lacks this host's record.
+            changes.relist |= network.settings.host_access;
+            changes.updated.push(network.id);
+        }
         return;
     }
     if let Some(other) = short_id_collision(registry, &network.id) {

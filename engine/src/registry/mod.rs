@@ -19,6 +19,7 @@ pub(crate) mod network_record;
 mod networks;
 pub(crate) mod orphans;
 pub(crate) mod outbox;
+pub(crate) mod pending_updates;
 pub(crate) mod phase;
 pub(crate) mod pools;
 mod previous_assignments;
@@ -32,6 +33,7 @@ pub(crate) mod runtimes;
 mod sandboxes;
 pub(crate) mod sticky;
 mod sync;
+pub(crate) mod updates;
 pub(crate) mod watch_scope;
 
 use crate::registry::addresses::Addresses;
@@ -41,6 +43,7 @@ use crate::registry::hosts::HostState;
 use crate::registry::networks::KnownNetworks;
 use crate::registry::orphans::OrphanedLinks;
 use crate::registry::outbox::Outbox;
+use crate::registry::pending_updates::PendingUpdates;
 use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::quarantine::Quarantine;
@@ -63,6 +66,8 @@ pub(crate) struct Registry {
     /// This host's ID and name.
     this_host: Option<(HostId, String)>,
     pub(crate) networks: KnownNetworks,
+    /// The updates that have not been applied to this host's kernel yet.
+    pub(crate) updates: PendingUpdates,
     /// This host's endpoints.
     pub(crate) endpoints: LocalEndpoints,
     pub(crate) remote: RemoteEndpoints,

@@ -24,9 +24,12 @@ pub struct PoolId {
 
 impl PoolId {
     /// Returns the pools of `subnet`: one for each range, or one for the whole subnet.
-    pub(crate) fn all_of(subnet: &Subnet) -> impl Iterator<Item = Self> {
-        let whole = subnet.ranges.is_empty().then_some(None);
-        subnet.ranges.iter().copied().map(Some).chain(whole).map(|range| Self { subnet: subnet.prefix, range })
+    ///
+    /// Docker stores these IDs, so they keep the ranges that the network was created with.
+    pub(crate) fn all_of<'a>(network: &'a Network, subnet: &'a Subnet) -> impl Iterator<Item = Self> + 'a {
+        let ranges = network.history.original_ranges.get(&subnet.prefix).unwrap_or(&subnet.ranges);
+        let whole = ranges.is_empty().then_some(None);
+        ranges.iter().copied().map(Some).chain(whole).map(|range| Self { subnet: subnet.prefix, range })
     }
 
     /// Returns the pool's configuration for the allocator.
@@ -87,6 +90,9 @@ pub(crate) struct PendingPool {
     pub(crate) id: PoolId,
     pub(crate) taken: BTreeSet<IpAddr>,
     pub(crate) since: Timestamp,
+    /// Whether the subnet was taken from the default pools, because the user specified none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_default: bool,
 }
 
 /// Pending pools, keyed by the string form of their [`PoolId`].

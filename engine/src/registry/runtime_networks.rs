@@ -33,6 +33,30 @@ pub(crate) fn adopt_names(registry: &mut Registry, recorded: &Network) -> Result
     Ok(())
 }
 
+/// The network label that is set if another IPAM driver than Trunkline's assigns a Docker network's addresses.
+pub const DOCKER_IPAM_LABEL: &str = "docker.ipam";
+
+pub(crate) fn uses_docker_ipam(network: &Network) -> bool {
+    network.labels.contains_key(DOCKER_IPAM_LABEL)
+}
+
+/// Returns the network that `reference` names, followed by the networks that CNI configurations with that name and
+/// other subnets have created.
+///
+/// # Errors
+/// Fails if there are none.
+pub(crate) fn with_cni_siblings<'a>(registry: &'a Registry, reference: &str) -> Result<Vec<&'a Network>, Error> {
+    let key = label(Runtime::Cni);
+    let is_sibling = |n: &&Network| n.name.as_str() != reference && n.labels.get(&key).is_some_and(|l| l == reference);
+    let mut networks: Vec<&Network> = registry.ready_networks().filter(is_sibling).collect();
+    match registry.network(reference) {
+        Ok(named) => networks.insert(0, named),
+        Err(error) if networks.is_empty() => return Err(error),
+        Err(_) => {}
+    }
+    Ok(networks)
+}
+
 /// Returns an error message with a hint if a runtime's network uses `network`.
 ///
 /// `podman_networks` maps Trunkline network names to Podman network names.

@@ -54,6 +54,10 @@ pub(crate) const GOSSIP_KEY: &str = "gossip-key/";
 pub(crate) const HOST_ACCESS: &str = "shim/";
 pub(crate) const PARENTS: &str = "parent/";
 pub(crate) const HANDOFFS: &str = "handed/";
+/// Prefix of the earlier versions of networks whose update this host has not finished applying, in the local store.
+pub(crate) const PENDING_UPDATES: &str = "updating/";
+/// Prefix of the endpoints that this host detached because it was removed from the cluster, in the local store.
+pub(crate) const EVICTED: &str = "evicted/";
 pub(crate) const SANDBOXES: &str = "sandbox/";
 /// Initial size of the serialization buffer in bytes, which is enough for most records.
 const RECORD_CAPACITY: usize = 1024;

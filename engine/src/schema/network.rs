@@ -1,9 +1,11 @@
 //! Serializes network records with libnetwork's fields added, so that tools that read its store can read them.
 
 use crate::schema::json;
+use crate::schema::rewrite::rewritten;
 use ipnet::IpNet;
 use model::{AddressRange, DriverKind, Network, Subnet};
 use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -80,10 +82,26 @@ struct IpamData {
 
 /// Serializes `network` for the store, including the libnetwork fields.
 pub(crate) fn network_json(network: &Network) -> Vec<u8> {
+    json(&Record { network, libnetwork: libnetwork_fields(network) })
+}
+
+/// Serializes an updated `network`, preserving the fields of `stored` that this version does not know.
+pub(crate) fn updated_network_json(stored: &[u8], network: &Network) -> Vec<u8> {
+    let record = serde_json::from_slice(&rewritten(stored, network));
+    let (Ok(Value::Object(mut record)), Ok(Value::Object(derived))) =
+        (record, serde_json::to_value(libnetwork_fields(network)))
+    else {
+        return network_json(network);
+    };
+    record.extend(derived);
+    json(&record)
+}
+
+fn libnetwork_fields(network: &Network) -> Libnetwork<'_> {
     let driver = network.settings.driver;
     let (scope, space) =
         if driver.has_stored_peers() { ("global", "GlobalDefault") } else { ("local", "LocalDefault") };
-    let libnetwork = Libnetwork {
+    Libnetwork {
         addr_space: space,
         attachable: false,
         config_only: false,
@@ -102,8 +120,7 @@ pub(crate) fn network_json(network: &Network) -> Vec<u8> {
         persist: true,
         post_ipv6: false,
         scope,
-    };
-    json(&Record { network, libnetwork })
+    }
 }
 
 fn subnets(network: &Network, ipv6: bool) -> impl Iterator<Item = &Subnet> {

@@ -7,7 +7,7 @@ use store::Txn;
 
 /// Returns the key of the network label that holds the runtime's network ID.
 pub(crate) fn label(engine: Runtime) -> String {
-    format!("{engine}.network")
+    engine.network_label()
 }
 
 /// Returns whether a CNI configuration defined the network that has `labels`.

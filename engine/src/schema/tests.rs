@@ -27,6 +27,7 @@ pub(crate) fn network(id: u8, name: &str, subnet: &str) -> Network {
         in_delete: false,
         host_access_addresses: Vec::new(),
         requires: Vec::new(),
+        history: Default::default(),
         created: model::Timestamp(1_492_965_182_442),
     }
 }

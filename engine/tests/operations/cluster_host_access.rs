@@ -96,8 +96,8 @@ fn host_removal_releases_host_access_addresses() {
     until("host b releases its endpoints", || {
         b.local_endpoints().is_empty() && host_addresses(b).is_empty() && !has_link(b)
     });
-    assert_consistent(&cluster);
-    b.attach("lan", "d1").unwrap();
+    cluster.assert_claims();
+    b.attach("lan", "d0").unwrap();
     assert_eq!((record_count(), host_addresses(b).len(), has_link(b)), (2, 2, true));
     assert_consistent(&cluster);
 }

@@ -137,7 +137,14 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     cluster.converge("n");
     assert!(a.has_peer("n", &e0));
     cluster.assert_claims();
+    // The container is reported for as long as it runs without its interface, even after a restart of the daemon.
+    b.restart();
+    let codes = || b.engine().check().unwrap().iter().map(|finding| finding.code).collect::<Vec<_>>();
+    until("check reports the container", || codes() == [model::FindingCode::EndpointEvicted]);
+    b.kernel.destroy_namespace(&d0.namespace);
     until("check reports no findings", || cluster.hosts.iter().all(|h| h.findings().is_empty()));
+    b.engine().gc(false).unwrap();
+    assert_eq!(b.local.list("evicted/").unwrap().0, []);
     // Remove b again, this time while it is disconnected from the store.
     b.attach("n", "d1").unwrap();
     b.disconnect_store();

@@ -252,7 +252,7 @@ fn forged_passthru_network_cannot_take_host_nic() {
     }
     assert_eq!([host_snapshot(a), host_snapshot(b)], before);
     // Passthru is allowed on a NIC that has no host address.
-    replace(&cluster, "lan", |lan| lan["parent"] = json!("eth1"));
+    replace(&cluster, "lan", |lan| (lan["parent"], lan["options"]["parent"]) = (json!("eth1"), json!("eth1")));
     b.attach("lan", "y").unwrap();
 }
 

@@ -249,13 +249,83 @@ fn ipv6_gateway_defaults_to_link_local_router() {
     assert_eq!(gateway("other"), None);
 }
 
-#[test]
-fn network_with_parent_gets_no_default_subnet() {
+/// Creates an engine whose `eth0` is on a LAN and whose `eth1` has no address.
+fn host_on_lan() -> TestEngine {
     let fixture = TestEngine::new();
     fixture.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
-    let warning = "no subnet specified, so containers will not get IP addresses; hint: add \
-                   --subnet 192.168.1.0/24 or -o dhcp=true";
-    assert_eq!(fixture.create(&spec("macvlan", "n", &[], &parent("eth0"))).unwrap(), [warning]);
+    fixture
+}
+
+#[test]
+fn network_without_subnet_takes_the_parents_or_fails() {
+    for (driver, options, ipv6, expected) in [
+        ("macvlan", &[("parent", "eth0")][..], false, Ok("192.168.1.0/24")),
+        ("ipvlan", &[("parent", "eth0"), ("dns", "true")], false, Ok("192.168.1.0/24")),
+        ("macvlan", &[("parent", "eth1"), ("accept_ra", "true")], true, Ok("")),
+        ("macvlan", &[("parent", "eth0")], true, Err("no IPv6 subnet")),
+        ("macvlan", &[("parent", "eth1")], false, Err("--subnet CIDR or -o dhcp=true")),
+        ("macvlan", &[("parent", "eth1")], true, Err("eth1 has no IP address")),
+        ("macvlan", &[("parent", "eth0.5")], false, Err("eth0.5 has no IP address")),
+        ("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")], false, Err("routed")),
+    ] {
+        let fixture = host_on_lan();
+        let created = fixture.create(&model::NetworkSpec { ipv6, ..spec(driver, "n", &[], options) });
+        match expected {
+            Ok(expected) => {
+                let subnets = created.and_then(|_| fixture.engine.network("n")).unwrap().subnets;
+                assert_eq!(subnets.iter().map(|s| s.subnet.prefix.to_string()).collect::<String>(), expected);
+            }
+            Err(detail) => crate::assert_error(&created.unwrap_err(), model::ErrorCode::InvalidSubnet, &[detail]),
+        }
+    }
+}
+
+#[test]
+fn docker_network_with_parent_cannot_use_a_default_pool() {
+    use trunkline_engine::{DOCKER_IPAM_LABEL, PoolRequest, RuntimeNetwork};
+    // A row without a subnet requests one from Trunkline's IPAM driver. The others come from Docker's.
+    for (link, subnet, gateway, is_accepted) in [
+        ("eth0", None, None, false),
+        ("eth1", None, None, false),
+        ("eth0", Some("172.19.0.0/16"), Some("172.19.0.1"), false),
+        ("eth1", Some("172.19.0.0/16"), None, false),
+        ("eth1", Some("172.17.0.0/16"), Some("172.17.0.1"), false),
+        ("eth1", Some("172.19.0.0/16"), Some("172.19.0.1"), true),
+        ("eth0", Some("172.19.0.0/16"), Some("172.19.0.254"), true),
+        ("eth0", Some("172.19.0.0/24"), Some("172.19.0.1"), true),
+    ] {
+        let fixture = host_on_lan();
+        let chosen = || fixture.engine.request_pool(&PoolRequest::default()).unwrap().id.subnet.to_string();
+        let mut spec = spec("macvlan", "n", &[&subnet.map_or_else(chosen, str::to_owned)], &parent(link));
+        spec.gateways.extend(gateway.map(str::to_owned));
+        spec.labels.extend(subnet.map(|_| (DOCKER_IPAM_LABEL.to_owned(), "default".to_owned())));
+        let request = RuntimeNetwork { id: "d".repeat(64), spec, ..RuntimeNetwork::default() };
+        let result = fixture.engine.bind_network(model::Runtime::Docker, &request).map(drop).map_err(|e| e.code());
+        let expected = if is_accepted { Ok(()) } else { Err(model::ErrorCode::InvalidSubnet) };
+        assert_eq!(result, expected, "{link} {subnet:?} {gateway:?}");
+    }
+}
+
+#[test]
+fn network_follows_its_parents_alternative_name() {
+    for altname in ["uplink", "uplink-to-the-core-switch"] {
+        let mut fixture = TestEngine::new();
+        fixture.kernel().add_alternative_name(&"eth0".parse().unwrap(), altname);
+        fixture.create(&spec("macvlan", "n", &["10.1.0.0/24"], &parent(altname))).unwrap();
+        fixture.kernel().change_host_link("eth0", |link| link.name = "enp5s0".into());
+        fixture.kernel().add_alternative_name(&"enp5s0".parse().unwrap(), altname);
+        fixture.sandbox("c1");
+        fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
+        fixture.reopen();
+        assert_eq!((fixture.engine.network("n").unwrap().parent, fixture.findings()), ("enp5s0".into(), vec![]));
+    }
+}
+
+#[test]
+fn no_subnet_gives_endpoints_no_address() {
+    let fixture = host_on_lan();
+    let bare = model::NetworkSpec { no_subnet: true, ..spec("macvlan", "n", &[], &parent("eth0")) };
+    assert_eq!(fixture.create(&bare).unwrap(), [""; 0]);
     let sandbox = fixture.sandbox("c1");
     let endpoint = fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
     assert_eq!((endpoint.addresses.len(), fixture.links_in(&sandbox)), (0, vec!["eth0".to_owned()]));
@@ -355,7 +425,7 @@ fn check_reports_unreachable_gateway() {
         |name: &str| findings.iter().find(|finding| finding.name == name).and_then(|finding| finding.hint.as_deref());
     assert!(findings.iter().all(|finding| finding.code == FindingCode::GatewayUnreachable), "{findings:?}");
     assert!(of("docker").unwrap().ends_with("with --ipam-driver trunkline --subnet 192.168.1.0/24"), "{findings:?}");
-    assert!(of("mistyped").unwrap().ends_with("with --gateway 192.168.1.1"), "{findings:?}");
+    assert!(of("mistyped").unwrap().contains("network update --gateway 192.168.1.1 mistyped"), "{findings:?}");
     assert_eq!(findings.len(), 2, "{findings:?}");
 }
 

@@ -97,7 +97,9 @@ fn changed_definition_replaces_unused_network() {
     let fixture = TestEngine::new();
     fixture.sandbox("c1");
     attach(&fixture.engine, "c1", definition()).unwrap();
-    let changed = || NetworkSpec { ip_ranges: vec!["192.168.1.0/25".into()], ..definition() };
+    let mut changed = NetworkSpec { ip_ranges: vec!["192.168.1.0/25".into()], ..definition() };
+    changed.options.insert("macvlan_mode".into(), "vepa".into());
+    let changed = || changed.clone();
     fixture.sandbox("c2");
     let error = attach(&fixture.engine, "c2", changed()).unwrap_err();
     assert_eq!(error.code(), ErrorCode::NetworkMismatch, "in use: {error}");

@@ -2,6 +2,7 @@
 
 use crate::path;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     DryRun, EndpointView, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView, ParentView,
     PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
@@ -63,6 +64,17 @@ pub fn create_network(spec: &NetworkSpec) -> Call<NetworkCreated> {
 /// Reports the changes that creating a network would apply, without applying them.
 pub fn plan_network(spec: &NetworkSpec) -> Call<DryRun> {
     post(format!("{}?dry_run=true", path::NETWORKS), spec)
+}
+
+/// Changes a network's settings. With `dry_run`, only reports the changes.
+pub fn update_network(reference: &str, update: &NetworkUpdate, dry_run: bool) -> Call<NetworkUpdated> {
+    let path = format!("{}?dry_run={dry_run}", path::fill(path::NETWORK, reference));
+    Call { method: Method::PATCH, ..post(path, update) }
+}
+
+/// Creates a network from a container runtime's definition, or applies the changes in that definition.
+pub fn define_network(spec: &NetworkSpec) -> Call<NetworkCreated> {
+    Call { method: Method::PUT, ..post(path::fill(path::NETWORK, &spec.name), spec) }
 }
 
 /// Removes a network.

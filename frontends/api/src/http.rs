@@ -16,10 +16,10 @@ fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> i
     io::Error::new(ErrorKind::InvalidData, error)
 }
 
-/// Encodes a request into one buffer, and returns it with the parser for the response. Only POST sends `body`.
+/// Encodes a request into one buffer, and returns it with the parser for the response. GET and DELETE do not send `body`.
 pub(crate) fn encode(method: &Method, path: &str, body: &[u8]) -> io::Result<(Vec<u8>, Call<RecvResponse>)> {
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, "trunkline");
-    if method == Method::POST {
+    if [Method::POST, Method::PUT, Method::PATCH].contains(method) {
         request = request.header(header::CONTENT_TYPE, "application/json").header(header::CONTENT_LENGTH, body.len());
     }
     let mut call = Call::new(request.body(()).map_err(invalid_data)?).map_err(invalid_data)?.proceed();

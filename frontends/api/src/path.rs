@@ -17,6 +17,9 @@ pub const NETWORKS: &str = "/v1/networks";
 pub const PRUNE: &str = "/v1/networks/prune";
 /// GET returns a [`model::view::NetworkView`]. DELETE removes the network, which requires `?force=true` if a container
 /// runtime's network depends on it.
+///
+/// PATCH takes a [`model::update::NetworkUpdate`] and returns [`model::update::NetworkUpdated`], without changing
+/// anything if `?dry_run=true` is set. PUT applies a container runtime's [`model::NetworkSpec`].
 pub const NETWORK: &str = "/v1/networks/{reference}";
 /// POST takes a [`model::request::ConnectRequest`] and returns the new [`model::view::EndpointView`].
 pub const CONNECT: &str = "/v1/networks/{reference}/connect";

@@ -161,7 +161,9 @@ impl From<engine::Error> for Error {
     fn from(error: engine::Error) -> Self {
         let cni_code = match (error.code(), error.kind()) {
             (ErrorCode::HostNamespace | ErrorCode::NamespaceNotFound, Kind::Invalid) => Self::INVALID_NETNS,
-            (ErrorCode::NetworkMismatch, _) | (_, Kind::Invalid | Kind::NotFound) => Self::INVALID_CONFIG,
+            (ErrorCode::NetworkMismatch | ErrorCode::UpdateRejected, _) | (_, Kind::Invalid | Kind::NotFound) => {
+                Self::INVALID_CONFIG
+            }
             (_, Kind::Unavailable) => Self::TRY_AGAIN,
             (_, Kind::Internal) => Self::INTERNAL,
             (_, Kind::Conflict | Kind::Forbidden) => Self::REJECTED,

@@ -95,8 +95,11 @@ fn check(engine: &Engine, request: &Environment, config: &Config, version: Versi
 fn status(engine: &Engine, request: &Environment, config: &Config, version: Version) -> Result<(), Error> {
     version.at_least(Version::V110, "STATUS")?;
     let deferred = has_runtime_only_subnets(config);
-    let define: Option<NetworkSpec> =
+    let mut define: Option<NetworkSpec> =
         if deferred { None } else { definition(config, &address::requested(request, config)?)? };
+    if let Some(define) = &mut define {
+        define.labels.insert(Runtime::Cni.network_label(), define.name.clone());
+    }
     let found = match engine.check_network(config.network_name()?, &CheckRequest { target: None, define }) {
         // The first ADD will create the network from its static address.
         Err(error) if deferred && error.kind() == Kind::NotFound => return Ok(()),

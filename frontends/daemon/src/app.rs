@@ -55,7 +55,7 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::STATUS, get(status)),
         (path::NETWORKS, get(networks).post(create_network)),
         (path::PRUNE, post(prune_networks)),
-        (path::NETWORK, get(network).delete(remove_network)),
+        (path::NETWORK, get(network).patch(update_network).put(define_network).delete(remove_network)),
         (path::CONNECT, post(connect)),
         (path::DISCONNECT, post(disconnect)),
         (path::CHECK_NETWORK, post(check_network)),
@@ -210,6 +210,28 @@ async fn prune_networks(State(app): State<App>, RawQuery(query): RawQuery) -> Ap
 pub(crate) async fn network(State(app): State<App>, path: Reference) -> ApiResult {
     let reference = reference(path)?;
     app.call_redacted(|engine| Ok(engine.network(&reference)?))
+}
+
+async fn update_network(
+    State(app): State<App>,
+    path: Reference,
+    RawQuery(query): RawQuery,
+    body: Payload,
+) -> ApiResult {
+    let (reference, dry_run, update) = (reference(path)?, dry_run(query.as_deref())?, payload(body)?);
+    app.call(|engine| Ok(engine.update_network(&reference, &update, dry_run)?))
+}
+
+async fn define_network(
+    State(app): State<App>,
+    path: Reference,
+    RawQuery(query): RawQuery,
+    body: Payload,
+) -> ApiResult {
+    // Ignoring `dry_run`, which PATCH accepts, would change the network unexpectedly.
+    body::query(query.as_deref(), &[])?;
+    let (name, spec) = (reference(path)?, payload(body)?);
+    app.call(|engine| Ok(engine.define_network(&name, &spec)?))
 }
 
 async fn remove_network(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> ApiResult {

@@ -106,6 +106,10 @@ pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<Runtim
         }
         Some(_) => {}
     }
+    let is_foreign = |data: &IpamData| data.space != ADDRESS_SPACE && !data.pool.is_empty() && data.pool != NULL_POOL;
+    if request.ipv4.iter().chain(&request.ipv6).any(is_foreign) {
+        spec.labels.insert(engine::DOCKER_IPAM_LABEL.into(), "default".into());
+    }
     for mut data in request.ipv4.into_iter().chain(request.ipv6) {
         // The option replaces the gateway that Docker reserves in every subnet.
         if gateway.is_some_and(|gateway| gateway.is_ipv6() == data.pool.contains(':')) {

@@ -70,7 +70,7 @@ fn validate_ipam(network: &Network) -> Result<(), String> {
 /// The Trunkline network that a Podman network maps to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NetworkTarget {
-    /// A network defined by Podman. It is created if missing, and must match the definition otherwise.
+    /// A network defined by Podman. It is created if missing, and updated if the definition has changed.
     Defined(NetworkSpec),
     /// An existing network selected with `-o network=NAME`.
     Bound {
@@ -142,6 +142,7 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<NetworkTarget, Err
         subnets: subnets.iter().map(|s| s.subnet.trunc().to_string()).collect(),
         gateways: gateways(subnets, off_subnet).map(|gateway| gateway.to_string()).collect(),
         ip_ranges: ranges.into_iter().map(|r| r.to_string()).collect(),
+        no_subnet: ipam_driver(network) == NO_IPAM,
         ipv6: network.ipv6_enabled == Some(true),
         internal: network.internal == Some(true),
         labels: network.labels.clone().unwrap_or_default(),

@@ -4,9 +4,9 @@ use crate::document::{Attachment, Network, Status};
 use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_IPAM, NetworkTarget};
 use crate::{API_VERSION, Error};
 use api::{Client, ClientError, call};
-use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, Target};
+use model::request::{ConnectRequest, DisconnectRequest, Target};
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, ErrorCode, NetworkSpec, Owner};
+use model::{DriverKind, ErrorCode, NetworkSpec, Owner, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -42,28 +42,17 @@ impl Plugin<'_> {
         Ok(Client::connect(self.socket)?)
     }
 
-    /// Creates or looks up the Trunkline network and returns the definition for Podman to store.
+    /// Creates, updates or looks up the Trunkline network and returns the definition for Podman to store.
     ///
     /// # Errors
-    /// Fails if the network cannot be created, or if it exists with different settings.
+    /// Fails if the network cannot be created, or if it exists with different settings and cannot be updated.
     pub fn create(&self, input: &[u8]) -> Result<Value, Error> {
         let document: Map<String, Value> = read("create", input)?;
         let network: Network = read("create", input)?;
         let target = spec::network(self.driver, &network)?;
         let mut daemon = self.connect()?;
         let found = match &target {
-            NetworkTarget::Defined(definition) => {
-                let planned = daemon.send(&call::plan_network(definition));
-                let planned = match planned {
-                    // The create request would wait for the same DHCP server again.
-                    Err(error) if error.code() == ErrorCode::DhcpNoLease && definition.subnets.is_empty() => {
-                        return Err(error.into());
-                    }
-                    // Ignore planning errors such as a name conflict; the create request will report them.
-                    planned => planned.map(|planned| spec::with_gateways(definition, &planned.subnets)),
-                };
-                ensure_network(&mut daemon, planned.as_ref().unwrap_or(definition), definition)?
-            }
+            NetworkTarget::Defined(definition) => define_network(&mut daemon, definition)?,
             NetworkTarget::Bound { name, internal } => {
                 let found = daemon.send(&call::network(name))?;
                 if let Some(other) = self.mismatch_hint(&network, *internal, &found) {
@@ -124,27 +113,28 @@ impl Plugin<'_> {
     }
 }
 
-/// Creates a network from `completed`, or returns the existing network of that name if it matches `definition`.
-fn ensure_network(
-    daemon: &mut Client,
-    completed: &NetworkSpec,
-    definition: &NetworkSpec,
-) -> Result<NetworkView, Error> {
-    let name = definition.name.as_str();
-    match daemon.send(&call::create_network(completed)) {
-        Ok(created) => {
-            created.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-            Ok(daemon.send(&call::network(created.id.as_str()))?)
+/// Creates or updates the network that `definition` describes, and returns the settings for Podman to store.
+fn define_network(daemon: &mut Client, definition: &NetworkSpec) -> Result<NetworkView, Error> {
+    let mut spec = match daemon.send(&call::plan_network(definition)) {
+        Ok(planned) => spec::with_gateways(definition, &planned.subnets),
+        // The next request would wait for the same DHCP server again.
+        Err(error) if error.code() == ErrorCode::DhcpNoLease && definition.subnets.is_empty() => {
+            return Err(error.into());
         }
-        Err(conflict) if conflict.status() == CONFLICT => {
-            // Compare with the network of the same name. If there is none, the conflict has another cause.
-            let found = daemon.send(&call::network(name)).ok().filter(|found| found.name == name);
-            let define = Some(definition.clone());
-            daemon.send(&call::check_network(name, &CheckRequest { target: None, define }))?;
-            found.ok_or(conflict.into())
+        // Planning fails if the network exists. The next request reports any other error.
+        Err(_) => definition.clone(),
+    };
+    spec.labels.insert(Runtime::Podman.network_label(), spec.name.clone());
+    let defined = daemon.send(&call::define_network(&spec))?;
+    defined.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let mut network = daemon.send(&call::network(defined.id.as_str()))?;
+    // Keep the user's values. A mix of these and the values of a later update would look like a new definition.
+    for given in definition.resolve().map(|resolved| resolved.subnets).unwrap_or_default() {
+        if let Some(used) = network.subnets.iter_mut().find(|used| used.subnet.prefix == given.prefix) {
+            used.subnet = model::Subnet { gateway: given.gateway.or(used.subnet.gateway), ..given };
         }
-        Err(error) => Err(error.into()),
     }
+    Ok(network)
 }
 
 fn attach(daemon: &mut Client, name: &str, mut request: ConnectRequest) -> Result<EndpointView, Error> {

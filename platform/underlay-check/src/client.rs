@@ -215,7 +215,7 @@ fn mtu_error_message(vtep: IpAddr, largest: u16, path_mtu: u16) -> String {
     let overhead = OVERHEAD + if vtep.is_ipv4() { 20 } else { 40 };
     format!(
         "{largest}-byte packets do not reach {vtep}, but {path_mtu}-byte packets do; hint: raise the MTU between the \
-         hosts, or create overlays with -o mtu={}",
+         hosts, or run `trunkline network update -o mtu={} NETWORK` for each overlay",
         path_mtu.saturating_sub(overhead)
     )
 }

@@ -33,6 +33,33 @@ fn macvlan_containers_reach_lan() {
 }
 
 #[test]
+fn docker_networks_need_a_subnet_and_follow_updates() {
+    let (host, _router) = lan();
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    let node = DockerHost::start(&host);
+    let default_ipam = "network create -d trunkline-macvlan";
+    for create in [MACVLAN, default_ipam] {
+        node.assert_fails(&format!("{create} -o parent=eth0 no"), &["[invalid_subnet]", "--subnet 192.168.1.0/24"]);
+    }
+    let lan = "--subnet 192.168.1.0/24 --gateway 192.168.1.1 --ip-range 192.168.1.16/32";
+    node.docker(&format!("{MACVLAN} {lan} -o parent=eth0 -o name=mcv mcv"));
+    node.start_container("--net mcv", "c0");
+    node.ok("network update --gateway 192.168.1.254 --ip-range 192.168.1.16/28 -o host_access=true mcv");
+    node.start_container("--net mcv", "c1");
+    for container in ["c0", "c1"] {
+        assert!(node.inside(container, "ip route").contains("default via 192.168.1.254"));
+    }
+    host.run("ping", ["-c", "1", "-W", "5", "192.168.1.16"]).unwrap();
+    node.check();
+    node.docker("rm -f c0 c1");
+    node.docker("network rm mcv");
+
+    node.docker(&format!("{default_ipam} {lan} -o parent=eth0 -o name=own own"));
+    let rejected = node.daemon.cli("network update --ip-range 192.168.1.16/28 own".split(' ')).unwrap();
+    assert!(rejected.stderr.contains("[update_rejected]"), "{rejected}");
+}
+
+#[test]
 fn running_container_joins_dual_stack_and_internal_networks() {
     let (host, _router) = lan();
     let node = DockerHost::start(&host);

@@ -93,7 +93,7 @@ fn conflicts_are_reported_when_carrier_returns() {
         ip(&host, line);
     }
     let fixture = TestHost::start(&host);
-    fixture.create_with_warning("-o parent=far machines");
+    fixture.create("--no-subnet -o parent=far machines");
     let machine = fixture.attach("machines", "");
     // Simulate another host's container, which derives the same MAC address from the same IP address.
     let twin = fixture.attach("machines", "--mac-address 02:42:c0:a8:01:c9");

@@ -63,6 +63,16 @@ fn remove_all(hosts: &[Runtimes<'_>; 2], network: &str) {
     }
 }
 
+/// Waits until the output of `ip ARGS` contains `expected` in every container.
+fn await_all(hosts: &[Runtimes<'_>; 2], args: &[&str], expected: &str) {
+    let command = [&["ip"], args].concat();
+    for (n, host) in hosts.iter().enumerate() {
+        for runtime in RUNTIMES {
+            until!(host.inside(runtime, &name(n, runtime), &command).stdout.contains(expected));
+        }
+    }
+}
+
 #[test]
 fn runtimes_share_overlay_across_hosts() {
     let underlay = Underlay::new(2);
@@ -70,6 +80,9 @@ fn runtimes_share_overlay_across_hosts() {
     let hosts = start_hosts(&underlay, &etcd);
     network(&hosts, "overlay", "--internal", "10.40.0.0/24", "mixed");
     let addresses = start_all(&hosts, "mixed");
+    hosts[1].trunkline("network update --gateway 10.40.0.254 -o mtu=1300 mixed".split(' ')).unwrap();
+    await_all(&hosts, &["link", "show", "eth0"], "mtu 1300");
+    assert!(hosts[0].ping(Runtime::Run, &name(0, Runtime::Run), "10.40.0.254"));
     all_ping_all(&hosts, &addresses);
     for host in &hosts {
         until!(host.is_healthy());
@@ -98,6 +111,12 @@ fn runtimes_share_macvlan_pool_across_hosts() {
     network(&hosts, "macvlan", "-o parent=eth1 --gateway 10.50.0.1", "10.50.0.0/24", "pool");
     let addresses = start_all(&hosts, "pool");
     all_ping_all(&hosts, &addresses);
+    // Running containers follow an update, and later ones use the new range.
+    router.add_address("eth0", "10.50.0.254/24").unwrap();
+    let update = "network update --gateway 10.50.0.254 --ip-range 10.50.0.0/25 -o mtu=1400 pool";
+    hosts[1].trunkline(update.split(' ')).unwrap();
+    await_all(&hosts, &["route"], "default via 10.50.0.254");
+    await_all(&hosts, &["link", "show", "eth0"], "mtu 1400");
     // Containers that start concurrently get distinct addresses.
     std::thread::scope(|scope| {
         for (n, host) in hosts.iter().enumerate() {

@@ -35,7 +35,10 @@ codes! {
             "Choose another name, or remove the existing network.";
         NetworkMismatch = "network_mismatch",
             "The request does not match the settings of the existing network.",
-            "Compare it with `trunkline network inspect`, then change the request or recreate the network.";
+            "Compare it with `trunkline network inspect`, then change the request or run `trunkline network update`.";
+        UpdateRejected = "update_rejected",
+            "A change to a network would strand an endpoint, or Docker cannot follow it. Nothing was changed.",
+            "Stop the containers that the message names, or choose other settings.";
         NetworkInUse = "network_in_use",
             "The network still has endpoints, or a container runtime uses it.",
             "Disconnect its containers on every host, and remove any Docker network that refers to it.";

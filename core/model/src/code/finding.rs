@@ -15,7 +15,10 @@ codes! {
             "Check the cable and the switch port.";
         GatewayUnreachable = "gateway_unreachable",
             "The gateway does not respond and does not match the host's own configuration.",
-            "Recreate the network with the LAN's subnet and gateway.";
+            "Set the LAN's gateway with `trunkline network update --gateway`. For a wrong subnet, recreate the network.";
+        UpdateIncomplete = "update_incomplete",
+            "The network was updated, but this host has not been able to apply the change yet.",
+            "Correct the cause that the message describes. The daemon keeps retrying.";
         NetworkUnsupported = "network_unsupported",
             "The network requires a feature that this version of Trunkline does not have.",
             "Upgrade Trunkline on this host.";
@@ -32,7 +35,7 @@ codes! {
         // Addresses and DNS
         PoolExhausted = "pool_exhausted",
             "The network has no free IP addresses.",
-            "Remove unused containers, or recreate the network with a larger range.";
+            "Remove unused containers, or widen the range with `trunkline network update --ip-range`.";
         AddressConflict = "address_conflict",
             "Another device or the host itself uses an endpoint's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
@@ -56,6 +59,9 @@ codes! {
         InterfaceMissing = "interface_missing",
             "An endpoint's interface is missing from its container.",
             "Restart the container if the daemon does not recreate the interface.";
+        EndpointEvicted = "endpoint_evicted",
+            "A running container lost its interface because this host was removed from the cluster.",
+            "Restart the container, or connect it to the network again.";
         InterfaceModified = "interface_modified",
             "An endpoint's interface was reconfigured inside the container.",
             "If the change was unintended, disconnect and reconnect the container.";
@@ -90,7 +96,7 @@ codes! {
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         MtuMismatch = "mtu_mismatch",
             "An overlay's packets are larger than another host's underlay MTU.",
-            "Raise the MTU on that host, or recreate the overlay with a lower `-o mtu`.";
+            "Raise the MTU on that host, or lower the overlay's with `trunkline network update -o mtu=BYTES`.";
         EgressRuleMissing = "egress_rule_missing",
             "A firewall rule for overlay egress is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
@@ -200,7 +206,7 @@ codes! {
             "Open the UDP port (4789 by default) on both hosts and on any firewall between them.";
         PathMtuTooSmall = "path_mtu_too_small",
             "Full-size packets do not reach the other host.",
-            "Raise the MTU between the hosts, or create overlays with a lower `-o mtu`.";
+            "Raise the MTU between the hosts, or lower the overlays' with `trunkline network update -o mtu=BYTES`.";
         VxlanTransferFailed = "vxlan_transfer_failed",
             "VXLAN packets reach the other host, but a TCP transfer over VXLAN fails.",
             "Allow inbound VXLAN on this host. If it is allowed, disable NIC checksum offload on both hosts.";

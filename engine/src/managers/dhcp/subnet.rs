@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::registry::address_space::{NetworkPlacement, choose};
 use crate::registry::learned_subnets::sync_learned_subnets;
 use crate::registry::pools;
+use crate::registry::updates::adopt_update;
 use crate::schema::rewrite::rewritten;
 use crate::schema::validate;
 use crate::{Error, schema};
@@ -34,6 +35,11 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
         }
         let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
         let Some(stored) = stored else { break };
+        // Writing the registry's copy would undo an update that it does not have yet.
+        if validate::network(&key, &stored.value)?.history.generation > changed.history.generation {
+            reload_subnets(cx, network)?;
+            continue;
+        }
         let mut subnet = [additional_subnet(cx, &changed, lease)?];
         choose(&cx.registry.lock(), cx.records.origin(), &NetworkPlacement::from(&changed), &mut subnet)?;
         // The store validates the record in isolation. This also catches conflicts with other networks.
@@ -71,11 +77,13 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
     ))
 }
 
-/// Reloads the network's subnets from the store.
+/// Reloads the network's subnets and settings from the store.
 fn reload_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     let key = schema::network_key(&network.id);
     if let Some(entry) = cx.store.get(&key).map_err(Error::store("read network", &network.name))? {
-        sync_learned_subnets(&mut cx.registry.lock(), &validate::network(&entry.key, &entry.value)?);
+        let (recorded, mut registry) = (validate::network(&entry.key, &entry.value)?, cx.registry.lock());
+        sync_learned_subnets(&mut registry, &recorded);
+        adopt_update(&mut registry, &recorded);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::dns::DnsManager;
-use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link};
+use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_link};
 use model::{Endpoint, Network};
 
 impl Manager for DnsManager {
@@ -16,6 +16,10 @@ impl Manager for DnsManager {
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         refresh_dns_link(cx, network);
         Ok(())
+    }
+
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        update_dns_link(cx, previous, network)
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {

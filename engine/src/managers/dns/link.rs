@@ -23,6 +23,16 @@ pub(crate) fn refresh_dns_link(cx: &Context, network: &Network) {
     }
 }
 
+/// Creates, changes or removes the DNS interface after an update of the network.
+pub(super) fn update_dns_link(cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+    if plan::dns::on_lan(previous).is_none() || plan::dns::on_lan(network).is_some() {
+        return reconcile_dns_link(cx, network);
+    }
+    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+    let failed = Error::kernel("disconnect the DNS server from network", &network.name);
+    cx.kernel.remove_namespace(&namespace_path(cx, network)).map_err(failed)
+}
+
 pub(super) fn reconcile_dns_link(cx: &Context, network: &Network) -> Result<(), Error> {
     if plan::dns::on_lan(network).is_none() {
         return Ok(());
@@ -34,6 +44,8 @@ pub(super) fn reconcile_dns_link(cx: &Context, network: &Network) -> Result<(), 
     let parent = parent.transpose()?.flatten();
     let plan = {
         let registry = cx.registry.lock();
+        // The caller's copy may predate an update.
+        let network = registry.networks.get(&network.id).unwrap_or(network);
         let endpoints = registry.endpoints.on(&network.id);
         let mac = parent.as_ref().and_then(|parent| parent.mac);
         plan::dns::link(network, &cx.this_host.id, &endpoints, mac).filter(|_| !endpoints.is_empty())

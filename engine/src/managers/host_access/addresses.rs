@@ -7,6 +7,7 @@
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::host_access::HostAccessManager;
+use crate::managers::host_access::permission::{authorize_host_access, is_created_locally};
 use crate::managers::probe::addresses::reprobe_next;
 use crate::registry::Registry;
 use crate::schema::access::commit_to;
@@ -99,41 +100,75 @@ pub(crate) fn migrate_host_addresses(manager: &HostAccessManager, cx: &Context) 
         let lacks = |n: &&Network| n.settings.host_access && n.host_access_addresses.is_empty();
         registry.ready_networks().filter(lacks).cloned().collect()
     };
-    for mut network in lacking {
+    for network in lacking {
         let own = key(&network.id, &cx.this_host.id);
         let previous = records.iter().find(|entry| entry.key == own);
         let previous = previous.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
-        let name = network.name.clone();
-        let failed = || Error::store("save the host-access address of network", &name);
-        let network_key = schema::network_key(&network.id);
-        let Some(stored) = cx.store.get(&network_key).map_err(failed())? else { continue };
-        reprobe_next(&manager.probe, cx, &network)?;
-        {
-            let mut registry = cx.registry.lock();
-            // Reuse the previous addresses, because the interface may still have them.
-            let kept = previous
-                .into_iter()
-                .filter(|previous| registry.addresses.allocator_mut().replay(&name, *previous).is_ok());
-            network.host_access_addresses = kept.collect();
-            if network.host_access_addresses.is_empty() {
-                registry.claim_host_access_addresses(&mut network)?;
-            }
-            registry
-                .networks
-                .get_mut(&network.id)
-                .into_iter()
-                .for_each(|known| known.host_access_addresses.clone_from(&network.host_access_addresses));
-        }
-        let txn = Txn::new().put(network_key, rewritten(&stored.value, &network));
-        let owner = format!("host {}", network.id);
-        let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(&network, *address));
-        let txn = claims.fold(txn, |txn, claim| txn.put(claim, owner.as_str()));
-        cx.store.commit(txn).map_err(failed())?;
+        allocate_in_network(manager, cx, network, previous)?;
     }
     for entry in records {
         commit_to(&*cx.store, "delete host-access address", &entry.key, Txn::new().delete(entry.key.clone()))?;
     }
     Ok(())
+}
+
+/// Allocates a standalone host's addresses on an existing network, and saves them in the network's record.
+///
+/// The `previous` addresses are preferred, because the interface may still have them.
+pub(super) fn allocate_in_network(
+    manager: &HostAccessManager,
+    cx: &Context,
+    mut network: Network,
+    previous: Vec<IpAddr>,
+) -> Result<(), Error> {
+    reprobe_next(&manager.probe, cx, &network)?;
+    let name = network.name.clone();
+    let mut registry = cx.registry.lock();
+    let kept =
+        previous.into_iter().filter(|address| registry.addresses.allocator_mut().replay(&name, *address).is_ok());
+    network.host_access_addresses = kept.collect();
+    let claimed = match network.host_access_addresses.is_empty() {
+        true => registry.claim_host_access_addresses(&mut network),
+        false => Ok(()),
+    };
+    set_in_network(&mut registry, &network.id, &network.host_access_addresses);
+    drop(registry);
+    let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(&network, *address));
+    let txn = claims.fold(Txn::new(), |txn, claim| txn.put(claim, format!("host {}", network.id)));
+    let saved = claimed.and_then(|()| save_in_network(cx, &network, txn));
+    saved.inspect_err(|_| release_in_registry(&mut cx.registry.lock(), &network))
+}
+
+/// Releases the host's addresses on a network that no longer has host access.
+pub(super) fn release_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    if manager.has_record(&network.id) {
+        delete_stale_record(cx, network, &key(&network.id, &cx.this_host.id))?;
+        return clear_addresses(manager, cx, network);
+    }
+    let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(network, *address));
+    let without = Network { host_access_addresses: Vec::new(), ..network.clone() };
+    save_in_network(cx, &without, claims.fold(Txn::new(), Txn::delete))?;
+    release_in_registry(&mut cx.registry.lock(), network);
+    Ok(())
+}
+
+/// Commits `txn` along with the record of `network`.
+fn save_in_network(cx: &Context, network: &Network, txn: Txn) -> Result<(), Error> {
+    let failed = || Error::store("save the host-access address of network", &network.name);
+    let key = schema::network_key(&network.id);
+    let Some(stored) = cx.store.get(&key).map_err(failed())? else { return Ok(()) };
+    cx.store.commit(txn.put(key, rewritten(&stored.value, network))).map(drop).map_err(failed())
+}
+
+fn set_in_network(registry: &mut Registry, network: &NetworkId, addresses: &[IpAddr]) {
+    if let Some(known) = registry.networks.get_mut(network) {
+        known.host_access_addresses = addresses.to_vec();
+    }
+}
+
+fn release_in_registry(registry: &mut Registry, network: &Network) {
+    network.host_access_addresses.iter().for_each(|address| registry.addresses.release(network, *address));
+    set_in_network(registry, &network.id, &[]);
 }
 
 /// Takes the lock required to create, change or remove a network's host-access interface.
@@ -154,7 +189,12 @@ pub(super) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network
             recorded_endpoint(cx, &registry, network).filter(|_| !manager.has_record(&network.id))
         };
         let Some(endpoint) = endpoint else { return Ok(()) };
-        reprobe_next(&manager.probe, cx, network)?;
+        // An update can enable host access after the checks that precede a network's first use.
+        if network.history.generation > 0 && !is_created_locally(cx, network)? {
+            authorize_host_access(&manager.probe, cx, network)?;
+        } else {
+            reprobe_next(&manager.probe, cx, network)?;
+        }
         let addresses = choose(&mut cx.registry.lock(), network)?;
         let committed = cx.store.commit(put(network, &cx.this_host.id, &addresses, &endpoint));
         let Err(error) = committed else {
@@ -187,7 +227,7 @@ pub(super) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network
     ))
 }
 
-/// Deletes a host-access record that names this host but is unknown locally, along with its claims.
+/// Deletes a host-access record that this host does not use, along with its claims.
 fn delete_stale_record(cx: &Context, network: &Network, key: &str) -> Result<(), Error> {
     let Some(entry) = cx.store.get(key).map_err(Error::store("read", key))? else { return Ok(()) };
     delete_records(cx, &[entry], std::slice::from_ref(network), None)
@@ -248,7 +288,8 @@ pub(crate) fn release_host_access_for_network(
     cx: &Context,
     network: &Network,
 ) -> Result<(), Error> {
-    if !manager.needs_record(network) {
+    // A host that was down when host access was disabled still has a record.
+    if !manager.needs_record(network) && network.history.generation == 0 {
         return Ok(());
     }
     let prefix = format!("{}{}/", schema::HOST_ACCESS, network.id);

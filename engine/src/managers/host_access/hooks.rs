@@ -9,6 +9,7 @@ use crate::managers::host_access::addresses::{clear_addresses, lock_host_access}
 use crate::managers::host_access::link::{
     ensure_host_access_link, host_access_drift, repair_host_access_links, restore_host_access,
 };
+use crate::managers::host_access::update::update_host_access;
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -31,10 +32,11 @@ impl Manager for HostAccessManager {
         if network.settings.host_access { ensure_host_access_link(self, cx, network) } else { Ok(()) }
     }
 
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        update_host_access(self, cx, previous, network)
+    }
+
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        if !network.settings.host_access {
-            return Ok(());
-        }
         // The detach of the last endpoint may still be updating the interface.
         let _guard = lock_host_access(cx, &network.id);
         // The network's creator chose the tag, so delete only an interface that this host is known to have created.

@@ -33,11 +33,13 @@ pub(crate) fn ensure_host_access_link(
 ) -> Result<(), Error> {
     let _guard = lock_host_access(cx, &network.id);
     let failed = || Error::kernel("set up host access to network", &network.name);
-    if !cx.registry.lock().networks.contains_key(&network.id) {
+    // The caller's copy may predate an update.
+    let current = cx.registry.lock().networks.get(&network.id).cloned();
+    let Some(network) = &current else {
         // An interrupted operation is being rolled back after its network was removed, so remove the interface too.
         let result = cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]);
         return result.map(drop).map_err(failed());
-    }
+    };
     if cx.registry.lock().is_being_removed(&network.id) {
         // The removal may already have deleted the interface, and a new one would leak.
         return Ok(());

@@ -3,6 +3,8 @@
 pub(crate) mod addresses;
 mod hooks;
 pub(crate) mod link;
+pub(crate) mod permission;
+mod update;
 
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;

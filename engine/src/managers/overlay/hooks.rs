@@ -18,6 +18,7 @@ use crate::managers::overlay::namespace::{
 use crate::managers::overlay::peers::{
     apply_peer_change, network_of_namespace, overlay_namespace, repair_peer_entries, resync_after_overrun, update_peers,
 };
+use crate::managers::overlay::update::update_segment;
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use kernel::KernelEvent;
@@ -53,6 +54,10 @@ impl Manager for OverlayManager {
 
     fn on_detached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         broadcast_endpoint(cx, network, endpoint, "leave");
+    }
+
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        update_segment(self, cx, previous, network)
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {

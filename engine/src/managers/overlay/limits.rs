@@ -23,9 +23,9 @@ pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &N
     let warning = |host: &model::Host| {
         let (name, remote_mtu) = (&host.name, host.underlay_mtu);
         format!(
-            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: recreate the \
-             network \
-             with -o mtu={fits}, or raise the MTU on {name}"
+            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: run \
+             `trunkline network update -o mtu={fits} {}`, or raise the MTU on {name}",
+            network.name
         )
     };
     others().map(warning).collect()

@@ -15,6 +15,7 @@ pub(crate) mod peer_view;
 pub(crate) mod peers;
 pub(crate) mod tables;
 pub(crate) mod underlay;
+mod update;
 
 use crate::managers::egress::EgressManager;
 use crate::managers::overlay::peer_queries::PeerQueries;

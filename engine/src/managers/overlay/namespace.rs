@@ -28,6 +28,8 @@ pub(super) fn segment_plans(
 ) -> Result<[LinkPlan; 2], Error> {
     let source = manager.underlay.local_address(cx, network);
     let registry = cx.registry.lock();
+    // The caller's copy may predate an update.
+    let network = registry.networks.get(&network.id).unwrap_or(network);
     plan::overlay::segment(network, source, mtu, &registry.endpoints.on(&network.id))
         .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))
 }

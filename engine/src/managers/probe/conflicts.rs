@@ -6,6 +6,7 @@ use crate::host::lan::lan_interface;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::lan::{LanListener, REPLY_WAIT, Replies, Review};
 use crate::managers::probe::listen::{ensure_listener, open_listener};
+use crate::registry::runtime_networks::uses_docker_ipam;
 use kernel::LanInterface;
 use model::view::Finding;
 use model::{Driver, Endpoint, FindingCode, MacAddr, MacvlanMode, Network, Problem};
@@ -127,12 +128,17 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> 
     let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
     let router = default.filter_map(|route| route.route.via).find(IpAddr::is_ipv4);
     let parent = place.parent.clone();
-    let (known, options) = match (network.subnet_of(own.addr()), router) {
+    let (known, hint) = match (network.subnet_of(own.addr()), router) {
         (None, _) if docker_pools.iter().any(|pool| pool.has_block(&subnet.prefix)) => {
-            (format!("this host's subnet is {own}"), format!("--ipam-driver trunkline --subnet {own}"))
+            let hint = format!("recreate the network with --ipam-driver trunkline --subnet {own}");
+            (format!("this host's subnet is {own}"), hint)
         }
         (Some(_), Some(router)) if router != gateway => {
-            (format!("this host's gateway is {router}"), format!("--gateway {router}"))
+            let hint = match uses_docker_ipam(network) {
+                true => format!("recreate the network with --gateway {router}"),
+                false => format!("run `trunkline network update --gateway {router} {}`", network.name),
+            };
+            (format!("this host's gateway is {router}"), hint)
         }
         _ => return None,
     };
@@ -140,7 +146,6 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> 
     if !Arc::new(open_listener(cx, place)?).probe(&[gateway]).replies(GATEWAY_TIMEOUT).is_empty() {
         return None;
     }
-    let problem =
-        format!("gateway {gateway} does not respond on {parent} ({known}); hint: recreate the network with {options}");
+    let problem = format!("gateway {gateway} does not respond on {parent} ({known}); hint: {hint}");
     Some(Finding::new(FindingCode::GatewayUnreachable, "network", &network.name, problem))
 }

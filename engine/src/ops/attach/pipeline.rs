@@ -1,6 +1,5 @@
 //! Runs the stages of an attach in order: prepare, acquire addresses, reserve, commit and publish.
 
-use crate::Error;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::events::EventKind;
@@ -15,15 +14,15 @@ use crate::ops::attach::reserve::{Reservation, reserve};
 use crate::ops::attach::retry::{AttachFailure, Retry, classify_failure};
 use crate::ops::endpoint::permission::authorize_target;
 use crate::ops::endpoint::target::locate;
-use crate::ops::network::define::ensure_network;
+use crate::ops::network::define::{ensure_network, labeled};
 use crate::ops::view::objects::endpoint_view;
 use crate::registry::phase::Phase;
-use crate::registry::runtime_networks;
 use crate::system::entropy;
+use crate::{Error, schema};
 use kernel::LinkRef;
+use model::EndpointId;
 use model::request::ConnectRequest;
 use model::view::EndpointView;
-use model::{EndpointId, Runtime};
 use std::time::{Duration, Instant};
 
 /// The highest route priority value to try when a sandbox already has unmanaged default routes.
@@ -49,13 +48,10 @@ pub(crate) fn connect_for(
     }
     let attachment = locate(cx, &request.target)?;
     authorize_target(cx, caller, &attachment)?;
-    if let Some(definition) = &request.define {
-        let mut definition = definition.clone();
-        if request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni) {
-            definition.labels.insert(runtime_networks::label(Runtime::Cni), definition.name.clone());
-        }
-        ensure_network(cx, managers, network, &definition)?;
-    }
+    let runtime = request.endpoint.owner.as_ref().map(|owner| owner.engine);
+    let define = |definition| ensure_network(cx, managers, network, &labeled(definition, runtime));
+    let defined = request.define.as_ref().map(define).transpose()?;
+    let network = defined.as_ref().map_or(network, |(name, _)| name.as_str());
     attach(cx, managers, network, &Workload::direct(cx, &request.endpoint, attachment)?)
 }
 
@@ -122,6 +118,10 @@ fn try_attach(
     };
     if let Err(error) = &rollback {
         tracing::error!(endpoint = %reservation.endpoint.display_name(), %error, "failed to roll back an incomplete attach");
+    }
+    // The network was updated after this attempt read its settings.
+    if rollback.is_ok() && cx.records.contended_key(&error) == Some(&schema::network_key(&network.id)) {
+        return Err(AttachFailure { error, retry: Retry::StoreConflict });
     }
     // The addresses of a handoff are the runtime's choice, so a retry cannot replace them.
     if rollback.is_err() || workload.handoff.is_some() {

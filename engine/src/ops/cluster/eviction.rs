@@ -6,6 +6,7 @@ use crate::managers::host_access::addresses::release_host_access_for_host;
 use crate::managers::set::Managers;
 use crate::ops::cluster::liveness::answers_probe;
 use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::evicted::record_evicted;
 use crate::ops::view::hosts::list_hosts;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::local_copies::joined_at;
@@ -137,7 +138,8 @@ fn apply_eviction(
         let mut outcome = Ok(());
         for id in &removed.endpoints {
             let _guard = cx.locks.endpoint(id);
-            outcome = outcome.and(detach(cx, managers, id));
+            // Detach even if the record cannot be written, because another host may be using the addresses.
+            outcome = outcome.and(record_evicted(cx, id)).and(detach(cx, managers, id));
         }
         outcome?;
         commit_to(&*cx.local, "process", "the removal of this host", Txn::new().put(processed_key, ""))?;

@@ -11,7 +11,8 @@ use crate::records::cluster::snapshot::network_record;
 use crate::registry::watch_scope::Listed;
 use crate::registry::{Registry, apply};
 use crate::schema;
-use model::Endpoint;
+use crate::schema::network::updated_network_json;
+use model::{Endpoint, Network};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use store::{Entry, Txn};
@@ -58,6 +59,9 @@ pub(super) fn restore_local_records(
         let txn = schema::put_network_record(network, network_record(cluster, network), None);
         check_restore(network.name.as_str(), cx.store.commit(txn))?;
     }
+    for txn in networks.iter().filter_map(|network| restore_update(network, entries)) {
+        check_restore("network update", cx.store.commit(txn))?;
+    }
     for (network, endpoint) in
         endpoints.iter().filter(|(_, e)| !removed && !present.contains(schema::endpoint_key(e).as_str()))
     {
@@ -72,6 +76,16 @@ pub(super) fn restore_local_records(
         check_restore("address space", cx.store.commit(txn))?;
     }
     Ok(())
+}
+
+/// Builds the transaction that rewrites `network` if the store was restored to a time before its last update.
+fn restore_update(network: &Network, entries: &[Entry]) -> Option<Txn> {
+    let key = schema::network_key(&network.id);
+    let entry = entries.iter().find(|entry| entry.key == key)?;
+    let stored: Network = schema::read(&key, &entry.value).ok()?;
+    let record = || updated_network_json(&entry.value, &Network { parent: stored.parent.clone(), ..network.clone() });
+    let is_older = stored.history.generation < network.history.generation;
+    is_older.then(|| Txn::new().unchanged(key.clone(), entry.revision).put(key, record()))
 }
 
 /// Restores the cached endpoints of hosts that have not registered again since the store was replaced. Their containers

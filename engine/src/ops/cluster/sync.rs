@@ -18,6 +18,7 @@ use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::outbox::drain_outbox;
 use crate::ops::network::parent::chain_locks;
 use crate::ops::network::remove::await_endpoints;
+use crate::ops::network::rollout::{apply_pending_update, defer_update};
 use crate::ops::network::teardown::teardown_local_network;
 use crate::ops::reconcile::intents::roll_back_stale_intents;
 use crate::ops::reconcile::recover::watch_sandboxes;
@@ -128,11 +129,17 @@ fn apply_listing(
     }
     ensure_gossip_key(cluster, entries)?;
     let mut registry = cx.registry.lock();
-    let changes = adopt(&mut registry, &cx.this_host.id, listed, false);
+    let mut changes = adopt(&mut registry, &cx.this_host.id, listed, false);
     registry.sync.finish_listing();
     drop(registry);
     managers.deliver_changes(cx);
+    // Only the listing at startup has no scope.
+    let is_starting = scope.is_none();
     drop(scope);
+    if is_starting {
+        // Recovery applies the updates. Until then, the new snapshot must not be the only trace of them.
+        changes.updated.drain(..).for_each(|network| defer_update(cx, &network));
+    }
     let notify = || cx.events.emit(EventKind::StoreReachable, "", &cx.this_host.store_name, &[]);
     let reconnected = cluster.reachability.mark_reachable(notify);
     run_sync_actions(cx, managers, cluster, changes);
@@ -241,6 +248,9 @@ fn run_sync_actions(cx: &Context, managers: &Managers, cluster: &ClusterRecords,
     }
     for network in &changes.removed {
         network_removed_elsewhere(cx, managers, cluster, network);
+    }
+    for network in &changes.updated {
+        apply_pending_update(cx, managers, network);
     }
     managers.iter().for_each(|manager| manager.after_sync(cx));
     for host in &changes.hosts {

@@ -31,6 +31,8 @@ use store::Txn;
 const MAX_ATTEMPTS: usize = 64;
 /// How long to wait for a reply to the final probe. Unlike in a direct attach, link creation cannot overlap the wait.
 const FINAL_PROBE_TIMEOUT: Duration = Duration::from_millis(2);
+/// How long to wait for the watch to deliver a network update before the next attempt.
+const UPDATE_DELAY: Duration = Duration::from_millis(20);
 
 /// Reserves an address for a future endpoint, and returns it with its subnet's prefix length.
 ///
@@ -125,7 +127,7 @@ fn try_claim(
         AddressRequest::Address(address) => ensure_addresses_unused(&managers.probe, cx, &record, &[address])?,
         AddressRequest::In(_) => probe_next(&managers.probe, cx, &record)?,
     }
-    let (network, claimed) = {
+    let (network, revision, claimed) = {
         let mut registry = cx.registry.lock();
         let network = registry.network(network.as_str())?.clone();
         let preferred = preferred.filter(|a| registry.addresses.allocator().is_allocatable(&network.name, *a));
@@ -138,14 +140,21 @@ fn try_claim(
                 claimed.map_err(Error::ipam(&network.name))
             }
         };
-        (network, claimed?)
+        let revision = registry.networks.revision(&network.id);
+        (network, revision, claimed?)
     };
     if matches!(request, AddressRequest::In(_)) && await_final_probe(cx, managers, &network, claimed.address).is_err() {
         let _ = cx.registry.lock().addresses.allocator_mut().release(&network.name, claimed.address);
         return Ok(None);
     }
     let (key, since) = (schema::claim_key(&network, claimed.address), now());
-    let txn = Txn::new().exists(schema::network_key(&network.id)).absent(key.clone());
+    // An update on another host may have reserved the address.
+    let network_key = schema::network_key(&network.id);
+    let txn = match revision {
+        Some(revision) => Txn::new().unchanged(network_key.clone(), revision),
+        None => Txn::new().exists(network_key.clone()),
+    };
+    let txn = txn.absent(key.clone());
     let committed = cx.store.commit(txn.put(key.clone(), owner(runtime, &cx.this_host.id, since)));
     let outcome =
         committed.inspect_err(|e| cx.records.report_failure(e)).map_err(Error::store("claim", claimed.address));
@@ -161,6 +170,11 @@ fn try_claim(
         }
         Err(error) => {
             let _ = registry.addresses.allocator_mut().release(&network.name, claimed.address);
+            if cx.records.contended_key(&error) == Some(&network_key) {
+                drop(registry);
+                std::thread::sleep(UPDATE_DELAY);
+                return Ok(None);
+            }
             if error.conflicting_key() != Some(key.as_str()) {
                 return Err(error);
             }

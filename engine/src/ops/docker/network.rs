@@ -13,6 +13,7 @@ use crate::ops::docker::pending_pools::{
 };
 use crate::ops::endpoint::detach::detach;
 use crate::ops::network::create::create_network;
+use crate::ops::network::default_subnet::{reject_default_pool, without_parent_subnet};
 use crate::ops::network::remove::force_remove_network;
 use crate::registry::address_space::originates_from;
 use crate::registry::runtime_networks::{Binding, generated_name, label};
@@ -175,7 +176,8 @@ fn create_bound(
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
     let pools = take_pools(cx, &mut spec)?;
-    match create_network(cx, managers, &spec) {
+    let spec = without_parent_subnet(spec);
+    match reject_default_pool(cx, &spec, &pools).and_then(|()| create_network(cx, managers, &spec)) {
         Ok(created) => {
             for warning in &created.warnings {
                 tracing::warn!(network = spec.name, "{warning}");

@@ -19,7 +19,8 @@ use store::Txn;
 ///
 /// Pools must be unique, because Docker's address requests identify neither the network nor the parent.
 pub(super) fn has_pool(network: &Network, id: &PoolId) -> bool {
-    !network.settings.dhcp && network.subnets.iter().flat_map(PoolId::all_of).any(|pool| pool == *id)
+    let mut pools = network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet));
+    !network.settings.dhcp && pools.any(|pool| pool == *id)
 }
 
 /// Returns the ready network that owns the pool, if any.
@@ -99,7 +100,7 @@ pub(super) fn delete_pool_records(cx: &Context, pools: impl Iterator<Item = Pool
 
 /// Deletes any pending pool records for the subnets of `network`.
 pub(super) fn delete_network_pool_records(cx: &Context, network: &Network) -> Result<(), Error> {
-    delete_pool_records(cx, network.subnets.iter().flat_map(PoolId::all_of))
+    delete_pool_records(cx, network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)))
 }
 
 pub(super) fn save_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {

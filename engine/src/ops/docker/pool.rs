@@ -101,7 +101,7 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
         .allocator_mut()
         .add_network(holder.clone(), &[spec])
         .map_err(Error::ipam_in(format!("pool {id}")))?;
-    let pool = PendingPool { id, taken: BTreeSet::new(), since: now() };
+    let pool = PendingPool { id, taken: BTreeSet::new(), since: now(), is_default: requested.is_none() };
     registry.runtimes.put_pool(pool.clone());
     drop(registry);
     if let Err(error) = save_pool(cx, &pool) {
@@ -259,8 +259,9 @@ fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<P
     };
     let gateway = subnet.gateway.map(|g| cidr(g, subnet.prefix.prefix_len())).transpose()?;
     // Any of a subnet's pools gives access to all of its ranges.
-    let range = requested.and_then(|id| id.range).or(subnet.ranges.first().copied());
-    Ok(Pool { id: PoolId { subnet: subnet.prefix, range }, gateway })
+    let pools = || PoolId::all_of(network, subnet);
+    let id = pools().find(|id| Some(*id) == requested).or_else(|| pools().next());
+    Ok(Pool { id: id.unwrap_or(PoolId { subnet: subnet.prefix, range: None }), gateway })
 }
 
 fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {

@@ -1,6 +1,7 @@
 //! Finds, detaches and tears down endpoints, and manages their interfaces.
 
 pub(crate) mod detach;
+pub(crate) mod evicted;
 pub(crate) mod links;
 pub(crate) mod offline_ipam;
 pub(crate) mod outbox;

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::registry::in_use;
+use crate::registry::runtime_networks::with_cni_siblings;
 use crate::{Error, ObjectKind, reference};
 use model::request::Target;
 use model::{Attachment, Endpoint, EndpointId, ErrorCode, Sandbox, SandboxProcess};
@@ -120,9 +121,10 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     }
     if let Target::Owner(owner) = target {
         let registry = cx.registry.lock();
-        let network = registry.network(network)?;
-        let found = registry.endpoints.on(&network.id).into_iter().find(|e| e.owner.as_ref() == Some(owner));
-        return found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {owner} on network {}", network.name)));
+        let mut endpoints =
+            with_cni_siblings(&registry, network)?.into_iter().flat_map(|n| registry.endpoints.on(&n.id));
+        let found = endpoints.find(|e| e.owner.as_ref() == Some(owner));
+        return found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {owner} on network {network}")));
     }
     let namespace = match target {
         // If the namespace was deleted, find the endpoint by its recorded path.

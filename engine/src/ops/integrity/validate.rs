@@ -10,7 +10,7 @@ use crate::registry::runtime_networks::Binding;
 use crate::registry::{network_record, reserved_addresses};
 use crate::schema::{SNAPSHOT, host_addresses, read, sticky, validate};
 use crate::{Error, schema};
-use model::{EndpointId, Handoff, NetworkId, ProvisionedLink, Sandbox};
+use model::{Endpoint, EndpointId, Handoff, Network, NetworkId, ProvisionedLink, Sandbox};
 
 /// Returns the first segment of a key, including its slash.
 pub(super) fn kind(key: &str) -> &str {
@@ -48,6 +48,8 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         sticky::PREVIOUS_ASSIGNMENTS => schema::read::<sticky::PreviousAssignment>(key, value).map(drop),
         schema::HANDOFFS => matches_key(read::<Handoff>(key, value)?.endpoint.as_str()),
         network::PREFIX | schema::NETWORK_HOLDS => read::<Binding>(key, value).map(drop),
+        schema::PENDING_UPDATES => read::<Vec<Network>>(key, value).map(drop),
+        schema::EVICTED => matches_key(read::<Endpoint>(key, value)?.id.as_str()),
         schema::PENDING_POOLS => read::<PendingPool>(key, value).map(drop),
         outbox::PREFIX => matches_key(read::<OutboxEntry>(key, value)?.departed.id.as_str()),
 

@@ -10,7 +10,10 @@ use crate::schema::origin::is_defined_by_cni;
 use crate::system::now;
 use crate::{Error, reference};
 use ipnet::IpNet;
-use model::{ErrorCode, Network, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet, Vni};
+use model::update::{Definition, History};
+use model::{
+    ErrorCode, LinkName, Network, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Runtime, Settings, Subnet, Vni,
+};
 use plan::parent;
 use plan::parent::Tenant;
 use std::net::IpAddr;
@@ -58,6 +61,7 @@ pub(super) fn build_draft(
 ) -> Result<Draft, Error> {
     let space_revision = registry.addresses.revision();
     let Resolved { name, settings, mut subnets, mut warnings, default_ipv4, default_ipv6, .. } = resolved;
+    let definition = Definition::new(&subnets, &spec.labels, &spec.options);
     reference::reject_id_as_name("network", &name)?;
     if registry.networks.named(name.as_str()).is_some() {
         return Err(Error::Conflict(ErrorCode::NetworkExists, format!("network {name} already exists")));
@@ -65,21 +69,12 @@ pub(super) fn build_draft(
     if let Some(parent) = &host.choice.name {
         let on_parent: Vec<&Network> =
             registry.networks.values().filter(|n| n.parent.as_ref() == Some(parent)).collect();
-        let has_ipvlan_dns =
-            |n: &&&Network| n.settings.names && matches!(n.settings.driver, model::Driver::Ipvlan { .. });
-        // ipvlan rejects an address that another link on the parent has (ipvlan_main.c, `ipvlan_addr_busy`).
-        if let Some(other) = on_parent.iter().find(has_ipvlan_dns).filter(|_| settings.names) {
-            return Err(Error::Conflict(
-                ErrorCode::ParentInUse,
-                format!(
-                    "network {} already has DNS enabled on {parent}, and ipvlan supports only one such network per \
-                     parent interface; hint: omit -o dns=true",
-                    other.name
-                ),
-            ));
-        }
+        check_ipvlan_dns(registry, parent, &settings)?;
         let tenant = |n: &Network| Tenant { network: n.name.to_string(), driver: n.settings.driver };
         parent::check_sharing(parent, settings.driver, &on_parent.into_iter().map(tenant).collect::<Vec<_>>())?;
+    }
+    if subnets.is_empty() && !default_ipv4 && !spec.no_subnet && !settings.dhcp && !settings.accept_ra {
+        return Err(no_subnet_error(host.choice.name.as_ref(), &settings));
     }
     let vni = choose_vni(registry, &settings, resolved.vni, records.first_vni(&host.id))?;
     if default_ipv4 {
@@ -104,9 +99,6 @@ pub(super) fn build_draft(
     let takes_gateway = !settings.driver.is_routed() && !settings.driver.is_overlay() && !settings.internal;
     if let Some(link) = &host.facts.down {
         warnings.push(format!("{link} is down, so the network has no connectivity; hint: run `ip link set {link} up`"));
-    }
-    if subnets.is_empty() {
-        warnings.push(no_subnet_warning(&host.facts, &settings));
     }
     if takes_gateway {
         warnings.extend(subnet_mismatch_warning(&host, &subnets));
@@ -134,6 +126,7 @@ pub(super) fn build_draft(
         parent: host.choice.name,
         vni,
         settings,
+        history: initial_history(records, spec, definition, &subnets),
         subnets,
         labels: spec.labels.clone(),
         options: model::option::to_stored(&spec.options),
@@ -146,6 +139,25 @@ pub(super) fn build_draft(
     Ok(Draft { network, new_parents: host.choice.to_create, warnings, space_revision })
 }
 
+/// Fails if `settings` enable DNS although an ipvlan network on `parent` already has it.
+pub(super) fn check_ipvlan_dns(registry: &Registry, parent: &LinkName, settings: &Settings) -> Result<(), Error> {
+    let has_ipvlan_dns = |n: &&Network| {
+        n.parent.as_ref() == Some(parent)
+            && n.settings.names
+            && matches!(n.settings.driver, model::Driver::Ipvlan { .. })
+    };
+    // ipvlan rejects an address that another link on the parent has (ipvlan_main.c, `ipvlan_addr_busy`).
+    let Some(other) = registry.networks.values().find(has_ipvlan_dns).filter(|_| settings.names) else { return Ok(()) };
+    Err(Error::Conflict(
+        ErrorCode::ParentInUse,
+        format!(
+            "network {} already has DNS enabled on {parent}, and ipvlan supports only one such network per parent \
+             interface; hint: omit -o dns=true",
+            other.name
+        ),
+    ))
+}
+
 /// Warns if an overlay subnet overlaps a prefix that the host already routes. The host's routes to endpoints are more
 /// specific and would take precedence.
 fn overlap_warning(subnet: &IpNet, routed: &[IpNet]) -> Option<String> {
@@ -156,13 +168,32 @@ fn overlap_warning(subnet: &IpNet, routed: &[IpNet]) -> Option<String> {
     ))
 }
 
-/// Returns the warning for a network without subnets, suggesting the parent's subnet if it has one.
-fn no_subnet_warning(facts: &ParentFacts, settings: &model::Settings) -> String {
-    let on_lan = facts.addresses.iter().find(|a| !plan::is_link_local(a)).map(IpNet::trunc);
-    let subnet = on_lan.map_or_else(|| "CIDR".to_owned(), |subnet| subnet.to_string());
+/// Returns the error for a network that has no subnet and cannot take its parent's.
+fn no_subnet_error(parent: Option<&LinkName>, settings: &Settings) -> Error {
+    let reason = match settings.driver.is_routed() {
+        true => "a routed ipvlan network needs a subnet of its own".to_owned(),
+        false => format!("{} has no IP address to derive one from", display_or_empty(parent)),
+    };
     // Routed modes and host access cannot be combined with DHCP.
     let dhcp = if settings.driver.is_routed() || settings.host_access { "" } else { " or -o dhcp=true" };
-    format!("no subnet specified, so containers will not get IP addresses; hint: add --subnet {subnet}{dhcp}")
+    Error::Invalid(
+        ErrorCode::InvalidSubnet,
+        format!(
+            "no subnet specified, and {reason}; hint: add --subnet CIDR{dhcp}, or --no-subnet if containers configure \
+             their own addresses"
+        ),
+    )
+}
+
+/// Starts the history of a new network with the CNI or Podman definition that it is created from, if any.
+fn initial_history(records: &dyn Records, spec: &NetworkSpec, definition: Definition, subnets: &[Subnet]) -> History {
+    if ![Runtime::Cni, Runtime::Podman].iter().any(|runtime| spec.labels.contains_key(&runtime.network_label())) {
+        return History::default();
+    }
+    // Include inherited gateways, because Podman adds them to its copy of the definition.
+    let gateways = Definition::new(subnets, &spec.labels, &spec.options).gateways;
+    let definition = Some(Definition { gateways, ..definition });
+    History { definition, defined_by: records.origin().cloned(), ..History::default() }
 }
 
 /// Warns if passthru mode would take over an interface on which the host has an address.

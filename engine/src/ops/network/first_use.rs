@@ -5,15 +5,13 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::addresses::refresh_host_addresses;
-use crate::managers::probe::addresses::reprobe_next;
+use crate::managers::host_access::permission::{check_subnets, is_created_locally, probe_untrusted};
 use crate::managers::set::Managers;
 use crate::ops::network::parent::ensure_parent;
 use crate::schema::access::commit_to;
-use crate::schema::origin::{affects_host_networking, is_passthru, origin_marker_key, put_origin_marker};
-use ipnet::IpNet;
+use crate::schema::origin::{affects_host_networking, is_passthru, put_origin_marker};
 use kernel::Netns;
-use model::{ErrorCode, LinkName, Network, Resolved};
+use model::{ErrorCode, Network, Resolved};
 use plan::LinkInfo;
 use std::collections::BTreeSet;
 use store::Txn;
@@ -36,12 +34,7 @@ pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Netwo
     }
     ensure_parent(cx, network)?;
     if is_untrusted && network.settings.host_access {
-        // Host access reroutes the host's traffic to endpoint addresses, so none may belong to a LAN neighbor.
-        refresh_host_addresses(cx)?;
-        // Probe even if the record disables probing, because the record is untrusted.
-        let mut probing = network.clone();
-        probing.settings.probe = true;
-        reprobe_next(&managers.probe, cx, &probing)?;
+        probe_untrusted(&managers.probe, cx, network)?;
     }
     Ok(())
 }
@@ -53,17 +46,12 @@ pub(super) fn trust_local_definition(cx: &Context, network: &Network, definition
     if !cx.records.provisions_on_first_use()
         || !affects_host_networking(network)
         || has_unspecified_subnets
+        || network.settings.host_access != definition.settings.host_access
         || is_created_locally(cx, network)?
     {
         return Ok(());
     }
     commit_to(&*cx.local, "record the origin of network", &network.name, put_origin_marker(Txn::new(), network))
-}
-
-/// Returns whether root created or defined the network on this host.
-fn is_created_locally(cx: &Context, network: &Network) -> Result<bool, Error> {
-    let key = origin_marker_key(&network.id);
-    Ok(cx.local.get(&key).map_err(Error::store("read", &key))?.is_some())
 }
 
 /// Fails if an unrelated host link has one of the network's tags. Links are found by tag, so that link could be
@@ -127,35 +115,4 @@ fn check_parent_unused(cx: &Context, network: &Network) -> Result<(), Error> {
             network.name
         ),
     ))
-}
-
-/// Fails unless every subnet is on the parent's LAN or allowed by `--host-access`, because host access reroutes the
-/// host's traffic for these subnets.
-fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
-    let on_lan = match &network.parent {
-        Some(parent) => prefixes_on(cx, parent)?,
-        None => Vec::new(),
-    };
-    let allowed = |subnet: &IpNet| on_lan.iter().chain(&cx.this_host.host_access).any(|prefix| prefix.contains(subnet));
-    let Some(subnet) = network.subnets.iter().map(|s| s.prefix).find(|prefix| !allowed(prefix)) else {
-        return Ok(());
-    };
-    let parent = network.parent.as_ref().map_or("the parent interface", LinkName::as_str);
-    Err(Error::Conflict(
-        ErrorCode::PermissionDenied,
-        format!(
-            "network {} was created on another host, and its host_access option would route this host's traffic \
-             for {subnet} to containers; hint: to allow this, assign an address in {subnet} to {parent}, or start \
-             the daemon with --host-access {subnet}",
-            network.name
-        ),
-    ))
-}
-
-/// Returns the prefixes that are directly connected to `parent`.
-fn prefixes_on(cx: &Context, parent: &LinkName) -> Result<Vec<IpNet>, Error> {
-    let failed = || Error::kernel("inspect parent interface", parent);
-    let Some(link) = cx.kernel.host_link(parent).map_err(failed())? else { return Ok(Vec::new()) };
-    let addresses = cx.kernel.host_addresses(Some(link.index)).map_err(failed())?;
-    Ok(addresses.into_iter().map(|observed| observed.address.trunc()).collect())
 }

@@ -8,7 +8,7 @@ use crate::ops::network::draft::{HostFacts, ParentFacts};
 use crate::system::entropy;
 use ipnet::IpNet;
 use kernel::{HostAddress, Kernel};
-use model::{ErrorCode, LinkName, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet};
+use model::{ErrorCode, LinkName, Network, NetworkId, NetworkSpec, ProvisionedLink, Resolved, Subnet};
 use plan::parent::HostLinks;
 use plan::{LinkInfo, ObservedKind, parent};
 use std::cell::RefCell;
@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 
 /// The default MTU of a dummy interface, in bytes (net/ethernet/eth.c, `ether_setup`).
 const DUMMY_MTU: u32 = 1500;
+
+/// The network label that retains an alternative name that is too long for the `parent` option.
+pub(super) const ALTNAME_LABEL: &str = "trunkline.parent";
 
 /// Returns `spec` with the parent's primary name in place of an alternative name longer than [`LinkName::MAX`]. VLAN
 /// suffixes such as `.10` are preserved.
@@ -33,6 +36,7 @@ pub(crate) fn resolve_parent_altname(cx: &Context, spec: &NetworkSpec) -> Result
             let (name, rest) = given.split_at(at);
             let found = cx.kernel.alternative_name(name).map_err(Error::kernel("look up parent interface", name))?;
             if let Some(real) = found {
+                spec.labels.extend((key == "parent" && rest.is_empty()).then(|| (ALTNAME_LABEL.into(), name.into())));
                 *given = format!("{real}{rest}");
                 break;
             }
@@ -83,6 +87,20 @@ pub(super) fn inspect_host(
     Ok(HostFacts { id, choice, facts, avoid, ula: entropy()? })
 }
 
+/// Checks that this host's interfaces support the settings that differ between `old` and `new`.
+pub(super) fn inspect_update(cx: &Context, old: &Network, new: &Network) -> Result<(), Error> {
+    let lookup =
+        |parent: &LinkName| cx.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent));
+    let parent = new.parent.as_ref().filter(|_| !new.has_own_dummy()).map(lookup).transpose()?.flatten();
+    if new.settings.mtu != old.settings.mtu && (parent.is_some() || new.has_own_dummy()) {
+        check_mtu(cx, parent.as_ref(), new.settings.mtu)?;
+    }
+    if new.settings.host_access && !old.settings.host_access {
+        check_bridge_overlap(cx, &new.subnets, parent.as_ref())?;
+    }
+    Ok(())
+}
+
 /// Rejects host access to subnets that overlap a local bridge, such as Docker's. The host could take the address of a
 /// container on the bridge, and would route traffic for the others to the parent.
 fn check_bridge_overlap(cx: &Context, subnets: &[Subnet], parent: Option<&LinkInfo>) -> Result<(), Error> {
@@ -114,8 +132,8 @@ fn check_bridge_overlap(cx: &Context, subnets: &[Subnet], parent: Option<&LinkIn
     Ok(())
 }
 
-/// Checks that the underlying link supports the network's MTU and driver. `lowest` is `None` for a new dummy parent.
-fn check_lower_link(cx: &Context, lowest: Option<&LinkInfo>, resolved: &Resolved) -> Result<(), Error> {
+/// Checks that the underlying link supports `mtu`. `lowest` is `None` for a dummy parent.
+fn check_mtu(cx: &Context, lowest: Option<&LinkInfo>, mtu: Option<u32>) -> Result<(), Error> {
     let (max_mtu, detail) = match lowest {
         Some(link) => (
             max_parent_mtu(cx, link)?,
@@ -123,13 +141,19 @@ fn check_lower_link(cx: &Context, lowest: Option<&LinkInfo>, resolved: &Resolved
         ),
         None => (DUMMY_MTU, "a network without a parent interface; hint: set mtu to at most".to_owned()),
     };
-    if let Some(mtu) = resolved.settings.mtu.filter(|mtu| *mtu > max_mtu) {
+    if let Some(mtu) = mtu.filter(|mtu| *mtu > max_mtu) {
         let suggested = if lowest.is_some() { mtu } else { max_mtu };
         return Err(Error::Invalid(
             ErrorCode::InvalidOption,
             format!("mtu {mtu} exceeds the MTU ({max_mtu}) of {detail} {suggested}"),
         ));
     }
+    Ok(())
+}
+
+/// Checks that the underlying link supports the network's MTU and driver. `lowest` is `None` for a new dummy parent.
+fn check_lower_link(cx: &Context, lowest: Option<&LinkInfo>, resolved: &Resolved) -> Result<(), Error> {
+    check_mtu(cx, lowest, resolved.settings.mtu)?;
     let Some(link) = lowest.filter(|_| !resolved.settings.driver.is_overlay()) else { return Ok(()) };
     let nic = underlying_nic(cx, link)?;
     if !parent::may_be_nic(&nic.kind) {

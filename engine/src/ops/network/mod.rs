@@ -1,11 +1,14 @@
-//! Creates and removes networks.
+//! Creates, updates and removes networks.
 
 pub(crate) mod create;
 pub(crate) mod default_parent;
+pub(crate) mod default_subnet;
 pub(crate) mod define;
 mod draft;
 pub(crate) mod first_use;
 pub(crate) mod inspect;
 pub(crate) mod parent;
 pub(crate) mod remove;
+pub(crate) mod rollout;
 pub(crate) mod teardown;
+pub(crate) mod update;

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::locks::Lock;
-use crate::ops::network::inspect::HostLinkCache;
+use crate::ops::network::inspect::{ALTNAME_LABEL, HostLinkCache};
 use crate::ops::network::teardown::remove_parents;
 use crate::{Error, schema};
 use kernel::Netns;
@@ -51,6 +51,29 @@ pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error
     })
 }
 
+/// Returns the alternative name by which a network specifies its parent, unless the parent is a VLAN.
+pub(crate) fn parent_altname(network: &Network) -> Option<&str> {
+    let is_vlan = network.options.contains_key("vlan") || network.options.contains_key("link");
+    let given = network.labels.get(ALTNAME_LABEL).or(network.options.get("parent"))?;
+    (!is_vlan && !network.settings.default_parent && !given.contains('.') && network.parent.as_ref()?.as_str() != given)
+        .then_some(given)
+}
+
+/// Returns `network` with the current primary name of a parent that it specifies by an alternative name.
+///
+/// The record holds the primary name on the host that created the network. The name may be different on this host, or
+/// the interface may have been renamed since.
+pub(crate) fn track_parent_altname(cx: &Context, mut network: Network) -> Network {
+    let primary = parent_altname(&network).and_then(|name| cx.kernel.alternative_name(name).ok()?);
+    if primary.is_some() && primary != network.parent {
+        let mut registry = cx.registry.lock();
+        registry.networks.get_mut(&network.id).into_iter().for_each(|known| known.parent.clone_from(&primary));
+        registry.refresh_exclusions();
+        network.parent = primary;
+    }
+    network
+}
+
 pub(super) fn create_parents(cx: &Context, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error> {
     for plan in parents.iter().map(plan::provisioned) {
         match cx.kernel.apply(&Netns::Host, plan.link.tag, &plan::delta(&plan, None)) {
@@ -73,7 +96,7 @@ pub(super) fn create_parents(cx: &Context, network: &Network, parents: &[Provisi
 }
 
 /// Raises the MTU of the network's provisioned parents to the network's MTU, lowest link first.
-pub(super) fn raise_parent_mtus(cx: &Context, network: &Network) -> Result<(), Error> {
+pub(crate) fn raise_parent_mtus(cx: &Context, network: &Network) -> Result<(), Error> {
     let Some(mtu) = network.settings.mtu else { return Ok(()) };
     let mut chain = Vec::new();
     {

@@ -8,6 +8,7 @@ use crate::netns::netns_of;
 use crate::ops::docker::link::sweep_handoff;
 use crate::ops::docker::pending_pools::sweep_pools;
 use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::evicted::sweep_evicted;
 use crate::ops::endpoint::reservations::sweep_claims;
 use crate::ops::integrity::cleanup::collect_invalid;
 use crate::ops::network::teardown::remove_parents;
@@ -42,6 +43,9 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec
     done.extend(sweep_handoff(cx, managers, dry_run)?);
     done.extend(sweep_claims(cx, dry_run)?);
     done.extend(sweep_pools(cx, dry_run)?);
+    if !dry_run {
+        sweep_evicted(cx)?;
+    }
     let running: Vec<_> = cx.registry.lock().sandboxes.running().cloned().collect();
     if !dry_run {
         running.iter().try_for_each(|sandbox| check_sandbox(cx, managers, sandbox))?;

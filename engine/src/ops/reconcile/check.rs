@@ -8,7 +8,9 @@ use crate::managers::dns::check::check_names;
 use crate::managers::set::Managers;
 use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::network::check_plugin;
+use crate::ops::endpoint::evicted::check_evicted;
 use crate::ops::integrity::scan::invalid_record_findings;
+use crate::ops::network::rollout::check_updates;
 use crate::ops::orphans;
 use crate::ops::orphans::{check_orphaned_links, check_unknown_links};
 use crate::ops::reconcile::claims::{check_claims, check_orphans};
@@ -73,6 +75,8 @@ pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Findin
             }
         }
     }
+    found.extend(check_updates(cx));
+    found.extend(check_evicted(cx)?);
     found.extend(check_plugin(cx));
     found.extend(check_hosts(cx));
     found.extend(managers.findings(|manager| manager.check(cx))?);

@@ -9,10 +9,11 @@ use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::target::find_endpoint;
 use crate::ops::network::create::plan_network;
-use crate::ops::network::define::{can_free_parent, has_replaceable_network, matches_definition};
-use crate::ops::network::inspect::resolve_parent_altname;
+use crate::ops::network::define::{Action, can_free_parent, plan_definition, preview_definition};
 use crate::ops::reconcile::repair::parent_problem;
 use crate::ops::view::objects::endpoint_view;
+use crate::registry::pools::pools;
+use crate::registry::runtime_networks::with_cni_siblings;
 use crate::{Error, ObjectKind, netns, reference};
 use ipnet::IpNet;
 use model::request::{CheckRequest, CollectRequest};
@@ -26,32 +27,28 @@ pub(crate) fn check_network(
     reference: &str,
     request: &CheckRequest,
 ) -> Result<NetworkCheck, Error> {
-    let definition = request.define.as_ref().map(|definition| resolve_parent_altname(cx, definition)).transpose()?;
-    if let Some(definition) = &definition {
-        let found = match matches_definition(cx, &definition.resolve()?) {
-            Ok(true) => None,
-            Ok(false) => Some(check_definition(cx, managers, definition)),
-            Err(Error::NetworkMismatch { .. })
-                if has_replaceable_network(cx, |n| n.name.as_str() == definition.name) =>
-            {
-                Some(check_defined_parent(cx, definition))
-            }
-            Err(error) => return Err(error),
-        };
-        if let Some(findings) = found {
-            return Ok(NetworkCheck { endpoint: None, findings });
-        }
-    }
-    let network = cx.registry.lock().network(reference)?.clone();
+    let id = request.target.as_ref().map(|target| find_endpoint(cx, reference, target)).transpose()?;
+    let defined = request.define.as_ref().map(|definition| plan_definition(cx, definition)).transpose()?;
+    let network = match (defined, &id) {
+        (Some(Action::Create(spec)), _) => return Ok(only_findings(check_definition(cx, managers, &spec))),
+        (Some(Action::Replace(_, spec)), _) => return Ok(only_findings(check_defined_parent(cx, &spec))),
+        (Some(Action::Use(network) | Action::UseOutdated(network)), _) => network,
+        (Some(Action::Update(network, definition)), _) => preview_definition(cx, managers, &network, &definition)?,
+        (None, Some(id)) => cx.registry.lock().endpoint_with_network(id).ok_or_else(|| missing(id))?.0,
+        (None, None) => cx.registry.lock().network(reference)?.clone(),
+    };
     let mut findings = check_attachable(cx, &network);
-    let Some(target) = &request.target else { return Ok(NetworkCheck { endpoint: None, findings }) };
-    let id = find_endpoint(cx, reference, target)?;
+    let Some(id) = id else { return Ok(only_findings(findings)) };
     // Wait for any attach, detach or repair in progress, which would otherwise be reported as drift.
     let _guard = cx.locks.endpoint(&id);
     let found = cx.registry.lock().endpoints.get(&id).cloned();
     let endpoint = found.ok_or_else(|| missing(&id))?;
     findings.extend(check_endpoint(cx, managers, &network, &endpoint)?);
     Ok(NetworkCheck { endpoint: Some(endpoint_view(cx, managers, &id)?), findings })
+}
+
+fn only_findings(findings: Vec<Finding>) -> NetworkCheck {
+    NetworkCheck { endpoint: None, findings }
 }
 
 /// Reports the problems that would prevent creating a network from `definition`.
@@ -99,19 +96,24 @@ fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
     }
     let parent = reference::display_or_empty(network.parent.as_ref());
     found.extend(parent_problem(cx, network).map(|reason| reason.into_finding("parent", &parent)));
-    let registry = cx.registry.lock();
+    // Use a copy, because `network` may have ranges that the next attach will apply.
+    let mut allocator = cx.registry.lock().addresses.allocator().clone();
+    let _ = allocator.update_network(&network.name, &pools(network));
     for (ipv6, family) in [(false, "IPv4"), (true, "IPv6")] {
         let pools = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6);
-        let available = |prefix: &IpNet| {
-            registry.addresses.allocator().counts(&network.name, prefix).map_or(0, |counts| counts.dynamic_available)
-        };
+        let available =
+            |prefix: &IpNet| allocator.counts(&network.name, prefix).map_or(0, |counts| counts.dynamic_available);
         let mut pools = pools.map(|s| available(&s.prefix)).peekable();
         if pools.peek().is_some() && pools.all(|available| available == 0) {
             found.push(Finding::new(
                 FindingCode::PoolExhausted,
                 "pool",
                 &network.name,
-                format!("network {} has no free {family} addresses", network.name),
+                format!(
+                    "network {0} has no free {family} addresses; hint: widen the range with `trunkline network update \
+                     --ip-range RANGE {0}`",
+                    network.name
+                ),
             ));
         }
     }
@@ -162,12 +164,17 @@ pub(crate) fn collect_endpoints(
 ) -> Result<Collected, Error> {
     let stale: Vec<EndpointId> = {
         let registry = cx.registry.lock();
-        let network = registry.network(reference)?;
-        let stale = |e: &&&Endpoint| {
+        let networks = with_cni_siblings(&registry, reference)?;
+        let stale = |e: &&Endpoint| {
             let of = e.owner.as_ref().filter(|owner| owner.engine == request.engine);
             of.is_some_and(|owner| !request.keep.contains(owner)) && !registry.endpoints.is_changing(&e.id)
         };
-        registry.endpoints.on(&network.id).iter().filter(stale).map(|e| e.id.clone()).collect()
+        networks
+            .iter()
+            .flat_map(|network| registry.endpoints.on(&network.id))
+            .filter(stale)
+            .map(|e| e.id.clone())
+            .collect()
     };
     let (mut gone, mut failed) = (Vec::new(), Vec::new());
     for id in stale {

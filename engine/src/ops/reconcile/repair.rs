@@ -13,6 +13,8 @@ use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::link::reconcile_handoff;
 use crate::ops::endpoint::detach::detach;
+use crate::ops::network::parent::{parent_altname, track_parent_altname};
+use crate::ops::network::rollout::apply_pending_updates;
 use crate::ops::orphans::refresh_unknown_links;
 use crate::persist::handoff_stage;
 use crate::registry::Registry;
@@ -37,11 +39,20 @@ pub(crate) fn reconcile_all(cx: &Context, managers: &Managers) {
     refresh_unknown_links(cx);
     managers.deliver_changes(cx);
     repair_parents(cx);
+    track_parents(cx);
+    apply_pending_updates(cx, managers);
     managers.iter().for_each(|manager| manager.reconcile(cx));
     let networks: Vec<Network> = ready_networks(cx);
     for network in networks {
         reconcile_network(cx, managers, &network);
     }
+}
+
+/// Follows the renaming of parent interfaces that networks specify by an alternative name.
+pub(super) fn track_parents(cx: &Context) {
+    let networks: Vec<Network> =
+        cx.registry.lock().ready_networks().filter(|n| parent_altname(n).is_some()).cloned().collect();
+    networks.into_iter().for_each(|network| drop(track_parent_altname(cx, network)));
 }
 
 pub(crate) fn ready_networks(cx: &Context) -> Vec<Network> {

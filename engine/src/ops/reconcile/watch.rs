@@ -9,7 +9,7 @@ use crate::managers::probe::background::probe_after_outage;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::audit::audit;
 use crate::ops::reconcile::recover::watch_sandboxes;
-use crate::ops::reconcile::repair::{reconcile_endpoint, reconcile_host, reconcile_network};
+use crate::ops::reconcile::repair::{reconcile_endpoint, reconcile_host, reconcile_network, track_parents};
 use crate::ops::sandbox::namespace_gone;
 use crate::persist::find_handoff;
 use crate::registry::Registry;
@@ -137,7 +137,7 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
 fn link_changed(cx: &Context, managers: &Managers, link: &plan::LinkInfo) {
     // After a brief carrier loss, the kernel may report only the recovery (net/core/link_watch.c).
     let lan_closed = managers.probe.close_listeners(|lan| lan.is_outdated_by(link));
-
+    track_parents(cx);
     let affected: Vec<Network> = {
         let registry = cx.registry.lock();
         let is_degraded = |n: &&Network| registry.networks.problem(&n.id).is_some();

@@ -72,6 +72,22 @@ trunkline network inspect lan
 # Print only the subnets
 trunkline network inspect --format '{{json .Subnets}}' lan",
     ),
+    (
+        "network update",
+        r"
+# Preview a wider range
+trunkline network update --dry-run --ip-range 192.168.1.128/25 lan
+
+# Move running containers to a new router, and lower their MTU
+trunkline network update --gateway 192.168.1.254 -o mtu=1400 lan
+
+# Enable DNS and host access
+trunkline network update -o dns=true -o host_access=true lan
+
+# Reserve an address for another device, and release one
+trunkline network update --aux-address nas=192.168.1.200 \
+    --aux-address-rm printer lan",
+    ),
     ("network rm", "trunkline network rm lan iot"),
     ("network prune", "trunkline network prune --force"),
     (

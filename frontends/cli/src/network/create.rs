@@ -12,9 +12,13 @@ pub(crate) struct Args {
     /// Network driver: macvlan, ipvlan or overlay
     #[arg(short, long, default_value = "macvlan")]
     driver: String,
-    /// Subnet in CIDR notation, such as `192.168.1.0/24` or `fd00:1::/64`
+    /// Subnet in CIDR notation, such as `192.168.1.0/24` or `fd00:1::/64`. A network with a parent interface defaults
+    /// to that interface's subnet
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     subnet: Vec<String>,
+    /// Give containers no IP address, because they configure their own
+    #[arg(long)]
+    no_subnet: bool,
     /// Default gateway for a subnet
     #[arg(long, value_name = "IP", value_delimiter = ',')]
     gateway: Vec<String>,
@@ -55,6 +59,7 @@ impl Args {
             name: self.name.clone(),
             driver: self.driver.clone(),
             subnets: self.subnet.clone(),
+            no_subnet: self.no_subnet,
             gateways: self.gateway.clone(),
             ip_ranges: self.ip_range.clone(),
             aux_addresses: options::pairs(
@@ -90,7 +95,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 }
 
 /// Expands an unnamed auxiliary address `IP` to `IP=IP`.
-fn with_default_name(text: &String) -> String {
+pub(super) fn with_default_name(text: &String) -> String {
     if text.contains('=') { text.clone() } else { format!("{text}={text}") }
 }
 

@@ -6,6 +6,7 @@ mod inspect;
 mod ls;
 mod prune;
 mod rm;
+mod update;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -19,6 +20,11 @@ pub(crate) enum Command {
     Ls(ls::Args),
     /// Show detailed information about one or more networks
     Inspect(inspect::Args),
+    /// Change the settings of a network while its containers run
+    ///
+    /// The change applies to every host in the cluster, and running containers follow the new gateway and MTU. A change
+    /// that would strand a container is rejected. The driver, parent interface and subnets cannot be changed.
+    Update(update::Args),
     /// Remove one or more networks
     #[command(visible_alias = "remove", alias = "delete")]
     Rm(rm::Args),
@@ -40,6 +46,7 @@ pub(crate) fn dispatch(command: Command, session: &Session) -> Result<u8, Error>
         Command::Create(args) => create::run(&args, session),
         Command::Ls(args) => ls::run(&args, session),
         Command::Inspect(args) => inspect::run(&args, session),
+        Command::Update(args) => update::run(&args, session),
         Command::Rm(args) => rm::run(&args, session),
         Command::Prune(args) => prune::run(&args, session),
         Command::Connect(args) => connect::connect(&args, session),

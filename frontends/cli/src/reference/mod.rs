@@ -108,7 +108,8 @@ fn cli_page_is_current() {
 fn network_options_page_is_current() {
     let mut page = Page::new("Network options");
     page.paragraph(
-        "You set options when you create a network; to change them, recreate it. The same driver options work with \
+        "You set options when you create a network; `trunkline network update` changes most of them. The same \
+         driver options work with \
          `trunkline network create`, `docker network create`, `podman network create` and Compose's `driver_opts`.",
     );
     page.paragraph(

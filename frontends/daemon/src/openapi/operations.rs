@@ -3,6 +3,7 @@
 use super::Builder;
 use api::path;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView, ParentView,
     PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
@@ -64,6 +65,22 @@ fn networks(api: &mut Builder) {
         .public()
         .reference("network")
         .response::<NetworkView>(200, "The network.");
+    api.operation("patch", path::NETWORK, "updateNetwork", "Update a network")
+        .description("Changes the settings on every host, while containers keep running.")
+        .reference("network")
+        .query::<bool>("dry_run", "Return the changes without applying them.")
+        .body::<NetworkUpdate>()
+        .response::<NetworkUpdated>(200, "The settings that changed.")
+        .error(409, "The change would strand an endpoint, or Docker cannot follow it.");
+    api.operation("put", path::NETWORK, "defineNetwork", "Apply a container runtime's network definition")
+        .description(
+            "Creates the network if it does not exist. An existing network is updated only if both it and the \
+             definition have the label `cni.network` or `podman.network`. Otherwise, the two must match.",
+        )
+        .reference("network")
+        .body::<NetworkSpec>()
+        .response::<NetworkCreated>(200, "The network that corresponds to the definition.")
+        .error(409, "The network differs from the definition and cannot be changed.");
     api.operation("delete", path::NETWORK, "removeNetwork", "Remove a network")
         .reference("network")
         .query::<bool>("force", "Remove the network even if a Docker network uses it.")

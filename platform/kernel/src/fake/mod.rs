@@ -212,6 +212,7 @@ impl Kernel for FakeKernel {
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
         let mut state = self.state();
         state.counts.reads += 1;
+        let name = state.alternative_names.get(name.as_str()).unwrap_or(name).clone();
         Ok(state.host().find(|link| link.info.name == name.as_str()).map(|link| link.info.clone()))
     }
 

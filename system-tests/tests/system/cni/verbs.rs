@@ -137,25 +137,29 @@ fn add_rejects_host_or_invalid_namespace() {
 }
 
 #[test]
-fn add_rejects_config_that_differs_from_network() {
+fn add_rejects_config_that_running_containers_cannot_follow() {
     let lan = Lan::new();
     let fixture = CniFixture::with_daemon(&lan.host);
     let config = fixture.config("1.1.0", &json!({}));
     let c = Container::new("c");
     let result = fixture.add(&c, &config).result();
-    for overrides in [
-        json!({ "mtu": 1400 }),
-        json!({ "mode": "private" }),
-        json!({ "ipam": { "subnet": "10.22.0.0/24", "gateway": null } }),
-        json!({ "ipam": { "rangeStart": "10.20.0.100" } }),
-        json!({ "ipam": { "gateway": "10.20.0.254" } }),
+    for (overrides, expected) in [
+        (json!({ "mode": "private" }), "[network_mismatch]"),
+        (json!({ "ipam": { "rangeStart": "10.20.0.100" } }), "[update_rejected]"),
     ] {
         let other = with(&config, &overrides);
         let (code, text) = fixture.call("ADD", "d", &c.host.path(), "eth1", &other).error();
         assert_eq!(code, 7, "{text}");
-        assert!(text.contains("[network_mismatch]"), "{text}");
+        assert!(text.contains(expected), "{text}");
         assert_eq!(fixture.call_global("STATUS", &other).error().0, 7);
     }
+    fixture.check(&c, &config, &result).assert_ok();
+    // Other changes apply to the running container, which still passes CHECK with its original result.
+    let changed = with(&config, &json!({ "mtu": 1400, "ipam": { "gateway": "10.20.0.254" } }));
+    fixture.call_global("STATUS", &changed).assert_ok();
+    let e = Container::new("e");
+    fixture.add(&e, &changed).result();
+    assert!(c.ip("link show eth0").contains("mtu 1400"));
     fixture.check(&c, &config, &result).assert_ok();
     // Routes are not part of the network definition, so they may differ between containers.
     let routes = with(&config, &json!({ "ipam": { "routes": [] } }));

@@ -12,7 +12,7 @@ use testkit::{DhcpServer, DnsServer, Host, until};
 fn ipvlan_persistence() {
     let host = host_with_dummy("di-dummy0");
     let mut fixture = TestHost::start(&host);
-    let id = fixture.create("-d ipvlan -o parent=di-dummy0.70 di-persist");
+    let id = fixture.create("-d ipvlan --no-subnet -o parent=di-dummy0.70 di-persist");
     fixture.daemon.restart().unwrap();
     assert_eq!(fixture.ok("network ls -q --filter driver=ipvlan"), &id[..12]);
     assert!(fixture.has_link("di-dummy0.70"));
@@ -26,7 +26,7 @@ fn subinterface() {
     let host = host_with_dummy("di-dummy0");
     host.add_vlan("di-dummy0", "di-dummy0.60", 60).unwrap();
     let fixture = TestHost::start(&host);
-    fixture.create("-d ipvlan -o parent=di-dummy0.60 di-subinterface");
+    fixture.create("-d ipvlan --no-subnet -o parent=di-dummy0.60 di-subinterface");
     fixture.remove("di-subinterface");
     assert!(fixture.has_link("di-dummy0.60"));
 }

@@ -7,7 +7,7 @@ use testkit::Host;
 fn macvlan_persistence() {
     let host = host_with_dummy("dm-dummy0");
     let mut fixture = TestHost::start(&host);
-    let id = fixture.create("-d macvlan -o parent=dm-dummy0.60 dm-persist");
+    let id = fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.60 dm-persist");
     assert!(fixture.has_link("dm-dummy0.60"));
     fixture.daemon.restart().unwrap();
     assert_eq!(fixture.ok("network ls -q --filter name=dm-persist"), &id[..12]);
@@ -23,7 +23,7 @@ fn subinterface() {
     host.add_vlan("dm-dummy0", "dm-dummy0.20", 20).unwrap();
     let fixture = TestHost::start(&host);
     // An existing parent is not modified, so it stays down.
-    fixture.create("-d macvlan -o parent=dm-dummy0.20 dm-subinterface");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.20 dm-subinterface");
     assert_eq!(fixture.inspect("dm-subinterface")["parent_provisioned"], false);
     assert!(!ip(&host, "link show dm-dummy0.20").contains(",UP"));
     fixture.remove("dm-subinterface");
@@ -34,8 +34,8 @@ fn subinterface() {
 fn overlap_parent() {
     let host = host_with_dummy("dm-dummy0");
     let fixture = TestHost::start(&host);
-    fixture.create("-d macvlan -o parent=dm-dummy0.40 first");
-    fixture.create("-d macvlan -o parent=dm-dummy0.40 second");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.40 first");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.40 second");
     fixture.remove("second");
     assert!(fixture.has_link("dm-dummy0.40"));
     fixture.remove("first");
@@ -46,7 +46,7 @@ fn overlap_parent() {
 fn overlap_parent_passthru_first() {
     let host = host_with_dummy("dm-dummy0");
     let fixture = TestHost::start(&host);
-    fixture.create("-d macvlan -o parent=dm-dummy0.40 -o macvlan_mode=passthru first");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.40 -o macvlan_mode=passthru first");
     fixture.assert_fails(
         "network create -d macvlan -o parent=dm-dummy0.40 second",
         &["[parent_in_use]", "dm-dummy0.40", "network first (macvlan mode passthru)"],
@@ -59,7 +59,7 @@ fn overlap_parent_passthru_first() {
 fn overlap_parent_passthru_second() {
     let host = host_with_dummy("dm-dummy0");
     let fixture = TestHost::start(&host);
-    fixture.create("-d macvlan -o parent=dm-dummy0.40 first");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.40 first");
     fixture.assert_fails(
         "network create -d macvlan -o parent=dm-dummy0.40 -o macvlan_mode=passthru second",
         &["[parent_in_use]", "dm-dummy0.40", "macvlan mode passthru", "network first"],
@@ -71,8 +71,8 @@ fn overlap_parent_passthru_second() {
 fn overlap_delete_created_second() {
     let host = host_with_dummy("dm-dummy0");
     let fixture = TestHost::start(&host);
-    fixture.create("-d macvlan -o parent=dm-dummy0.40 first");
-    fixture.create("-d macvlan -o parent=dm-dummy0.40 second");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.40 first");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0.40 second");
     fixture.remove("first");
     assert!(fixture.has_link("dm-dummy0.40"));
     fixture.remove("second");
@@ -84,8 +84,8 @@ fn overlap_keep_existing_parent() {
     let host = host_with_dummy("dm-dummy0");
     host.add_dummy("dm-dummy0-40").unwrap();
     let fixture = TestHost::start(&host);
-    fixture.create("-d macvlan -o parent=dm-dummy0-40 first");
-    fixture.create("-d macvlan -o parent=dm-dummy0-40 second");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0-40 first");
+    fixture.create("-d macvlan --no-subnet -o parent=dm-dummy0-40 second");
     fixture.ok("network rm first second");
     assert_eq!(host.links().unwrap(), ["lo", "dm-dummy0", "dm-dummy0-40"]);
 }

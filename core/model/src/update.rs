@@ -1,0 +1,239 @@
+//! Changes to the settings of an existing network.
+//!
+//! An update builds a new record from the old one and validates it with the code that validates new networks.
+
+mod history;
+
+pub use history::{Definition, History};
+
+use crate::{Error, Network, NetworkId, NetworkSpec, Runtime, Settings, Subnet, option, subnet};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// The options that identify a network's LAN or segment, or the source of its addresses.
+const FIXED_OPTIONS: &[&str] = &["parent", "link", "vlan", "vlan_protocol", "vxlanid_list", "dhcp"];
+
+/// The options that running endpoints follow, or that matter only while an endpoint is being attached.
+const LIVE_OPTIONS: &[&str] = &[
+    "mtu",
+    "dns",
+    "host_access",
+    "onlink",
+    "probe",
+    "mac",
+    "dad",
+    "advertise_addr_nmsgs",
+    "advertise_addr_ms",
+    "dhcp_timeout",
+    "dhcp_servers",
+];
+
+/// Changes to a network. The fields correspond to the flags of `trunkline network update`. Other settings are kept.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct NetworkUpdate {
+    /// Gateway IP addresses. Each replaces the gateway of its subnet.
+    pub gateways: Vec<String>,
+    /// Ranges for dynamic allocation, which replace the ranges of their subnets. To remove a limit, pass the subnet.
+    pub ip_ranges: Vec<String>,
+    /// IP addresses to reserve, keyed by a descriptive name.
+    pub aux_addresses: BTreeMap<String, String>,
+    /// Reserved IP addresses to release, by name or address.
+    pub remove_aux_addresses: Vec<String>,
+    /// Labels to set.
+    pub labels: BTreeMap<String, String>,
+    /// Keys of the labels to remove.
+    pub remove_labels: Vec<String>,
+    /// Driver options to set. For example, `{"mtu": "1400"}`.
+    pub options: BTreeMap<String, String>,
+    /// Keys of the driver options to reset to their defaults.
+    pub remove_options: Vec<String>,
+}
+
+/// The result of updating a network, or of a dry run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NetworkUpdated {
+    /// Network ID.
+    pub id: NetworkId,
+    /// The settings that differ. Empty if the network already had the requested settings.
+    pub changes: Vec<SettingChange>,
+    /// Warnings to show to the user.
+    pub warnings: Vec<String>,
+}
+
+/// The old and new values of one setting.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SettingChange {
+    /// Human-readable name of the setting, such as `option mtu` or `gateway of 10.0.0.0/24`.
+    pub setting: String,
+    /// Previous value, or null if it was not set.
+    pub old: Option<String>,
+    /// New value, or null if it is no longer set.
+    pub new: Option<String>,
+}
+
+impl fmt::Display for SettingChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [old, new] = [&self.old, &self.new].map(|value| value.as_deref().unwrap_or("(unset)"));
+        write!(f, "{}: {old} -> {new}", self.setting)
+    }
+}
+
+impl NetworkUpdate {
+    /// Returns a copy of `network` with these changes, and warnings for the user.
+    ///
+    /// # Errors
+    /// Fails if a value is invalid, a setting cannot be changed, or the result could not be created as a new network.
+    pub fn apply(&self, network: &Network) -> Result<(Network, Vec<String>), Error> {
+        let mut warnings = Vec::new();
+        let mut updated = network.clone();
+        self.change_options(&mut updated)?;
+        self.change_labels(&mut updated, &mut warnings)?;
+        self.change_subnets(&mut updated, &mut warnings)?;
+        let resolved = spec_of(&updated).resolve()?;
+        updated.settings = resolved.settings;
+        let required = updated.settings.required_features().into_iter();
+        updated.requires.extend(required.filter(|feature| !network.requires.contains(feature)));
+        if let Some(setting) = fixed_difference(network, &updated) {
+            return Err(Error::Options(format!(
+                "cannot change the {setting} of an existing network; hint: create a new network"
+            )));
+        }
+        let known = spec_of(network).resolve().map(|resolved| resolved.warnings).unwrap_or_default();
+        warnings.extend(resolved.warnings.into_iter().filter(|warning| !known.contains(warning)));
+        Ok((updated, warnings))
+    }
+
+    fn change_options(&self, network: &mut Network) -> Result<(), Error> {
+        // Reject a mistyped key, which would otherwise remove nothing.
+        let removed = self.remove_options.iter().map(|key| (key.clone(), String::new())).collect();
+        option::normalize(network.settings.driver.kind(), &removed)?;
+        let changed: BTreeSet<&str> =
+            self.options.keys().chain(&self.remove_options).map(|key| option::canonical_key(key)).collect();
+        network.options.retain(|key, _| !changed.contains(option::canonical_key(key)));
+        network.options.extend(option::to_stored(&self.options));
+        Ok(())
+    }
+
+    fn change_labels(&self, network: &mut Network, warnings: &mut Vec<String>) -> Result<(), Error> {
+        if let Some(key) = self.labels.keys().chain(&self.remove_labels).find(|key| Runtime::owns_label(key)) {
+            return Err(Error::Options(format!("cannot change label {key:?}, which is reserved for Trunkline")));
+        }
+        for key in &self.remove_labels {
+            if network.labels.remove(key).is_none() {
+                warnings.push(format!("the network has no label {key:?}"));
+            }
+        }
+        network.labels.extend(self.labels.clone());
+        Ok(())
+    }
+
+    fn change_subnets(&self, network: &mut Network, warnings: &mut Vec<String>) -> Result<(), Error> {
+        for given in &self.remove_aux_addresses {
+            let address = given.parse().ok();
+            let reserved = network.subnets.iter_mut().flat_map(|subnet| {
+                let keep = |(name, aux): &(String, _)| name != given && Some(*aux) != address;
+                let (kept, removed): (BTreeMap<_, _>, _) = std::mem::take(&mut subnet.aux).into_iter().partition(keep);
+                subnet.aux = kept;
+                removed
+            });
+            if reserved.count() == 0 {
+                warnings.push(format!("the network has no reserved address {given:?}"));
+            }
+        }
+        let prefixes: Vec<String> = network.subnets.iter().map(|subnet| subnet.prefix.to_string()).collect();
+        let onlink = option::effective(&network.options).contains_key("onlink");
+        let given = subnet::consolidate(&prefixes, &self.gateways, &self.ip_ranges, &self.aux_addresses, onlink)?;
+        if network.settings.dhcp && given.iter().any(|subnet| !subnet.is_ipv6() && subnet.gateway.is_some()) {
+            return Err(Error::Options("cannot change the IPv4 gateway because the DHCP server assigns it".into()));
+        }
+        network.subnets.iter_mut().zip(given).for_each(|(subnet, given)| merge_subnet(subnet, given));
+        Ok(())
+    }
+}
+
+/// Overwrites the values of `subnet` that are set in `given`.
+fn merge_subnet(subnet: &mut Subnet, given: Subnet) {
+    if !given.ranges.is_empty() && range_text(&given) != range_text(subnet) {
+        subnet.ranges = given.ranges.into_iter().filter(|range| !range.covers(&subnet.prefix)).collect();
+    }
+    subnet.gateway = given.gateway.or(subnet.gateway);
+    subnet.aux.extend(given.aux);
+    // The gateway needs no second reservation.
+    subnet.aux.retain(|_, address| Some(*address) != subnet.gateway);
+}
+
+fn range_text(subnet: &Subnet) -> String {
+    match subnet.ranges.as_slice() {
+        [] => subnet.prefix.to_string(),
+        ranges => ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+    }
+}
+
+/// Returns the definition that would create `network`, without its labels and reserved addresses.
+fn spec_of(network: &Network) -> NetworkSpec {
+    let subnets = || network.subnets.iter();
+    NetworkSpec {
+        name: network.name.to_string(),
+        driver: network.settings.driver.kind().to_string(),
+        subnets: subnets().map(|subnet| subnet.prefix.to_string()).collect(),
+        // A DHCP server may name a gateway that a user could not.
+        gateways: subnets().filter(|s| !s.learnt).filter_map(|s| Some(s.gateway?.to_string())).collect(),
+        ip_ranges: subnets().flat_map(|subnet| &subnet.ranges).map(ToString::to_string).collect(),
+        default_parent: network.settings.default_parent,
+        internal: network.settings.internal,
+        options: network.options.clone(),
+        ..NetworkSpec::default()
+    }
+}
+
+/// Returns the keys of the options whose effective values differ.
+fn changed_options(old: &Network, new: &Network) -> impl Iterator<Item = &'static str> {
+    let [old, new] = [old, new].map(|network| option::effective(&network.options));
+    option::TABLE.iter().map(|option| option.key).filter(move |key| old.get(key) != new.get(key))
+}
+
+/// Names a setting that differs between two versions of a network although no update may change it.
+pub fn fixed_difference(old: &Network, new: &Network) -> Option<String> {
+    let fixed = |network: &Network| {
+        let Settings { driver, dhcp, internal, default_parent, .. } = network.settings;
+        (driver, dhcp, internal, default_parent)
+    };
+    let option = changed_options(old, new).find(|key| FIXED_OPTIONS.contains(key));
+    option.map(|key| format!("{key} option")).or_else(|| (fixed(old) != fixed(new)).then(|| "driver mode".into()))
+}
+
+/// Returns a changed option that running endpoints cannot follow. A new option is one of these by default.
+pub fn offline_option(old: &Network, new: &Network) -> Option<&'static str> {
+    changed_options(old, new).find(|key| !LIVE_OPTIONS.contains(key))
+}
+
+/// Lists the settings that differ between two versions of a network, sorted by name.
+pub fn changes(old: &Network, new: &Network) -> Vec<SettingChange> {
+    let [old, new] = [old, new].map(setting_values);
+    let names: BTreeSet<&String> =
+        old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect();
+    let change = |name: &String| SettingChange {
+        setting: name.clone(),
+        old: old.get(name).cloned(),
+        new: new.get(name).cloned(),
+    };
+    names.into_iter().map(change).collect()
+}
+
+fn setting_values(network: &Network) -> BTreeMap<String, String> {
+    let mut values = BTreeMap::new();
+    for subnet in &network.subnets {
+        let prefix = subnet.prefix;
+        values.insert(format!("ip-range of {prefix}"), range_text(subnet));
+        values.extend(subnet.gateway.map(|gateway| (format!("gateway of {prefix}"), gateway.to_string())));
+        values.extend(subnet.aux.iter().map(|(name, a)| (format!("aux-address {name} in {prefix}"), a.to_string())));
+    }
+    values.extend(option::effective(&network.options).into_iter().map(|(key, v)| (format!("option {key}"), v)));
+    values.extend(network.labels.iter().map(|(key, value)| (format!("label {key}"), value.clone())));
+    values
+}

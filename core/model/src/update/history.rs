@@ -1,0 +1,103 @@
+//! What a network's record retains about its earlier versions.
+
+use crate::update::{FIXED_OPTIONS, NetworkUpdate};
+use crate::{AddressRange, HostId, Runtime, Subnet, Timestamp, option};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The update history of a network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// Number of updates. A host replaces its copy of the network only with a later generation.
+    pub generation: u64,
+    /// When an update last enabled DNS. Older endpoints were not configured to use the DNS server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_enabled: Option<Timestamp>,
+    /// The ranges that the subnets were created with, if they have changed. Docker identifies its pools by them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub original_ranges: BTreeMap<IpNet, Vec<AddressRange>>,
+    /// The CNI or Podman definition that was applied last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub definition: Option<Definition>,
+    /// The host that applied `definition`. Set only with a shared store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub defined_by: Option<HostId>,
+    /// Digests of the definitions that were applied earlier, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub superseded: Vec<String>,
+}
+
+impl History {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The updatable settings in a CNI or Podman network definition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Definition {
+    /// Gateways, by subnet.
+    pub gateways: BTreeMap<IpNet, IpAddr>,
+    /// Ranges for dynamic allocation, by subnet. Subnets without a range are omitted.
+    pub ranges: BTreeMap<IpNet, Vec<AddressRange>>,
+    /// Reserved addresses, by name.
+    pub aux: BTreeMap<String, IpAddr>,
+    /// User-defined labels.
+    pub labels: BTreeMap<String, String>,
+    /// The options that differ from their defaults, by canonical key.
+    pub options: BTreeMap<String, String>,
+}
+
+impl Definition {
+    /// Collects the updatable settings from validated subnets, labels and options.
+    pub fn new(subnets: &[Subnet], labels: &BTreeMap<String, String>, options: &BTreeMap<String, String>) -> Self {
+        // The gateway of a DHCP network comes from the lease, although Podman copies it into its definition.
+        let mut options = option::effective(options);
+        let is_dhcp = options.contains_key("dhcp");
+        let subnets = || subnets.iter().filter(|subnet| subnet.is_ipv6() || !is_dhcp);
+        options.retain(|key, _| !FIXED_OPTIONS.contains(key));
+        Self {
+            gateways: subnets().filter_map(|subnet| Some((subnet.prefix, subnet.gateway?))).collect(),
+            ranges: subnets().filter(|s| !s.ranges.is_empty()).map(|s| (s.prefix, s.ranges.clone())).collect(),
+            aux: subnets().flat_map(|subnet| subnet.aux.clone()).collect(),
+            labels: labels.clone().into_iter().filter(|(key, _)| !Runtime::owns_label(key)).collect(),
+            options: options.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect(),
+        }
+    }
+
+    /// Returns the edits that turn `base` into this definition, so that updates from other sources are preserved.
+    ///
+    /// An omitted gateway is not an edit, because it means that any gateway is acceptable.
+    pub fn changes_since(&self, base: &Self) -> NetworkUpdate {
+        let text = |(name, address): (&String, &IpAddr)| (name.clone(), address.to_string());
+        let owned = |(key, value): (&String, &String)| (key.clone(), value.clone());
+        let ranges = added(&self.ranges, &base.ranges).flat_map(|(_, ranges)| ranges).map(ToString::to_string);
+        NetworkUpdate {
+            gateways: added(&self.gateways, &base.gateways).map(|(_, gateway)| gateway.to_string()).collect(),
+            ip_ranges: ranges.chain(removed(&self.ranges, &base.ranges)).collect(),
+            aux_addresses: added(&self.aux, &base.aux).map(text).collect(),
+            remove_aux_addresses: removed(&self.aux, &base.aux),
+            labels: added(&self.labels, &base.labels).map(owned).collect(),
+            remove_labels: removed(&self.labels, &base.labels),
+            options: added(&self.options, &base.options).map(owned).collect(),
+            remove_options: removed(&self.options, &base.options),
+        }
+    }
+}
+
+/// Returns the entries of `new` that are missing or different in `old`.
+fn added<'a, K: Ord, V: PartialEq>(
+    new: &'a BTreeMap<K, V>,
+    old: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    new.iter().filter(|(key, value)| old.get(key) != Some(value))
+}
+
+/// Returns the keys of `old` that are missing in `new`.
+fn removed<K: Ord + ToString, V>(new: &BTreeMap<K, V>, old: &BTreeMap<K, V>) -> Vec<String> {
+    old.keys().filter(|key| !new.contains_key(key)).map(ToString::to_string).collect()
+}

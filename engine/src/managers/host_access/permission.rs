@@ -1,0 +1,63 @@
+//! Decides whether a network from the shared store may reroute this host's traffic.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::addresses::refresh_host_addresses;
+use crate::managers::probe::ProbeManager;
+use crate::managers::probe::addresses::reprobe_next;
+use crate::schema::origin::origin_marker_key;
+use ipnet::IpNet;
+use model::{ErrorCode, LinkName, Network};
+
+/// Returns whether root created, defined or updated the network on this host.
+pub(crate) fn is_created_locally(cx: &Context, network: &Network) -> Result<bool, Error> {
+    let key = origin_marker_key(&network.id);
+    Ok(cx.local.get(&key).map_err(Error::store("read", &key))?.is_some())
+}
+
+/// Checks the subnets of a network on which another host enabled host access, and probes its next addresses.
+pub(super) fn authorize_host_access(probe: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    check_subnets(cx, network)?;
+    probe_untrusted(probe, cx, network)
+}
+
+/// Probes the addresses that will be allocated next. Host access reroutes the host's traffic to them, so none may
+/// belong to a LAN neighbor.
+pub(crate) fn probe_untrusted(probe: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    refresh_host_addresses(cx)?;
+    // Probe even if the record disables probing, because the record is untrusted.
+    let mut probing = network.clone();
+    probing.settings.probe = true;
+    reprobe_next(probe, cx, &probing)
+}
+
+/// Fails unless every subnet is on the parent's LAN or allowed by `--host-access`, because host access reroutes the
+/// host's traffic for these subnets.
+pub(crate) fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
+    let on_lan = match &network.parent {
+        Some(parent) => prefixes_on(cx, parent)?,
+        None => Vec::new(),
+    };
+    let allowed = |subnet: &IpNet| on_lan.iter().chain(&cx.this_host.host_access).any(|prefix| prefix.contains(subnet));
+    let Some(subnet) = network.subnets.iter().map(|s| s.prefix).find(|prefix| !allowed(prefix)) else {
+        return Ok(());
+    };
+    let parent = network.parent.as_ref().map_or("the parent interface", LinkName::as_str);
+    Err(Error::Conflict(
+        ErrorCode::PermissionDenied,
+        format!(
+            "network {} has a host_access option that was set on another host and would route this host's traffic \
+             for {subnet} to containers; hint: to allow this, assign an address in {subnet} to {parent}, or start \
+             the daemon with --host-access {subnet}",
+            network.name
+        ),
+    ))
+}
+
+/// Returns the prefixes that are directly connected to `parent`.
+fn prefixes_on(cx: &Context, parent: &LinkName) -> Result<Vec<IpNet>, Error> {
+    let failed = || Error::kernel("inspect parent interface", parent);
+    let Some(link) = cx.kernel.host_link(parent).map_err(failed())? else { return Ok(Vec::new()) };
+    let addresses = cx.kernel.host_addresses(Some(link.index)).map_err(failed())?;
+    Ok(addresses.into_iter().map(|observed| observed.address.trunc()).collect())
+}

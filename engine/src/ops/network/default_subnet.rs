@@ -1,0 +1,108 @@
+//! Chooses the subnet of a macvlan or ipvlan network that has a parent interface but specifies no subnet.
+//!
+//! A subnet from a default pool would not match the LAN, so such a network takes the parent's subnet or is rejected.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::addresses::host_prefixes;
+use crate::ops::network::inspect::resolve_parent_altname;
+use crate::registry::pools::PendingPool;
+use crate::registry::runtime_networks::DOCKER_IPAM_LABEL;
+use ipnet::IpNet;
+use model::{ErrorCode, LinkName, NetworkSpec, Parent, Resolved, Subnet, option};
+
+/// Resolves the options of `spec`, if it describes a network on a LAN that does not use DHCP.
+fn on_lan(spec: &NetworkSpec) -> Option<(LinkName, Resolved)> {
+    let mut options = spec.options.clone();
+    // The `dns` option is invalid without a subnet.
+    options.retain(|key, _| option::canonical_key(key) != "dns");
+    let bare = NetworkSpec { name: spec.name.clone(), driver: spec.driver.clone(), options, ..NetworkSpec::default() };
+    let resolved = bare.resolve().ok().filter(|r| !r.settings.driver.is_overlay() && !r.settings.dhcp)?;
+    match resolved.parent.clone() {
+        Parent::None => None,
+        Parent::Named { name, .. } => Some((name, resolved)),
+        Parent::Vlan(step) => Some((step.name, resolved)),
+    }
+}
+
+/// Returns the subnets that this host is in on `parent`, with room for other devices.
+fn parent_subnets(cx: &Context, parent: &LinkName) -> Result<Vec<IpNet>, Error> {
+    let failed = || Error::kernel("inspect parent interface", parent);
+    let Some(link) = cx.kernel.host_link(parent).map_err(failed())? else { return Ok(Vec::new()) };
+    let addresses = cx.kernel.host_addresses(Some(link.index)).map_err(failed())?.into_iter().map(|own| own.address);
+    let is_lan = |own: &IpNet| !plan::is_link_local(own) && own.prefix_len() + 1 < own.max_prefix_len();
+    Ok(addresses.filter(is_lan).map(|own| own.trunc()).collect())
+}
+
+/// Completes `spec` with the parent's primary name and, if it has no subnet, the parent's subnets. Then resolves it.
+pub(super) fn resolve_on_host(cx: &Context, spec: &NetworkSpec) -> Result<(NetworkSpec, Resolved), Error> {
+    let mut spec = resolve_parent_altname(cx, spec)?;
+    let lan = (spec.subnets.is_empty() && !spec.no_subnet).then(|| on_lan(&spec)).flatten();
+    let mut warnings = Vec::new();
+    if let Some((parent, Resolved { settings, .. })) = lan.filter(|(_, r)| !r.settings.driver.is_routed()) {
+        let subnets = parent_subnets(cx, &parent)?;
+        let [ipv4, ipv6] = [false, true].map(|ipv6| subnets.iter().find(|s| s.addr().is_ipv6() == ipv6));
+        // With `accept_ra`, IPv6 addresses come from router advertisements.
+        let needs_ipv6 = !settings.accept_ra && (spec.ipv6 || ipv4.is_none());
+        if needs_ipv6 && ipv4.is_some() && ipv6.is_none() {
+            let message = format!("--ipv6 is set, but {parent} has no IPv6 subnet; hint: specify both with --subnet");
+            return Err(Error::Invalid(ErrorCode::InvalidSubnet, message));
+        }
+        spec.subnets = ipv4.into_iter().chain(ipv6.filter(|_| needs_ipv6)).map(ToString::to_string).collect();
+        let hint = match spec.ip_ranges.is_empty() {
+            true => "; hint: if the LAN has a DHCP server, set --ip-range outside its pool or use -o dhcp=true",
+            false => "",
+        };
+        warnings.extend(spec.subnets.iter().map(|subnet| format!("using subnet {subnet} from {parent}{hint}")));
+    }
+    let mut resolved = spec.resolve()?;
+    resolved.warnings.extend(warnings);
+    Ok((spec, resolved))
+}
+
+/// Marks a container runtime's definition as complete. A runtime omits the subnet only if it wants no addresses.
+pub(crate) fn without_parent_subnet(spec: NetworkSpec) -> NetworkSpec {
+    NetworkSpec { no_subnet: spec.subnets.is_empty() && on_lan(&spec).is_some(), ..spec }
+}
+
+/// Rejects a Docker network on a LAN whose IPv4 subnet came from a default pool.
+///
+/// Docker requests the pool without naming the parent, so the subnet cannot be corrected, only rejected.
+pub(crate) fn reject_default_pool(cx: &Context, spec: &NetworkSpec, pools: &[PendingPool]) -> Result<(), Error> {
+    let (Some((parent, _)), Ok(resolved)) = (on_lan(spec), spec.resolve()) else { return Ok(()) };
+    let Some(subnet) = resolved.subnets.iter().find(|subnet| !subnet.is_ipv6()) else { return Ok(()) };
+    let lans: Vec<IpNet> = parent_subnets(cx, &parent)?.into_iter().filter(|lan| lan.addr().is_ipv4()).collect();
+    let is_default = match spec.labels.contains_key(DOCKER_IPAM_LABEL) {
+        true => is_chosen_by_docker(cx, subnet, &lans)?,
+        false => pools.iter().any(|pool| pool.is_default && pool.id.subnet == subnet.prefix),
+    };
+    if !is_default {
+        return Ok(());
+    }
+    let lan = lans.first().map_or_else(|| "CIDR".to_owned(), ToString::to_string);
+    Err(Error::Invalid(
+        ErrorCode::InvalidSubnet,
+        format!(
+            "subnet {} comes from a default address pool, so containers could not reach the LAN on {parent}; hint: use \
+             --ipam-driver trunkline --subnet {lan}, or --ipam-driver null -o dhcp=true",
+            subnet.prefix
+        ),
+    ))
+}
+
+/// Returns whether Docker's IPAM driver appears to have chosen `subnet`. Its requests do not say so.
+fn is_chosen_by_docker(cx: &Context, subnet: &Subnet, lans: &[IpNet]) -> Result<bool, Error> {
+    let is_block = ipam::local_default_pools().iter().any(|pool| pool.has_block(&subnet.prefix));
+    let has_defaults =
+        subnet.aux.is_empty() && (subnet.gateway.is_none() || subnet.gateway == subnet.presumed_router());
+    let is_on_lan = lans.iter().any(|lan| lan.contains(&subnet.prefix) || subnet.prefix.contains(lan));
+    if !is_block || !has_defaults || is_on_lan {
+        return Ok(false);
+    }
+    if subnet.gateway.is_none() || !lans.is_empty() {
+        return Ok(true);
+    }
+    // The LAN is unknown, so reject only the subnet that Docker would choose first.
+    let avoid = host_prefixes(cx)?;
+    Ok(cx.registry.lock().addresses.allocator().next_default_v4(&avoid).is_ok_and(|next| next == subnet.prefix))
+}

@@ -1,0 +1,85 @@
+//! Compares a network with a definition, ignoring values that the definition leaves to be chosen automatically.
+
+use crate::context::Context;
+use crate::reference::display_or_empty;
+use model::update::{Definition, changes};
+use model::{LinkName, Network, Parent, Resolved, Subnet};
+
+/// Describes a difference between the subnets of `network` and `definition`.
+pub(super) fn subnet_difference(network: &Network, definition: &Resolved) -> Option<String> {
+    let listed = |subnets: &[Subnet]| subnets.iter().map(|s| s.prefix.to_string()).collect::<Vec<_>>().join(", ");
+    // Automatically chosen subnets do not appear in the definition.
+    let is_chosen = |subnet: &&Subnet| match subnet.is_ipv6() {
+        true => definition.default_ipv6,
+        false => definition.default_ipv4 || definition.learns_ipv4(),
+    };
+    let given = network.subnets.iter().filter(|subnet| !is_chosen(subnet)).count();
+    let exists = |subnet: &Subnet| network.subnets.iter().any(|actual| actual.prefix == subnet.prefix);
+    (given != definition.subnets.len() || !definition.subnets.iter().all(exists))
+        .then(|| format!("its subnets are {}, not {}", listed(&network.subnets), listed(&definition.subnets)))
+}
+
+/// Describes the first difference that an update cannot resolve.
+pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Resolved) -> Option<String> {
+    let (actual, requested) = (&network.settings, &definition.settings);
+    if actual.driver != requested.driver {
+        return Some(format!("its driver is {}, not {}", actual.driver, requested.driver));
+    }
+    if actual.internal != requested.internal {
+        return Some(format!("it is {}internal", if actual.internal { "" } else { "not " }));
+    }
+    if actual.dhcp != requested.dhcp {
+        return Some(format!("its dhcp option is {}, not {}", actual.dhcp, requested.dhcp));
+    }
+    let parent = primary_parent(cx, network, definition);
+    let is_chosen_by_host = actual.default_parent && requested.default_parent;
+    if network.parent != parent && !is_chosen_by_host && !(parent.is_none() && network.has_own_dummy()) {
+        let name = |parent: Option<&LinkName>| parent.map_or_else(|| "none".to_owned(), ToString::to_string);
+        let (actual, requested) = (name(network.parent.as_ref()), name(parent.as_ref()));
+        return Some(format!("its parent interface is {actual}, not {requested}"));
+    }
+    if let Some(vni) = definition.vni.filter(|vni| network.vni != Some(*vni)) {
+        return Some(format!("its VNI is {}, not {vni}", display_or_empty(network.vni.as_ref())));
+    }
+    subnet_difference(network, definition)
+}
+
+/// Returns the primary name of the definition's parent interface, which it may specify by an alternative name.
+fn primary_parent(cx: &Context, network: &Network, definition: &Resolved) -> Option<LinkName> {
+    let requested = match &definition.parent {
+        Parent::None => return None,
+        Parent::Named { name, .. } => name,
+        Parent::Vlan(step) => &step.name,
+    };
+    let link = (network.parent.as_ref() != Some(requested)).then(|| cx.kernel.host_link(requested).ok()?).flatten();
+    Some(link.and_then(|link| link.name.parse().ok()).unwrap_or_else(|| requested.clone()))
+}
+
+/// Returns the settings of `network` as a base for comparison. It omits the labels and reserved addresses that
+/// `definition` does not mention, because they do not conflict with it.
+pub(super) fn implied_definition(network: &Network, definition: &Definition) -> Definition {
+    let mut implied = Definition::new(&network.subnets, &network.labels, &network.options);
+    let reserved: Vec<_> = network.subnets.iter().flat_map(|s| s.aux.values().chain(&s.gateway)).collect();
+    implied.aux = definition.aux.clone();
+    implied.aux.retain(|_, address| reserved.contains(&&*address));
+    // This option only permits a gateway, which is compared separately.
+    implied.options.remove("onlink");
+    implied.options.extend(definition.options.get("onlink").map(|value| ("onlink".to_owned(), value.clone())));
+    implied.labels.clone_from(&definition.labels);
+    implied
+}
+
+/// Describes the first updatable setting in which `network` differs from `definition`.
+pub(super) fn updatable_difference(network: &Network, definition: &Definition) -> Option<String> {
+    let update = definition.changes_since(&implied_definition(network, definition));
+    if update == Default::default() {
+        return None;
+    }
+    match update.apply(network) {
+        Ok((updated, _)) => changes(network, &updated).into_iter().next().map(|change| {
+            let [old, new] = [change.old, change.new].map(|value| value.unwrap_or_else(|| "unset".into()));
+            format!("its {} is {old}, not {new}", change.setting)
+        }),
+        Err(error) => Some(error.to_string()),
+    }
+}

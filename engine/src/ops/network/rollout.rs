@@ -1,0 +1,210 @@
+//! Applies a network's updates to this host's interfaces.
+//!
+//! Ordinary reconciliation preserves changes made inside a container, so it cannot tell an outdated route from a custom
+//! one. An update therefore compares the plans of the old and new versions. The old versions stay in the local store
+//! (`updating/<nid>/`) until every interface has followed, so a failure or crash only delays the update.
+
+use crate::context::Context;
+use crate::events::EventKind;
+use crate::host::links::apply_skipping_existing_routes;
+use crate::locks::Lock;
+use crate::managers::overlay::links::{endpoint_plan, segment_of};
+use crate::managers::probe::addresses::schedule_probes;
+use crate::managers::set::Managers;
+use crate::netns::netns_of;
+use crate::ops::network::parent::raise_parent_mtus;
+use crate::persist::find_handoff;
+use crate::registry::pending_updates::PendingUpdate;
+use crate::registry::request::unsupported;
+use crate::schema::access::commit_to;
+use crate::system::now;
+use crate::{Error, schema};
+use kernel::Netns;
+use model::view::Finding;
+use model::{Endpoint, EndpointId, FindingCode, Network, NetworkId, Problem, Stage};
+use plan::Op;
+use store::Txn;
+
+/// How long Docker may take to configure an interface after moving it into a container, in milliseconds.
+const HANDOFF_SETUP_MS: u64 = 5000;
+
+fn key(network: &NetworkId) -> String {
+    format!("{}{network}/", schema::PENDING_UPDATES)
+}
+
+/// Loads the updates that were pending when the daemon stopped.
+pub(crate) fn load_pending_updates(cx: &Context) -> Result<(), Error> {
+    let all: Vec<Vec<Network>> = schema::list(cx.local.as_ref(), schema::PENDING_UPDATES)?;
+    let mut registry = cx.registry.lock();
+    all.into_iter().flatten().for_each(|previous| registry.updates.add(previous).is_retry = true);
+    Ok(())
+}
+
+/// Writes a network's pending update to the local store.
+pub(crate) fn save_pending_update(cx: &Context, network: &NetworkId) -> Result<(), Error> {
+    let Some(record) = cx.registry.lock().updates.get(network).map(|pending| schema::json(&pending.previous)) else {
+        return Ok(());
+    };
+    commit_to(&*cx.local, "record the update of network", network.short(), Txn::new().put(key(network), record))
+}
+
+/// Leaves a network's pending update to the next reconciliation.
+pub(crate) fn defer_update(cx: &Context, network: &NetworkId) {
+    if let Err(error) = save_pending_update(cx, network) {
+        tracing::warn!(%error, "failed to record a pending network update");
+    }
+}
+
+/// Applies all pending updates.
+pub(crate) fn apply_pending_updates(cx: &Context, managers: &Managers) {
+    let networks: Vec<NetworkId> = cx.registry.lock().updates.iter().map(|(id, _)| id.clone()).collect();
+    networks.iter().for_each(|network| apply_pending_update(cx, managers, network));
+}
+
+/// Applies a network's pending update, if it has one.
+pub(crate) fn apply_pending_update(cx: &Context, managers: &Managers, network: &NetworkId) {
+    if cx.registry.lock().updates.get(network).is_some() {
+        let _guard = cx.locks.take([Lock::Network(network.clone())]);
+        apply_locked_update(cx, managers, network);
+    }
+}
+
+/// Applies a network's pending update, and returns the problem if it must be retried. The caller holds the network's
+/// lock.
+pub(crate) fn apply_locked_update(cx: &Context, managers: &Managers, network: &NetworkId) -> Option<Problem> {
+    let problem = try_apply(cx, managers, network).err().map(|error| {
+        tracing::warn!(network = network.short(), %error, "failed to apply a network update; will retry");
+        Problem::new(FindingCode::UpdateIncomplete, format!("the update is incomplete on this host: {error}"))
+    });
+    cx.registry.lock().updates.set_problem(network, problem.clone());
+    problem
+}
+
+/// Reports the updates that failed to apply.
+pub(crate) fn check_updates(cx: &Context) -> Vec<Finding> {
+    let registry = cx.registry.lock();
+    let finding = |(id, pending): (&NetworkId, &PendingUpdate)| {
+        Some(pending.problem.clone()?.into_finding("network", &registry.networks.get(id)?.name))
+    };
+    registry.updates.iter().filter_map(finding).collect()
+}
+
+fn try_apply(cx: &Context, managers: &Managers, id: &NetworkId) -> Result<(), Error> {
+    let (pending, network) = {
+        let registry = cx.registry.lock();
+        (registry.updates.get(id).cloned(), registry.networks.get(id).cloned())
+    };
+    let Some(mut pending) = pending else { return Ok(()) };
+    let generation = |network: &Network| network.history.generation;
+    if let Some(network) = &network {
+        // An update that was never committed leaves the current version in the list.
+        pending.previous.retain(|previous| generation(previous) != generation(network));
+        if !pending.previous.is_empty() {
+            save_pending_update(cx, id)?;
+            if unsupported(network).is_some() || !update_interfaces(cx, managers, &pending, network)? {
+                return Ok(());
+            }
+        }
+    }
+    commit_to(&*cx.local, "complete the update of network", id.short(), Txn::new().delete(key(id)))?;
+    let mut registry = cx.registry.lock();
+    // If the watch has adopted another update in the meantime, it applies that next.
+    if registry.networks.get(id).map(generation) == network.as_ref().map(generation) {
+        registry.updates.remove(id);
+    }
+    Ok(())
+}
+
+/// Updates the parent, the managers' interfaces and the endpoints. Returns `false` if an endpoint needs another pass.
+fn update_interfaces(
+    cx: &Context,
+    managers: &Managers,
+    pending: &PendingUpdate,
+    network: &Network,
+) -> Result<bool, Error> {
+    let endpoints: Vec<EndpointId> =
+        cx.registry.lock().endpoints.on(&network.id).iter().map(|e| e.id.clone()).collect();
+    // Wait for attaches in progress, which use the old settings.
+    endpoints.iter().for_each(|id| drop(cx.locks.endpoint(id)));
+    let mut result = Ok(true);
+    if !endpoints.is_empty() || !cx.records.provisions_on_first_use() {
+        result = raise_parent_mtus(cx, network).and(result);
+        schedule_probes(&managers.probe, cx, network);
+    }
+    for previous in &pending.previous {
+        result = managers.run_all(|manager| manager.update_network(cx, previous, network)).and(result);
+    }
+    for id in &endpoints {
+        let is_final = update_endpoint(cx, managers, pending, network, id);
+        result = result.and_then(|all| Ok(is_final? && all));
+    }
+    result
+}
+
+/// Updates one endpoint. Returns `false` if Docker may still be applying the old settings to it.
+fn update_endpoint(
+    cx: &Context,
+    managers: &Managers,
+    pending: &PendingUpdate,
+    network: &Network,
+    id: &EndpointId,
+) -> Result<bool, Error> {
+    let _guard = cx.locks.endpoint(id);
+    let is_final = match find_handoff(cx, id).map(|(_, _, handoff)| (handoff.stage, handoff.since)) {
+        None => true,
+        // The next `Join` call reads the new settings.
+        Some((Stage::Reserved | Stage::Returned, _)) => return Ok(true),
+        Some((Stage::Staged, _)) => return Ok(false),
+        Some((Stage::Live, since)) => now().0.abs_diff(since.0) > HANDOFF_SETUP_MS,
+    };
+    let endpoint = {
+        let registry = cx.registry.lock();
+        registry.endpoints.get(id).filter(|_| !registry.endpoints.is_changing(id)).cloned()
+    };
+    let Some(endpoint) = endpoint.filter(|e| netns_of(&e.attachment) != Netns::Host) else { return Ok(true) };
+    for previous in &pending.previous {
+        match update_link(cx, managers, previous, network, &endpoint, pending.is_retry) {
+            Err(error) if error.is_namespace_gone() => return Ok(true),
+            result => result.map_err(Error::kernel("update endpoint", endpoint.display_name()))?,
+        }
+    }
+    if network.settings.driver.is_overlay() {
+        managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &endpoint))?;
+    }
+    Ok(is_final)
+}
+
+/// Changes the routes and the MTU of an endpoint's interface. A missing interface is left to reconciliation.
+fn update_link(
+    cx: &Context,
+    managers: &Managers,
+    previous: &Network,
+    network: &Network,
+    endpoint: &Endpoint,
+    is_retry: bool,
+) -> Result<(), kernel::Error> {
+    let (netns, segment) = (netns_of(&endpoint.attachment), segment_of(&managers.overlay, network));
+    let [from, to] = [previous, network].map(|network| endpoint_plan(network, endpoint, segment.as_ref()));
+    let changes_mtu = previous.settings.mtu != network.settings.mtu;
+    if from.routes == to.routes && !changes_mtu {
+        return Ok(());
+    }
+    let tag = to.link.tag;
+    let Some(observed) = cx.kernel.observe(&netns, Some(&[tag]))?.pop() else { return Ok(()) };
+    let mut ops = plan::readdress(&from, &to, &observed, is_retry);
+    if changes_mtu {
+        let parent = network.parent.as_ref().map(|parent| cx.kernel.host_link(parent)).transpose()?.flatten();
+        let mtu = to.link.mtu.or(parent.map(|parent| parent.mtu));
+        ops.extend(mtu.filter(|mtu| *mtu != observed.info.mtu).map(Op::SetMtu));
+    }
+    if ops.is_empty() {
+        return Ok(());
+    }
+    apply_skipping_existing_routes(cx, &netns, tag, ops)?;
+    if let Some(link) = cx.kernel.observe(&netns, Some(&[tag]))?.pop() {
+        cx.registry.lock().endpoints.set_link(&endpoint.id, (&link.info).into());
+    }
+    let attributes = [("network", network.name.to_string())];
+    cx.events.emit(EventKind::EndpointUpdate, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
+    Ok(())
+}

@@ -1,0 +1,227 @@
+//! Updates a network's record. Each host then applies the new version with [`crate::ops::network::rollout`].
+//!
+//! The record is replaced in one conditional transaction, so concurrent updates are serialized and a crash leaves
+//! either version. An attach on another host is conditional on the same record, and retries with the new settings.
+
+mod safety;
+
+use crate::context::Context;
+use crate::events::EventKind;
+use crate::locks::Lock;
+use crate::managers::overlay::limits::current_mtu_warnings;
+use crate::managers::set::Managers;
+use crate::ops::network::draft::check_ipvlan_dns;
+use crate::ops::network::inspect::inspect_update;
+use crate::ops::network::rollout::{apply_locked_update, save_pending_update};
+use crate::ops::network::update::safety::{advice, check_docker, list_endpoints, newly_reserved, stranded};
+use crate::registry::learned_subnets::sync_learned_subnets;
+use crate::registry::pools::pools;
+use crate::registry::request::unsupported;
+use crate::registry::runtime_networks::adopt_names;
+use crate::registry::updates::adopt_update;
+use crate::schema::access::commit_to;
+use crate::schema::network::updated_network_json;
+use crate::schema::origin::put_origin_marker;
+use crate::schema::validate;
+use crate::system::now;
+use crate::{Error, schema};
+use ipam::{AddressSpace, Family, PoolSpec};
+use model::update::{NetworkUpdate, NetworkUpdated, changes};
+use model::{ErrorCode, Name, NameKind, Network, NetworkId};
+use store::{Entry, MAX_OPERATIONS, Txn};
+
+/// The maximum number of attempts when other hosts write the record concurrently.
+const MAX_ATTEMPTS: u32 = 64;
+
+/// Derives the next version of a network from the current one, and returns it with warnings for the user.
+pub(super) type Edit<'a> = &'a dyn Fn(&Network) -> Result<(Network, Vec<String>), Error>;
+
+/// Changes a network's settings. With `dry_run`, only validates and reports the changes.
+pub(crate) fn update_network(
+    cx: &Context,
+    managers: &Managers,
+    reference: &str,
+    update: &NetworkUpdate,
+    dry_run: bool,
+) -> Result<NetworkUpdated, Error> {
+    let network = cx.registry.lock().network(reference)?.clone();
+    edit_network(cx, managers, &network, &|current| Ok(update.apply(current)?), dry_run)
+}
+
+/// Replaces a network with the result of `edit`, which runs again if another host updates the network first.
+pub(super) fn edit_network(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    edit: Edit<'_>,
+    dry_run: bool,
+) -> Result<NetworkUpdated, Error> {
+    let _guard = cx.locks.take([Lock::Network(network.id.clone())]);
+    let key = schema::network_key(&network.id);
+    let mut result = try_edit(cx, managers, network, edit, dry_run);
+    for _ in 1..MAX_ATTEMPTS {
+        if result.as_ref().err().and_then(Error::conflicting_key) != Some(&key) {
+            break;
+        }
+        result = try_edit(cx, managers, network, edit, dry_run);
+    }
+    // This also clears the pending update of a failed commit, or applies an update that was read from the store.
+    let problem = apply_locked_update(cx, managers, &network.id);
+    let mut updated = result.map_err(|error| cx.records.map_store_error(network.name.as_str(), error))?;
+    updated.warnings.extend(problem.map(|problem| problem.into_finding("network", &network.name).message()));
+    Ok(updated)
+}
+
+fn try_edit(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    edit: Edit<'_>,
+    dry_run: bool,
+) -> Result<NetworkUpdated, Error> {
+    let (old, entry) = read_current(cx, network)?;
+    let (mut new, mut warnings) = edit(&old)?;
+    let changes = changes(&old, &new);
+    if changes.is_empty() && new.history == old.history {
+        return Ok(NetworkUpdated { id: old.id, changes, warnings });
+    }
+    cx.records.watch_network(&old)?;
+    let endpoints = list_endpoints(cx, &old)?;
+    if let Some(reason) = check_docker(&old, &new).or_else(|| stranded(cx, &old, &new, &endpoints)) {
+        return Err(rejected(&old, &reason));
+    }
+    validate_on_host(cx, &old, &new)?;
+    warnings.extend(advice(cx, &old, &new, &endpoints));
+    warnings.extend(current_mtu_warnings(cx, &new));
+    if !dry_run {
+        advance_history(&old, &mut new);
+        commit(cx, managers, &old, &new, &entry)?;
+        let summary = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        if !changes.is_empty() {
+            cx.events.emit(EventKind::NetworkUpdate, old.id.as_str(), old.name.as_str(), &[("changes", summary)]);
+        }
+        // An endpoint may have been attached between the check and the commit. It keeps running.
+        let late = list_endpoints(cx, &old).unwrap_or_default();
+        warnings.extend(stranded(cx, &old, &new, &late).map(|reason| format!("attached during the update: {reason}")));
+    }
+    Ok(NetworkUpdated { id: old.id, changes, warnings })
+}
+
+fn rejected(network: &Network, reason: &str) -> Error {
+    Error::Conflict(ErrorCode::UpdateRejected, format!("cannot update network {}: {reason}", network.name))
+}
+
+/// Reads a network's record, and returns it with the registry's copy after bringing that up to date.
+fn read_current(cx: &Context, network: &Network) -> Result<(Network, Entry), Error> {
+    if let Some(reason) = cx.records.outage() {
+        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
+    }
+    let removing = || Error::Conflict(ErrorCode::Busy, format!("network {} is being removed", network.name));
+    let entry = cx.store.get(&schema::network_key(&network.id)).inspect_err(|error| cx.records.report_failure(error));
+    let entry = entry.map_err(Error::store("read network", &network.name))?.ok_or_else(removing)?;
+    let recorded = validate::network(&entry.key, &entry.value)?;
+    if recorded.in_delete {
+        return Err(removing());
+    }
+    if let Some(reason) = unsupported(&recorded) {
+        return Err(Error::Conflict(ErrorCode::Unsupported, reason));
+    }
+    let mut registry = cx.registry.lock();
+    adopt_names(&mut registry, &recorded)?;
+    sync_learned_subnets(&mut registry, &recorded);
+    adopt_update(&mut registry, &recorded);
+    Ok((registry.network(network.id.as_str())?.clone(), entry))
+}
+
+/// Runs the checks of network creation that depend on the host or on the allocator.
+fn validate_on_host(cx: &Context, old: &Network, new: &Network) -> Result<(), Error> {
+    let failed = || Error::ipam(&new.name);
+    AddressSpace::new().add_network(new.name.clone(), &pools(new)).map_err(failed())?;
+    inspect_update(cx, old, new)?;
+    let mut allocator = {
+        let registry = cx.registry.lock();
+        if let Some(parent) = new.parent.as_ref().filter(|_| !old.settings.names) {
+            check_ipvlan_dns(&registry, parent, &new.settings)?;
+        }
+        registry.addresses.allocator().clone()
+    };
+    allocator.add_network(placeholder(&new.id)?, &placeholder_pools(old, new)).map_err(failed())?;
+    allocator.update_network(&new.name, &pools(new)).map_err(failed())?;
+    if new.settings.host_access && !old.settings.host_access {
+        for (family, _) in [(Family::V4, new.ipv4()), (Family::V6, new.ipv6())].into_iter().filter(|(_, has)| *has) {
+            allocator.claim_dynamic(&new.name, family).map_err(failed())?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name under which the allocator holds newly reserved addresses until the update is committed.
+fn placeholder(network: &NetworkId) -> Result<Name, Error> {
+    Ok(Name::new(NameKind::Network, &format!("update-of-{}", network.short()))?)
+}
+
+fn placeholder_pools(old: &Network, new: &Network) -> Vec<PoolSpec> {
+    let reserved = newly_reserved(old, new);
+    let pool = |subnet: &model::Subnet| PoolSpec {
+        plan: subnet.plan.number,
+        aux: reserved.iter().filter(|a| subnet.prefix.contains(*a)).map(|a| (a.to_string(), *a)).collect(),
+        ..PoolSpec::new(subnet.prefix)
+    };
+    new.subnets.iter().map(pool).collect()
+}
+
+/// Records in `new` what later operations need to know about `old`.
+fn advance_history(old: &Network, new: &mut Network) {
+    new.history.generation = old.history.generation.saturating_add(1);
+    if new.settings.names && !old.settings.names {
+        new.history.dns_enabled = Some(now());
+    }
+    for (before, _) in old.subnets.iter().zip(&new.subnets).filter(|(before, after)| before.ranges != after.ranges) {
+        new.history.original_ranges.entry(before.prefix).or_insert_with(|| before.ranges.clone());
+    }
+    let affects_endpoints = new.settings != old.settings || new.subnets != old.subnets;
+    if affects_endpoints && !new.requires.iter().any(|feature| feature == Network::UPDATE) {
+        new.requires.push(Network::UPDATE.into());
+    }
+}
+
+/// Writes `new` to the store and the registry. Local attaches cannot take its reserved addresses in the meantime.
+fn commit(cx: &Context, managers: &Managers, old: &Network, new: &Network, entry: &Entry) -> Result<(), Error> {
+    let holder = placeholder(&new.id)?;
+    let held = cx.registry.lock().addresses.allocator_mut().add_network(holder.clone(), &placeholder_pools(old, new));
+    held.map_err(Error::ipam(&new.name))?;
+    let written = write_record(cx, old, new, entry);
+    match &written {
+        Ok(revision) => {
+            adopt_update(&mut cx.registry.lock(), new);
+            cx.records.confirm_network(new, *revision);
+        }
+        // The response may have been lost, so take whichever version the store has.
+        Err(_) => drop(read_current(cx, old)),
+    }
+    let released = cx.registry.lock().addresses.allocator_mut().remove_network(&holder);
+    managers.deliver_changes(cx);
+    written.and(released.map_err(Error::ipam(&new.name)))
+}
+
+fn write_record(cx: &Context, old: &Network, new: &Network, entry: &Entry) -> Result<u64, Error> {
+    cx.registry.lock().updates.add(old.clone());
+    save_pending_update(cx, &old.id)?;
+    if new.settings.host_access && !old.settings.host_access && cx.records.provisions_on_first_use() {
+        commit_to(&*cx.local, "record the origin of network", &new.name, put_origin_marker(Txn::new(), new))?;
+    }
+    // This host may know the parent interface by another name than the record does.
+    let parent = validate::network(&entry.key, &entry.value)?.parent;
+    let record = updated_network_json(&entry.value, &Network { parent, ..new.clone() });
+    let txn = Txn::new().unchanged(entry.key.clone(), entry.revision).put(entry.key.clone(), record);
+    // Another host may have claimed one of the addresses since this host's watch last reported.
+    let claims = newly_reserved(old, new).into_iter().map(|address| schema::claim_key(new, address));
+    let committed = cx.store.commit(claims.take(MAX_OPERATIONS - 2).fold(txn, Txn::absent));
+    let committed = committed.inspect_err(|error| cx.records.report_failure(error));
+    committed.map(|commit| commit.revision).map_err(Error::store("update network", &new.name)).map_err(|error| {
+        match error.conflicting_key().and_then(schema::parse_claim) {
+            Some(address) => rejected(old, &format!("address {address} is in use on another host")),
+            None => error,
+        }
+    })
+}

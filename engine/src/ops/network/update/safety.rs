@@ -1,0 +1,147 @@
+//! Decides whether the endpoints on all hosts, and Docker, can follow an update.
+
+use crate::context::Context;
+use crate::host::addresses::underlay_mtu;
+use crate::registry::in_use::host_name;
+use crate::registry::pools::pools;
+use crate::registry::runtime_networks::{label, uses_docker_ipam};
+use crate::schema::validate;
+use crate::{Error, schema};
+use model::update::offline_option;
+use model::{Endpoint, EndpointId, Network, Runtime, Subnet};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// The maximum number of endpoints that a message lists.
+const MAX_LISTED: usize = 5;
+
+/// Lists a network's endpoints on all hosts. The store is read, because the registry may lag behind it.
+pub(super) fn list_endpoints(cx: &Context, network: &Network) -> Result<Vec<Endpoint>, Error> {
+    let listed = cx.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id));
+    let listed = listed.inspect_err(|error| cx.records.report_failure(error));
+    let (entries, _) = listed.map_err(Error::store("list the endpoints of network", &network.name))?;
+    let stored = entries.iter().filter_map(|entry| validate::endpoint(&entry.key, &entry.value).ok());
+    let mut all: BTreeMap<EndpointId, Endpoint> =
+        stored.filter(|endpoint| endpoint.host != cx.this_host.id).map(|e| (e.id.clone(), e)).collect();
+    all.extend(cx.registry.lock().endpoints.on(&network.id).into_iter().map(|e| (e.id.clone(), e.clone())));
+    Ok(all.into_values().collect())
+}
+
+/// Returns the gateways and auxiliary addresses that only `new` keeps from being assigned to endpoints.
+pub(super) fn newly_reserved(old: &Network, new: &Network) -> BTreeSet<IpAddr> {
+    let reserved = |network: &Network| -> BTreeSet<IpAddr> {
+        let all = pools(network).into_iter().flat_map(|pool| pool.aux.into_values().chain(pool.gateway));
+        all.filter(|address| network.subnet_of(*address).is_some()).collect()
+    };
+    &reserved(new) - &reserved(old)
+}
+
+/// Returns why Docker cannot follow the update, if it cannot.
+pub(super) fn check_docker(old: &Network, new: &Network) -> Option<String> {
+    (uses_docker_ipam(old) && old.subnets != new.subnets).then(|| {
+        "Docker's own IPAM driver assigns its addresses and cannot be given a new range, gateway or reserved address; \
+         hint: recreate the Docker network with --ipam-driver trunkline"
+            .into()
+    })
+}
+
+/// Returns how the update would strand some of `endpoints`, if it would.
+pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[Endpoint]) -> Option<String> {
+    let find = |is_affected: &dyn Fn(&Endpoint) -> bool| describe(cx, endpoints.iter().filter(|e| is_affected(e)));
+    let has = |e: &Endpoint, test: &dyn Fn(IpAddr) -> bool| e.ep_iface.addresses().any(|address| test(address.addr()));
+    let reserved = newly_reserved(old, new);
+    // A CNI network does not reserve its gateway, because a container with a static address may be the router.
+    let is_gateway = |network: &Network, address| network.subnets.iter().any(|subnet| subnet.gateway == Some(address));
+    let is_taken = |e: &Endpoint, a| reserved.contains(&a) || !e.fixed && is_gateway(new, a) && !is_gateway(old, a);
+    if let Some(names) = find(&|e| has(e, &|address| is_taken(e, address))) {
+        return Some(format!("the new gateway or reserved address is in use by {names}; hint: choose another address"));
+    }
+    // A static address does not have to be in the range.
+    if let Some(names) = find(&|e| !e.fixed && has(e, &|address| in_range(old, address) && !in_range(new, address))) {
+        return Some(format!("the new range excludes {names}; hint: widen the range, or stop these containers first"));
+    }
+    let loses_server = plan::dns::servers(old).iter().any(|server| !plan::dns::servers(new).contains(server));
+    let uses_dns = |e: &Endpoint| old.history.dns_enabled.is_none_or(|since| e.created >= since);
+    if let Some(names) = find(&|e| loses_server && uses_dns(e)) {
+        return Some(format!("{names} would lose the DNS server in resolv.conf; hint: stop these containers first"));
+    }
+    if let Some(names) = find(&|e| exceeds_underlay(cx, old, new, e)) {
+        return Some(format!("the new MTU is too large for the underlay of {names}; hint: raise the hosts' MTU first"));
+    }
+    let changes_egress = plan::overlay::has_egress(old) != plan::overlay::has_egress(new);
+    let setting = offline_option(old, new).or(changes_egress.then_some("gateway"))?;
+    let names = find(&|_| true)?;
+    Some(format!("the {setting} setting cannot be applied to {names}; hint: stop these containers first"))
+}
+
+fn in_range(network: &Network, address: IpAddr) -> bool {
+    network.subnet_of(address).is_some_and(|subnet| subnet.is_dynamic(address))
+}
+
+/// Returns whether an overlay's MTU is being raised above what the endpoint's host can send.
+fn exceeds_underlay(cx: &Context, old: &Network, new: &Network, endpoint: &Endpoint) -> bool {
+    let is_raised = |mtu: &u32| new.settings.driver.has_stored_peers() && old.settings.mtu.is_none_or(|old| *mtu > old);
+    let Some(mtu) = new.settings.mtu.filter(is_raised) else { return false };
+    let is_local = endpoint.host == cx.this_host.id;
+    let host = cx.registry.lock().hosts().get(&endpoint.host).map(|known| known.host.clone());
+    // An overlay on a standalone host has no underlay.
+    host.is_some_and(|host| {
+        let limit = if is_local { underlay_mtu(cx) } else { host.underlay_mtu };
+        mtu + plan::overlay::overhead(host.vtep.is_ipv6()) > limit
+    })
+}
+
+/// Lists endpoints with their addresses and hosts. Returns `None` if there are none.
+fn describe<'a>(cx: &Context, endpoints: impl Iterator<Item = &'a Endpoint>) -> Option<String> {
+    let endpoints: Vec<&Endpoint> = endpoints.collect();
+    let registry = cx.registry.lock();
+    let one = |endpoint: &&Endpoint| {
+        let name = endpoint.display_name();
+        let mut details: Vec<String> = endpoint.ep_iface.addresses().map(|a| a.addr().to_string()).collect();
+        if endpoint.host != cx.this_host.id {
+            let host = host_name(&registry, &endpoint.host).unwrap_or_else(|| endpoint.host.short().into());
+            details.push(format!("on host {host}"));
+        }
+        if details.is_empty() { name } else { format!("{name} ({})", details.join(" ")) }
+    };
+    let mut names: Vec<String> = endpoints.iter().take(MAX_LISTED).map(one).collect();
+    names.extend(endpoints.len().checked_sub(MAX_LISTED).filter(|n| *n > 0).map(|n| format!("and {n} more")));
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Returns warnings about the parts of an update that need the user's help.
+pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[Endpoint]) -> Vec<String> {
+    let (before, after) = (&old.settings, &new.settings);
+    let gateways = |network: &Network| network.subnets.iter().map(|s: &Subnet| s.gateway).collect::<Vec<_>>();
+    let is_docker = |e: &Endpoint| e.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
+    let has_remote = endpoints.iter().any(|endpoint| endpoint.host != cx.this_host.id);
+    let raises_mtu = after.mtu.is_some_and(|mtu| mtu > before.mtu.unwrap_or_default().max(1500));
+    [
+        (
+            after.names && !before.names && !endpoints.is_empty(),
+            "running containers can be resolved now, but keep their current DNS servers until they restart",
+        ),
+        (
+            gateways(old) != gateways(new) && endpoints.iter().any(is_docker),
+            "Docker remembers the old gateway of a running container; hint: restart the container before you connect \
+             it to another network or disconnect it from one",
+        ),
+        (
+            old.labels.contains_key(&label(Runtime::Docker)),
+            "`docker network inspect` keeps showing the original settings; hint: use `trunkline network inspect`",
+        ),
+        (
+            has_remote && raises_mtu && !after.driver.is_overlay(),
+            "the parent interfaces of other hosts must support the new MTU; hint: run `trunkline check` on them",
+        ),
+        (
+            has_remote && after.host_access && !before.host_access,
+            "other hosts allow host access only if they have an address in the subnet or a matching --host-access; \
+             hint: run `trunkline check` on them",
+        ),
+    ]
+    .into_iter()
+    .filter(|(applies, _)| *applies)
+    .map(|(_, warning)| warning.to_owned())
+    .collect()
+}

@@ -1,0 +1,37 @@
+//! Replaces a network with a later version.
+
+use crate::registry::{Registry, pools};
+use model::update::fixed_difference;
+use model::{Network, Subnet};
+
+/// Takes the updatable settings from `recorded` if it is a later generation than the registry's copy.
+///
+/// The record is untrusted, so it cannot change the network's driver, parent interface or subnets.
+pub(crate) fn adopt_update(registry: &mut Registry, recorded: &Network) {
+    let is_older = |known: &&Network| known.history.generation < recorded.history.generation;
+    let Some(known) = registry.networks.get(&recorded.id).filter(is_older).cloned() else { return };
+    if let Some(setting) = fixed_difference(&known, recorded) {
+        return tracing::error!(network = %known.name, setting, "ignoring an update that changes a fixed setting");
+    }
+    let updated_subnet = |old: &Subnet| {
+        let new = recorded.subnets.iter().find(|new| new.prefix == old.prefix).unwrap_or(old);
+        Subnet { plan: old.plan.clone(), learnt: old.learnt, ..new.clone() }
+    };
+    let updated = Network {
+        settings: recorded.settings.clone(),
+        subnets: known.subnets.iter().map(updated_subnet).collect(),
+        labels: recorded.labels.clone(),
+        options: recorded.options.clone(),
+        requires: recorded.requires.clone(),
+        history: recorded.history.clone(),
+        ..known.clone()
+    };
+    if let Err(error) = registry.addresses.allocator_mut().update_network(&known.name, &pools::pools(&updated)) {
+        return tracing::error!(network = %known.name, %error, "ignoring an invalid update");
+    }
+    if let Some(slot) = registry.networks.get_mut(&known.id) {
+        *slot = updated;
+    }
+    registry.updates.add(known);
+    registry.refresh_exclusions();
+}
