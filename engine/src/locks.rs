@@ -21,10 +21,10 @@ pub(crate) enum Lock {
     Owner(Owner),
     /// Serializes the creation of the named network from a definition in an attach request.
     Definition(String),
-    /// Serializes the attaches of containers that have the same identity on a DHCP network.
-    Identity(NetworkId, String),
     /// A sandbox started by `trunkline run`.
     Sandbox(SandboxId),
+    /// Serializes the attaches of containers that have the same identity on a DHCP network.
+    Identity(NetworkId, String),
     /// A parent interface that Trunkline manages or is about to create.
     Parent(LinkName),
     Network(NetworkId),
@@ -50,15 +50,16 @@ impl Lock {
         match self {
             Self::EngineNetwork(..) => 0,
             Self::Owner(_) => 1,
-            Self::Definition(_) | Self::Identity(..) => 2,
+            Self::Definition(_) => 2,
             Self::Sandbox(_) => 3,
+            Self::Identity(..) => 4,
             // A network and its parents are locked together.
-            Self::Parent(_) | Self::Network(_) => 4,
-            Self::Endpoint(_) => 5,
-            Self::EgressPrefixes => 6,
-            Self::OverlayNamespace(_) => 7,
-            Self::EgressBridge => 8,
-            Self::HostAccessLink(_) => 9,
+            Self::Parent(_) | Self::Network(_) => 5,
+            Self::Endpoint(_) => 6,
+            Self::EgressPrefixes => 7,
+            Self::OverlayNamespace(_) => 8,
+            Self::EgressBridge => 9,
+            Self::HostAccessLink(_) => 10,
         }
     }
 
