@@ -47,6 +47,14 @@ pub(crate) fn docker_assignment<'a>(
         let is_outdated = candidates.is_empty() && Some(old.left) < last_start;
         (!is_started, fingerprint != 0 && holder.fingerprint != fingerprint, is_outdated, &old.addresses)
     };
-    let matching = all().filter(|(_, holder)| candidates.is_empty() || is_candidate(candidates, &holder.container));
-    matching.filter(|(old, _)| is_usable(old)).min_by_key(rank).map(|(old, _)| old)
+    let best = |is_match: &dyn Fn(&Container) -> bool| {
+        let matching = all().filter(|(old, holder)| is_match(&holder.container) && is_usable(old));
+        matching.min_by_key(rank).map(|(old, _)| old)
+    };
+    best(&|container| candidates.is_empty() || is_candidate(candidates, container)).or_else(|| {
+        // A container that started concurrently may have received this container's address, and left its own.
+        all().find(|(old, holder)| !old.fixed && is_candidate(candidates, &holder.container))?;
+        let running: Vec<Container> = registry.endpoints.on(&network.id).iter().map(|e| e.container.clone()).collect();
+        best(&|container| is_candidate(&running, container))
+    })
 }

@@ -131,7 +131,10 @@ pub(crate) fn assignment_of(
         return None;
     }
     let addresses: Vec<IpAddr> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-    let mac = endpoint.ep_iface.mac.filter(|_| !endpoint.static_mac);
+    // Earlier versions recorded neither a fingerprint nor whether the MAC address is static. Another Docker container
+    // could inherit it, and then prevent its owner from starting.
+    let may_be_static = endpoint.static_mac || holder.runtime == Some(Runtime::Docker) && endpoint.fingerprint == 0;
+    let mac = endpoint.ep_iface.mac.filter(|_| !may_be_static);
     // A DHCP server can give the IP address to another container at any time.
     let by_mac = mac.filter(|_| network.settings.dhcp || addresses.is_empty()).map(|mac| mac.to_string());
     let key = by_mac.or_else(|| addresses.first().map(IpAddr::to_string))?.replace(':', "-");

@@ -125,27 +125,30 @@ fn docker_container_gets_previous_address_of_its_candidates() {
     let fixture = TestEngine::new();
     let (engine, pool) = (&fixture.engine, SUBNET.parse::<PoolId>().unwrap());
     create_docker_network(engine, "lan", "macvlan", SUBNET, LAN);
-    // Starts and stops the container `name`, and returns its address.
-    let run = |name: &str, candidates: &[&str]| {
-        let container = |name: &str| Container { name: Container::field(name), ..Container::default() };
-        let candidates: Vec<_> = candidates.iter().copied().map(container).collect();
-        let address = engine.request_container_address(Docker, &pool, None, &candidates).unwrap();
-        let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..RuntimeEndpoint::default() };
-        engine.create_endpoint(Docker, "lan", name, &request).unwrap();
-        engine.name_endpoint(Docker, name, &container(name), &[]).unwrap();
-        engine.delete_endpoint(Docker, name).unwrap();
-        engine.release_address(&pool, address.addr()).unwrap();
-        address.addr().to_string()
-    };
-    for (name, candidates, expected) in [
-        ("a", &["a"][..], "192.0.2.2"),
-        ("b", &["b"], "192.0.2.3"),
-        ("c", &["c"], "192.0.2.4"),
-        ("b", &["c", "b"], "192.0.2.3"),
-        ("d", &["d", "e"], "192.0.2.5"),
-        ("c", &["c"], "192.0.2.4"),
+    let container = |name: &str| Container { name: Container::field(name), ..Container::default() };
+    // Each row starts containers with the given candidates and then stops them.
+    for row in [
+        &[("a", "a", 2), ("b", "b", 3), ("c", "c", 4)][..],
+        &[("b", "c b", 3)],
+        &[("d", "d e", 5)],
+        &[("c", "c", 4)],
+        // After a wrong guess, the containers swap addresses instead of using new ones.
+        &[("c", "a c", 2), ("a", "a", 4)],
     ] {
-        assert_eq!(run(name, candidates), expected, "{name} among {candidates:?}");
+        let mut started = Vec::new();
+        for &(name, candidates, expected) in row {
+            let candidates: Vec<_> = candidates.split(' ').map(container).collect();
+            let address = engine.request_container_address(Docker, &pool, None, &candidates).unwrap();
+            assert_eq!(address.to_string(), format!("192.0.2.{expected}/24"), "{name} in {row:?}");
+            let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..RuntimeEndpoint::default() };
+            engine.create_endpoint(Docker, "lan", name, &request).unwrap();
+            engine.name_endpoint(Docker, name, &container(name), &[]).unwrap();
+            started.push((name, address.addr()));
+        }
+        for (name, address) in started {
+            engine.delete_endpoint(Docker, name).unwrap();
+            engine.release_address(&pool, address).unwrap();
+        }
     }
 }
 

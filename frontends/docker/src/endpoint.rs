@@ -74,11 +74,11 @@ pub(super) fn create_endpoint(
     }))
 }
 
-/// Hashes the container's exposed ports with 32-bit FNV-1a, ignoring their order. Returns 0 if they are not reported.
+/// Hashes the container's exposed ports with 32-bit FNV-1a, ignoring their order.
 fn fingerprint(options: &Map<String, Value>) -> u32 {
-    let Some(ports) = options.get(EXPOSED_PORTS) else { return 0 };
+    let ports = options.get(EXPOSED_PORTS).and_then(Value::as_array);
     let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hashes = ports.as_array().into_iter().flatten().map(|port| port.to_string().bytes().fold(0x811c_9dc5, step));
+    let hashes = ports.into_iter().flatten().map(|port| port.to_string().bytes().fold(0x811c_9dc5, step));
     hashes.fold(1, u32::wrapping_add)
 }
 

@@ -102,7 +102,10 @@ fn output_uses_docker_names_and_commands_accept_them() {
     assert_eq!((&endpoint()["name"], &endpoint()["network"]), (&"web".into(), &"home_lan".into()));
     until("the hostname is known", || endpoint()["container"]["hostname"] == "nas");
     assert_eq!(endpoint()["container"]["id"], node.docker("inspect -f {{.Id}} web"));
-    assert_eq!(endpoint()["aliases"], serde_json::json!(["web", "files"]));
+    assert_eq!((&endpoint()["aliases"][0], &endpoint()["aliases"][1]), (&"web".into(), &"files".into()));
+    let log = node.daemon.log();
+    let events: Vec<&str> = log.lines().filter(|line| line.contains("object=\"endpoint\"")).collect();
+    assert!(!events.is_empty() && events.iter().all(|event| event.contains("name=\"web\"")), "{log}");
     node.check();
     node.assert_fails("run --rm --net home_lan --ip 192.168.1.40 busybox true", &["home_lan", "by endpoint web"]);
     node.docker("rename web site");
