@@ -23,20 +23,21 @@ impl Manager for RouteManager {
         };
         let unused = endpoint.namespace_routes.iter().copied().filter(|route| !is_needed(*route));
         let ops: Vec<Op> = unused.map(Op::DelNamespaceRoute).collect();
-        apply(cx, endpoint, &ops).map_err(Error::kernel("remove the static routes of endpoint", &endpoint.name))
+        apply(cx, endpoint, &ops)
+            .map_err(Error::kernel("remove the static routes of endpoint", endpoint.display_name()))
     }
 }
 
 /// Adds back the routes that the kernel deleted along with the endpoint's interface or address. Logs failures.
 pub(crate) fn restore_namespace_routes(cx: &Context, endpoint: &Endpoint) {
     if let Err(error) = add(cx, endpoint) {
-        tracing::warn!(endpoint = %endpoint.name, %error, "failed to restore static routes");
+        tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to restore static routes");
     }
 }
 
 fn add(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
     let ops: Vec<Op> = endpoint.namespace_routes.iter().copied().map(Op::AddNamespaceRoute).collect();
-    apply(cx, endpoint, &ops).map_err(Error::kernel("add the static routes of endpoint", &endpoint.name))
+    apply(cx, endpoint, &ops).map_err(Error::kernel("add the static routes of endpoint", endpoint.display_name()))
 }
 
 fn apply(cx: &Context, endpoint: &Endpoint, ops: &[Op]) -> Result<(), kernel::Error> {

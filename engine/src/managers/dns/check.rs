@@ -25,6 +25,14 @@ pub(crate) fn check_names(manager: &DnsManager, cx: &Context) -> Result<Vec<Find
     }
     let mut found =
         alias_conflicts(list_names(cx).into_iter().filter(|name| dns_networks.contains(&name.network)).collect());
+    for finding in &mut found {
+        let registry = cx.registry.lock();
+        let subject =
+            registry.endpoints.values().chain(registry.remote.values()).find(|e| e.name.as_str() == finding.name);
+        if let Some(endpoint) = subject {
+            finding.name = endpoint.display_name();
+        }
+    }
     if manager.is_unsubscribed_for(STARTUP_GRACE) {
         let registry = cx.registry.lock();
         let needs_dns = |n: &&Network| n.settings.names && !registry.endpoints.on(&n.id).is_empty();
