@@ -329,7 +329,8 @@ impl Engine {
         endpoints_of(&self.cx, runtime)
     }
 
-    /// Records the container and the DNS aliases of a runtime's endpoint. Ignores invalid aliases and unknown endpoints.
+    /// Records the container and the DNS aliases of a runtime's endpoint. Ignores invalid aliases and unknown
+    /// endpoints.
     ///
     /// # Errors
     ///

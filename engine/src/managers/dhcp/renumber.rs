@@ -146,7 +146,10 @@ fn undo_change(
         send_message(cx, &lan, dhcp::decline(lease, xid));
     }
     if let Err(error) = save_lease(cx, network, &endpoint.id, before, None) {
-        tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove a declined DHCP lease from the store");
+        tracing::warn!(
+            endpoint = %endpoint.display_name(), %error,
+            "failed to remove a declined DHCP lease from the store"
+        );
     }
     manager.set_lease(&endpoint.id, HeldLease::new(before.clone()));
 }

@@ -117,7 +117,10 @@ fn try_attach(
         None => roll_back(cx, managers, &reservation),
     };
     if let Err(error) = &rollback {
-        tracing::error!(endpoint = %reservation.endpoint.display_name(), %error, "failed to roll back an incomplete attach");
+        tracing::error!(
+            endpoint = %reservation.endpoint.display_name(), %error,
+            "failed to roll back an incomplete attach"
+        );
     }
     // The network was updated after this attempt read its settings.
     if rollback.is_ok() && cx.records.contended_key(&error) == Some(&schema::network_key(&network.id)) {
