@@ -79,11 +79,11 @@ fn update_rules(manager: &EgressManager, cx: &Context, force: bool) -> Result<()
         }
         cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
     }
-    // A forced update follows a period in which the rules may have been missing.
-    let ports_changed = trusted.map_or(!rules.published.is_empty(), |trusted| trusted.published != rules.published);
-    if ports_changed || installed.is_none() {
+    if installed.as_ref().is_none_or(|installed| installed.published != rules.published) {
         save_published_ports(cx, &rules.published);
     }
+    // A forced update follows a period in which the rules may have been missing.
+    let ports_changed = trusted.map_or(!rules.published.is_empty(), |trusted| trusted.published != rules.published);
     let released = installed.is_none_or(|installed| !installed.sources.is_subset(&rules.sources));
     if ports_changed || released || !known.is_subset(&endpoints) {
         delete_stale_flows(cx, &rules, &active);

@@ -2,7 +2,7 @@
 //!
 //! The kernel treats any nonzero value as enabled, while Docker, CNI plugins, libvirt and administrators write 1 and
 //! check for 1. Trunkline writes 2 to record that forwarding is enabled only for the egress bridge. In that state
-//! `ruleset` blocks other forwarded traffic, and removing the bridge disables forwarding. A value of 1 is never
+//! `chains` blocks other forwarded traffic, and removing the bridge disables forwarding. A value of 1 is never
 //! changed.
 //!
 //! Writing a global forwarding sysctl makes the kernel overwrite other settings (net/ipv4/devinet.c,

@@ -5,6 +5,7 @@
 //! foreign nftables chains ([`foreign`]). Running the `nft` and `iptables` commands is fast enough, because it happens
 //! per network rather than per attach.
 
+mod chains;
 mod firewalld;
 pub(crate) mod flows;
 pub(crate) mod foreign;
@@ -16,8 +17,9 @@ mod program;
 mod ruleset;
 mod translate;
 
+pub(crate) use chains::{PAIRS4, PAIRS6};
 pub(crate) use links::HostLinks;
-pub(crate) use ruleset::{PAIRS4, PAIRS6, table};
+pub(crate) use ruleset::table;
 
 use crate::{EgressStatus, Error};
 use model::LinkName;
@@ -25,7 +27,7 @@ use plan::egress::EgressRules;
 use ruleset::Ruleset;
 
 fn ruleset<'a>(bridge: &'a LinkName, rules: &'a EgressRules, host: &'a HostLinks) -> Ruleset<'a> {
-    Ruleset { bridge, rules, guarded: forwarding::guarded(rules), host }
+    Ruleset { policy: chains::Policy { bridge, rules, guarded: forwarding::guarded(rules) }, host }
 }
 
 /// Configures NAT and forwarding for `bridge` in the calling thread's namespace, whose links are `links`.
