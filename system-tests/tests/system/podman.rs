@@ -241,7 +241,7 @@ fn networks_are_recreated_from_podman_definition() {
     host.run("ip", ["-6", "route", "add", "default", "via", "fe80::1", "dev", "eth0"]).unwrap();
     let fixture = PodmanFixture::start(&host, &["--advertise", "eth0"]);
     let kinds = [
-        ("bare", "-d trunkline-macvlan -o parent=eth0"),
+        ("bare", "-d trunkline-macvlan --ipam-driver none -o parent=eth0"),
         ("inner", "-d trunkline-macvlan --internal --subnet 10.3.0.0/24 -o parent=eth0"),
         ("ranged", "-d trunkline-macvlan --subnet 10.4.0.0/24 --ip-range 10.4.0.128/25 -o parent=eth0"),
         ("spanned", "-d trunkline-macvlan --subnet 10.5.0.0/24 --ip-range 10.5.0.10-10.5.0.20 -o parent=eth0"),

@@ -4,19 +4,18 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::renumber::start_route_change;
-use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes};
+use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, siblings};
 use model::{Endpoint, EndpointId, Lease, Network};
 
 /// Confines the leases of the other endpoints in the sandbox of `joining`, whose lock the caller holds.
-pub(super) fn confine_siblings(manager: &DhcpManager, cx: &Context, joining: &EndpointId) -> Result<(), Error> {
+pub(crate) fn confine_siblings(manager: &DhcpManager, cx: &Context, joining: &EndpointId) -> Result<(), Error> {
     if manager.is_idle() {
         return Ok(());
     }
     let siblings: Vec<EndpointId> = {
         let registry = cx.registry.lock();
         let Some(joining) = registry.endpoints.get(joining) else { return Ok(()) };
-        let inside = registry.endpoints.inside(&joining.attachment.namespace).into_iter();
-        inside.filter(|e| e.id != joining.id).map(|e| e.id.clone()).collect()
+        siblings(cx, &registry, &joining.id, &joining.attachment).iter().map(|e| e.id.clone()).collect()
     };
     for id in siblings.iter().filter(|id| confined_lease(manager, cx, id).is_some()) {
         // Waiting for a second endpoint lock could deadlock, so a busy endpoint is left to the renewal thread.

@@ -42,11 +42,6 @@ impl Manager for DhcpManager {
         self.lease(&endpoint.id).inspect(|held| remember_lease(cx, network, &held.lease));
     }
 
-    /// Also runs when Docker has moved an endpoint into its sandbox.
-    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        confine_siblings(self, cx, &endpoint.id)
-    }
-
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if network.settings.dhcp { forget_leases(cx, |id| *id == network.id) } else { Ok(()) }
     }

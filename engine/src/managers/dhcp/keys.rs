@@ -2,7 +2,7 @@
 
 use crate::managers::dhcp::lease::LeaseRecord;
 use crate::{Error, schema};
-use model::{EndpointId, Lease, Lease6, MacAddr, NetworkId};
+use model::{EndpointId, Lease6, MacAddr, NetworkId};
 
 pub(super) const LAST_LEASES: &str = "last-lease/";
 pub(super) const LEASES6: &str = "lease6/";
@@ -35,9 +35,9 @@ pub(crate) fn is_lease_key(key: &str) -> bool {
 pub(crate) fn validate_lease_record(key: &str, value: &[u8]) -> Result<(), Error> {
     if key.starts_with(LEASES6) {
         schema::read::<Lease6>(key, value)?;
-    } else if key.starts_with(LAST_LEASES) {
-        schema::read::<Lease>(key, value)?;
-    } else if key.starts_with(LEASES) && !dhcp::is_host(schema::read::<LeaseRecord>(key, value)?.lease.address) {
+    } else if (key.starts_with(LEASES) || key.starts_with(LAST_LEASES))
+        && !dhcp::is_host(schema::read::<LeaseRecord>(key, value)?.lease.address)
+    {
         return Err(Error::record(key, "the leased IP address is not a host address"));
     }
     Ok(())

@@ -3,7 +3,7 @@
 pub(crate) mod acquire;
 mod claims;
 mod client;
-mod confine;
+pub(crate) mod confine;
 mod hooks;
 pub(crate) mod ipv6_autoconf;
 pub(crate) mod keys;

@@ -148,7 +148,7 @@ fn undo_change(
     if let Err(error) = save_lease(cx, network, &endpoint.id, before, None) {
         tracing::warn!(
             endpoint = %endpoint.display_name(), %error,
-            "failed to remove a declined DHCP lease from the store"
+            "failed to delete a declined DHCP lease"
         );
     }
     manager.set_lease(&endpoint.id, HeldLease::new(before.clone()));

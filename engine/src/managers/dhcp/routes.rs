@@ -4,8 +4,9 @@
 //! container is on would be more specific than that network's route, and would capture its traffic.
 
 use crate::context::Context;
+use crate::registry::Registry;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use model::{Attachment, Endpoint, EndpointId, EndpointRoute, Lease, Network};
+use model::{Attachment, Endpoint, EndpointId, EndpointRoute, Lease, Network, Stage};
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Returns the lease's routes, which replace all of the network's routes, or `None` if the network's routes apply.
@@ -29,6 +30,27 @@ pub(super) fn awaits_sandbox(cx: &Context, attachment: &Attachment) -> bool {
     attachment.namespace == cx.this_host.namespace
 }
 
+/// Returns the other endpoints in the sandbox of endpoint `id`, including those that a runtime is about to move there.
+pub(super) fn siblings<'a>(
+    cx: &Context,
+    registry: &'a Registry,
+    id: &EndpointId,
+    attachment: &Attachment,
+) -> Vec<&'a Endpoint> {
+    let mut all = Vec::new();
+    if !awaits_sandbox(cx, attachment) {
+        all = registry.endpoints.inside(&attachment.namespace);
+    }
+    let handoffs = registry.runtimes.handoffs();
+    if let Some(sandbox) = handoffs.get(id).and_then(|own| own.sandbox.as_ref()) {
+        let joined = handoffs.values().filter(|other| other.sandbox.as_ref() == Some(sandbox));
+        let joined = joined.filter(|other| matches!(other.stage, Stage::Staged | Stage::Live));
+        all.extend(joined.filter_map(|other| registry.endpoints.get(&other.endpoint)));
+    }
+    all.retain(|sibling| sibling.id != *id);
+    all
+}
+
 /// Removes the routes of `lease` that lead into another network of the container. Returns whether there were any.
 ///
 /// While the sandbox is unknown, the container may be on any network.
@@ -40,13 +62,10 @@ pub(super) fn remove_foreign_routes(
     lease: &mut Lease,
 ) -> bool {
     let registry = cx.registry.lock();
-    let (siblings, networks): (Vec<&Endpoint>, Vec<&Network>) = if awaits_sandbox(cx, attachment) {
-        (Vec::new(), registry.networks.values().collect())
-    } else {
-        let mut siblings = registry.endpoints.inside(&attachment.namespace);
-        siblings.retain(|sibling| sibling.id != *id);
-        let networks = siblings.iter().filter_map(|sibling| registry.networks.get(&sibling.network)).collect();
-        (siblings, networks)
+    let siblings = siblings(cx, &registry, id, attachment);
+    let networks: Vec<&Network> = match awaits_sandbox(cx, attachment) {
+        true => registry.networks.values().collect(),
+        false => siblings.iter().filter_map(|sibling| registry.networks.get(&sibling.network)).collect(),
     };
     let elsewhere =
         networks.iter().filter(|other| other.settings.driver.is_overlay() || other.parent != network.parent);

@@ -7,6 +7,7 @@
 use crate::context::Context;
 use crate::events::EventKind;
 use crate::locks::Lock;
+use crate::managers::dhcp::confine::confine_siblings;
 use crate::managers::set::Managers;
 use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
@@ -128,7 +129,9 @@ pub(crate) fn join_endpoint(
     }
     let staged = Handoff { stage: Stage::Staged, sandbox: Some(sandbox.into()), attachment: None, ..handoff.clone() };
     set_handoff(cx, staged)?;
-    let link = match stage_link(cx, managers, &network, &endpoint) {
+    // The sandbox is known only now. Docker rejects an address whose subnet already contains a route.
+    let link = confine_siblings(&managers.dhcp, cx, &id).and_then(|()| stage_link(cx, managers, &network, &endpoint));
+    let link = match link {
         Ok(link) => link,
         Err(error) => {
             if let Err(undo) = remove_endpoint_links(cx, managers, &network, &endpoint) {
