@@ -39,7 +39,10 @@ pub(super) fn vni_in_use_error(cx: &Context, plan: &LinkPlan, error: &kernel::Er
     if !error.is_busy() {
         return None;
     }
-    let has_vni = |link: &LinkInfo| matches!(&link.kind, ObservedKind::Vxlan(other) if (other.vni, other.port) == (vxlan.vni, vxlan.port));
+    let has_vni = |link: &LinkInfo| match &link.kind {
+        ObservedKind::Vxlan(other) => (other.vni, other.port) == (vxlan.vni, vxlan.port),
+        _ => false,
+    };
     let name = cx.kernel.host_links().ok()?.into_iter().find(has_vni)?.name;
     Some(Error::Conflict(
         ErrorCode::VniInUse,

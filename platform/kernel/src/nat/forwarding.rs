@@ -101,8 +101,8 @@ fn switch(family: SysctlFamily, value: &str, op: &str) -> Result<(), Error> {
 /// Clears the per-link IPv6 forwarding settings that the global one has set.
 ///
 /// Only the global setting controls whether packets are forwarded. The per-link one selects router behavior, which
-/// includes ignoring router advertisements (Documentation/networking/ip-sysctl.rst). Clearing it keeps autoconfiguration
-/// working on every link, including those created later.
+/// includes ignoring router advertisements (Documentation/networking/ip-sysctl.rst). Clearing it keeps
+/// autoconfiguration working on every link, including those created later.
 fn act_as_ipv6_host() {
     // List the links only after clearing the default, so that none inherits the old value unnoticed.
     let clear = |key: &str| (read(key) == EGRESS_ONLY).then(|| write_or_log(key, OFF));
