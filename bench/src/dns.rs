@@ -122,15 +122,8 @@ fn trunkline(program: &Path, directory: &Path, names: u16) -> Result<(Server, So
     for n in 0..names {
         let mut id = [0; 32];
         id[..2].copy_from_slice(&n.to_be_bytes());
-        let endpoint = DnsEndpoint {
-            id: EndpointId::from_entropy(id),
-            name: format!("web{n}"),
-            aliases: Vec::new(),
-            network: "lan".into(),
-            addresses: vec![IpAddr::V4(address(n))],
-            internal: false,
-            sandbox: None,
-        };
+        let addresses = vec![IpAddr::V4(address(n))];
+        let endpoint = DnsEndpoint::new(EndpointId::from_entropy(id), format!("web{n}"), "lan".into(), addresses);
         send_update(&client, &DnsUpdate::Endpoint(endpoint), &[])?;
     }
     send_update(&client, &DnsUpdate::Complete, &[])?;

@@ -8,7 +8,8 @@ use crate::events::EventSubscriber;
 use crate::gossip::{Gossip, GossipKey};
 use crate::host::addresses::is_valid_peer_address;
 use crate::host::test_link::{TestLink, open_test_link};
-use crate::managers::dns::names::{DnsSubscriber, dns_listeners, list_names};
+use crate::managers::dns::names::{dns_listeners, list_names};
+use crate::managers::dns::subscriber::DnsSubscriber;
 use crate::managers::overlay::Counters;
 use crate::managers::overlay::gossip::{answer_peer_lookup, handle_gossip_event};
 use crate::managers::overlay::limits::vxlan_ports;
@@ -37,7 +38,7 @@ use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
 use crate::ops::runtime_names::{BoundNetwork, endpoints_of, name_endpoint, name_network, networks_of};
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
-use crate::ops::view::hosts::list_hosts;
+use crate::ops::view::hosts::{host_views, list_hosts};
 use crate::ops::view::objects::{get_network, get_sandbox, list_endpoints, list_networks, list_sandboxes};
 use crate::ops::view::parents::list_parents;
 use crate::registry::pools::PoolId;
@@ -522,6 +523,11 @@ impl Engine {
     /// Lists the hosts of the cluster, sorted by name.
     pub fn hosts(&self) -> Vec<HostView> {
         list_hosts(&self.cx)
+    }
+
+    /// Lists the hosts without reading the store. Endpoint counts include only the networks that this host watches.
+    pub fn cached_hosts(&self) -> Vec<HostView> {
+        host_views(&self.cx, &[])
     }
 
     /// Lists all networks, sorted by name.

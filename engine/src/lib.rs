@@ -43,7 +43,7 @@ pub use error::{Error, Kind};
 pub use events::{EVENT_LOG_CAPACITY, EventSubscriber, RecvResult};
 pub use gossip::{Gossip, GossipKey, PEER_LOOKUP};
 pub use host::test_link::TestLink;
-pub use managers::dns::names::DnsSubscriber;
+pub use managers::dns::subscriber::DnsSubscriber;
 pub use managers::overlay::Counters;
 pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 pub use ops::docker::network::RuntimeNetwork;

@@ -8,8 +8,12 @@
 mod domain;
 mod message;
 mod reverse;
+mod scope;
 mod table;
 
 pub use domain::Domain;
-pub use message::{Reply, is_response_to, query_name, reply, servfail};
-pub use table::{Client, Lookup, Table};
+pub use message::{
+    Outcome, Overrides, Reply, fit_udp, is_response_to, outcome, probe, query_name, reply, retry_over_tcp, servfail,
+};
+pub use scope::Client;
+pub use table::Table;

@@ -1,8 +1,9 @@
 //! Decodes DNS queries and encodes their responses.
 
-use crate::{Client, Domain, Lookup, Table};
+use crate::scope::{Forwarding, Lookup, Scope};
+use crate::{Client, Domain, Table};
 use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, PTR};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use std::net::IpAddr;
@@ -28,9 +29,30 @@ pub enum Reply {
     /// Send this encoded response to the client.
     Answer(Vec<u8>),
     /// Forward the query to an upstream server.
-    Forward,
+    Forward(Overrides),
     /// Drop the message without responding.
     Drop,
+}
+
+/// The responses that replace an upstream server's.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Overrides {
+    /// The response if no upstream server has the name. It is set for unused container names, whose absence must not be
+    /// cached with the upstream zone's TTL.
+    pub if_missing: Option<Vec<u8>>,
+    /// The response if an upstream server has the name. It is set for containers that the client must not see, because
+    /// the upstream server may get their addresses from `dns_listen`. Responding without forwarding would reveal them.
+    pub if_found: Option<Vec<u8>>,
+}
+
+impl Overrides {
+    /// Returns the response for the client, given the upstream response if there was one.
+    pub fn apply(self, response: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        match response.as_deref().map(outcome) {
+            None | Some(Outcome::NxDomain | Outcome::Failure) => self.if_missing.or(response),
+            Some(_) => self.if_found.or(response),
+        }
+    }
 }
 
 /// Decides how to respond to `query`. Unless `tcp` is set, the response is limited to the client's UDP payload size.
@@ -49,18 +71,95 @@ pub fn reply(table: &Table, domain: &Domain, query: &[u8], client: Client<'_>, t
     if query.edns.as_ref().is_some_and(|edns| edns.version() > EDNS_VERSION) {
         return send(query.encode_response(ResponseCode::BADVERS, Vec::new(), tcp));
     }
-    let lookup = match (question.query_class, lookup_key(&question.name)) {
-        (DNSClass::IN | DNSClass::ANY, Some(name)) => table.find(&name, client, domain),
-        _ => Lookup::NotAuthoritative,
+    let scope = Scope::new(table, client);
+    let name = lookup_key(&question.name).filter(|_| matches!(question.query_class, DNSClass::IN | DNSClass::ANY));
+    let lookup = name.as_ref().map_or(Lookup::Foreign, |name| scope.find(name, domain));
+    let respond = |code, answers| query.encode_response(code, answers, tcp);
+    let if_missing = match lookup {
+        Lookup::Foreign => None,
+        Lookup::Unused { has_subdomains: true } => respond(ResponseCode::NoError, Vec::new()),
+        Lookup::Unused { has_subdomains: false } => respond(ResponseCode::NXDomain, Vec::new()),
+        Lookup::NxDomain => return send(respond(ResponseCode::NXDomain, Vec::new())),
+        found => return send(respond(ResponseCode::NoError, answers(question, found))),
     };
-    let (code, data) = match lookup {
-        Lookup::Addresses(addresses) => (ResponseCode::NoError, addresses.into_iter().map(address_data).collect()),
-        Lookup::Names(names) => (ResponseCode::NoError, names.iter().filter_map(|name| ptr_data(name)).collect()),
-        Lookup::NxDomain => (ResponseCode::NXDomain, Vec::new()),
-        Lookup::NotAuthoritative if table.allows_forwarding(client) => return Reply::Forward,
-        Lookup::NotAuthoritative => (ResponseCode::Refused, Vec::new()),
+    match scope.forwarding() {
+        Forwarding::OverTcp if !tcp => send(query.truncated_response()),
+        Forwarding::Allowed | Forwarding::OverTcp => {
+            let hidden = name.filter(|name| scope.is_taken(name, domain));
+            let if_found = hidden.and_then(|_| respond(ResponseCode::NXDomain, Vec::new()));
+            Reply::Forward(Overrides { if_missing, if_found })
+        }
+        Forwarding::Denied => send(if_missing.or_else(|| respond(ResponseCode::Refused, Vec::new()))),
+    }
+}
+
+/// Returns the records that answer `question`. A name with no record of the requested type gets an empty answer, not
+/// NXDOMAIN (RFC 4074 section 4.2).
+fn answers(question: &Query, found: Lookup) -> Vec<Record> {
+    let (target, data): (_, Vec<RData>) = match found {
+        Lookup::Addresses(addresses) => (None, addresses.into_iter().map(address_data).collect()),
+        Lookup::Alias(target, addresses) => (dns_name(&target), addresses.into_iter().map(address_data).collect()),
+        Lookup::Names(names) => {
+            (None, names.iter().filter_map(|name| dns_name(name)).map(PTR).map(RData::PTR).collect())
+        }
+        Lookup::NxDomain | Lookup::Unused { .. } | Lookup::Foreign => return Vec::new(),
     };
-    send(query.encode_response(code, data, tcp))
+    let owner = target.as_ref().unwrap_or(&question.name);
+    let alias =
+        target.clone().map(|target| Record::from_rdata(question.name.clone(), TTL, RData::CNAME(CNAME(target))));
+    let requested =
+        data.into_iter().filter(|data| [data.record_type(), RecordType::ANY].contains(&question.query_type));
+    alias.into_iter().chain(requested.map(|data| Record::from_rdata(owner.clone(), TTL, data))).collect()
+}
+
+/// The meaning of an upstream server's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The response has records.
+    Answer,
+    /// The response is incomplete, and the query must be repeated over TCP.
+    Truncated,
+    /// The name exists, but has no records of the requested type.
+    NoData,
+    /// The name does not exist.
+    NxDomain,
+    /// The server could not answer, so the next one should be tried.
+    Failure,
+}
+
+/// Classifies a response as glibc does (`send_dg` in resolv/res_send.c).
+pub fn outcome(response: &[u8]) -> Outcome {
+    let Ok(Header { metadata, counts }) = Header::from_bytes(response) else { return Outcome::Failure };
+    match metadata.response_code {
+        ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused => Outcome::Failure,
+        _ if metadata.truncation => Outcome::Truncated,
+        ResponseCode::NXDomain => Outcome::NxDomain,
+        // The server is neither authoritative nor recursive.
+        ResponseCode::NoError if counts.answers == 0 && !metadata.authoritative && !metadata.recursion_available => {
+            Outcome::Failure
+        }
+        ResponseCode::NoError if counts.answers == 0 => Outcome::NoData,
+        _ => Outcome::Answer,
+    }
+}
+
+/// Builds a nonrecursive query for the root's name servers, which any running server answers or refuses immediately.
+pub fn probe() -> Vec<u8> {
+    let mut query = Message::new(0, MessageType::Query, OpCode::Query);
+    query.add_query(Query::query(Name::root(), RecordType::NS));
+    query.to_vec().unwrap_or_default()
+}
+
+/// Builds an empty response with the TC bit, which makes the client repeat `query` over TCP (RFC 7766 section 5).
+pub fn retry_over_tcp(query: &[u8]) -> Option<Vec<u8>> {
+    Incoming::parse(query)?.truncated_response()
+}
+
+/// Returns `response` if the client that sent `query` can receive it over UDP, and a truncated response otherwise.
+pub fn fit_udp(response: Vec<u8>, query: &[u8]) -> Option<Vec<u8>> {
+    let query = Incoming::parse(query)?;
+    let limit = query.edns.as_ref().map_or(MAX_UDP_BYTES, |edns| edns.max_payload().max(MAX_UDP_BYTES));
+    if response.len() <= usize::from(limit) { Some(response) } else { query.truncated_response() }
 }
 
 /// Builds a SERVFAIL response. Returns `None` unless `query` contains exactly one valid question.
@@ -114,21 +213,28 @@ impl Incoming {
         response
     }
 
-    /// Encodes a response with the entries of `data` that match the query type. Returns `None` if there is no question.
-    ///
-    /// If the records do not fit, all of them are omitted and the TC bit is set, so that the client retries over TCP.
-    fn encode_response(&self, code: ResponseCode, mut data: Vec<RData>, tcp: bool) -> Option<Vec<u8>> {
-        let question = self.question.as_ref()?;
+    /// Builds a response without answers. Returns `None` if there is no question.
+    fn response(&self, code: ResponseCode) -> Option<Message> {
         let mut response = self.empty_response(code);
         response.metadata.authoritative = matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
         response.metadata.recursion_available = true;
-        response.add_query(question.clone());
-        // A name with no record of the requested type gets an empty answer, not NXDOMAIN (RFC 4074 section 4.2).
-        data.retain(|data| [data.record_type(), RecordType::ANY].contains(&question.query_type));
-        response.add_answers(data.into_iter().map(|data| Record::from_rdata(question.name.clone(), TTL, data)));
+        response.add_query(self.question.clone()?);
         if self.edns.is_some() {
             response.edns.insert(Edns::new()).set_max_payload(MAX_EDNS_BYTES);
         }
+        Some(response)
+    }
+
+    fn truncated_response(&self) -> Option<Vec<u8>> {
+        self.response(ResponseCode::NoError)?.truncate().to_vec().ok()
+    }
+
+    /// Encodes a response. Returns `None` if there is no question.
+    ///
+    /// If the answers do not fit, all of them are omitted and the TC bit is set, so that the client retries over TCP.
+    fn encode_response(&self, code: ResponseCode, answers: Vec<Record>, tcp: bool) -> Option<Vec<u8>> {
+        let mut response = self.response(code)?;
+        response.add_answers(answers);
         let limit = match &self.edns {
             _ if tcp => u16::MAX,
             Some(edns) => edns.max_payload().clamp(MAX_UDP_BYTES, MAX_EDNS_BYTES),
@@ -179,8 +285,8 @@ fn address_data(address: IpAddr) -> RData {
     }
 }
 
-/// Builds PTR record data. Returns `None` if DNS cannot encode `name`, for example because a label exceeds 63 bytes.
-fn ptr_data(name: &str) -> Option<RData> {
+/// Converts a dotted name. Returns `None` if DNS cannot encode it, for example because a label exceeds 63 bytes.
+fn dns_name(name: &str) -> Option<Name> {
     // Passing the labels as bytes preserves their case and bypasses IDNA processing.
-    Name::from_labels(name.split('.').map(str::as_bytes)).ok().map(|name| RData::PTR(PTR(name)))
+    Name::from_labels(name.split('.').map(str::as_bytes)).ok()
 }

@@ -4,22 +4,16 @@
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
-use model::dns::DnsEndpoint;
+use model::dns::{DnsEndpoint, LocalDnsEndpoint};
 use model::{EndpointId, NamespaceId};
 use proptest::prelude::*;
 use std::net::{IpAddr, Ipv4Addr};
-use trunkline_dns_core::{Client, Domain, Reply, Table, is_response_to, reply, servfail};
+use trunkline_dns_core::{Client, Domain, Overrides, Reply, Table, is_response_to, reply, servfail};
 
 fn endpoint(number: u8, name: &str, network: &str, addresses: &[&str]) -> DnsEndpoint {
-    DnsEndpoint {
-        id: EndpointId::from_entropy([number; 32]),
-        name: name.into(),
-        aliases: Vec::new(),
-        network: network.into(),
-        addresses: addresses.iter().map(|a| a.parse().unwrap()).collect(),
-        internal: false,
-        sandbox: None,
-    }
+    let addresses = addresses.iter().map(|a| a.parse().unwrap()).collect();
+    let remote = DnsEndpoint::new(EndpointId::from_entropy([number; 32]), name.into(), network.into(), addresses);
+    DnsEndpoint { local: Some(LocalDnsEndpoint::default()), ..remote }
 }
 
 /// Builds a table with networks `lan` and `back.end`. Each has its own `web` container, and `db` is on both.
@@ -31,6 +25,11 @@ fn table() -> Table {
     table.put(endpoint(3, "Web", "back.end", &["10.1.0.2"]));
     let aliases = vec!["primary".into(), "web".into()];
     table.put(DnsEndpoint { sandbox, aliases, ..endpoint(4, "db", "back.end", &["10.1.0.3"]) });
+    let pods = vec!["login.example.com".to_owned(), "db.back.end".to_owned()];
+    table.put(DnsEndpoint { aliases: pods.clone(), restricted: pods, ..endpoint(5, "pod", "lan", &["10.0.0.5"]) });
+    let aliases = vec!["api.example.com".into(), "web.back.end".into(), "api.corp.internal".into()];
+    table.put(DnsEndpoint { aliases, ..endpoint(6, "api", "lan", &["10.0.0.6"]) });
+    table.put(DnsEndpoint { hidden: true, ..endpoint(7, "safe", "vault", &["10.2.0.7"]) });
     table
 }
 
@@ -70,24 +69,35 @@ fn records(answer: &[u8]) -> Vec<String> {
         RData::A(address) => address.to_string(),
         RData::AAAA(address) => address.to_string(),
         RData::PTR(name) => name.to_ascii(),
+        RData::CNAME(name) => name.to_ascii(),
         other => panic!("unexpected record type {}", other.record_type()),
     };
     message.answers.iter().map(|record| format(&record.data)).collect()
 }
 
-/// Runs a query and returns the answer records, the error code or the `Reply` variant as a string.
-fn resolve(client: Client<'_>, name: &str, kind: RecordType) -> String {
-    match reply(&table(), &Domain::default(), &question(name, kind, None), client, false) {
+/// Summarizes a reply as its answer records or its error code. A forwarded query shows its fallback, if it has one.
+fn describe(reply: Reply) -> String {
+    match reply {
         Reply::Answer(answer) => {
             let header = Message::from_vec(&answer).unwrap().metadata;
             assert!(header.message_type == MessageType::Response && header.recursion_desired && header.id == 7);
             match header.response_code {
+                _ if header.truncation => "TC".into(),
                 ResponseCode::NoError => records(&answer).join(" "),
                 other => mnemonic(other),
             }
         }
-        other => format!("{other:?}"),
+        Reply::Forward(Overrides { if_missing: Some(answer), .. }) => {
+            format!("Forward or [{}]", describe(Reply::Answer(answer)))
+        }
+        Reply::Forward(Overrides { if_found: Some(_), .. }) => "Forward, but hide the answer".into(),
+        Reply::Forward(_) => "Forward".into(),
+        Reply::Drop => "Drop".into(),
     }
+}
+
+fn resolve(client: Client<'_>, name: &str, kind: RecordType) -> String {
+    describe(reply(&table(), &Domain::default(), &question(name, kind, None), client, false))
 }
 
 #[test]
@@ -100,8 +110,13 @@ fn client_resolves_only_names_on_its_networks() {
         (WEB, "db", "10.0.0.3"),
         // Names on networks that the client has not joined are hidden.
         (WEB, "primary", "Forward"),
-        (WEB, "web.back.end", "Forward"),
-        (WEB, "web.back.end.internal", "NXDOMAIN"),
+        (WEB, "db.back.end", "Forward"),
+        (WEB, "web.back.end.internal", "Forward, but hide the answer"),
+        (WEB, "nobody.back.end.internal", "Forward"),
+        (WEB, "vault.internal", "Forward or [NXDOMAIN]"),
+        (Client::External, "safe.vault.internal", "REFUSED"),
+        (Client::External, "vault.internal", "NXDOMAIN"),
+        (Client::External, "7.0.2.10.in-addr.arpa", "REFUSED"),
         // A client on both networks resolves names and aliases from both.
         (DB, "primary", "10.1.0.3"),
         (DB, "web.back.end", "10.1.0.2 10.1.0.3"),
@@ -114,12 +129,43 @@ fn client_resolves_only_names_on_its_networks() {
 }
 
 #[test]
+fn dotted_names_do_not_shadow_public_names_or_other_networks() {
+    for (name, expected) in [
+        ("login.example.com", "Forward"),
+        ("login.example.com.lan", "Forward"),
+        ("login.example.com.dns.trunkline", "NXDOMAIN"),
+        ("login.example.com.lan.internal", "10.0.0.5"),
+        ("db.back.end.internal", "10.1.0.3"),
+        ("web.back.end.internal", "10.1.0.2 10.1.0.3"),
+        // An operator's alias can be any name.
+        ("api.example.com", "10.0.0.6"),
+        ("api.corp.internal", "10.0.0.6"),
+    ] {
+        assert_eq!(resolve(DB, name, RecordType::A), expected, "{name}");
+    }
+}
+
+#[test]
+fn search_domain_is_answered_without_forwarding() {
+    for (name, kind, expected) in [
+        ("db.dns.trunkline", RecordType::A, "db. 10.0.0.3"),
+        ("db.dns.trunkline", RecordType::AAAA, "db."),
+        ("db.lan.internal.dns.trunkline", RecordType::A, "db.lan.internal. 10.0.0.3"),
+        ("nobody.dns.trunkline", RecordType::A, "NXDOMAIN"),
+        ("primary.dns.trunkline", RecordType::A, "NXDOMAIN"),
+    ] {
+        assert_eq!(resolve(WEB, name, kind), expected, "{name} {kind}");
+    }
+}
+
+#[test]
 fn existing_name_gets_empty_answer_for_missing_record_type() {
     assert_eq!(resolve(WEB, "web", RecordType::AAAA), "fd00::2");
-    for (name, kind) in
-        [("db", RecordType::AAAA), ("db", RecordType::MX), ("internal", RecordType::A), ("lan.internal", RecordType::A)]
-    {
-        assert_eq!(resolve(WEB, name, kind), "", "{name} {kind}");
+    for kind in [RecordType::AAAA, RecordType::MX] {
+        assert_eq!(resolve(WEB, "db", kind), "", "{kind}");
+    }
+    for name in ["internal", "lan.internal"] {
+        assert_eq!(resolve(WEB, name, RecordType::A), "Forward or []", "{name}");
     }
 }
 
@@ -131,7 +177,8 @@ fn external_names_are_forwarded_only_for_endpoints() {
         assert_eq!(resolve(Client::External, name, RecordType::A), "REFUSED", "{name}");
     }
     for name in ["nobody.internal", "nobody.lan.internal"] {
-        assert_eq!(resolve(WEB, name, RecordType::A), "NXDOMAIN", "{name}");
+        assert_eq!(resolve(WEB, name, RecordType::A), "Forward or [NXDOMAIN]", "{name}");
+        assert_eq!(resolve(Client::External, name, RecordType::A), "NXDOMAIN", "{name}");
     }
 }
 
@@ -147,15 +194,24 @@ fn queries_from_internal_network_are_not_forwarded() {
     table.put(inside(2, "safe"));
     table.put(inside(3, "proxy"));
     table.put(DnsEndpoint { sandbox: sandbox(3), ..endpoint(4, "proxy", "lan", &["10.0.0.4"]) });
-    let resolve = |last, name| {
+    let local = Some(LocalDnsEndpoint { verified: true, ..LocalDnsEndpoint::default() });
+    table.put(DnsEndpoint { local, ..inside(5, "app") });
+    table.put(DnsEndpoint { sandbox: sandbox(5), ..endpoint(6, "app", "lan", &["10.0.0.6"]) });
+    for (last, name, tcp, expected) in [
+        (2, "secret.example.com", true, "REFUSED"),
+        (2, "secret.vault.internal", true, "NXDOMAIN"),
+        (2, "proxy", false, "10.2.0.3"),
+        (9, "secret.example.com", true, "REFUSED"),
+        // A client that is also on a network with egress must prove that it owns its address.
+        (3, "example.com", false, "TC"),
+        (3, "secret.vault.internal", false, "TC"),
+        (3, "example.com", true, "Forward"),
+        (5, "example.com", false, "Forward"),
+    ] {
         let client = Client::Endpoint { network: "vault", address: [10, 2, 0, last].into(), internal: true };
-        reply(&table, &Domain::default(), &question(name, RecordType::A, None), client, false)
-    };
-    let Reply::Answer(answer) = resolve(2, "secret.example.com") else { panic!("the query was forwarded") };
-    assert_eq!(Message::from_vec(&answer).unwrap().response_code, ResponseCode::Refused);
-    assert!(matches!(resolve(2, "proxy"), Reply::Answer(answer) if records(&answer) == ["10.2.0.3"]));
-    // Forwarding is allowed if the client is also on a non-internal network.
-    assert_eq!(resolve(3, "example.com"), Reply::Forward);
+        let reply = reply(&table, &Domain::default(), &question(name, RecordType::A, None), client, tcp);
+        assert_eq!(describe(reply), expected, "{name} from {last}");
+    }
 }
 
 #[test]

@@ -2,9 +2,17 @@
 //!
 //! Each packet contains one JSON value and may carry socket file descriptors.
 
-use crate::{EndpointId, NamespaceId};
+use crate::{EndpointId, NamespaceId, Resolver};
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+/// The DNS server's link-local address on a LAN (RFC 3927).
+pub const LAN_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
+
+/// The DNS server's unique local address (RFC 4193) on an IPv6-only LAN. Its other addresses are in the same /64.
+///
+/// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
+pub const LAN_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);
 
 /// The DNS data for an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +34,38 @@ pub struct DnsEndpoint {
     /// Namespace of a local endpoint. A client can resolve names on every network that its namespace is attached to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<NamespaceId>,
+    /// The names and aliases that resolve only as `NAME.NETWORK.DOMAIN`, because they could shadow other names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restricted: Vec<String>,
+    /// Whether the endpoint is hidden from the host and its LAN.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hidden: bool,
+    /// Details that only the endpoint's own host has, or `None` for an endpoint on another host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local: Option<LocalDnsEndpoint>,
+}
+
+impl DnsEndpoint {
+    /// Creates the record of a remote endpoint that has no aliases or restrictions.
+    pub fn new(id: EndpointId, name: String, network: String, addresses: Vec<IpAddr>) -> Self {
+        let (aliases, restricted) = (Vec::new(), Vec::new());
+        let (internal, hidden) = (false, false);
+        Self { id, name, aliases, network, addresses, internal, sandbox: None, restricted, hidden, local: None }
+    }
+}
+
+/// The data that the DNS server needs to forward queries from, and to, an endpoint on its own host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocalDnsEndpoint {
+    /// Unpublished addresses from which the endpoint can also send queries.
+    pub sources: Vec<IpAddr>,
+    /// Whether the network prevents other senders from using the endpoint's addresses.
+    pub verified: bool,
+    /// Whether the host has no path to the endpoint, as on a macvlan network without host access.
+    pub isolated: bool,
+    /// The DNS settings in the endpoint's DHCP lease.
+    pub lease: Resolver,
 }
 
 /// An address on which the DNS server accepts queries.
@@ -44,6 +84,14 @@ pub struct DnsListener {
     pub address: SocketAddr,
 }
 
+impl DnsListener {
+    /// Returns whether devices that are not endpoints can reach this network listener. On an IPv4 LAN, the kernel
+    /// drops their packets, but IPv6 has no reverse path filter.
+    pub fn is_open_to_lan(&self) -> bool {
+        matches!(self.address.ip(), IpAddr::V6(address) if address.segments()[..4] == LAN_IPV6.segments()[..4])
+    }
+}
+
 /// An update sent to the DNS server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -58,4 +106,6 @@ pub enum DnsUpdate {
     ListenerGone(DnsListener),
     /// The initial snapshot is complete. The DNS server must drop any older entries that were not sent again.
     Complete,
+    /// The DNS server must send this number back, as JSON, once it has applied all earlier updates.
+    Confirm(u64),
 }

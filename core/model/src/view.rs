@@ -2,7 +2,7 @@
 
 use crate::{
     Container, DriverKind, EndpointId, EndpointRoute, FindingCode, HostId, Lease, Lease6, MacAddr, NamespaceId,
-    NetworkId, Owner, Problem, PublishedPorts, SandboxId, SandboxStatus, Settings, Subnet, Timestamp, Vni,
+    NetworkId, Owner, Problem, PublishedPorts, Resolver, SandboxId, SandboxStatus, Settings, Subnet, Timestamp, Vni,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -136,9 +136,12 @@ pub struct EndpointView {
     pub gateways: Vec<IpAddr>,
     /// Routes through the endpoint's interface.
     pub routes: Vec<EndpointRoute>,
-    /// IP addresses of the endpoint's DNS servers.
+    /// IP addresses of the Trunkline DNS server, if `dns` is enabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<IpAddr>,
+    /// DNS settings for the container, from the network and its DHCP lease. Reported only by the endpoint's own host.
+    #[serde(default, skip_serializing_if = "Resolver::is_empty")]
+    pub resolver: Resolver,
     /// Last observed interface name inside the namespace.
     pub link: Option<String>,
     /// Last observed MAC address of the interface, which may be the parent interface's.
@@ -226,6 +229,9 @@ pub struct SandboxView {
     pub status: SandboxStatus,
     /// Endpoints attached to the sandbox.
     pub endpoints: Vec<EndpointView>,
+    /// DNS settings from all of the sandbox's networks and DHCP leases.
+    #[serde(default, skip_serializing_if = "Resolver::is_empty")]
+    pub resolver: Resolver,
     /// Creation time.
     pub created: Timestamp,
 }

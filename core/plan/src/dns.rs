@@ -9,17 +9,10 @@
 
 use crate::endpoint::{default_route, ipv6_sysctls, metric};
 use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Route, Sysctl, SysctlFamily};
-use crate::overlay::bridge_tag;
-use model::{Driver, Endpoint, HostId, MacAddr, MacvlanMode, Network};
+use crate::overlay::{bridge_tag, neighbours};
+use model::dns::{LAN_IPV4, LAN_IPV6};
+use model::{Driver, Endpoint, HostId, MacAddr, MacvlanMode, Network, Runtime};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-/// The DNS server's link-local address on a LAN (RFC 3927).
-const IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
-
-/// The DNS server's unique local address (RFC 4193) on an IPv6-only LAN.
-///
-/// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
-const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);
 
 /// The DNS port (RFC 1035 section 4.2).
 pub const PORT: u16 = 53;
@@ -39,22 +32,48 @@ pub fn servers(network: &Network) -> Vec<IpAddr> {
 /// Returns the address of the DNS interface on a LAN, or `None` if DNS is disabled or the network is an overlay.
 pub fn on_lan(network: &Network) -> Option<IpAddr> {
     let ipv4 = network.subnets.iter().any(|subnet| !subnet.is_ipv6());
-    let address = if ipv4 { IPV4.into() } else { IPV6.into() };
+    let address = if ipv4 { LAN_IPV4.into() } else { LAN_IPV6.into() };
     Some(address).filter(|_| network.settings.names && !network.settings.driver.is_overlay())
 }
 
-/// Returns the next hop for reaching [`IPV6`], which is unique to this host and network.
+/// Returns the DNS interface's second address, which differs between networks.
+///
+/// `podman network disconnect` deletes every line with the network's server from resolv.conf, so the networks of one
+/// Podman container must not share an address. The IPv4 range avoids cloud metadata services such as 169.254.169.254.
+pub fn network_address(network: &Network) -> Option<IpAddr> {
+    let [a, b, c, d] = tag(network).0.to_be_bytes();
+    Some(match on_lan(network)? {
+        IpAddr::V4(_) => Ipv4Addr::new(169, 254, 54 + c % 64, d).into(),
+        IpAddr::V6(_) => Ipv6Addr::from(LAN_IPV6.to_bits() | u128::from(u32::from_be_bytes([a, b, c, d])) << 8).into(),
+    })
+}
+
+/// Returns all addresses on which the DNS server listens for a network.
+pub fn listen_addresses(network: &Network) -> Vec<IpAddr> {
+    servers(network).into_iter().chain(network_address(network)).collect()
+}
+
+/// Returns whether the endpoint has a route to its network's [`network_address`].
+pub fn uses_network_address(endpoint: &Endpoint) -> bool {
+    endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Podman)
+}
+
+/// Returns the next hop for reaching [`LAN_IPV6`], which is unique to this host and network.
 fn next_hop(network: &Network, host: &HostId) -> Ipv6Addr {
-    let [a, b, c, d, ..] = IPV6.segments();
+    let [a, b, c, d, ..] = LAN_IPV6.segments();
     let [host, network] = [LinkTag::of(host.as_str()), tag(network)].map(|tag| tag.0);
     Ipv6Addr::new(a, b, c, d, (host >> 16) as u16, host as u16, (network >> 16) as u16, network as u16)
 }
 
-/// Returns the route that keeps an endpoint's DNS queries from being sent to the default gateway.
+/// Returns the routes that keep an endpoint's DNS queries from being sent to the default gateway.
 ///
-/// Returns `None` if there is no DNS interface or the endpoint has no address in the server's family.
-pub(crate) fn route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
-    let server = on_lan(network)?;
+/// There are none if there is no DNS interface or the endpoint has no address in the server's family.
+pub(crate) fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+    let second = network_address(network).filter(|_| uses_network_address(endpoint));
+    on_lan(network).into_iter().chain(second).filter_map(|server| route(network, endpoint, server)).collect()
+}
+
+fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route> {
     endpoint.ep_iface.addresses().find(|own| own.addr().is_ipv6() == server.is_ipv6())?;
     // Routed links do not use neighbor discovery, so they need no next hop.
     let has_neighbours = server.is_ipv6() && !network.settings.driver.is_routed();
@@ -101,7 +120,7 @@ pub fn link(
         master: None,
         neighbours: Vec::new(),
         sysctls: Vec::new(),
-        addresses: vec![server.into()],
+        addresses: listen_addresses(network).into_iter().map(Into::into).collect(),
         dad: false,
         routes: Vec::new(),
         exclusive: true,
@@ -110,15 +129,15 @@ pub fn link(
     let shared_mac = parent_mac.filter(|_| mac.is_none() && !network.settings.driver.is_routed());
     Some(match server {
         IpAddr::V4(_) => with_ipv4(base, endpoints, shared_mac),
-        IpAddr::V6(_) => with_ipv6(base, next_hop(network, host)),
+        IpAddr::V6(_) => with_ipv6(base, endpoints, next_hop(network, host)),
     })
 }
 
 /// Restricts the DNS interface to local endpoints, so that all hosts on a LAN can use the same IPv4 address.
 ///
 /// Host routes and `arp_filter` limit ARP replies to those endpoints, and permanent neighbor entries avoid ARP
-/// requests. With ipvlan, frames sent to `shared_mac` are delivered to sibling interfaces (`ipvlan_xmit_mode_l2` in
-/// drivers/net/ipvlan/ipvlan_core.c).
+/// requests. `rp_filter` drops queries from all other addresses. With ipvlan, frames sent to `shared_mac` are delivered
+/// to sibling interfaces (`ipvlan_xmit_mode_l2` in drivers/net/ipvlan/ipvlan_core.c).
 fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr>) -> LinkPlan {
     let known = || {
         let interfaces = endpoints.iter().map(|e| &e.ep_iface);
@@ -126,25 +145,32 @@ fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr
         all.filter(|(address, _)| address.is_ipv4())
     };
     let set = |family, key: &str, value: &str| Sysctl { family, key: key.into(), value: value.into() };
-    let source = Some(IPV4.into());
+    let source = Some(LAN_IPV4.into());
     let mut routes: Vec<Route> =
         known().map(|(to, _)| Route { destination: to.into(), via: None, source, metric: None }).collect();
     routes.sort();
     LinkPlan {
         neighbours: known().filter_map(|(address, mac)| Some(Neighbour { address, mac: mac? })).collect(),
-        sysctls: vec![set(SysctlFamily::Ipv4, "arp_filter", "1"), set(SysctlFamily::Ipv6, "disable_ipv6", "1")],
+        sysctls: vec![
+            set(SysctlFamily::Ipv4, "arp_filter", "1"),
+            set(SysctlFamily::Ipv4, "rp_filter", "1"),
+            set(SysctlFamily::Ipv6, "disable_ipv6", "1"),
+        ],
         routes,
         ..base
     }
 }
 
 /// Configures the DNS interface for IPv6. All destinations are on-link because clients may use unknown SLAAC addresses.
-fn with_ipv6(base: LinkPlan, next_hop: Ipv6Addr) -> LinkPlan {
+///
+/// Permanent neighbor entries keep other devices from receiving the responses that are meant for an endpoint.
+fn with_ipv6(base: LinkPlan, endpoints: &[&Endpoint], next_hop: Ipv6Addr) -> LinkPlan {
     let to_all = Route { destination: default_route(true), via: None, source: None, metric: None };
     LinkPlan {
         sysctls: ipv6_sysctls(true, false),
         addresses: [base.addresses, vec![IpAddr::from(next_hop).into()]].concat(),
         routes: vec![to_all],
+        neighbours: endpoints.iter().copied().flat_map(neighbours).filter(|n| n.address.is_ipv6()).collect(),
         ..base
     }
 }

@@ -56,7 +56,7 @@ pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
 pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
     let chosen = base_routes(network, endpoint);
-    add_next_hop_routes(chosen.into_iter().chain(crate::dns::route(network, endpoint)).collect(), &local)
+    add_next_hop_routes(chosen.into_iter().chain(crate::dns::routes(network, endpoint)).collect(), &local)
 }
 
 /// Adds an on-link route for each next hop outside the endpoint's subnets, ahead of the routes that use it.
@@ -151,7 +151,7 @@ pub fn has_default_route(network: &Network, endpoint: &Endpoint) -> bool {
 /// Returns whether the endpoint has a default or DNS route, which can conflict with other endpoints in its sandbox.
 pub fn needs_route_priority(network: &Network, endpoint: &Endpoint) -> bool {
     let has_default = has_default_route(network, endpoint) || !endpoint.egress.is_empty();
-    has_default || crate::dns::route(network, endpoint).is_some()
+    has_default || !crate::dns::routes(network, endpoint).is_empty()
 }
 
 /// Returns the endpoint's explicit route metric, or one derived from its priority.

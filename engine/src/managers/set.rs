@@ -36,7 +36,7 @@ impl Managers {
     pub(crate) fn new(layout: AddressLayout, extra: Vec<Arc<dyn Manager>>) -> Self {
         let probe = Arc::new(ProbeManager::default());
         let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe)));
-        let dns = Arc::new(DnsManager::default());
+        let dns = Arc::new(DnsManager::new(dhcp.clone()));
         let host_access = Arc::new(HostAccessManager::new(layout, Arc::clone(&probe)));
         let egress = Arc::new(EgressManager::default());
         let overlay = Arc::new(OverlayManager::new(Box::new(PlainUnderlay), Arc::clone(&egress)));

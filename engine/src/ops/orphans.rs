@@ -279,7 +279,7 @@ mod tests {
         let lan = host.network("macvlan", "lan", &[("parent", "eth0"), ("dns", "true")]);
         let endpoint = host.attach(&lan, "a");
         let before = host.engine.dns_listeners();
-        assert_eq!(before.len(), 1);
+        assert_eq!(before.len(), 2);
         host.lose_store();
         reconcile_all(&host.engine.cx, &host.engine.managers);
         assert_eq!(host.engine.dns_listeners(), before);

@@ -45,6 +45,11 @@ impl ExcludedAddresses {
         self.local.iter().any(|(_, local)| *local == address)
     }
 
+    /// Returns whether the host's interface `link` has an address in `prefix`.
+    pub(crate) fn has_local_in(&self, link: &LinkName, prefix: ipnet::IpNet) -> bool {
+        self.local.iter().any(|(name, address)| name == link.as_str() && prefix.contains(address))
+    }
+
     /// Returns this host's gateways, starting with those of default routes.
     pub(crate) fn routers(&self) -> &[IpAddr] {
         &self.routers

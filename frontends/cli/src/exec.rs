@@ -69,18 +69,18 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     Err(lookup::failed(program, &error))
 }
 
-/// The namespaces that `exec` enters.
-struct Namespaces {
+/// The namespaces of a sandbox.
+pub(crate) struct Namespaces {
     network: File,
     /// The mount namespace, or `None` if it is untrusted.
-    mounts: Option<File>,
+    pub(crate) mounts: Option<File>,
 }
 
 /// The ioctl request `_IO(0xb7, 0x1)` from linux/nsfs.h.
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 
 impl Namespaces {
-    fn of(sandbox: &SandboxView) -> io::Result<Self> {
+    pub(crate) fn of(sandbox: &SandboxView) -> io::Result<Self> {
         let open = |name: &str| File::open(format!("/proc/{}/ns/{name}", sandbox.pid));
         let network = open("net")?;
         let found = network.metadata()?;

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::config::Config;
 use crate::result::Dns;
+use model::{ResolvConf, Resolver};
 use rustix::fs::{FileType, Mode, OFlags, fstat, open};
 use std::fs::File;
 use std::io::{self, Read};
@@ -22,7 +23,7 @@ pub fn dns(config: &Config, resolv_conf: Option<&str>) -> Dns {
     });
     let configured = config.ipam.as_ref().and_then(|ipam| ipam.dns.clone());
     let given = [runtime, config.dns.clone(), configured].into_iter().flatten().find(|dns| *dns != Dns::default());
-    given.or_else(|| resolv_conf.map(read)).unwrap_or_default()
+    given.or_else(|| resolv_conf.map(|text| ResolvConf::parse(text).into())).unwrap_or_default()
 }
 
 /// Reads the file named by `ipam.resolvConf`. The read is nonblocking, because some kernel files would block the daemon
@@ -50,21 +51,26 @@ pub(crate) fn file(path: &Path) -> Result<String, Error> {
     read().map_err(|error: io::Error| Error::Io { what: format!("read {}", path.display()), reason: error.to_string() })
 }
 
-/// Parses resolv.conf(5) text. If `domain` or `search` is repeated, the last line wins.
-fn read(text: &str) -> Dns {
-    let mut dns = Dns::default();
-    for line in text.lines().filter(|line| !line.starts_with(['#', ';'])) {
-        let mut words = line.split_ascii_whitespace();
-        let (key, mut values) = (words.next(), words.map(str::to_owned));
-        match key {
-            Some("nameserver") => dns.nameservers.extend(values.next()),
-            Some("domain") => dns.domain = values.next(),
-            Some("search") => dns.search = values.collect(),
-            Some("options") => dns.options.extend(values),
-            _ => {}
-        }
+/// Fills in the DNS settings that the configuration leaves open, from those of the endpoint's network.
+pub(crate) fn complete(configured: Dns, resolver: &Resolver) -> Dns {
+    if !configured.nameservers.is_empty() || resolver.is_empty() {
+        return configured;
     }
-    dns
+    let mut host = ResolvConf::of_host(std::fs::read_to_string);
+    let mut resolver = resolver.clone();
+    if !configured.search.is_empty() {
+        resolver.search.retain(|domain| domain == Resolver::SEARCH_DOMAIN);
+        host.search = configured.search;
+    }
+    let completed = Dns::from(resolver.over(&host));
+    let options = if configured.options.is_empty() { completed.options } else { configured.options };
+    Dns { options, domain: configured.domain, ..completed }
+}
+
+impl From<ResolvConf> for Dns {
+    fn from(ResolvConf { servers, domain, search, options }: ResolvConf) -> Self {
+        Self { nameservers: servers, domain, search, options }
+    }
 }
 
 #[cfg(test)]

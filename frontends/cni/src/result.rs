@@ -146,9 +146,6 @@ pub fn output(
     }
     if dns != Dns::default() {
         output.dns = dns;
-    } else if let Some(lease) = &endpoint.lease {
-        let nameservers = lease.dns.iter().map(ToString::to_string).collect();
-        output.dns = Dns { nameservers, search: lease.search.clone(), ..Dns::default() };
     }
     output.into_version(version)
 }
@@ -263,6 +260,7 @@ pub(crate) mod tests {
             owner: Some(crate::request::owner("c1", "eth0")),
             gateways: vec!["10.0.0.1".parse().unwrap()],
             name_servers: Vec::new(),
+            resolver: model::Resolver::default(),
             routes: vec![EndpointRoute {
                 destination: "0.0.0.0/0".parse().unwrap(),
                 gateway: Some("10.0.0.1".parse().unwrap()),

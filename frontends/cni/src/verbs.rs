@@ -39,14 +39,12 @@ fn add(engine: &Engine, request: &Environment, config: &Config, version: Version
     let earlier = config.parse_prev_result()?;
     let resolv_conf = config.ipam.as_ref().and_then(|ipam| ipam.resolv_conf.as_deref());
     let resolv_conf = resolv_conf.filter(|path| !path.as_os_str().is_empty()).map(resolv::file);
-    let mut dns = resolv::dns(config, resolv_conf.transpose()?.as_deref());
+    let dns = resolv::dns(config, resolv_conf.transpose()?.as_deref());
     let netns = request.netns.clone().unwrap_or_default();
     let sandbox = netns.to_string_lossy().into_owned();
     let connect = ConnectRequest { target: Target::Path(netns), endpoint, define };
     let created = engine.connect(config.network_name()?, &connect)?;
-    if dns.nameservers.is_empty() {
-        dns.nameservers = created.name_servers.iter().map(ToString::to_string).collect();
-    }
+    let dns = resolv::complete(dns, &created.resolver);
     text(version, &output(version, earlier, &created, &request.ifname, &sandbox, dns))
 }
 

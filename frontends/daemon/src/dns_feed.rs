@@ -1,7 +1,7 @@
 //! Sends DNS records and listening sockets to `trunkline dns`, which lacks the privileges to enter network namespaces.
 //!
-//! The daemon never reads from these connections. Any client can answer containers' DNS queries, so the socket is
-//! restricted to root and the DNS server's user.
+//! The daemon reads only confirmations from these connections. Any client can answer containers' DNS queries, so the
+//! socket is restricted to root and the DNS server's user.
 
 use crate::Error;
 use crate::listen::{self, Socket, SocketFile};
@@ -18,7 +18,7 @@ use rustix::net::{
 };
 use std::collections::BTreeSet;
 use std::fs::Permissions;
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -120,6 +120,7 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
     }
     stream.set_nonblocking(false)?;
     set_socket_timeout(&stream, Timeout::Send, Some(SEND_TIMEOUT))?;
+    set_socket_timeout(&stream, Timeout::Recv, Some(SEND_TIMEOUT))?;
     let subscriber = task::block_in_place(|| source.engine.subscribe_names());
     let work = move || match send_updates(&stream, &source, subscriber) {
         // The DNS server disconnected.
@@ -134,6 +135,7 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
 /// Sends a snapshot followed by incremental updates, until the DNS server disconnects or the subscription ends.
 fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscriber) -> io::Result<()> {
     let (mut sent, mut warned) = (BTreeSet::new(), BTreeSet::new());
+    let mut batches = 0;
     while let Some(update) = subscriber.next(POLL_INTERVAL) {
         if is_closed(stream) {
             return Ok(());
@@ -141,8 +143,28 @@ fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscri
         // Send listeners before records, because a container can send queries as soon as it starts.
         sync_listeners(stream, source, &mut sent, &mut warned)?;
         update.iter().try_for_each(|update| send(stream, update, &[]))?;
+        batches += 1;
+        if update.is_empty() || is_applied(stream, batches)? {
+            subscriber.confirm();
+        }
     }
     Ok(())
+}
+
+/// Waits for the DNS server to confirm that it has applied everything up to `batch`. Returns `false` on a timeout.
+fn is_applied(mut stream: &UnixStream, batch: u64) -> io::Result<bool> {
+    send(stream, &DnsUpdate::Confirm(batch), &[])?;
+    let mut buffer = [0; 32];
+    loop {
+        match stream.read(&mut buffer) {
+            Ok(0) => return Err(ErrorKind::BrokenPipe.into()),
+            Ok(length) if buffer[..length] == *batch.to_string().as_bytes() => return Ok(true),
+            // Skip a late confirmation of an earlier batch.
+            Ok(_) => {}
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Sends the listeners that were added or removed since the last call. `warned` contains the host addresses whose bind

@@ -21,6 +21,7 @@ mod export;
 pub mod fuzzing;
 mod gossip;
 mod listen;
+mod listing_cache;
 mod logs;
 mod metrics;
 mod openapi;

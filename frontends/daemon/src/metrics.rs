@@ -79,7 +79,7 @@ impl Metrics {
         scrape.gauge("trunkline_overlays", "Number of overlay networks active on this host.", gauges.overlays);
         scrape.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
         scrape.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
-        let hosts = engine.hosts();
+        let hosts = engine.cached_hosts();
         let by_state = [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]
             .map(|(state, label)| ([("state", label)], hosts.iter().filter(|host| host.status == state).count()));
         scrape.add("trunkline_hosts", "Number of hosts that share the store, by status.", labeled_gauge(by_state));

@@ -4,6 +4,7 @@
 //! list every field, so adding a field causes a compile error until it is classified as public or private.
 
 use crate::app::{self, App};
+use crate::listing_cache;
 use crate::response::{ApiError, json};
 use api::path;
 use axum::Router;
@@ -45,14 +46,19 @@ pub(crate) fn routes(app: App) -> Router {
 
 fn routes_with_lock(app: App, lock: RequestLock) -> Router {
     let app = App { public: Some(Arc::default()), ..app };
-    Router::new()
-        .route(path::OPENAPI, get(app::openapi))
-        .route(path::VERSION, get(app::version))
-        .route(path::STATUS, get(status))
+    let listings = Router::new()
         .route(path::NETWORKS, get(app::networks))
         .route(path::NETWORK, get(app::network))
         .route(path::ENDPOINTS, get(app::endpoints))
-        .route(path::NAMES, get(app::names))
+        .route(path::NAMES, get(app::names));
+    let listings = match app.membership {
+        Some(_) => listings.route_layer(from_fn_with_state(Arc::default(), listing_cache::serve)),
+        None => listings,
+    };
+    listings
+        .route(path::OPENAPI, get(app::openapi))
+        .route(path::VERSION, get(app::version))
+        .route(path::STATUS, get(status))
         .route(path::METRICS, get(app::metrics))
         .fallback(async || permission_denied())
         .method_not_allowed_fallback(async || permission_denied())
@@ -178,6 +184,7 @@ impl Redact for EndpointView {
             gateways: self.gateways,
             routes: Vec::new(),
             name_servers: self.name_servers,
+            resolver: model::Resolver::default(),
             link: None,
             link_mac: None,
             mtu: None,

@@ -9,6 +9,7 @@ use crate::serve::{Limits, Server};
 use crate::{Error, dns_feed, docker, logs, public, sandbox_logs, vtep};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
+use model::ResolvConf;
 use rustix::process::{Resource, Rlimit};
 use sd_notify::NotifyState;
 use std::fs::Permissions;
@@ -70,11 +71,9 @@ pub fn run(config: &Config) -> Result<(), Error> {
 fn host_dns_servers() -> Vec<(IpAddr, String)> {
     // With systemd-resolved, /etc/resolv.conf lists only the local stub. The second file lists the upstream servers.
     let files = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
-    let texts = files.iter().filter_map(|file| std::fs::read_to_string(file).ok()).collect::<Vec<_>>();
-    let servers = texts.iter().flat_map(|text| text.lines()).filter_map(|line| {
-        let address = line.trim().strip_prefix("nameserver")?.trim().split('%').next()?;
-        address.parse().ok()
-    });
+    let read = |file| ResolvConf::parse(&std::fs::read_to_string(file).unwrap_or_default());
+    let configs = files.map(read);
+    let servers = configs.iter().flat_map(ResolvConf::addresses).map(|(address, _)| address);
     let named = |address: IpAddr| (address, "this host's DNS server".to_owned());
     servers.filter(|address: &IpAddr| !address.is_loopback()).map(named).collect()
 }

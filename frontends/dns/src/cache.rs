@@ -3,8 +3,9 @@
 use crate::Error;
 use crate::service::Service;
 use model::dns::DnsEndpoint;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,8 @@ impl RecordCache {
         let temp_path = self.path.with_extension("new");
         let write = || {
             let mut file = File::create(&temp_path)?;
+            // The records include networks that local users cannot otherwise list.
+            file.set_permissions(Permissions::from_mode(0o600))?;
             file.write_all(&text)?;
             file.sync_all()?;
             fs::rename(&temp_path, &self.path)

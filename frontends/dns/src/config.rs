@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 /// The standard DNS port (RFC 1035 section 4.2).
-const PORT: u16 = 53;
+pub(crate) const PORT: u16 = 53;
 
 /// The flags of `trunkline dns`.
 #[derive(Debug, Clone, clap::Args)]
@@ -73,15 +73,6 @@ impl FromStr for Server {
     }
 }
 
-/// Parses the `nameserver` lines of a resolv.conf(5) file.
-pub(crate) fn resolv_conf(text: &str) -> Vec<SocketAddr> {
-    let server = |line: &str| {
-        let address = line.trim().strip_prefix("nameserver")?.split_ascii_whitespace().next()?;
-        address.parse().ok().map(|ip: IpAddr| SocketAddr::new(ip, PORT))
-    };
-    text.lines().filter_map(server).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,11 +91,5 @@ mod tests {
         for text in ["", "a", "=1.1.1.1", "corp="] {
             assert!(text.parse::<Server>().is_err(), "{text:?}");
         }
-    }
-
-    #[test]
-    fn resolv_conf_skips_comments_and_invalid_servers() {
-        let text = "# x\nnameserver 192.168.1.1\n nameserver\t::1 # own\nsearch lan\nnameserver x\n";
-        assert_eq!(resolv_conf(text), ["192.168.1.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
     }
 }

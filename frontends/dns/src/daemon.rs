@@ -6,8 +6,8 @@ use crate::{fd_store, listeners};
 use model::EndpointId;
 use model::dns::{DnsListener, DnsUpdate};
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SocketAddrUnix, SocketFlags, SocketType,
-    connect, recvmsg, socket_with,
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags,
+    SocketType, connect, recvmsg, send, socket_with,
 };
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -19,7 +19,7 @@ use std::thread;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Size of the receive buffer. An endpoint with the maximum number of names needs about 5 KiB.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
@@ -72,6 +72,9 @@ fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Res
             return Ok(());
         }
         match serde_json::from_slice(&buffer[..length]) {
+            Ok(DnsUpdate::Confirm(batch)) => {
+                send(daemon, batch.to_string().as_bytes(), SendFlags::NOSIGNAL)?;
+            }
             Ok(update) => apply_update(update, sockets, service, runtime, &mut initial_sync),
             // A newer daemon may send message types that this version does not know.
             Err(error) => tracing::debug!(%error, "ignoring an unknown message from the daemon"),
@@ -124,6 +127,7 @@ fn apply_update(
             }
         }
         DnsUpdate::ListenerGone(listener) => service.listeners.close(&listener),
+        DnsUpdate::Confirm(_) => {}
         DnsUpdate::Complete => {
             let Some(InitialSync { endpoints, listeners }) = initial_sync.take() else { return };
             let stale = |id: &&EndpointId| !endpoints.contains(id);

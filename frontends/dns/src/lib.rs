@@ -10,9 +10,13 @@ mod cache;
 mod config;
 mod daemon;
 mod error;
+mod exchange;
+mod failover;
 mod fd_store;
+mod health;
 mod listeners;
 mod quota;
+mod relay;
 mod service;
 mod upstream;
 
@@ -20,6 +24,7 @@ pub use config::Flags;
 pub use error::Error;
 
 use cache::RecordCache;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use service::Service;
 use std::os::fd::OwnedFd;
@@ -36,7 +41,7 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
     // A query takes only microseconds, so one thread can serve tens of thousands per second.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("start the async runtime"))?;
-    let service = Arc::new(Service::new(flags, cache.read()?));
+    let service = Arc::new(Service::new(flags, cache.read()?, raise_fd_limit()));
     for (listener, udp, tcp) in fd_store::listeners(restored) {
         let opened = listeners::open(&service, runtime.handle(), &listener, udp, tcp);
         opened.map_err(failed("listen on the sockets restored by systemd"))?;
@@ -57,4 +62,13 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
         Ok(())
     })?;
     cache.write(&service)
+}
+
+/// Raises the soft limit on open files, because each upstream query needs a socket. Returns the new limit.
+fn raise_fd_limit() -> usize {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!(%error, "failed to raise the open file limit");
+    }
+    getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
 }

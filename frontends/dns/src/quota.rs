@@ -1,50 +1,73 @@
-//! Global and per-client concurrency limits, which stop one container from starving the others.
+//! Concurrency limits that keep one container or network from starving the others.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Counts in-flight operations per client address and enforces limits on them.
-#[derive(Debug)]
-pub(crate) struct Quota {
-    max_total: usize,
-    max_per_client: usize,
-    in_flight: Mutex<HashMap<IpAddr, usize>>,
+/// The party that an operation is charged to.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Account {
+    /// The client's network, or `None` for the host and its LAN.
+    pub(crate) network: Option<String>,
+    /// One fixed address of the client. It is `None` for all unknown senders on a network, who share one account.
+    pub(crate) client: Option<IpAddr>,
 }
 
-/// A permit for one in-flight operation, released on drop.
+/// Shares a fixed number of permits between networks and their clients.
+///
+/// A client gets a permit only while it and its network together hold fewer than are free, like the dynamic thresholds
+/// of a switch's shared buffer. One client can therefore take a third of the free permits, and one network half.
+#[derive(Debug)]
+pub(crate) struct Quota(Mutex<Usage>);
+
+#[derive(Debug)]
+struct Usage {
+    free: usize,
+    by_network: HashMap<Option<String>, usize>,
+    by_account: HashMap<Account, usize>,
+}
+
+/// A permit for one operation, released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     quota: Arc<Quota>,
-    client: IpAddr,
+    account: Account,
 }
 
 impl Quota {
-    pub(crate) fn new(max_total: usize, max_per_client: usize) -> Arc<Self> {
-        Arc::new(Self { max_total, max_per_client, in_flight: Mutex::default() })
+    pub(crate) fn new(permits: usize) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Usage { free: permits, by_network: HashMap::new(), by_account: HashMap::new() })))
     }
 
-    /// Acquires a permit for `client`. Returns `None` if the global or per-client limit is reached.
-    pub(crate) fn take(self: &Arc<Self>, client: IpAddr) -> Option<Permit> {
-        let mut in_flight = self.in_flight.lock();
-        if in_flight.values().sum::<usize>() >= self.max_total
-            || in_flight.get(&client).is_some_and(|count| *count >= self.max_per_client)
-        {
+    /// Acquires a permit. Returns `None` if `account` has used up its share.
+    pub(crate) fn take(self: &Arc<Self>, account: Account) -> Option<Permit> {
+        let mut usage = self.0.lock();
+        let held = usage.by_network.get(&account.network).into_iter().chain(usage.by_account.get(&account));
+        if held.sum::<usize>() >= usage.free {
             return None;
         }
-        *in_flight.entry(client).or_default() += 1;
-        Some(Permit { quota: Arc::clone(self), client })
+        usage.free -= 1;
+        *usage.by_network.entry(account.network.clone()).or_default() += 1;
+        *usage.by_account.entry(account.clone()).or_default() += 1;
+        Some(Permit { quota: Arc::clone(self), account })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut in_flight = self.quota.in_flight.lock();
-        match in_flight.get_mut(&self.client) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(in_flight.remove(&self.client)),
-        }
+        let mut usage = self.quota.0.lock();
+        usage.free += 1;
+        decrement(&mut usage.by_network, &self.account.network);
+        decrement(&mut usage.by_account, &self.account);
+    }
+}
+
+fn decrement<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(key)),
     }
 }
 
@@ -53,17 +76,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quota_enforces_per_client_and_total_limits() {
-        let quota = Quota::new(3, 2);
-        let [a, b, c] = [1, 2, 3].map(|n| IpAddr::from([10, 0, 0, n]));
-        let first = quota.take(a);
-        let second = quota.take(a);
-        assert!(first.is_some() && second.is_some() && quota.take(a).is_none());
-        let other = quota.take(b);
-        assert!(other.is_some() && quota.take(c).is_none());
-        drop(first);
-        assert!(quota.take(c).is_some());
-        drop((second, other));
-        assert!(quota.in_flight.lock().is_empty());
+    fn greedy_clients_leave_permits_for_other_clients_and_networks() {
+        let quota = Quota::new(300);
+        let take_all = |network: &str, client: u8| -> Vec<Permit> {
+            let account = Account { network: Some(network.into()), client: Some([10, 0, 0, client].into()) };
+            std::iter::from_fn(|| quota.take(account.clone())).collect()
+        };
+        let first = take_all("evil", 0);
+        assert_eq!(first.len(), 100);
+        let rest: Vec<Permit> = (1..=255).flat_map(|client| take_all("evil", client)).collect();
+        assert_eq!(rest.len(), 50);
+        assert_eq!(take_all("good", 0).len(), 50);
+        drop((first, rest));
+        let usage = quota.0.lock();
+        assert_eq!((usage.free, usage.by_network.len(), usage.by_account.len()), (300, 0, 0));
     }
 }

@@ -1,21 +1,27 @@
 //! State shared by all DNS listeners.
 
 use crate::config::Flags;
+use crate::exchange::Target;
+use crate::failover::{self, Plan};
+use crate::health::Health;
 use crate::listeners::Listeners;
-use crate::quota::Quota;
-use crate::upstream::Upstream;
-use dns_core::{Client, Domain, Reply, Table};
+use crate::quota::{Account, Quota};
+use crate::upstream::{HostResolver, Upstream};
+use dns_core::{Client, Domain, Overrides, Reply, Table, query_name};
 use model::dns::{DnsEndpoint, DnsListener};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Limits on concurrent upstream queries, as (total, per client). Each query holds a 64 KiB buffer.
-const FORWARD_LIMITS: (usize, usize) = (256, 32);
+/// Maximum number of UDP queries that are being forwarded.
+const MAX_FORWARDED_QUERIES: usize = 4096;
 
-/// Limits on open TCP connections, as (total, per client).
-const CONNECTION_LIMITS: (usize, usize) = (256, 16);
+/// Maximum number of TCP connections. Each can hold a 64 KiB query and its response.
+const MAX_CONNECTIONS: usize = 512;
+
+/// File descriptors to budget for each forwarded query, which can be open at several servers.
+const DESCRIPTORS_PER_QUERY: usize = 4;
 
 /// The DNS server's shared state.
 pub(crate) struct Service {
@@ -23,15 +29,16 @@ pub(crate) struct Service {
     table: RwLock<Table>,
     /// Wakes the cache writer when the table changes.
     pub(crate) changed: Notify,
-    pub(crate) upstream: Upstream,
+    upstream: Upstream,
+    health: Arc<Health>,
     pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
 }
 
 impl Service {
-    /// Creates the service with an initial set of endpoints.
-    pub(crate) fn new(flags: &Flags, known: Vec<DnsEndpoint>) -> Self {
+    /// Creates the service with an initial set of endpoints. It may open up to `descriptors` files.
+    pub(crate) fn new(flags: &Flags, known: Vec<DnsEndpoint>, descriptors: usize) -> Self {
         let mut table = Table::default();
         known.into_iter().for_each(|endpoint| table.put(endpoint));
         Self {
@@ -39,8 +46,9 @@ impl Service {
             table: RwLock::new(table),
             changed: Notify::new(),
             upstream: Upstream::new(&flags.server),
-            forwarded_queries: Quota::new(FORWARD_LIMITS.0, FORWARD_LIMITS.1),
-            connections: Quota::new(CONNECTION_LIMITS.0, CONNECTION_LIMITS.1),
+            health: Arc::default(),
+            forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),
+            connections: Quota::new(MAX_CONNECTIONS),
             listeners: Listeners::default(),
         }
     }
@@ -63,4 +71,67 @@ impl Service {
         };
         dns_core::reply(&self.table(), &self.domain, query, client, tcp)
     }
+
+    /// Returns whether to serve a client. A network's listener is only for the endpoints on this host.
+    pub(crate) fn accepts(&self, listener: &DnsListener, from: IpAddr) -> bool {
+        listener.network.is_none() || !listener.is_open_to_lan() || sender(&self.table(), listener, from).is_some()
+    }
+
+    /// Returns the account to charge for a client. Using more source addresses does not increase a container's quota.
+    pub(crate) fn account(&self, listener: &DnsListener, from: IpAddr) -> Account {
+        let client = match listener.network {
+            Some(_) => sender(&self.table(), listener, from).and_then(|endpoint| endpoint.addresses.first().copied()),
+            None => Some(from),
+        };
+        Account { network: listener.network.clone(), client }
+    }
+
+    /// Forwards a query and returns the response for the client.
+    pub(crate) fn forward(
+        &self,
+        query: &[u8],
+        listener: &DnsListener,
+        from: IpAddr,
+        tcp: bool,
+        overrides: Overrides,
+    ) -> impl Future<Output = Option<Vec<u8>>> + use<> {
+        let plan = self.plan(&query_name(query).unwrap_or_default(), listener, from, tcp);
+        let (health, query) = (Arc::clone(&self.health), Arc::<[u8]>::from(query));
+        async move {
+            let response = failover::forward(&plan, &health, Arc::clone(&query)).await;
+            let response = overrides.apply(response).or_else(|| dns_core::servfail(&query))?;
+            if tcp { Some(response) } else { dns_core::fit_udp(response, &query) }
+        }
+    }
+
+    fn plan(&self, name: &str, listener: &DnsListener, from: IpAddr, tcp: bool) -> Plan {
+        let (host, table) = (HostResolver::read(), self.table());
+        let own: Vec<_> = sender(&table, listener, from).into_iter().flat_map(|e| table.siblings(e)).collect();
+        let leases: Vec<_> = own.iter().filter_map(|endpoint| Some(&endpoint.local.as_ref()?.lease)).collect();
+        let mut targets: Vec<Target> = Vec::new();
+        let [trusted, _] = self.upstream.servers(name, &host, &leases).map(|servers| {
+            for address in servers {
+                // A DNS server in a container may itself use this server, which must not start a loop.
+                let is_client = own.iter().any(|endpoint| endpoint.addresses.contains(&address.ip()));
+                if !is_client && targets.iter().all(|target| target.address != address) {
+                    targets.push(self.target(&table, address, tcp || host.tcp));
+                }
+            }
+            targets.len()
+        });
+        // Give up shortly before the client does, so that it gets an error instead of a timeout.
+        let max_wait = host.timeout.max(host.timeout * host.attempts * 4 / 5);
+        Plan { targets, trusted, timeout: host.timeout, max_wait }
+    }
+
+    fn target(&self, table: &Table, address: SocketAddr, tcp: bool) -> Target {
+        let is_isolated = |e: &&DnsEndpoint| !e.internal && e.local.as_ref().is_some_and(|local| local.isolated);
+        let mut containers = table.with_address(address.ip()).filter(is_isolated);
+        Target { address, tcp, relay: containers.find_map(|e| self.listeners.relay(&e.network, address.ip())) }
+    }
+}
+
+/// Returns the local endpoint that sends queries to `listener` from the address `from`.
+fn sender<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Option<&'t DnsEndpoint> {
+    table.sender(listener.network.as_deref()?, from.to_canonical())
 }

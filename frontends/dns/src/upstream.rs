@@ -1,133 +1,85 @@
-//! Forwards queries to upstream DNS servers.
+//! Selects the upstream servers for a query.
 
-use crate::config::{Server, resolv_conf};
-use dns_core::{Domain, is_response_to, query_name};
-use parking_lot::Mutex;
-use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
+use crate::config::{PORT, Server};
+use dns_core::Domain;
+use model::{ResolvConf, Resolver};
+use rustix::net::netdevice::name_to_index;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
-/// Timeout for one upstream attempt. All attempts must fit within a resolver's 5-second timeout (resolv.conf(5)).
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
-const MAX_ATTEMPTS: usize = 3;
+/// The settings of the host's resolver, with glibc's defaults and limits (resolv.conf(5)).
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct HostResolver {
+    servers: Vec<SocketAddr>,
+    /// The timeout for one attempt.
+    pub(crate) timeout: Duration,
+    pub(crate) attempts: u32,
+    /// Whether the host uses only TCP (`use-vc`).
+    pub(crate) tcp: bool,
+}
 
-/// How long the servers from `/etc/resolv.conf` are cached.
-const RESOLV_CONF_TTL: Duration = Duration::from_secs(2);
+impl HostResolver {
+    /// Reads the current settings. Like glibc, the server checks them for every query, which takes microseconds.
+    pub(crate) fn read() -> Self {
+        Self::new(&ResolvConf::parse(&std::fs::read_to_string(ResolvConf::PATH).unwrap_or_default()))
+    }
 
-const RESOLV_CONF: &str = "/etc/resolv.conf";
+    fn new(config: &ResolvConf) -> Self {
+        let mut servers: Vec<SocketAddr> = config.addresses().filter_map(socket_address).collect();
+        if servers.is_empty() {
+            servers.push((Ipv4Addr::LOCALHOST, PORT).into());
+        }
+        Self {
+            servers,
+            timeout: Duration::from_secs(config.number("timeout").unwrap_or(5).clamp(1, 30).into()),
+            attempts: config.number("attempts").unwrap_or(2).clamp(1, 5),
+            tcp: config.options.iter().any(|option| option == "use-vc"),
+        }
+    }
+}
 
-/// Maximum size of a DNS message (RFC 1035 section 4.2.2).
-const MAX_MESSAGE_BYTES: usize = 65_535;
+/// Resolves the zone ID of a link-local server (RFC 4007 section 11). Returns `None` if its interface does not exist.
+fn socket_address((address, zone): (IpAddr, Option<&str>)) -> Option<SocketAddr> {
+    let (IpAddr::V6(address), Some(zone)) = (address, zone) else { return Some((address, PORT).into()) };
+    let index = name_to_index(UnixDatagram::unbound().ok()?, zone).ok().or_else(|| zone.parse().ok())?;
+    Some(SocketAddrV6::new(address, PORT, 0, index).into())
+}
 
-/// Selects and queries upstream DNS servers.
+/// The upstream servers from the `--server` flag.
 pub(crate) struct Upstream {
     configured: Vec<Server>,
-    /// The cached servers from `/etc/resolv.conf`, and the time at which they were read.
-    system_servers: Mutex<Option<(Instant, Vec<SocketAddr>)>>,
-    /// Index of the server to try first. It advances whenever a server fails to respond.
-    first: AtomicUsize,
 }
 
 impl Upstream {
     pub(crate) fn new(configured: &[Server]) -> Self {
-        Self { configured: configured.to_vec(), system_servers: Mutex::default(), first: AtomicUsize::new(0) }
+        Self { configured: configured.to_vec() }
     }
 
-    /// Returns the servers for the most specific domain that contains `name`, falling back to the default servers.
-    fn servers(&self, name: &str) -> Vec<SocketAddr> {
+    /// Returns the servers for the lowercase `name`, as those that decide whether it exists and those that can only
+    /// add an answer. `leases` holds the settings in the client's DHCP leases.
+    ///
+    /// Servers that are configured for the name's domain come first, then the servers of a lease whose search domains
+    /// contain the name. All other names go to the default servers, with the leased ones as a last resort.
+    pub(crate) fn servers(&self, name: &str, host: &HostResolver, leases: &[&Resolver]) -> [Vec<SocketAddr>; 2] {
         let contains_name = |domain: &&Domain| domain.contains(name);
         let domains = self.configured.iter().filter_map(|server| server.domain.as_ref()).filter(contains_name);
         let domain = domains.max_by_key(|domain| domain.as_str().len());
         let configured = self.configured.iter().filter(|server| server.domain.as_ref() == domain);
         let configured: Vec<SocketAddr> = configured.map(|server| server.address).collect();
-        if configured.is_empty() { self.system_servers() } else { configured }
-    }
-
-    fn system_servers(&self) -> Vec<SocketAddr> {
-        let mut cached = self.system_servers.lock();
-        if let Some((_, servers)) = cached.as_ref().filter(|(at, _)| at.elapsed() < RESOLV_CONF_TTL) {
-            return servers.clone();
+        if domain.is_some() {
+            return [configured, Vec::new()];
         }
-        let servers = std::fs::read_to_string(RESOLV_CONF).map(|text| resolv_conf(&text)).unwrap_or_default();
-        *cached = Some((Instant::now(), servers.clone()));
-        servers
-    }
-
-    /// Forwards `query` over TCP if `stream` is set, and over UDP otherwise. Returns `None` if every attempt fails.
-    pub(crate) async fn forward(&self, query: &[u8], stream: bool) -> Option<Vec<u8>> {
-        let servers = self.servers(&query_name(query).unwrap_or_default());
-        let first = self.first.load(Ordering::Relaxed);
-        for attempt in first..first + MAX_ATTEMPTS {
-            let server = *servers.get(attempt % servers.len().max(1))?;
-            let request =
-                async { if stream { query_tcp(server, query).await } else { query_udp(server, query).await } };
-            match timeout(ATTEMPT_TIMEOUT, request).await {
-                Ok(Ok(response)) => return Some(response),
-                Ok(Err(error)) => tracing::debug!(%server, %error, "failed to query the upstream DNS server"),
-                Err(_) => tracing::debug!(%server, "upstream DNS server timed out"),
-            }
-            self.first.store((attempt + 1) % servers.len().max(1), Ordering::Relaxed);
-        }
-        None
-    }
-}
-
-/// Copies `query` with a random ID, so that an attacker must guess both ID and port to spoof a response (RFC 5452).
-fn with_random_id(query: &[u8]) -> io::Result<Vec<u8>> {
-    let number = getrandom::u32().map_err(io::Error::other)?;
-    let mut query = query.to_vec();
-    query.iter_mut().zip(number.to_be_bytes()).take(2).for_each(|(to, from)| *to = from);
-    Ok(query)
-}
-
-/// Restores the client's original query ID in `response`.
-fn restore_id(mut response: Vec<u8>, query: &[u8]) -> Vec<u8> {
-    response.iter_mut().zip(query).take(2).for_each(|(to, from)| *to = *from);
-    response
-}
-
-async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let local = if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-    let socket = UdpSocket::bind::<SocketAddr>(local).await?;
-    socket.connect(server).await?;
-    let request = with_random_id(query)?;
-    socket.send(&request).await?;
-    let mut buffer = vec![0; MAX_MESSAGE_BYTES];
-    loop {
-        let length = socket.recv(&mut buffer).await?;
-        if is_response_to(&buffer[..length], &request) {
-            buffer.truncate(length);
-            return Ok(restore_id(buffer, query));
+        let defaults = if configured.is_empty() { host.servers.clone() } else { configured };
+        let leased = |lease: &&Resolver| lease.servers.iter().map(|ip| SocketAddr::new(*ip, PORT)).collect::<Vec<_>>();
+        let is_parent = |domain: &String| {
+            name.strip_suffix(&domain.to_ascii_lowercase()).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        };
+        match leases.iter().find(|lease| !lease.servers.is_empty() && lease.search.iter().any(is_parent)) {
+            Some(lease) => [leased(lease), defaults],
+            None => [defaults.into_iter().chain(leases.iter().flat_map(leased)).collect(), Vec::new()],
         }
     }
-}
-
-async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
-    let request = with_random_id(query)?;
-    send(&mut stream, &request).await?;
-    let response = receive(&mut stream).await?;
-    match is_response_to(&response, &request) {
-        true => Ok(restore_id(response, query)),
-        false => Err(io::Error::new(io::ErrorKind::InvalidData, "DNS response does not match the query")),
-    }
-}
-
-/// Sends a length-prefixed DNS message in a single write (RFC 1035 section 4.2.2).
-pub(crate) async fn send(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
-    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes(), message].concat()).await
-}
-
-/// Receives a length-prefixed DNS message.
-pub(crate) async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut message = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut message).await?;
-    Ok(message)
 }
 
 #[cfg(test)]
@@ -135,13 +87,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_specific_domain_selects_upstream_server() {
-        let configured =
-            ["10.0.0.1", "10.0.0.2", "corp=10.0.0.3", "lab.corp=10.0.0.4"].map(|text| text.parse().unwrap());
-        let upstream = Upstream::new(&configured);
-        for (name, last) in [("a.com", &[1, 2][..]), ("a.corp", &[3]), ("corp", &[3]), ("a.lab.corp", &[4])] {
-            let servers: Vec<SocketAddr> = last.iter().map(|n| SocketAddr::from(([10, 0, 0, *n], 53))).collect();
-            assert_eq!(upstream.servers(name), servers, "{name}");
+    fn most_specific_source_selects_upstream_servers() {
+        let configured = ["10.0.0.1", "corp=10.0.0.3", "lab.corp=10.0.0.4"].map(|text| text.parse().unwrap());
+        let lease = Resolver { servers: vec![[10, 0, 0, 9].into()], search: vec!["IoT".into(), "corp".into()] };
+        let (upstream, host) = (Upstream::new(&configured), HostResolver::new(&ResolvConf::default()));
+        for (name, expected) in [
+            ("a.com", [&[1, 9][..], &[]]),
+            ("patriot", [&[1, 9], &[]]),
+            ("nas.iot", [&[9], &[1]]),
+            ("corp", [&[3], &[]]),
+            ("a.lab.corp", [&[4], &[]]),
+        ] {
+            let addresses = |last: &[u8]| last.iter().map(|n| SocketAddr::from(([10, 0, 0, *n], 53))).collect();
+            assert_eq!(upstream.servers(name, &host, &[&lease]), expected.map::<_, Vec<_>>(addresses), "{name}");
         }
     }
 }

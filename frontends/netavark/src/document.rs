@@ -129,6 +129,9 @@ pub struct Status {
     /// DNS servers for the container to use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns_server_ips: Option<Vec<IpAddr>>,
+    /// DNS search domains for the container to use.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_search_domains: Option<Vec<String>>,
     /// The container's interfaces, keyed by name.
     pub interfaces: BTreeMap<String, Interface>,
 }

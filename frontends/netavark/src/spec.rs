@@ -6,7 +6,7 @@ use crate::routes::{self, METRIC, NO_DEFAULT_ROUTE};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
 use model::view::{EndpointView, NetworkView};
-use model::{AddressRange, Container, DriverKind, NetworkSpec, Owner, PublishedPorts, Runtime};
+use model::{AddressRange, Container, DriverKind, NetworkSpec, Owner, PublishedPorts, ResolvConf, Resolver, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -286,11 +286,27 @@ pub fn reuse_addresses(spec: &mut EndpointSpec, previous: &EndpointView) {
     }
 }
 
+/// Returns the DNS settings for Podman to apply.
+fn resolver(network: &Network, endpoint: &EndpointView) -> Resolver {
+    let mut resolver = endpoint.resolver.clone();
+    if !resolver.is_empty() {
+        let host = ResolvConf::of_host(std::fs::read_to_string);
+        // Only some versions of Podman append the host's search domains to those of a network.
+        resolver.search = resolver.over(&host).search;
+        // Podman ignores `--dns` if a network has servers, so omit those that it would take from the host anyway.
+        let host = host.behind_stub(std::fs::read_to_string).unwrap_or(host);
+        if endpoint.name_servers.is_empty() && host.addresses().map(|(ip, _)| ip).eq(resolver.servers.iter().copied()) {
+            resolver.servers.clear();
+        }
+    }
+    resolver.with_servers(network.network_dns_servers.as_deref().unwrap_or_default())
+}
+
 /// Builds the `setup` response for an endpoint.
 pub fn status(attachment: &Attachment, endpoint: &EndpointView) -> Status {
     let gateway = |address: &IpNet| endpoint.gateways.iter().copied().find(|gateway| address.contains(gateway));
     let address = |a: &IpNet| Address { ipnet: *a, gateway: gateway(a) };
-    let given = attachment.network.network_dns_servers.clone().filter(|servers| !servers.is_empty());
+    let resolver = resolver(&attachment.network, endpoint);
     // An ipvlan interface has no MAC address of its own, so report the one it shares with its parent.
     let mac = endpoint.mac.or(endpoint.link_mac);
     let interface = Interface {
@@ -298,7 +314,8 @@ pub fn status(attachment: &Attachment, endpoint: &EndpointView) -> Status {
         subnets: endpoint.addresses.iter().map(address).collect(),
     };
     Status {
-        dns_server_ips: given.or_else(|| Some(endpoint.name_servers.clone()).filter(|servers| !servers.is_empty())),
+        dns_server_ips: Some(resolver.servers).filter(|servers| !servers.is_empty()),
+        dns_search_domains: Some(resolver.search).filter(|domains| !domains.is_empty()),
         interfaces: [(attachment.network_options.interface_name.clone(), interface)].into(),
     }
 }

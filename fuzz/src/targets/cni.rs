@@ -82,6 +82,7 @@ fn endpoint() -> EndpointView {
         gateways: Vec::new(),
         routes: Vec::new(),
         name_servers: Vec::new(),
+        resolver: model::Resolver::default(),
         link: Some("eth0".into()),
         link_mac: None,
         mtu: Some(1500),

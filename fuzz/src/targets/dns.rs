@@ -9,15 +9,10 @@ use std::net::IpAddr;
 fn table() -> Table {
     let mut table = Table::default();
     for number in 0..=80 {
-        table.put(DnsEndpoint {
-            id: EndpointId::from_entropy([number; 32]),
-            name: if number == 0 { "web".into() } else { "a".repeat(128) },
-            aliases: vec!["all".into()],
-            network: "lan".into(),
-            addresses: vec![IpAddr::from([10, 0, 0, number]), IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, number.into()])],
-            internal: number == 0,
-            sandbox: None,
-        });
+        let name = if number == 0 { "web".into() } else { "a".repeat(128) };
+        let addresses = vec![IpAddr::from([10, 0, 0, number]), IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, number.into()])];
+        let endpoint = DnsEndpoint::new(EndpointId::from_entropy([number; 32]), name, "lan".into(), addresses);
+        table.put(DnsEndpoint { aliases: vec!["all".into()], internal: number == 0, ..endpoint });
     }
     table
 }
@@ -37,7 +32,7 @@ pub(super) fn query(input: &[u8]) {
                 // The server must ignore responses, or two servers could reply to each other forever.
                 assert_eq!(TABLE.with(|table| reply(table, &Domain::default(), &answer, client, stream)), Reply::Drop);
             }
-            Reply::Forward => {
+            Reply::Forward(_) => {
                 assert!(client != Client::External);
                 let answer = servfail(input).unwrap_or_default();
                 assert!(is_response_to(&answer, input), "response does not match the query");

@@ -211,6 +211,34 @@ fn container_names_and_aliases_resolve() {
 }
 
 #[test]
+fn resolv_conf_has_lease_settings_and_keeps_a_server_after_disconnect() {
+    let (_switch, host, router) = lan();
+    let options = ["--dhcp-option=option:dns-server,192.168.1.53", "--domain=iot.test"];
+    let _dhcp = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &options).unwrap();
+    let fixture = PodmanFixture::start(&host, &[]);
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
+    let create = "network create -d trunkline-macvlan -o parent=eth0";
+    fixture.ok(&format!("{create} --ipam-driver dhcp leased"));
+    let leased = fixture.ok("run --rm --network leased busybox cat /etc/resolv.conf");
+    assert!(leased.contains("nameserver 192.168.1.53") && leased.contains("search iot.test"), "{leased}");
+
+    fixture.ok(&format!("{create} -o dns=true --subnet 10.1.0.0/24 a"));
+    fixture.ok(&format!("{create} -o dns=true --subnet 10.2.0.0/24 b"));
+    fixture.run("web", "--network a --network b");
+    let pid = fixture.ok("inspect --format {{.State.Pid}} web");
+    for (left, kept) in [("a", "10.2.0."), ("b", "10.1.0.")] {
+        fixture.ok(&format!("network disconnect {left} web"));
+        let config = std::fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).unwrap();
+        assert!(config.contains("search dns.trunkline"), "{config}");
+        let server = config.lines().find_map(|line| line.strip_prefix("nameserver ")).unwrap();
+        let dig = ["--net", "--target", &pid, "dig", "+short", &format!("@{server}"), "web"];
+        assert!(host.run("nsenter", dig).unwrap().stdout.starts_with(kept), "{config}");
+        fixture.ok(&format!("network connect {left} web"));
+    }
+    fixture.ok("rm -f -t 0 web");
+}
+
+#[test]
 fn running_container_connects_and_disconnects() {
     let (_switch, host, _router) = lan();
     let fixture = PodmanFixture::start(&host, &[]);

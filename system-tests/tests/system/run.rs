@@ -125,13 +125,12 @@ fn resolv_conf_survives_replacement_on_host() {
     let fixture = with_network(&host);
     fixture.create("--subnet 10.7.0.0/24 -o parent=eth0 -o dns=true named");
     let line = "unshare -m sh -ec 'mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/resolve; cp -a /etc /run/etc
-        echo nameserver 127.0.0.53 > /run/stub
+        printf \"nameserver 127.0.0.53\\nsearch corp.example\\n\" > /run/stub
         ln -sf /run/stub /run/etc/resolv.conf; mount --bind /run/etc /etc
         printf \"nameserver 192.0.2.53\\nsearch corp.example\\n\" > /run/systemd/resolve/resolv.conf
         trunkline run --rm --net named sh -ec \"cat /etc/resolv.conf
             echo nameserver 127.0.0.54 > /run/new; mv /run/new /run/stub; cat /etc/resolv.conf\"'";
-    // With `ndots:0`, container names take precedence over the host's search domains.
-    let expected = "nameserver 169.254.53.53\nsearch corp.example\noptions ndots:0\n";
+    let expected = "nameserver 169.254.53.53\nsearch dns.trunkline corp.example\n";
     assert_eq!(fixture.daemon.shell(line).unwrap().stdout, expected.repeat(2));
 }
 

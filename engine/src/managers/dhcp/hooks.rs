@@ -10,9 +10,10 @@ use crate::managers::dhcp::last_lease::{forget_leases, remember_lease};
 use crate::managers::dhcp::renewal::{load_leases, renew_leases};
 use crate::managers::dhcp::unused_subnets::collect_subnets;
 use crate::managers::dhcp::{DhcpManager, DynamicAddresses};
+use crate::managers::dns::Leases;
 use ipnet::IpNet;
 use model::view::{EndpointView, Finding, Health};
-use model::{Endpoint, Network};
+use model::{Endpoint, EndpointId, Network};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +80,16 @@ impl Manager for DhcpManager {
         if let (Health::Ready, Some(problem)) = (&view.health, lease.as_ref().and_then(|held| held.problem.clone())) {
             view.health = problem.into();
         }
+    }
+}
+
+impl Leases for DhcpManager {
+    fn lease_of(&self, endpoint: &EndpointId) -> Option<model::Lease> {
+        Some(self.lease(endpoint)?.lease)
+    }
+
+    fn address6_of(&self, endpoint: &EndpointId) -> Option<std::net::Ipv6Addr> {
+        Some(self.lease6(endpoint)?.lease.address)
     }
 }
 

@@ -13,6 +13,13 @@ impl Manager for DnsManager {
         Ok(())
     }
 
+    /// Holds the attach until the container's name resolves and its DNS server is listening.
+    fn on_attached(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) {
+        if network.settings.names {
+            self.await_confirmation(cx.changes.cursor());
+        }
+    }
+
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         refresh_dns_link(cx, network);
         Ok(())
@@ -40,16 +47,30 @@ mod tests {
     use crate::host::namespaces::namespace_path;
     use crate::managers::dns::names::dns_listeners;
     use crate::test_context::TestContext;
+    use model::EndpointId;
+    use std::sync::Arc;
+
+    struct NoLeases;
+
+    impl crate::managers::dns::Leases for NoLeases {
+        fn lease_of(&self, _endpoint: &EndpointId) -> Option<model::Lease> {
+            None
+        }
+
+        fn address6_of(&self, _endpoint: &EndpointId) -> Option<std::net::Ipv6Addr> {
+            None
+        }
+    }
 
     #[test]
     fn listener_exists_while_network_has_endpoints() {
-        let (fixture, manager) = (TestContext::new(), DnsManager::default());
+        let (fixture, manager) = (TestContext::new(), DnsManager::new(Arc::new(NoLeases)));
         let cx = &fixture.cx;
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dns", "true")]);
         let endpoint = fixture.endpoint(&network, 5);
         fixture.register(&endpoint);
         manager.activate(cx, &network, &endpoint).unwrap();
-        assert_eq!(dns_listeners(cx).len(), 1);
+        assert_eq!(dns_listeners(cx).len(), 2);
         fixture.unregister(&endpoint);
         manager.teardown(cx, &network, &endpoint).unwrap();
         assert!(cx.kernel.namespace(&namespace_path(cx, &network)).is_err());

@@ -62,8 +62,12 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
 
 /// Lists the hosts of the cluster, sorted by name.
 pub(crate) fn list_hosts(cx: &Context) -> Vec<HostView> {
+    host_views(cx, &cx.records.unwatched_endpoints())
+}
+
+/// Builds the hosts' views. `unwatched` holds the endpoints of networks that this host does not watch.
+pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<HostView> {
     let alive = |h: &HostState| h.missing_since.is_none();
-    let unwatched = cx.records.unwatched_endpoints();
     let mut views: Vec<HostView> = {
         let registry = cx.registry.lock();
         let count = |id: &HostId| match *id == cx.this_host.id {

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::host::links::staged_link_name;
 use crate::managers::dhcp::ipv6_autoconf::refresh_slaac_addresses;
+use crate::managers::dns::resolver::resolver;
 use crate::managers::overlay::limits::mtu_warnings;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -126,6 +127,7 @@ fn sandbox_view(cx: &Context, managers: &Managers, registry: &Registry, sandbox:
         log: sandbox.log.clone(),
         exit_file: cx.intents.exit_file(&sandbox.id),
         status: sandbox.status.clone(),
+        resolver: resolver(&managers.dns, registry, &endpoints),
         endpoints: endpoints.into_iter().filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
         created: sandbox.created,
     }
@@ -211,6 +213,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),
         name_servers: plan::dns::servers(network),
+        resolver: resolver(&managers.dns, registry, &[endpoint]),
         link: link.map(|l| l.name.clone()),
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),

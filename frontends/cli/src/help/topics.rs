@@ -128,7 +128,8 @@ fn host_resolution() -> Section {
         text("For dnsmasq, add `server=/internal/127.0.0.1#5300` to its configuration."),
         text(
             "To resolve container names from your LAN, add this host's IP address to `dns_listen` and configure your \
-             router to forward the domain to it.",
+             router to forward the domain to it. These addresses serve only networks that have `dns=true` and are not \
+             internal.",
         ),
     ];
     Section { title: "Resolving names from the host or LAN", blocks }

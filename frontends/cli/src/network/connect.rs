@@ -1,11 +1,14 @@
 //! `trunkline network connect` and `disconnect`.
 
 use crate::error::Error;
+use crate::output;
+use crate::run::resolv_conf;
 use crate::session::Session;
 use api::call::{self, Call};
 use api::{Client, ClientError};
 use model::PublishedPorts;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
+use model::view::EndpointView;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
@@ -99,17 +102,33 @@ pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error
         aliases: args.alias.clone(),
         ..EndpointSpec::default()
     };
-    send(&mut session.daemon()?, &args.target, |target| {
+    let endpoint = send(&mut session.daemon()?, &args.target, |target| {
         call::connect(&args.network, &ConnectRequest { target, endpoint: endpoint.clone(), define: None })
     })?;
+    update_resolv_conf(&endpoint, session);
     Ok(0)
 }
 
 pub(crate) fn disconnect(args: &DisconnectArgs, session: &Session) -> Result<u8, Error> {
-    send(&mut session.daemon()?, &args.target, |target| {
+    let endpoint = send(&mut session.daemon()?, &args.target, |target| {
         call::disconnect(&args.network, &DisconnectRequest { target })
     })?;
+    update_resolv_conf(&endpoint, session);
     Ok(0)
+}
+
+/// Updates the resolv.conf of the endpoint's sandbox, if `trunkline run` started it. A failure is only a warning,
+/// because the endpoint has already been attached or detached.
+fn update_resolv_conf(endpoint: &EndpointView, session: &Session) {
+    let Some(name) = endpoint.sandbox.as_ref().filter(|_| !endpoint.resolver.is_empty()) else { return };
+    let update = || {
+        let sandbox = session.daemon()?.send(&call::sandbox(name))?;
+        let operation = format!("update /etc/resolv.conf in sandbox {name}");
+        resolv_conf::update(&session.run_dir()?, &sandbox).map_err(|source| Error::Process { operation, source })
+    };
+    if let Err(error) = update() {
+        output::warn(&error.to_string());
+    }
 }
 
 #[cfg(test)]

@@ -34,8 +34,9 @@ pub(crate) enum Command {
     Prune(prune::Args),
     /// Connect a sandbox or network namespace to a network
     ///
-    /// This adds an interface to the target. It does not change the target's `/etc/resolv.conf`. For a Docker or Podman
-    /// container, use `docker network connect` or `podman network connect` instead.
+    /// This adds an interface to the target. It updates `/etc/resolv.conf` only in a sandbox that `trunkline run`
+    /// started without `--dns`. For a Docker or Podman container, use `docker network connect` or `podman network
+    /// connect` instead.
     Connect(connect::ConnectArgs),
     /// Disconnect a sandbox or network namespace from a network
     Disconnect(connect::DisconnectArgs),

@@ -14,6 +14,10 @@ pub(crate) struct Job {
     /// The request that creates the sandbox. The PID is filled in after the process is spawned.
     pub(crate) request: SandboxRequest,
     pub(crate) setup: Setup,
+    /// DNS servers from `--dns`. If empty, the networks' servers are used, falling back to the host's.
+    pub(crate) dns: Vec<IpAddr>,
+    /// The daemon's run directory, which holds the sandbox's resolv.conf.
+    pub(crate) run_dir: PathBuf,
     /// Environment overrides. A `None` value unsets the variable.
     pub(crate) environment: Vec<(String, Option<String>)>,
     /// Whether to keep standard input open in detached mode.
@@ -27,10 +31,6 @@ pub(crate) struct Setup {
     pub(crate) session: bool,
     /// Whether to make the terminal on the standard streams the controlling terminal.
     pub(crate) terminal: bool,
-    /// DNS servers from `--dns`. If empty, the network's servers are used, falling back to the host's.
-    pub(crate) dns: Vec<IpAddr>,
-    /// Directory for the temporary resolv.conf file.
-    pub(crate) scratch: PathBuf,
     /// The user to run the command as.
     pub(crate) user: Option<User>,
     /// The command's working directory.

@@ -7,7 +7,6 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use rustix::termios::isatty;
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
-use std::net::IpAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -18,7 +17,7 @@ pub(crate) const ROLE: &str = "__sandbox";
 
 /// Sent by the sandbox process once its namespaces are set up.
 pub(crate) const READY: &str = "ready";
-/// Sent to the sandbox process to start the command. It is followed by DNS server addresses, one per line.
+/// Sent to the sandbox process to start the command.
 pub(crate) const GO: &[u8] = b"go\n";
 
 /// The command's standard input, output and error.
@@ -124,11 +123,9 @@ impl PendingProcess {
         Ok(std::fs::File::open(&path).map_err(failed)?.into())
     }
 
-    /// Starts the command with the given DNS servers, or with its current ones if the list is empty. If the process has
-    /// already exited, the caller finds out by waiting on the returned child.
-    pub(crate) fn start(mut self, name_servers: &[IpAddr]) -> Child {
-        let servers: String = name_servers.iter().map(|server| format!("{server}\n")).collect();
-        let _ = self.control.write_all(&[GO, servers.as_bytes()].concat());
+    /// Starts the command. If the process has already exited, the caller finds out by waiting on the returned child.
+    pub(crate) fn start(mut self) -> Child {
+        let _ = self.control.write_all(GO);
         self.child
     }
 

@@ -13,6 +13,7 @@ mod job;
 pub(crate) mod launch;
 pub(crate) mod lookup;
 mod report;
+pub(crate) mod resolv_conf;
 pub(crate) mod setup;
 mod signals;
 mod supervise;
@@ -158,11 +159,11 @@ impl Args {
                 // A command that runs as another user must not share root's session or terminal.
                 session: self.detach || user.is_some(),
                 terminal: if self.detach { self.tty } else { user.is_some() && terminal::current().is_some() },
-                dns: self.dns.clone(),
-                scratch: run_dir,
                 user,
                 directory: self.workdir.clone(),
             },
+            dns: self.dns.clone(),
+            run_dir,
             environment,
             open_input: self.interactive,
         })

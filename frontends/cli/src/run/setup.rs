@@ -3,25 +3,18 @@
 use super::job::{Setup, User};
 use super::{launch, lookup, signals, terminal};
 use crate::output;
-use rustix::fs::{Mode, OFlags, StatVfsMountFlags, open, statvfs};
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_change, unmount};
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::process::{Gid, Uid};
 use rustix::thread::UnshareFlags;
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
-use std::net::IpAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
-
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-
-/// Files in which systemd-resolved and NetworkManager list their upstream DNS servers.
-const UPSTREAM: [&str; 2] = ["/run/systemd/resolve/resolv.conf", "/run/NetworkManager/resolv.conf"];
 
 /// Runs the sandbox process. The arguments are the control socket's descriptor, the [`Setup`] as JSON and the command.
 pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -41,15 +34,10 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Err(reason) => output::one_line(reason),
     };
     let sent = control.write_all(format!("{message}\n").as_bytes());
-    let start = if prepared.is_ok() && sent.is_ok() { wait_for_start(&mut control) } else { None };
-    let Some(servers) = start else { return ExitCode::from(1) };
-    drop(control);
-    if let Some(text) = resolv_conf_contents(&servers).filter(|_| !servers.is_empty())
-        && let Err(error) = resolv_conf(&setup, &text)
-    {
-        output::print_error(&model::ErrorCode::IoError.annotate(&format!("failed to write {RESOLV_CONF}: {error}")));
+    if prepared.is_err() || sent.is_err() || !wait_for_start(&mut control) {
         return ExitCode::from(1);
     }
+    drop(control);
     let error = match become_user(&setup) {
         Ok(()) => lookup::failed(&program, &Command::new(&program).args(arguments).exec()),
         Err(error) => error,
@@ -60,13 +48,10 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     ExitCode::from(error.run_exit_code())
 }
 
-/// Waits for the start message and returns its DNS servers. Returns `None` if the parent closes the socket without
-/// sending it.
-fn wait_for_start(control: &mut UnixStream) -> Option<Vec<IpAddr>> {
+/// Waits for the start message. Returns `false` if the parent closes the socket without sending it.
+fn wait_for_start(control: &mut UnixStream) -> bool {
     let mut message = Vec::new();
-    control.read_to_end(&mut message).ok()?;
-    let servers = std::str::from_utf8(message.strip_prefix(launch::GO)?).ok()?;
-    servers.lines().map(|server| server.parse().ok()).collect()
+    control.read_to_end(&mut message).is_ok() && message == launch::GO
 }
 
 /// Creates and configures the network and mount namespaces.
@@ -95,11 +80,7 @@ fn prepare(setup: &Setup) -> Result<(), String> {
     mount_sysfs();
     // Allow unprivileged ping, as Docker does. This is best effort because /proc/sys may be read-only.
     let _ = std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647");
-    loopback_up().map_err(|error| format!("failed to bring up the loopback interface: {error}"))?;
-    if let Some(text) = resolv_conf_contents(&setup.dns) {
-        resolv_conf(setup, &text).map_err(|error| format!("failed to write {RESOLV_CONF}: {error}"))?;
-    }
-    Ok(())
+    loopback_up().map_err(|error| format!("failed to bring up the loopback interface: {error}"))
 }
 
 /// Mounts a new sysfs so that `/sys/class/net` shows the sandbox's interfaces. Some containers forbid this; the only
@@ -125,60 +106,6 @@ fn loopback_up() -> io::Result<()> {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
-}
-
-/// Returns the contents of the sandbox's resolv.conf, or `None` to use the host's file.
-///
-/// A stub resolver on the host's loopback interface, such as 127.0.0.53, is unreachable from the sandbox, so its
-/// upstream servers are used instead.
-fn resolv_conf_contents(requested: &[IpAddr]) -> Option<String> {
-    let host_config = std::fs::read_to_string(RESOLV_CONF).ok();
-    if !requested.is_empty() {
-        let servers: String = requested.iter().map(|server| format!("nameserver {server}\n")).collect();
-        return Some(servers + &search_domains(&host_config.unwrap_or_default()));
-    }
-    let host_config = host_config.filter(|text| !has_non_loopback_server(text))?;
-    let upstream_configs = UPSTREAM.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    upstream_configs.into_iter().find(|text| host_config != *text && has_non_loopback_server(text))
-}
-
-/// Returns resolv.conf lines that preserve the host's search domains, taken from the last `search` or `domain` line.
-///
-/// `ndots:0` makes the resolver try the bare name first (resolv.conf(5)), so `web` resolves to the container rather
-/// than to a machine in the host's domain.
-fn search_domains(resolv_conf: &str) -> String {
-    let list = |line: &str| {
-        let (word, domains) = line.trim().split_once(char::is_whitespace)?;
-        ["search", "domain"].contains(&word).then(|| domains.trim().to_owned())
-    };
-    match resolv_conf.lines().filter_map(list).next_back().filter(|domains| domains != ".") {
-        Some(domains) => format!("search {domains}\noptions ndots:0\n"),
-        None => String::new(),
-    }
-}
-
-/// Returns whether `resolv_conf` lists a DNS server with a non-loopback address.
-fn has_non_loopback_server(resolv_conf: &str) -> bool {
-    let servers =
-        resolv_conf.lines().filter_map(|line| line.trim().strip_prefix("nameserver")?.split_whitespace().next());
-    servers.filter_map(|server| server.parse::<IpAddr>().ok()).any(|server| !server.is_loopback())
-}
-
-/// Bind-mounts a temporary file containing `text` over `/etc/resolv.conf`, then unlinks the temporary file.
-fn resolv_conf(setup: &Setup, text: &str) -> io::Result<()> {
-    let path = setup.scratch.join(format!("resolv.{}", std::process::id()));
-    std::fs::write(&path, text)?;
-    // Make the file readable by the command's user, regardless of the umask.
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))?;
-    // Remove any previous bind mount first, because the kernel cannot mount over a deleted file. The call fails
-    // harmlessly if there is none.
-    let _ = unmount(RESOLV_CONF, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
-    // Mount over a symlink itself, not its target. systemd-resolved replaces the target when the host's DNS servers
-    // change, which would detach the mount (rename(2)).
-    let target = open(RESOLV_CONF, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty());
-    let mounted = target.and_then(|target| mount_bind(&path, format!("/proc/self/fd/{}", target.as_raw_fd())));
-    std::fs::remove_file(&path)?;
-    Ok(mounted?)
 }
 
 /// Marks all descriptors other than the standard streams close-on-exec, so that they do not leak into the command.

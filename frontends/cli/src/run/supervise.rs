@@ -3,6 +3,7 @@
 use super::job::Job;
 use super::launch::{self, Streams};
 use super::report;
+use super::resolv_conf::ResolvFile;
 use super::signals::Signals;
 use super::terminal::{self, Terminal};
 use crate::error::Error;
@@ -57,11 +58,16 @@ pub(crate) fn supervise(
         }
     };
     drop(daemon);
-    attached(&sandbox);
-    // One network's DNS servers are enough, because they resolve names on all of the client's networks.
-    let dns_endpoint = sandbox.endpoints.iter().find(|endpoint| !endpoint.name_servers.is_empty());
-    let name_servers = dns_endpoint.filter(|_| job.setup.dns.is_empty()).map(|endpoint| endpoint.name_servers.clone());
-    let code = wait(waiting.start(&name_servers.unwrap_or_default()), &signals, terminal.as_mut(), job.setup.session);
+    let code = match ResolvFile::install(job, &sandbox) {
+        Ok(_resolv_conf) => {
+            attached(&sandbox);
+            wait(waiting.start(), &signals, terminal.as_mut(), job.setup.session)
+        }
+        Err(error) => {
+            waiting.abandon();
+            Err(failed("write /etc/resolv.conf")(error))
+        }
+    };
     // Restore the terminal settings before reporting the exit.
     drop(terminal);
     // Hold the namespace open during the report so that the daemon can detach its endpoints cleanly.

@@ -334,7 +334,10 @@ impl Kernel for Rtnl {
         let other = std::io::Error::other::<Error>;
         let namespace = place.namespace().map(|there| self.context.sandbox(there)).transpose().map_err(other)?;
         let _guard = namespace.as_ref().unwrap_or(&self.context.host).enter().map_err(other)?;
-        Ok((UdpSocket::bind(at)?, TcpListener::bind(at)?))
+        let udp = UdpSocket::bind(at)?;
+        // The default buffer holds about 250 queries. In a user namespace, the call fails and the default remains.
+        let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, 1 << 20);
+        Ok((udp, TcpListener::bind(at)?))
     }
 
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {

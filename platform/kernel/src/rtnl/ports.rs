@@ -28,10 +28,11 @@ const IFLA_INET6_CONF: u16 = 2;
 /// Set if the last router advertisement had the Managed flag (net/if_inet6.h).
 const IF_RA_MANAGED: u32 = 0x40;
 
-/// The bridge sysctls to report, as (family, index in the family's IFLA_AF_SPEC array, name). The indexes are
+/// The sysctls to report, as (family, index in the family's IFLA_AF_SPEC array, name). The indexes are
 /// IPV4_DEVCONF_* minus 1 (linux/ip.h) and DEVCONF_* (linux/ipv6.h).
-const SETTINGS: [(SysctlFamily, usize, &str); 6] = [
+const SETTINGS: [(SysctlFamily, usize, &str); 7] = [
     (SysctlFamily::Ipv4, 3, "accept_redirects"),
+    (SysctlFamily::Ipv4, 7, "rp_filter"),
     (SysctlFamily::Ipv4, 25, "route_localnet"),
     (SysctlFamily::Ipv6, 3, "accept_ra"),
     (SysctlFamily::Ipv6, 4, "accept_redirects"),

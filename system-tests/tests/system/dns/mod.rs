@@ -1,8 +1,12 @@
 //! Tests of the DNS server (`trunkline dns`) with real resolvers in containers and on hosts.
 
+mod attacks;
+mod fixture;
+mod resolv_conf;
+mod upstreams;
+
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::host::{TestHost, lan};
-use std::net::UdpSocket;
 use std::process::{Child, Stdio};
 use testkit::{DnsServer, Host, Output, TestDaemon, until};
 
@@ -55,7 +59,8 @@ fn names_resolve_within_attached_networks() {
         ("web", "-x 192.168.1.20", "web.lan.internal."),
         ("web", "-t AAAA web", "NOERROR"),
         ("web", "nobody.internal", "NXDOMAIN"),
-        ("web", "db.back.internal", "NXDOMAIN"),
+        ("web", "db.back.internal", "SERVFAIL"),
+        ("web", "db.missing.internal", "SERVFAIL"),
         // A container on both networks resolves names from both.
         ("both", "db", "10.9.0.30"),
         ("both", "web", "192.168.1.20"),
@@ -110,7 +115,7 @@ fn names_resolve_on_ipv6_only_lan() {
         // Simulate an autoconfigured address that the kernel prefers as the source for DNS queries.
         fixture.ok("exec ask ip address add fd53::99/64 dev eth0 nodad");
         assert!(fixture.ok("exec ask ip route get fd53:6e61:6d65::53").contains("src fd53::99"));
-        assert_eq!(dig(&fixture.daemon, "ask", "-t AAAA web.lan"), address);
+        until!(dig(&fixture.daemon, "ask", "-t AAAA web.lan") == address);
         fixture.check();
     }
 }
@@ -160,12 +165,19 @@ fn listen_addresses_serve_only_container_names() {
     let listen = ["--dns-listen", "192.168.1.10,127.0.0.1:5300"];
     let fixture = TestHost { daemon: TestDaemon::start_with(&host, &listen).unwrap(), host: &host };
     let _server = DnsServer::start(&fixture.daemon, &["--domain", "lab.example"]).unwrap();
-    fixture.create("-o parent=eth0 --subnet 192.168.1.0/24 --ip-range 192.168.1.32/27 lan");
+    fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 --ip-range 192.168.1.32/27 lan");
+    fixture.create("-o parent=eth0 -o dns=true --internal --subnet 10.8.0.0/24 vault");
+    fixture.ok("network create -o parent=eth0 --subnet 10.9.0.0/24 plain");
+    fixture.ok("run -d --net vault --net plain --ip 10.8.0.40 --name db sleep 3600");
     fixture.ok("run -d --net lan --ip 192.168.1.40 --name web sleep 3600");
     let query = |from: &Host, args: &str| parse_answer(&from.output("dig", args.split(' ')).unwrap());
     until!(query(&other, "+time=1 +tries=1 @192.168.1.10 web.lan.lab.example") == "192.168.1.40");
     assert_eq!(query(&other, "+tcp @192.168.1.10 -x 192.168.1.40"), "web.lan.lab.example.");
     assert_eq!(query(&other, "@192.168.1.10 example.com"), "REFUSED");
+    // Internal networks and networks without DNS look like missing ones.
+    for question in ["db.vault.lab.example", "db.plain.lab.example", "db.missing.lab.example", "-x 10.8.0.40"] {
+        assert_eq!(query(&other, &format!("@192.168.1.10 {question}")), "REFUSED", "{question}");
+    }
     assert_eq!(query(&host, "-p 5300 @127.0.0.1 web.lab.example"), "192.168.1.40");
     // Configure dnsmasq to forward the domain to Trunkline.
     let own = ["--listen-address=127.0.0.1", "--bind-interfaces", "--port=5301", "--user=root", "--pid-file="];
@@ -173,35 +185,4 @@ fn listen_addresses_serve_only_container_names() {
     let arguments = [&own[..], &rest, &["--server=/lab.example/127.0.0.1#5300"]].concat();
     let _dnsmasq = ChildGuard::start(&host, "dnsmasq", &arguments);
     until!(query(&host, "+time=1 +tries=1 -p 5301 @127.0.0.1 web.lan.lab.example") == "192.168.1.40");
-}
-
-/// Returns the number of file descriptors that the server has open.
-fn descriptors(server: &DnsServer<'_>) -> usize {
-    std::fs::read_dir(format!("/proc/{}/fd", server.pid().unwrap())).unwrap().count()
-}
-
-/// One container floods the DNS server with queries that the upstream server never answers.
-#[test]
-fn query_flood_does_not_starve_other_containers() {
-    let (_switch, host, _other) = lan();
-    let fixture = TestHost::start(&host);
-    let silent = host.enter(|| UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
-    let upstream = silent.local_addr().unwrap().to_string();
-    let server = DnsServer::start(&fixture.daemon, &["--server", &upstream]).unwrap();
-    fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
-    for name in ["a", "b"] {
-        fixture.ok(&format!("run -d --net lan --name {name} sleep 3600"));
-    }
-    until!(dig(&fixture.daemon, "b", "a.internal") != "no answer");
-    let idle = descriptors(&server);
-    let args = "for n in $(seq 1000); do echo nobody$n.example; done | xargs -P 50 -n 20 dig +tries=1 +time=1";
-    let mut flood = fixture.daemon.cli_command(["exec", "a", "sh", "-c", args]);
-    flood.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let _flood = ChildGuard(host.spawn(flood).unwrap());
-    until!(descriptors(&server) > idle + 10);
-    for _ in 0..20 {
-        assert_eq!(dig(&fixture.daemon, "b", "nobody.internal"), "NXDOMAIN");
-        assert!(descriptors(&server) <= idle + 40, "one container's queries use too many descriptors");
-    }
-    assert_eq!(dig(&fixture.daemon, "b", "+time=9 else.example"), "SERVFAIL");
 }

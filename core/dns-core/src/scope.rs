@@ -1,0 +1,171 @@
+//! The rules for which names each client can resolve, and whose queries are forwarded.
+
+use crate::{Domain, Table, reverse};
+use model::Resolver;
+use model::dns::DnsEndpoint;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// The client that sent a DNS query.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Client<'a> {
+    /// The host or a device on its LAN. Its queries are never forwarded.
+    External,
+    /// An endpoint on a Trunkline network.
+    Endpoint {
+        /// Name of the network on which the query arrived.
+        network: &'a str,
+        /// Source address of the query.
+        address: IpAddr,
+        /// Whether the network is internal (has no egress).
+        internal: bool,
+    },
+}
+
+/// The result of looking up a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    /// The name has these addresses.
+    Addresses(Vec<IpAddr>),
+    /// The name is an alias of this other name, which has these addresses.
+    Alias(String, Vec<IpAddr>),
+    /// A reverse lookup found these names.
+    Names(Vec<String>),
+    /// No server has the name.
+    NxDomain,
+    /// A container could have the name, but none does. The site's own DNS servers may have it.
+    Unused {
+        /// Whether containers have names below it, in which case NXDOMAIN would be wrong (RFC 8020).
+        has_subdomains: bool,
+    },
+    /// The name has nothing to do with containers.
+    Foreign,
+}
+
+/// Whether a client's queries may be forwarded upstream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Forwarding {
+    Allowed,
+    /// Only once a TCP handshake has proved that the client owns its source address.
+    OverTcp,
+    Denied,
+}
+
+/// The part of a [`Table`] that one client can see.
+pub(crate) struct Scope<'a> {
+    table: &'a Table,
+    client: Client<'a>,
+    /// The endpoints of the client's sandbox, starting with the one that sent the query. Empty if it is unknown.
+    own: Vec<&'a DnsEndpoint>,
+}
+
+impl<'a> Scope<'a> {
+    pub(crate) fn new(table: &'a Table, client: Client<'a>) -> Self {
+        let sender = match client {
+            Client::Endpoint { network, address, .. } => table.sender(network, address),
+            Client::External => None,
+        };
+        Self { table, client, own: sender.into_iter().flat_map(|sender| table.siblings(sender)).collect() }
+    }
+
+    /// Decides whether to forward. A container that is only on internal networks could exfiltrate data through DNS,
+    /// so it must not be able to pose as a peer that also has egress.
+    pub(crate) fn forwarding(&self) -> Forwarding {
+        let is_verified = |sender: &&DnsEndpoint| sender.local.as_ref().is_some_and(|local| local.verified);
+        match self.client {
+            // An open resolver could be abused to attack third parties.
+            Client::External => Forwarding::Denied,
+            Client::Endpoint { internal: false, .. } => Forwarding::Allowed,
+            _ if self.own.iter().all(|endpoint| endpoint.internal) => Forwarding::Denied,
+            _ if self.own.first().is_some_and(is_verified) => Forwarding::Allowed,
+            _ => Forwarding::OverTcp,
+        }
+    }
+
+    /// Looks up `name`, which must be lowercase and have no trailing dot.
+    pub(crate) fn find(&self, name: &str, domain: &Domain) -> Lookup {
+        let short = name.strip_suffix(Resolver::SEARCH_DOMAIN).and_then(|short| short.strip_suffix('.'));
+        let Some(short) = short else { return self.find_absolute(name, domain) };
+        match self.find_absolute(short, domain) {
+            // With a CNAME record, a query for the container's missing IP family still gets a nonempty answer. Without
+            // one, glibc would go on to the next search domain (`__res_context_search` in resolv/res_query.c).
+            Lookup::Addresses(addresses) => Lookup::Alias(short.to_owned(), addresses),
+            _ => Lookup::NxDomain,
+        }
+    }
+
+    fn find_absolute(&self, name: &str, domain: &Domain) -> Lookup {
+        if let Some(address) = reverse::address(name) {
+            // Prefer the first alias, because container runtimes name their endpoints with opaque IDs.
+            let name = |e: &DnsEndpoint| format!("{}.{}.{domain}", e.aliases.first().unwrap_or(&e.name), e.network);
+            let names: Vec<String> = self.table.with_address(address).filter(|e| self.sees(e)).map(name).collect();
+            return if names.is_empty() { Lookup::Foreign } else { Lookup::Names(names) };
+        }
+        let Some(inner) = domain.strip(name) else {
+            let qualified = self.split(name).and_then(|(own, network)| self.addresses(own, Some(network), false));
+            return qualified.or_else(|| self.addresses(name, None, false)).unwrap_or(Lookup::Foreign);
+        };
+        let unused = Lookup::Unused { has_subdomains: inner.is_empty() || self.sees_network(inner) };
+        match self.split(inner) {
+            // `NAME.NETWORK.DOMAIN` matches only members of that network, whatever other containers are called.
+            Some((own, network)) => self.addresses(own, Some(network), true).unwrap_or(unused),
+            None if !inner.contains('.') || self.sees_network(inner) => {
+                self.addresses(inner, None, false).unwrap_or(unused)
+            }
+            // Other services may share the domain. For example, Google Cloud uses metadata.google.internal.
+            None => self.addresses(name, None, false).unwrap_or(Lookup::Foreign),
+        }
+    }
+
+    /// Returns whether `name` is the full name of any container, including those that the client cannot see.
+    pub(crate) fn is_taken(&self, name: &str, domain: &Domain) -> bool {
+        let exists = |(own, network)| self.table.with_name(own).any(|e| e.network.eq_ignore_ascii_case(network));
+        domain.strip(name).is_some_and(|inner| splits(inner).any(exists))
+    }
+
+    /// Splits `NAME.NETWORK` at the longest suffix that is a visible network. Both parts may contain dots.
+    fn split<'n>(&self, name: &'n str) -> Option<(&'n str, &'n str)> {
+        splits(name).find(|(_, network)| self.sees_network(network))
+    }
+
+    /// Returns the addresses of the visible endpoints called `name`, optionally only on `network`. Restricted names
+    /// match only if the query was `fully_qualified`.
+    fn addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
+        let matches = |endpoint: &&DnsEndpoint| {
+            self.sees(endpoint)
+                && network.is_none_or(|network| endpoint.network.eq_ignore_ascii_case(network))
+                && (fully_qualified || !endpoint.restricted.iter().any(|other| other.eq_ignore_ascii_case(name)))
+        };
+        let found: BTreeSet<IpAddr> =
+            self.table.with_name(name).filter(matches).flat_map(|e| e.addresses.iter().copied()).collect();
+        (!found.is_empty()).then(|| Lookup::Addresses(found.into_iter().collect()))
+    }
+
+    fn sees(&self, endpoint: &DnsEndpoint) -> bool {
+        match self.client {
+            Client::External => !endpoint.hidden,
+            Client::Endpoint { .. } => self.attached_networks().any(|network| network == endpoint.network),
+        }
+    }
+
+    /// Returns whether the client can see a network. All other networks must be indistinguishable from missing ones.
+    fn sees_network(&self, lowercase: &str) -> bool {
+        match self.client {
+            Client::External => self.table.any_on(lowercase).is_some_and(|endpoint| self.sees(endpoint)),
+            Client::Endpoint { .. } => self.attached_networks().any(|name| name.eq_ignore_ascii_case(lowercase)),
+        }
+    }
+
+    fn attached_networks(&self) -> impl Iterator<Item = &str> {
+        let arrival = match self.client {
+            Client::Endpoint { network, .. } => Some(network),
+            Client::External => None,
+        };
+        arrival.into_iter().chain(self.own.iter().map(|endpoint| endpoint.network.as_str()))
+    }
+}
+
+/// Returns every way to split `name` into two parts at a dot, from left to right.
+fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
+    name.match_indices('.').map(|(at, _)| (&name[..at], &name[at + 1..]))
+}

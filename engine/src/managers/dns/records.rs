@@ -1,0 +1,61 @@
+//! Converts endpoints to the records that the DNS server uses.
+
+use crate::managers::dns::resolver::lease_settings;
+use crate::managers::dns::{DnsManager, is_internal};
+use crate::netns::netns_of;
+use crate::registry::Registry;
+use kernel::Netns;
+use model::dns::{DnsEndpoint, LocalDnsEndpoint};
+use model::{Endpoint, Name, Runtime};
+use std::net::IpAddr;
+
+/// The IPv6 addresses that were last observed on an endpoint's interface.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ObservedAddresses {
+    /// The addresses from router advertisements, which get AAAA records.
+    pub(super) autoconfigured: Vec<IpAddr>,
+    /// All other addresses, including any that the container added itself.
+    pub(super) others: Vec<IpAddr>,
+}
+
+/// Returns the record of an endpoint, or `None` if its network is unknown.
+pub(super) fn dns_endpoint(
+    manager: &DnsManager,
+    registry: &Registry,
+    endpoint: &Endpoint,
+    observed: ObservedAddresses,
+) -> Option<DnsEndpoint> {
+    let network = registry.networks.get(&endpoint.network)?;
+    let is_local = registry.endpoints.contains_key(&endpoint.id);
+    let is_in_sandbox = is_local && netns_of(&endpoint.attachment) != Netns::Host;
+    let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
+    let leased = manager.leases.address6_of(&endpoint.id).map(IpAddr::V6);
+    let local = || LocalDnsEndpoint {
+        sources: observed.others,
+        verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
+        isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
+        lease: manager.leases.lease_of(&endpoint.id).as_ref().map(lease_settings).unwrap_or_default(),
+    };
+    Some(DnsEndpoint {
+        id: endpoint.id.clone(),
+        name: endpoint.name.to_string(),
+        aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
+        network: network.name.to_string(),
+        addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
+        internal: is_internal(network),
+        sandbox: is_in_sandbox.then(|| endpoint.attachment.namespace.clone()),
+        restricted: restricted_names(endpoint),
+        hidden: is_internal(network) || !network.settings.names,
+        local: is_local.then(local),
+    })
+}
+
+/// Returns the dotted names that were not chosen as DNS names by someone who controls the host: pod names, which any
+/// tenant can choose, and hostnames. They could otherwise shadow public names.
+fn restricted_names(endpoint: &Endpoint) -> Vec<String> {
+    let container = &endpoint.container;
+    let is_pod = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni);
+    let pod_names = [Some(&endpoint.name), container.name.as_ref()].into_iter().flatten().filter(|_| is_pod);
+    let hostname = container.hostname.iter().filter(|hostname| container.name.as_ref() != Some(hostname));
+    pod_names.chain(hostname).map(Name::to_string).filter(|name| name.contains('.')).collect()
+}

@@ -1,0 +1,144 @@
+//! Sends one query to one upstream server. The caller limits how long that may take.
+
+use crate::relay::Relay;
+use dns_core::{Outcome, is_response_to, outcome};
+use rustix::net::{RecvFlags, recv};
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::timeout;
+
+/// Maximum size of a DNS message (RFC 1035 section 4.2.2).
+const MAX_MESSAGE_BYTES: usize = 65_535;
+
+/// Interval for resending an unanswered UDP query.
+const RESEND_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time after which a query over TCP is also sent over UDP, because some servers and firewalls do not allow TCP.
+const TCP_HEAD_START: Duration = Duration::from_millis(300);
+
+/// An upstream server and the ways to reach it.
+#[derive(Debug, Clone)]
+pub(crate) struct Target {
+    pub(crate) address: SocketAddr,
+    /// Whether to prefer TCP.
+    pub(crate) tcp: bool,
+    /// A second path, for a server in a local container.
+    pub(crate) relay: Option<Arc<Relay>>,
+}
+
+impl Target {
+    /// Sends `query` and returns the response, with the query's ID.
+    pub(crate) async fn query(&self, query: &[u8]) -> io::Result<Vec<u8>> {
+        let mut response = if self.tcp { self.prefer_tcp(query).await } else { self.over_udp(query).await }?;
+        response.iter_mut().zip(query).take(2).for_each(|(to, from)| *to = *from);
+        Ok(response)
+    }
+
+    async fn prefer_tcp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
+        let mut over_tcp = pin!(query_tcp(self.address, query));
+        let complete_over_udp = async {
+            let response = self.over_udp(query).await?;
+            if outcome(&response) == Outcome::Truncated { Err(ErrorKind::InvalidData.into()) } else { Ok(response) }
+        };
+        match timeout(TCP_HEAD_START, &mut over_tcp).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) => complete_over_udp.await,
+            Err(_) => first_success(over_tcp, complete_over_udp).await,
+        }
+    }
+
+    async fn over_udp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
+        let direct = query_udp(self.address, query);
+        match &self.relay {
+            // The host may have its own path, such as a manually created macvlan interface.
+            Some(relay) => first_success(direct, query_relay(relay, self.address, query)).await,
+            None => direct.await,
+        }
+    }
+}
+
+/// Runs two attempts concurrently. Returns the first success, or the last error.
+async fn first_success<T>(
+    a: impl Future<Output = io::Result<T>>,
+    b: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let (mut a, mut b) = (pin!(a), pin!(b));
+    tokio::select! {
+        result = &mut a => if result.is_ok() { result } else { b.await },
+        result = &mut b => if result.is_ok() { result } else { a.await },
+    }
+}
+
+/// Copies `query` with a random ID, so that an attacker must guess both ID and port to spoof a response (RFC 5452).
+fn with_random_id(query: &[u8]) -> io::Result<Vec<u8>> {
+    let number = getrandom::u32().map_err(io::Error::other)?;
+    let mut query = query.to_vec();
+    query.iter_mut().zip(number.to_be_bytes()).take(2).for_each(|(to, from)| *to = from);
+    Ok(query)
+}
+
+async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let local = if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
+    let socket = UdpSocket::bind::<SocketAddr>(local).await?;
+    socket.connect(server).await?;
+    let request = with_random_id(query)?;
+    loop {
+        socket.send(&request).await?;
+        if let Ok(result) = timeout(RESEND_INTERVAL, receive_response(&socket, &request)).await {
+            return result;
+        }
+    }
+}
+
+async fn receive_response(socket: &UdpSocket, request: &[u8]) -> io::Result<Vec<u8>> {
+    // The buffer exists only during the call, because thousands of queries may be waiting.
+    let read = || {
+        let mut buffer = [0; MAX_MESSAGE_BYTES];
+        let (length, _) = recv(socket, &mut buffer[..], RecvFlags::empty())?;
+        Ok(buffer[..length].to_vec())
+    };
+    loop {
+        let response = socket.async_io(Interest::READABLE | Interest::ERROR, read).await?;
+        if is_response_to(&response, request) {
+            return Ok(response);
+        }
+    }
+}
+
+async fn query_relay(relay: &Relay, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    loop {
+        match relay.query(server, &with_random_id(query)?).await {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            result => return result,
+        }
+    }
+}
+
+async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(server).await?;
+    let request = with_random_id(query)?;
+    send(&mut stream, &request).await?;
+    let response = receive(&mut stream).await?;
+    match is_response_to(&response, &request) {
+        true => Ok(response),
+        false => Err(io::Error::new(ErrorKind::InvalidData, "DNS response does not match the query")),
+    }
+}
+
+/// Sends a length-prefixed DNS message in a single write (RFC 1035 section 4.2.2).
+pub(crate) async fn send(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes(), message].concat()).await
+}
+
+/// Receives a length-prefixed DNS message.
+pub(crate) async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}

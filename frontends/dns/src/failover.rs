@@ -1,0 +1,129 @@
+//! Queries upstream servers in order, so that a container gets the response that the host's resolver would get.
+//!
+//! The host waits for each server until its timeout expires. The container uses the same timeout for the whole query,
+//! so the next server must be asked earlier. The earlier queries stay open, and a later server's negative response is
+//! held back while an earlier server can still answer, because only that server may know a private name.
+
+use crate::exchange::Target;
+use crate::health::Health;
+use dns_core::{Outcome, outcome};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Time that a server gets to respond while it is considered down. It is still asked, so it recovers immediately.
+const DOWN_SERVER_DELAY: Duration = Duration::from_millis(100);
+
+/// Time by which a held response precedes the client's timeout.
+const CLIENT_MARGIN: Duration = Duration::from_millis(400);
+
+/// The servers to ask for one query, and how long to wait for them.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) targets: Vec<Target>,
+    /// The number of leading targets whose negative responses count. The others can only supply an answer.
+    pub(crate) trusted: usize,
+    /// The resolver's timeout for one attempt.
+    pub(crate) timeout: Duration,
+    /// Time after which a query to one server is abandoned.
+    pub(crate) max_wait: Duration,
+}
+
+/// The state of one forwarded query.
+struct Failover<'a> {
+    plan: &'a Plan,
+    health: &'a Arc<Health>,
+    query: Arc<[u8]>,
+    /// The open queries. Each returns the index of its target, and the response if there was one.
+    queries: JoinSet<(usize, Option<Vec<u8>>)>,
+    /// For each target that was asked and has not responded, the time until which it outranks later targets.
+    outranks_until: Vec<Option<Instant>>,
+    /// The time at which to ask the next target.
+    next_at: Instant,
+    /// The most preferred negative response so far, with the index of its target.
+    negative: Option<(usize, Vec<u8>)>,
+    /// The latest error response, such as REFUSED.
+    failure: Option<Vec<u8>>,
+}
+
+/// Forwards `query`. Returns `None` if no server responds.
+pub(crate) async fn forward(plan: &Plan, health: &Arc<Health>, query: Arc<[u8]>) -> Option<Vec<u8>> {
+    let (queries, outranks_until, next_at) = (JoinSet::new(), Vec::new(), Instant::now());
+    Failover { plan, health, query, queries, outranks_until, next_at, negative: None, failure: None }.run().await
+}
+
+impl Failover<'_> {
+    async fn run(mut self) -> Option<Vec<u8>> {
+        loop {
+            let now = Instant::now();
+            let wake_at = match &self.negative {
+                Some((index, _)) => match self.outranks_until[..*index].iter().flatten().max() {
+                    Some(until) if *until > now => Some(*until),
+                    _ => return self.negative.map(|(_, response)| response),
+                },
+                None if self.outranks_until.len() == self.plan.targets.len() => None,
+                None if self.next_at > now => Some(self.next_at),
+                None => {
+                    self.ask_next(now);
+                    continue;
+                }
+            };
+            tokio::select! {
+                Some(Ok((index, response))) = self.queries.join_next() => {
+                    if let Some(answer) = self.record(index, response) {
+                        return Some(answer);
+                    }
+                }
+                () = sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
+                else => return self.failure,
+            }
+        }
+    }
+
+    fn ask_next(&mut self, now: Instant) {
+        let (plan, index) = (self.plan, self.outranks_until.len());
+        if let Some(Some(_)) = self.outranks_until.last() {
+            self.health.probe(&plan.targets[index - 1], plan.timeout);
+        }
+        let target = plan.targets[index].clone();
+        // These delays let a third server answer within one timeout.
+        let (delay, priority) = match self.health.is_down(target.address) {
+            true => (DOWN_SERVER_DELAY, DOWN_SERVER_DELAY),
+            false if index == 0 => (plan.timeout / 2, plan.timeout.saturating_sub(CLIENT_MARGIN)),
+            false => (plan.timeout / 4, (plan.timeout / 2).saturating_sub(CLIENT_MARGIN)),
+        };
+        self.next_at = now + delay;
+        self.outranks_until.push(Some(now + priority));
+        let (query, max_wait) = (Arc::clone(&self.query), plan.max_wait);
+        self.queries.spawn(async move {
+            let result = timeout(max_wait, target.query(&query)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let log = |error: &_| tracing::debug!(server = %target.address, %error, "upstream DNS query failed");
+            (index, result.inspect_err(log).ok())
+        });
+    }
+
+    /// Records the result of a query. Returns the response if the client can have it immediately.
+    fn record(&mut self, index: usize, response: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        self.outranks_until[index] = None;
+        if index + 1 == self.outranks_until.len() {
+            self.next_at = Instant::now();
+        }
+        let target = &self.plan.targets[index];
+        let Some(response) = response else {
+            self.health.probe(target, self.plan.timeout);
+            return None;
+        };
+        self.health.record_response(target.address);
+        match outcome(&response) {
+            Outcome::Answer | Outcome::Truncated => return Some(response),
+            Outcome::Failure => self.failure = Some(response),
+            Outcome::NoData | Outcome::NxDomain => {
+                if index < self.plan.trusted && self.negative.as_ref().is_none_or(|(best, _)| index < *best) {
+                    self.negative = Some((index, response));
+                }
+            }
+        }
+        None
+    }
+}

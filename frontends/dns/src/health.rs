@@ -1,0 +1,66 @@
+//! Tracks which upstream servers have stopped responding.
+//!
+//! An unanswered query proves nothing, because any container can ask for a name in a dead zone. A server counts as down
+//! only if it also ignores a probe, and only until its next response.
+
+use crate::exchange::Target;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The state of each server that has not responded since a query to it went unanswered.
+#[derive(Debug, Default)]
+pub(crate) struct Health(Mutex<HashMap<SocketAddr, Suspect>>);
+
+#[derive(Debug, Default)]
+struct Suspect {
+    is_down: bool,
+    is_probed: bool,
+}
+
+impl Health {
+    pub(crate) fn is_down(&self, server: SocketAddr) -> bool {
+        self.0.lock().get(&server).is_some_and(|suspect| suspect.is_down)
+    }
+
+    pub(crate) fn record_response(&self, server: SocketAddr) {
+        if self.0.lock().remove(&server).is_some_and(|suspect| suspect.is_down) {
+            tracing::info!(%server, "upstream DNS server is responding again");
+        }
+    }
+
+    /// Starts a probe, unless one is in progress. `patience` is the time that a working server may take to respond.
+    pub(crate) fn probe(self: &Arc<Self>, target: &Target, patience: Duration) {
+        if std::mem::replace(&mut self.0.lock().entry(target.address).or_default().is_probed, true) {
+            return;
+        }
+        let (health, target) = (Arc::clone(self), target.clone());
+        tokio::spawn(async move {
+            let query = dns_core::probe();
+            let mut response = pin!(target.query(&query));
+            let mut result = timeout(patience / 4, &mut response).await;
+            if !matches!(result, Ok(Ok(_))) {
+                health.mark_down(target.address);
+            }
+            // Keep waiting, so that a slow server is not considered down for long.
+            if result.is_err() {
+                result = timeout(patience, &mut response).await;
+            }
+            match result {
+                Ok(Ok(_)) => health.record_response(target.address),
+                _ => health.0.lock().get_mut(&target.address).into_iter().for_each(|s| s.is_probed = false),
+            }
+        });
+    }
+
+    /// Marks a server as down, unless it has responded to anything since the probe started.
+    fn mark_down(&self, server: SocketAddr) {
+        if self.0.lock().get_mut(&server).is_some_and(|suspect| !std::mem::replace(&mut suspect.is_down, true)) {
+            tracing::warn!(%server, "upstream DNS server is not responding");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Queries an upstream server that runs in a local macvlan or ipvlan container, such as Pi-hole.
+//!
+//! The host cannot reach such a container, but the network's listener can. This process cannot open more sockets in
+//! the listener's namespace, so the queries share its UDP socket and are told apart by their IDs.
+
+use dns_core::is_response_to;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::UdpSocket;
+use tokio::sync::oneshot;
+
+/// A server's address and a query ID.
+type Key = (SocketAddr, [u8; 2]);
+
+/// Sends queries through a listener's UDP socket.
+#[derive(Debug)]
+pub(crate) struct Relay {
+    socket: Arc<UdpSocket>,
+    pending: Mutex<HashMap<Key, Pending>>,
+}
+
+#[derive(Debug)]
+struct Pending {
+    query: Vec<u8>,
+    /// The channel for the response, until it has arrived.
+    waiter: Option<oneshot::Sender<Vec<u8>>>,
+}
+
+/// Removes a pending query on drop.
+struct Registration<'a>(&'a Relay, Key);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.pending.lock().remove(&self.1);
+    }
+}
+
+impl Relay {
+    pub(crate) fn new(socket: Arc<UdpSocket>) -> Self {
+        Self { socket, pending: Mutex::default() }
+    }
+
+    /// Sends `query` and waits for the response. Fails with `AlreadyExists` if the query's ID is in use.
+    pub(crate) async fn query(&self, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+        let key = (server, *query.first_chunk().ok_or(ErrorKind::InvalidInput)?);
+        let (waiter, response) = oneshot::channel();
+        match self.pending.lock().entry(key) {
+            Entry::Vacant(entry) => entry.insert(Pending { query: query.to_vec(), waiter: Some(waiter) }),
+            Entry::Occupied(_) => return Err(ErrorKind::AlreadyExists.into()),
+        };
+        let _registration = Registration(self, key);
+        self.socket.send_to(query, server).await?;
+        response.await.map_err(io::Error::other)
+    }
+
+    /// Passes a message that the listener received to the query that it answers. Returns whether there is one.
+    pub(crate) fn deliver(&self, from: SocketAddr, message: &[u8]) -> bool {
+        let mut all = self.pending.lock();
+        let pending = message.first_chunk().and_then(|id| all.get_mut(&(from, *id)));
+        let waiter = pending.filter(|pending| is_response_to(message, &pending.query)).and_then(|p| p.waiter.take());
+        waiter.is_some_and(|waiter| waiter.send(message.to_vec()).is_ok())
+    }
+}
