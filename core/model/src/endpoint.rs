@@ -59,6 +59,32 @@ pub struct EndpointRoute {
     /// Route metric. If omitted, the kernel's default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
+    /// Routing table and path limits.
+    #[serde(default, skip_serializing_if = "RouteSettings::is_default")]
+    pub settings: RouteSettings,
+}
+
+/// The less common settings of a route, as in ip-route(8).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RouteSettings {
+    /// Routing table ID. Defaults to the main table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<u32>,
+    /// Path MTU, in bytes. Defaults to the interface's MTU.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u16>,
+    /// TCP maximum segment size to advertise, in bytes. By default, it is derived from the MTU.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advmss: Option<u16>,
+}
+
+impl RouteSettings {
+    /// Returns whether no setting is present.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A route that an endpoint adds to its namespace without binding it to its own interface.

@@ -42,7 +42,9 @@ mod vni;
 pub use code::{ErrorCode, FindingCode, join_hint, split_hint};
 pub use container::Container;
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacvlanMode};
-pub use endpoint::{Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteTarget};
+pub use endpoint::{
+    Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,
+};
 pub use error::Error;
 pub use handoff::{Handoff, Stage};
 pub use host::Host;

@@ -43,11 +43,16 @@ impl MacAddr {
 
 impl FromStr for MacAddr {
     type Err = Error;
-    /// Parses six hexadecimal bytes separated by `:` or `-`. Rejects multicast and all-zero addresses.
+    /// Parses six hexadecimal bytes separated by `:` or `-`, or in pairs as in `0242.c0a8.0114`. Rejects multicast and
+    /// all-zero addresses.
     fn from_str(text: &str) -> Result<Self, Error> {
         let invalid = |reason| Error::Mac { text: text.to_owned(), reason };
         let mut bytes = [0; 6];
-        let mut parts = text.split([':', '-']);
+        let is_dotted = text.split('.').all(|group| group.len() == 4);
+        let mut parts = text.split(if is_dotted { &['.'][..] } else { &[':', '-'] }).flat_map(|part| {
+            let halves = part.split_at_checked(2).filter(|_| is_dotted);
+            halves.map_or([Some(part), None], |(high, low)| [Some(high), Some(low)]).into_iter().flatten()
+        });
         for byte in &mut bytes {
             let part = parts.next().ok_or_else(|| invalid("expected six bytes, such as 02:42:c0:a8:01:14"))?;
             let digits = part.len() == 2 && part.bytes().all(|b| b.is_ascii_hexdigit());

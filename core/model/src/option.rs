@@ -49,6 +49,24 @@ pub struct RuntimeOption {
     pub help: &'static str,
 }
 
+impl RuntimeOption {
+    fn misuse_error(&self) -> Error {
+        let Self { key, runtimes, .. } = self;
+        Error::Options(format!(
+            "option {key} applies only to networks created with {runtimes}; hint: see `trunkline network create \
+             --help` for the available options"
+        ))
+    }
+}
+
+/// Checks that the options of a new network include none that only a container runtime's plugin can apply.
+///
+/// # Errors
+/// Returns [`Error::Options`] for the first such option.
+pub fn reject_runtime_options(given: &BTreeMap<String, String>) -> Result<(), Error> {
+    RUNTIME_OPTIONS.iter().find(|option| given.contains_key(option.key)).map_or(Ok(()), |o| Err(o.misuse_error()))
+}
+
 const DNS: &str = "dns";
 const LEGACY_DNS: &str = "names";
 
@@ -103,16 +121,13 @@ pub fn normalize(
                 warnings.push(format!("ignoring unsupported Docker option {}", key.escape_debug()));
                 continue;
             }
-            if let Some(RuntimeOption { runtimes, .. }) = RUNTIME_OPTIONS.iter().find(|o| o.key == key) {
-                // Existing network records may contain this key, so it cannot be an error.
+            if let Some(option @ RuntimeOption { runtimes, .. }) = RUNTIME_OPTIONS.iter().find(|o| o.key == key) {
+                // Existing network records may contain this key, so only `reject_runtime_options` rejects it.
                 if key == "network" {
                     warnings.push(format!("ignoring option {key}, which applies only to {runtimes}"));
                     continue;
                 }
-                return Err(Error::Options(format!(
-                    "option {key} applies only to networks created with {runtimes}; hint: see `trunkline network \
-                     create --help` for the available options"
-                )));
+                return Err(option.misuse_error());
             }
             return Err(Error::UnknownOption {
                 option: key.clone(),

@@ -1,6 +1,8 @@
 //! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
-use crate::{AddressRange, Container, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts, Runtime};
+use crate::{
+    AddressRange, Container, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts, RouteSettings, Runtime,
+};
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
@@ -83,8 +85,11 @@ fn deserialize_routes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
         destination: IpNet,
         gateway: Option<IpAddr>,
         metric: Option<u32>,
+        #[serde(default)]
+        settings: RouteSettings,
     }
-    let route = |Given { destination, gateway, metric }| EndpointRoute { destination, gateway, metric };
+    let route =
+        |Given { destination, gateway, metric, settings }| EndpointRoute { destination, gateway, metric, settings };
     let given = Option::<Vec<Given>>::deserialize(deserializer)?;
     Ok(given.map(|routes| routes.into_iter().map(route).collect()))
 }

@@ -191,7 +191,8 @@ impl NetworkSpec {
         let dhcp = boolean("dhcp", get("dhcp"))?;
         Ok(Settings {
             driver,
-            mtu: number("mtu", get, 68..=65_535)?,
+            // Docker, Podman and CNI all use 0 for the default MTU.
+            mtu: if get("mtu") == Some("0") { None } else { number("mtu", get, 68..=65_535)? },
             mac,
             host_access,
             advertise,

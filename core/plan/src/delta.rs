@@ -109,7 +109,10 @@ fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
     add_addresses_and_up(plan, &missing, down, &mut ops);
     ops.extend(plan.neighbours.iter().filter(|n| !observed.neighbours.contains(n)).copied().map(Op::PutNeighbour));
     // Add routes last because the kernel rejects a next hop that is not yet reachable.
-    ops.extend(plan.routes.iter().filter(|r| !observed.routes.contains(r)).cloned().map(Op::AddRoute));
+    // Routes outside the main table are not observed, but a link that is down has none.
+    let is_missing =
+        |r: &&crate::Route| if r.settings.table.is_some() { !observed.info.up } else { !observed.routes.contains(r) };
+    ops.extend(plan.routes.iter().filter(is_missing).cloned().map(Op::AddRoute));
     ops
 }
 

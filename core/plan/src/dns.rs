@@ -78,7 +78,7 @@ fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route
     // Routed links do not use neighbor discovery, so they need no next hop.
     let has_neighbours = server.is_ipv6() && !network.settings.driver.is_routed();
     let via = has_neighbours.then(|| next_hop(network, &endpoint.host).into());
-    let route = Route { destination: server.into(), via, source: None, metric: None };
+    let route = Route { destination: server.into(), via, source: None, metric: None, settings: Default::default() };
     Some(Route { metric: metric(&route, endpoint), ..route })
 }
 
@@ -146,8 +146,9 @@ fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr
     };
     let set = |family, key: &str, value: &str| Sysctl { family, key: key.into(), value: value.into() };
     let source = Some(LAN_IPV4.into());
-    let mut routes: Vec<Route> =
-        known().map(|(to, _)| Route { destination: to.into(), via: None, source, metric: None }).collect();
+    let mut routes: Vec<Route> = known()
+        .map(|(to, _)| Route { destination: to.into(), via: None, source, metric: None, settings: Default::default() })
+        .collect();
     routes.sort();
     LinkPlan {
         neighbours: known().filter_map(|(address, mac)| Some(Neighbour { address, mac: mac? })).collect(),
@@ -165,7 +166,8 @@ fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr
 ///
 /// Permanent neighbor entries keep other devices from receiving the responses that are meant for an endpoint.
 fn with_ipv6(base: LinkPlan, endpoints: &[&Endpoint], next_hop: Ipv6Addr) -> LinkPlan {
-    let to_all = Route { destination: default_route(true), via: None, source: None, metric: None };
+    let to_all =
+        Route { destination: default_route(true), via: None, source: None, metric: None, settings: Default::default() };
     LinkPlan {
         sysctls: ipv6_sysctls(true, false),
         addresses: [base.addresses, vec![IpAddr::from(next_hop).into()]].concat(),

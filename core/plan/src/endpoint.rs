@@ -39,7 +39,8 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
 /// Returns whether to enable IPv6. It stays enabled on an interface without addresses, which the container configures.
 fn wants_ipv6(network: &Network, endpoint: &Endpoint) -> bool {
     let interface = &endpoint.ep_iface;
-    interface.addrv6.is_some() || interface.addr.is_none() || network.settings.accept_ra
+    let has_ipv6_route = endpoint.routes.iter().flatten().any(|route| route.destination.addr().is_ipv6());
+    interface.addrv6.is_some() || interface.addr.is_none() || network.settings.accept_ra || has_ipv6_route
 }
 
 /// Returns the IPv6 sysctls to write while the link is down. Autoconfiguration is enabled only with `accept_ra`.
@@ -70,7 +71,10 @@ fn add_next_hop_routes(mut routes: Vec<Route>, local: &[IpNet]) -> Vec<Route> {
         |r: &Route| r.via.is_none() && outside.iter().any(|o| o.via.is_some_and(|v| r.destination.contains(&v)));
     for (via, metric) in outside.iter().filter_map(|r| Some((r.via?, r.metric))) {
         if !routes.iter().any(|r| r.via.is_none() && r.destination.contains(&via)) {
-            routes.insert(0, Route { destination: via.into(), via: None, source: None, metric });
+            routes.insert(
+                0,
+                Route { destination: via.into(), via: None, source: None, metric, settings: Default::default() },
+            );
         }
     }
     // The stable sort preserves the requested order of the remaining routes.
@@ -80,7 +84,8 @@ fn add_next_hop_routes(mut routes: Vec<Route>, local: &[IpNet]) -> Vec<Route> {
 
 fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let addresses: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
-    let on_link = |destination| Route { destination, via: None, source: None, metric: None };
+    let on_link =
+        |destination| Route { destination, via: None, source: None, metric: None, settings: Default::default() };
     let default = |route: Route| Route { metric: metric(&route, endpoint), ..route };
     // Each family gets one set of routes, however many addresses it has.
     let has_family = |ipv6: &bool| addresses.iter().any(|a| a.addr().is_ipv6() == *ipv6);
@@ -108,6 +113,7 @@ fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
         via: Some(gateway),
         source: None,
         metric: None,
+        settings: Default::default(),
     };
     families.filter_map(|ipv6| gateway(network, &addresses, ipv6)).map(via).map(default).collect()
 }
@@ -128,7 +134,7 @@ fn custom_route(network: &Network, endpoint: &Endpoint, addresses: &[IpNet], req
     // An unspecified or local next hop also means on-link. The kernel accepts these only for IPv4.
     let is_remote = |via: &IpAddr| !via.is_unspecified() && !addresses.iter().any(|a| a.addr() == *via);
     let via = requested.gateway.or(default_via).filter(is_remote);
-    let route = Route { destination, via, source: None, metric: requested.metric };
+    let route = Route { destination, via, source: None, metric: requested.metric, settings: requested.settings };
     if destination.prefix_len() > 0 || route.metric.is_some() {
         return route;
     }
@@ -140,7 +146,15 @@ fn overlay_routes(network: &Network, addresses: &[IpNet], ipv6: bool) -> Vec<Rou
     let Some(via) = gateway(network, addresses, ipv6) else { return Vec::new() };
     let subnets = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6).map(|s| s.prefix);
     let others = subnets.filter(|prefix| !addresses.iter().any(|a| a.trunc() == *prefix));
-    others.map(|destination| Route { destination, via: Some(via), source: None, metric: None }).collect()
+    others
+        .map(|destination| Route {
+            destination,
+            via: Some(via),
+            source: None,
+            metric: None,
+            settings: Default::default(),
+        })
+        .collect()
 }
 
 /// Returns whether the endpoint's primary interface has a default route.

@@ -138,7 +138,7 @@ pub struct Link {
     pub alias: String,
 }
 
-/// A route through a link, in the main routing table.
+/// A route through a link.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Route {
     /// The destination prefix. `0.0.0.0/0` and `::/0` denote default routes.
@@ -152,6 +152,19 @@ pub struct Route {
     /// `None` selects the kernel default: 0 for IPv4 and 1024 for IPv6 (`IP6_RT_PRIO_USER` in net/ipv6/route.c).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
+    /// The routing table and path limits. Only routes in the main table are observed.
+    #[serde(default, skip_serializing_if = "model::RouteSettings::is_default")]
+    pub settings: model::RouteSettings,
+}
+
+impl Route {
+    /// Returns whether a sandbox can add this route in front of another one with the same destination and metric.
+    ///
+    /// The reference CNI plugins allow this, for example to send traffic for the container's own subnet through the
+    /// gateway. Default routes have distinct metrics instead, and IPv6 would merge the routes into a multipath route.
+    pub fn may_override(&self) -> bool {
+        self.destination.addr().is_ipv4() && self.destination.prefix_len() > 0 && self.via.is_some()
+    }
 }
 
 /// A per-link setting: `/proc/sys/net/<family>/conf/<link>/<key>`.

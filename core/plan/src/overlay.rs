@@ -270,7 +270,13 @@ pub fn gateway_neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour
 pub fn gateway_routes(endpoint: &Endpoint) -> impl Iterator<Item = Route> {
     endpoint.ep_iface.addresses().filter_map(|address| {
         let via = endpoint.egress.iter().find(|assigned| assigned.addr().is_ipv6() == address.addr().is_ipv6())?;
-        Some(Route { destination: IpNet::from(address.addr()), via: Some(via.addr()), source: None, metric: None })
+        Some(Route {
+            destination: IpNet::from(address.addr()),
+            via: Some(via.addr()),
+            source: None,
+            metric: None,
+            settings: Default::default(),
+        })
     })
 }
 
@@ -301,6 +307,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
             via: Some(gateway_address(&assigned.trunc())?.addr()),
             source: None,
             metric: None,
+            settings: Default::default(),
         };
         Some(Route { metric: metric(&route, endpoint), ..route })
     };

@@ -68,7 +68,13 @@ mod tests {
     }
 
     fn route(to: &str, via: &str) -> Route {
-        Route { destination: to.parse().unwrap(), via: Some(via.parse().unwrap()), source: None, metric: None }
+        Route {
+            destination: to.parse().unwrap(),
+            via: Some(via.parse().unwrap()),
+            source: None,
+            metric: None,
+            settings: Default::default(),
+        }
     }
 
     fn observed(addresses: &[&str], routes: Vec<Route>) -> ObservedLink {

@@ -151,5 +151,8 @@ fn route(route: &Route, link: &str) -> String {
     let via = route.via.map(|v| format!(" via {v}")).unwrap_or_default();
     let source = route.source.map(|s| format!(" src {s}")).unwrap_or_default();
     let metric = route.metric.map(|m| format!(" metric {m}")).unwrap_or_default();
-    format!("{destination}{via} dev {link}{source}{metric}")
+    let model::RouteSettings { table, mtu, advmss } = route.settings;
+    let settings = [("table", table), ("mtu", mtu.map(u32::from)), ("advmss", advmss.map(u32::from))];
+    let settings: String = settings.iter().filter_map(|(key, value)| Some(format!(" {key} {}", (*value)?))).collect();
+    format!("{destination}{via} dev {link}{source}{metric}{settings}")
 }

@@ -182,6 +182,7 @@ fn gateway_outside_subnet_gets_on_link_route() {
         destination: to.parse().unwrap(),
         gateway: via.map(|via| via.parse().unwrap()),
         metric: None,
+        settings: Default::default(),
     };
     endpoint.routes =
         Some(vec![requested("0.0.0.0/0", None), requested("192.0.2.1/32", None), requested("::/0", None)]);
@@ -208,6 +209,7 @@ fn custom_routes_replace_network_routes() {
         destination: destination.parse().unwrap(),
         gateway: gateway.map(|g| g.parse().unwrap()),
         metric,
+        settings: Default::default(),
     };
     let requested = vec![
         route("0.0.0.0/0", None, None),

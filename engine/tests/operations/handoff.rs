@@ -181,6 +181,7 @@ fn pool_reserves_gateway_and_auxiliary_addresses_in_use_on_lan() {
         via: via.parse().ok(),
         source: None,
         metric: None,
+        settings: Default::default(),
     };
     fixture.kernel().add_host_route("eth0", via("10.9.0.0/16", "192.168.1.7"));
     fixture.kernel().add_host_route("eth0", via("0.0.0.0/0", "192.168.1.254"));

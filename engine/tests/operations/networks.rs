@@ -209,7 +209,10 @@ fn gateway_and_host_address_are_detected_from_parent() {
     fixture.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
     let default: IpNet = "0.0.0.0/0".parse().unwrap();
     let via = Some("192.168.1.254".parse().unwrap());
-    fixture.kernel().add_host_route("eth0", plan::Route { destination: default, via, source: None, metric: None });
+    fixture.kernel().add_host_route(
+        "eth0",
+        plan::Route { destination: default, via, source: None, metric: None, settings: Default::default() },
+    );
     let warnings = fixture.create(&spec("macvlan", "n", NET, &parent("eth0"))).unwrap();
     assert_eq!(warnings, ["using gateway 192.168.1.254 from the default route on eth0"]);
     assert_eq!(fixture.engine.network("n").unwrap().subnets[0].subnet.gateway, via);
@@ -238,7 +241,13 @@ fn ipv6_gateway_defaults_to_link_local_router() {
     let fixture = TestEngine::new();
     fixture.kernel().add_host_address("eth0", "2001:db8:1::5/64".parse().unwrap());
     let via = Some("fe80::1".parse().unwrap());
-    let default = plan::Route { destination: "::/0".parse().unwrap(), via, source: None, metric: None };
+    let default = plan::Route {
+        destination: "::/0".parse().unwrap(),
+        via,
+        source: None,
+        metric: None,
+        settings: Default::default(),
+    };
     fixture.kernel().add_host_route("eth0", default);
     let gateway = |name: &str| fixture.engine.network(name).unwrap().subnets[0].subnet.gateway;
     let warnings = fixture.create(&spec("macvlan", "n", &["2001:db8:1::/64"], &parent("eth0"))).unwrap();
@@ -408,6 +417,7 @@ fn check_reports_unreachable_gateway() {
         via: Some("192.168.1.1".parse().unwrap()),
         source: None,
         metric: None,
+        settings: Default::default(),
     };
     fixture.kernel().add_host_route("eth0", default);
     for (name, subnet, gateway) in [

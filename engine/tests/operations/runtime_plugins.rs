@@ -147,6 +147,7 @@ fn per_endpoint_routes_are_installed() {
         destination: destination.parse().unwrap(),
         gateway: gateway.map(|g| g.parse().unwrap()),
         metric: None,
+        settings: Default::default(),
     };
     let routes = vec![route("10.99.0.0/16", None), route("10.98.0.0/16", Some("192.168.1.2"))];
     let view = fixture.connect("n", "c1", EndpointSpec { routes: Some(routes), ..EndpointSpec::default() }).unwrap();

@@ -86,6 +86,26 @@ pub struct Ipam {
     pub dns: Option<Dns>,
     /// Path of a resolv.conf file to read DNS settings from.
     pub resolv_conf: Option<PathBuf>,
+    /// The metric of the default route, in the format of the `dhcp` plugin.
+    pub priority: Option<u32>,
+    /// DHCP options to request from the server, in the format of the `dhcp` plugin.
+    pub request: Option<Vec<DhcpOption>>,
+    /// DHCP options to send to the server, in the format of the `dhcp` plugin.
+    pub provide: Option<Vec<DhcpOption>>,
+}
+
+/// An entry in `ipam.request` or `ipam.provide`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DhcpOption {
+    /// The option's name or number.
+    pub option: String,
+    /// The value to send.
+    pub value: String,
+    /// The key in `CNI_ARGS` whose value to send.
+    pub from_arg: String,
+    /// Whether to omit the options that are requested by default.
+    pub skip_default: bool,
 }
 
 /// An allocation range in host-local or whereabouts format.
@@ -118,14 +138,14 @@ pub struct RouteConfig {
     pub gw: Option<String>,
     /// The route metric.
     pub priority: Option<u32>,
-    /// The route MTU. Unsupported; nonzero values are rejected.
-    pub mtu: Option<Value>,
-    /// The advertised TCP MSS. Unsupported; nonzero values are rejected.
-    pub advmss: Option<Value>,
-    /// The routing table ID. Unsupported; nonzero values are rejected.
-    pub table: Option<Value>,
-    /// The route scope. Unsupported; nonzero values are rejected.
-    pub scope: Option<Value>,
+    /// The path MTU in bytes. Zero selects the default.
+    pub mtu: Option<u16>,
+    /// The advertised TCP MSS in bytes. Zero selects the default.
+    pub advmss: Option<u16>,
+    /// The routing table ID. Zero selects the main table.
+    pub table: Option<u32>,
+    /// The route scope: 0 (global) or 253 (link).
+    pub scope: Option<u8>,
 }
 
 /// An entry in `ipam.addresses`.

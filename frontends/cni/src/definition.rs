@@ -3,7 +3,7 @@
 
 use crate::Error;
 use crate::address::StaticAddress;
-use crate::config::{Config, Ipam, Range};
+use crate::config::{Config, DhcpOption, Ipam, Range};
 use crate::subnets::{add_subnets, range_sets};
 use model::NetworkSpec;
 use std::collections::BTreeMap;
@@ -93,7 +93,25 @@ fn reject_unsupported(config: &Config) -> Result<(), Error> {
         let hint = "use a parent interface in the host's network namespace";
         return Err(Error::Unsupported { key: "linkInContainer".into(), value: "true".into(), hint });
     }
-    Ok(())
+    config.ipam.as_ref().map_or(Ok(()), reject_custom_dhcp_options)
+}
+
+/// Accepts `ipam.provide` and `ipam.request` only if they describe what the DHCP client does anyway.
+fn reject_custom_dhcp_options(ipam: &Ipam) -> Result<(), Error> {
+    let unsupported = |key: &str, entry: &DhcpOption, hint| {
+        Err(Error::Unsupported { key: key.into(), value: entry.option.clone(), hint })
+    };
+    let sends_pod_name = |entry: &DhcpOption| {
+        ["host-name", "12"].contains(&&*entry.option) && entry.from_arg == "K8S_POD_NAME" && entry.value.is_empty()
+    };
+    if let Some(entry) = ipam.provide.iter().flatten().find(|entry| !sends_pod_name(entry)) {
+        return unsupported("ipam.provide", entry, "remove the entry; only the pod's name is sent, as host-name");
+    }
+    // Requesting more options is harmless, because the dhcp plugin applies only the ones that Trunkline requests.
+    match ipam.request.iter().flatten().find(|entry| entry.skip_default) {
+        Some(entry) => unsupported("ipam.request.skipDefault", entry, "to ignore the lease's routes, set ipam.routes"),
+        None => Ok(()),
+    }
 }
 
 /// Rejects settings for an existing network, because ignoring them would mislead the user.

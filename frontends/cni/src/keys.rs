@@ -89,10 +89,15 @@ const IPAM: &Keys = &Keys {
         ("range_end", ANY),
         ("exclude", ANY),
         ("ipRanges", RANGE),
+        ("priority", ANY),
+        ("request", DHCP_OPTION),
+        ("provide", DHCP_OPTION),
     ],
     ignored: &[
         "name",
         "dataDir",
+        // The socket of the dhcp plugin's daemon, which Trunkline's daemon replaces.
+        "daemonSocketPath",
         // Storage and coordination settings of whereabouts, which the daemon's IPAM replaces.
         "configuration_path",
         "datastore",
@@ -149,6 +154,12 @@ const ROUTE: &Keys = &Keys {
 
 const ADDRESS: &Keys =
     &Keys { known: &[("address", ANY), ("gateway", ANY)], ignored: &["version"], allow_unknown: false };
+
+const DHCP_OPTION: &Keys = &Keys {
+    known: &[("option", ANY), ("value", ANY), ("fromArg", ANY), ("skipDefault", ANY)],
+    ignored: &[],
+    allow_unknown: false,
+};
 
 const DNS: &Keys = &Keys {
     known: &[("nameservers", ANY), ("domain", ANY), ("search", ANY), ("options", ANY)],

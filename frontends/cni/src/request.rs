@@ -8,8 +8,12 @@ use crate::subnets::range_sets;
 use crate::{Environment, Error};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
-use model::{Container, EndpointRoute, Name, Owner, Runtime};
-use std::net::IpAddr;
+use model::{Container, EndpointRoute, Name, Owner, RouteSettings, Runtime};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// `RT_SCOPE_LINK` and `RT_TABLE_MAIN` in linux/rtnetlink.h.
+const LINK_SCOPE: u8 = 253;
+const MAIN_TABLE: u32 = 254;
 
 /// Returns the owner key that identifies a CNI attachment.
 pub fn owner(container: &str, ifname: &str) -> Owner {
@@ -45,6 +49,7 @@ pub fn endpoint_spec(
         ifname: Some(request.ifname.clone()),
         owner: Some(owner(&request.container, &request.ifname)),
         routes,
+        metric: config.ipam.as_ref().and_then(|ipam| ipam.priority).filter(|metric| *metric > 0),
         aliases: aliases(&container, config),
         container,
         ..EndpointSpec::default()
@@ -97,17 +102,6 @@ fn mac(arguments: &Arguments, config: &Config) -> Option<String> {
 }
 
 fn route(n: usize, route: &RouteConfig) -> Result<EndpointRoute, Error> {
-    for (key, value) in
-        [("mtu", &route.mtu), ("advmss", &route.advmss), ("table", &route.table), ("scope", &route.scope)]
-    {
-        if let Some(value) = value.as_ref().filter(|value| value.as_i64() != Some(0)) {
-            return Err(Error::Unsupported {
-                key: format!("ipam.routes[{n}].{key}"),
-                value: value.to_string(),
-                hint: "remove the field",
-            });
-        }
-    }
     let text = route.dst.as_deref().unwrap_or_default();
     let destination = text
         .parse::<IpNet>()
@@ -120,7 +114,25 @@ fn route(n: usize, route: &RouteConfig) -> Result<EndpointRoute, Error> {
             ))
         })
     });
-    Ok(EndpointRoute { destination: destination.trunc(), gateway: gateway.transpose()?, metric: route.priority })
+    let gateway = gateway.transpose()?;
+    let gateway = match route.scope.unwrap_or_default() {
+        0 => gateway,
+        // An unspecified gateway makes the route on-link.
+        LINK_SCOPE if gateway.is_none_or(|gateway| gateway.is_unspecified()) => Some(match destination {
+            IpNet::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpNet::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        }),
+        scope => {
+            let (key, hint) = (format!("ipam.routes[{n}].scope"), "use 0, or 253 for a route without `gw`");
+            return Err(Error::Unsupported { key, value: scope.to_string(), hint });
+        }
+    };
+    let settings = RouteSettings {
+        table: route.table.filter(|table| ![0, MAIN_TABLE].contains(table)),
+        mtu: route.mtu.filter(|mtu| *mtu > 0),
+        advmss: route.advmss.filter(|size| *size > 0),
+    };
+    Ok(EndpointRoute { destination: destination.trunc(), gateway, metric: route.priority, settings })
 }
 
 #[cfg(test)]
@@ -177,8 +189,8 @@ mod tests {
         for (keys, code) in [
             (r#"[{"gw": "10.0.0.1"}]"#, 7),
             (r#"[{"dst": "10.0.0.0/8", "gw": "fd00::1"}]"#, 7),
-            (r#"[{"dst": "10.0.0.0/8", "mtu": 1400}]"#, 2),
-            (r#"[{"dst": "10.0.0.0/8", "table": 100}]"#, 2),
+            (r#"[{"dst": "10.0.0.0/8", "scope": 254}]"#, 2),
+            (r#"[{"dst": "10.0.0.0/8", "gw": "10.0.0.9", "scope": 253}]"#, 2),
         ] {
             assert_eq!(routes(keys).unwrap_err().code(), code, "{keys}");
         }

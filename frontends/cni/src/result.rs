@@ -211,6 +211,9 @@ impl Output {
             dst: route.destination.to_string(),
             gw: route.gateway.map(|gateway| gateway.to_string()),
             priority: route.metric,
+            mtu: route.settings.mtu.map(i64::from),
+            advmss: route.settings.advmss.map(i64::from),
+            table: route.settings.table.map(i64::from),
             ..Route::default()
         }));
     }
@@ -265,6 +268,7 @@ pub(crate) mod tests {
                 destination: "0.0.0.0/0".parse().unwrap(),
                 gateway: Some("10.0.0.1".parse().unwrap()),
                 metric: Some(100),
+                settings: Default::default(),
             }],
             link: Some("eth0".into()),
             link_mac: Some("02:42:0a:00:00:05".parse().unwrap()),
@@ -332,7 +336,12 @@ pub(crate) mod tests {
             mac: Some("02:42:ac:12:00:02".parse().unwrap()),
             mtu: Some(1500),
             addresses: vec!["172.18.0.2/16".parse().unwrap()],
-            routes: vec![EndpointRoute { destination: "0.0.0.0/0".parse().unwrap(), gateway, metric: None }],
+            routes: vec![EndpointRoute {
+                destination: "0.0.0.0/0".parse().unwrap(),
+                gateway,
+                metric: None,
+                settings: Default::default(),
+            }],
         });
         let result = output(Version::V110, None, &endpoint, "eth0", "/n", Dns::default());
         let result = serde_json::to_value(result).unwrap();

@@ -25,7 +25,12 @@ pub(crate) fn add(spec: &mut EndpointSpec, attachment: &Attachment) -> Result<()
         let (destination, metric) = (route.destination.trunc(), route.metric.unwrap_or(STATIC_ROUTE_METRIC));
         match unbound_target(network, route)? {
             Some(target) => spec.namespace_routes.push(NamespaceRoute { destination, target, metric }),
-            None => bound.push(EndpointRoute { destination, gateway: route.gateway, metric: Some(metric) }),
+            None => bound.push(EndpointRoute {
+                destination,
+                gateway: route.gateway,
+                metric: Some(metric),
+                settings: Default::default(),
+            }),
         }
     }
     let without_default = is_without_default_route(network)?;
@@ -69,6 +74,7 @@ fn default_routes(network: &Network) -> impl Iterator<Item = EndpointRoute> {
         destination,
         gateway: None,
         metric: None,
+        settings: Default::default(),
     })
 }
 

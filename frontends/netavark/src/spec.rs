@@ -50,6 +50,15 @@ fn defaults_to_dhcp(kind: DriverKind, network: &Network, options: &BTreeMap<Stri
     supports_dhcp && !has_subnet && ipam_driver(network).is_empty() && !options.contains_key("dhcp")
 }
 
+/// Returns whether a LAN network has `--ipv6` but configures only IPv4. Podman's built-in driver allocates no IPv6
+/// subnet in that case, and a generated one would have no router.
+fn leaves_ipv6_to_router(kind: DriverKind, network: &Network, options: &BTreeMap<String, String>) -> bool {
+    let has_subnet = |ipv6: bool| network.subnets.iter().flatten().any(|s| s.subnet.addr().is_ipv6() == ipv6);
+    let is_routed = options.get("ipvlan_mode").is_some_and(|mode| mode.starts_with("l3"));
+    let has_ipv4 = has_subnet(false) || options.get("dhcp").is_some_and(|value| value != "false");
+    kind != DriverKind::Overlay && !is_routed && network.ipv6_enabled == Some(true) && has_ipv4 && !has_subnet(true)
+}
+
 /// Checks that `--ipam-driver` is supported and consistent with the other settings.
 fn validate_ipam(network: &Network) -> Result<(), String> {
     match ipam_driver(network) {
@@ -134,6 +143,9 @@ pub fn network(kind: DriverKind, network: &Network) -> Result<NetworkTarget, Err
         set_option(&mut options, "dhcp", "true".into()).map_err(unsupported)?;
     }
     let subnets = network.subnets.as_deref().unwrap_or_default();
+    if leaves_ipv6_to_router(kind, network, &options) {
+        options.entry("accept_ra".into()).or_insert_with(|| "true".into());
+    }
     let ranges = subnets.iter().filter_map(|s| Some(range(s.subnet, s.lease_range?)));
     let ranges = ranges.collect::<Result<Vec<_>, _>>().map_err(unsupported)?;
     Ok(NetworkTarget::Defined(NetworkSpec {

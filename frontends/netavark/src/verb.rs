@@ -178,7 +178,9 @@ fn resolved_document(mut document: Map<String, Value>, network: &NetworkView) ->
     if let (Some((_, gateway)), Some(options)) = (outside, options.filter(|options| !options.contains_key("network"))) {
         options.insert(GATEWAY.into(), gateway.to_string().into());
     }
-    document.insert("ipv6_enabled".into(), network.ipv6.into());
+    // `--ipv6` can stand for `accept_ra`, so it must stay in the definition even without an IPv6 subnet.
+    let implies_accept_ra = network.settings.accept_ra && document.get("ipv6_enabled") == Some(&Value::Bool(true));
+    document.insert("ipv6_enabled".into(), (network.ipv6 || implies_accept_ra).into());
     document.insert("internal".into(), network.internal.into());
     document.insert("dns_enabled".into(), false.into());
     let ipam = document.entry("ipam_options").or_insert_with(|| json!({}));

@@ -17,6 +17,7 @@ fn route(destination: &str, via: Option<&str>) -> Route {
         via: via.map(|via| via.parse().unwrap()),
         source: None,
         metric: None,
+        settings: Default::default(),
     }
 }
 

@@ -45,6 +45,7 @@ fn link_is_created_and_configured_in_sandbox() {
             via: "10.0.0.1".parse().ok(),
             source: None,
             metric: None,
+            settings: Default::default(),
         };
         assert_eq!(observed[0].routes, [default]);
 
@@ -360,12 +361,14 @@ fn link_operations_are_idempotent() {
             via: "fd00::1".parse().ok(),
             source: None,
             metric: None,
+            settings: Default::default(),
         }));
         ops.push(Op::AddRoute(Route {
             destination: "10.7.0.0/16".parse().unwrap(),
             via: None,
             source: None,
             metric: None,
+            settings: Default::default(),
         }));
         kernel.apply(&place, LinkTag(3), &ops).unwrap();
         let before = kernel.observe(&place, None).unwrap();
@@ -378,6 +381,7 @@ fn link_operations_are_idempotent() {
             via: "10.0.0.9".parse().ok(),
             source: None,
             metric: None,
+            settings: Default::default(),
         };
         let error = kernel.apply(&place, LinkTag(3), &[Op::AddRoute(other)]).unwrap_err();
         assert_eq!(error.errno(), Some(libc::EEXIST), "{error}");

@@ -112,7 +112,7 @@ pub const TABLE: &[DriverOption] = &[
         drivers: ALL,
         values: "68-65535",
         default: Some("the parent's MTU; for overlays, the underlay MTU minus the VXLAN overhead"),
-        help: "MTU of container interfaces, in bytes. IPv6 requires at least 1280",
+        help: "MTU of container interfaces, in bytes. IPv6 requires at least 1280. `0` selects the default",
     },
     DriverOption {
         key: "advertise_addr_nmsgs",

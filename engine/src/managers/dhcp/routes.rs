@@ -11,7 +11,12 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// Returns the lease's routes, which replace all of the network's routes, or `None` if the network's routes apply.
 pub(super) fn routes(network: &Network, lease: &Lease) -> Option<Vec<EndpointRoute>> {
-    let route = |destination: IpNet, via: IpAddr| EndpointRoute { destination, gateway: Some(via), metric: None };
+    let route = |destination: IpNet, via: IpAddr| EndpointRoute {
+        destination,
+        gateway: Some(via),
+        metric: None,
+        settings: Default::default(),
+    };
     let known = network.subnet_of(lease.address.addr().into()).and_then(|subnet| subnet.gateway);
     let leased = lease.routes.iter();
     let mut routes: Vec<EndpointRoute> =

@@ -35,6 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Creates a network and any parent interfaces that it needs.
 pub(crate) fn create_network(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
+    model::option::reject_runtime_options(&spec.options)?;
     let mut retries = 0;
     loop {
         match try_create(cx, managers, spec) {

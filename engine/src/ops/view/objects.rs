@@ -242,7 +242,12 @@ fn routes(network: &Network, endpoint: &Endpoint) -> Vec<EndpointRoute> {
 }
 
 fn route(planned: plan::Route) -> EndpointRoute {
-    EndpointRoute { destination: planned.destination, gateway: planned.via, metric: planned.metric }
+    EndpointRoute {
+        destination: planned.destination,
+        gateway: planned.via,
+        metric: planned.metric,
+        settings: planned.settings,
+    }
 }
 
 fn egress_view(network: &Network, endpoint: &Endpoint) -> Option<EgressView> {

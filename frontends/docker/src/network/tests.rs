@@ -51,7 +51,7 @@ fn create_network_accepts_nulls_and_rejects_invalid_values() {
 
 fn route(destination: &str, via: Option<&str>) -> Route {
     let via = via.map(|v| v.parse().unwrap());
-    Route { destination: destination.parse().unwrap(), via, source: None, metric: None }
+    Route { destination: destination.parse().unwrap(), via, source: None, metric: None, settings: Default::default() }
 }
 
 fn join_json(routes: Vec<Route>, allows_runtime_gateway: bool) -> Value {

@@ -82,6 +82,7 @@ impl FakeLink {
             via: None,
             source: address.addr().is_ipv4().then(|| address.addr()),
             metric: None,
+            settings: Default::default(),
         })
     }
 

@@ -180,6 +180,7 @@ impl State {
                 link.neighbours.push(*neighbour);
             }
             Op::DelNeighbour(neighbour) => link.neighbours.retain(|there| there.address != neighbour.address),
+            Op::AddRoute(route) if key != HOST && route.may_override() => add_route(link, route, &[])?,
             Op::AddRoute(route) => add_route(link, route, &taken)?,
             Op::DelRoute(route) => link.routes.retain(|there| there != route),
             // The fake keeps routes per link, and the `Kernel` trait has no way to observe other routes.
@@ -346,9 +347,11 @@ fn add_route(link: &mut FakeLink, route: &Route, taken: &[Route]) -> Result<(), 
         return Err((libc::ENETDOWN, Some("Device for nexthop is not up")));
     }
     let equal = |there: &Route| there.destination == route.destination.trunc() && there.metric == route.metric;
-    if route.destination.addr().is_ipv4() && taken.iter().any(equal) {
+    if route.destination.addr().is_ipv4() && route.settings.table.is_none() && taken.iter().any(equal) {
         return Err(bare(libc::EEXIST));
     }
-    link.routes.push(Route { destination: route.destination.trunc(), ..route.clone() });
+    if route.settings.table.is_none() {
+        link.routes.push(Route { destination: route.destination.trunc(), ..route.clone() });
+    }
     Ok(())
 }

@@ -134,10 +134,16 @@ fn route_requires_up_link_and_reachable_gateway() {
             via: via.parse().ok(),
             source: None,
             metric: None,
+            settings: Default::default(),
         })
     };
-    let direct =
-        Op::AddRoute(Route { destination: "10.7.0.0/16".parse().unwrap(), via: None, source: None, metric: None });
+    let direct = Op::AddRoute(Route {
+        destination: "10.7.0.0/16".parse().unwrap(),
+        via: None,
+        source: None,
+        metric: None,
+        settings: Default::default(),
+    });
     assert_eq!(apply(direct), Err(Some(libc::ENETDOWN)));
     apply(Op::SetUp { alias: "x".into() }).unwrap();
     assert_eq!(apply(route("10.0.0.1")), Err(Some(libc::ENETUNREACH)));

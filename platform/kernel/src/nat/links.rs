@@ -93,7 +93,13 @@ mod tests {
             link(11, "br-nested", ObservedKind::Bridge, None),
             link(12, "eth2", ObservedKind::Veth, Some(11)),
         ];
-        let route = plan::Route { destination: "0.0.0.0/0".parse().unwrap(), via: None, source: None, metric: None };
+        let route = plan::Route {
+            destination: "0.0.0.0/0".parse().unwrap(),
+            via: None,
+            source: None,
+            metric: None,
+            settings: Default::default(),
+        };
         let host = HostLinks { links, addresses: Vec::new(), routes: vec![HostRoute { route, link: 11 }] };
         let [uplinks, open, _] =
             host.sets("gw").map(|(_, links)| Vec::from_iter(links.iter().map(|l| l.name.as_str())));

@@ -147,6 +147,8 @@ impl<'a> LinkEditor<'a> {
             }
             Op::AddAddress { address, dad } => (addresses::add(index, *address, *dad), create),
             Op::DelAddress(address) => (addresses::delete(index, *address), 0),
+            // Without NLM_F_EXCL, the route takes precedence over an equal one (`fib_table_insert` in fib_trie.c).
+            Op::AddRoute(route) if self.in_sandbox && route.may_override() => (routes::add(index, route), NLM_F_CREATE),
             Op::AddRoute(route) => (routes::add(index, route), create),
             Op::DelRoute(route) => (routes::delete(index, route), 0),
             Op::AddLink(_) | Op::SetSysctl(_) | Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::DelLink => {

@@ -1,7 +1,7 @@
 //! Builds and parses rtnetlink route messages.
 
 use ipnet::IpNet;
-use model::{NamespaceRoute, RouteTarget};
+use model::{NamespaceRoute, RouteSettings, RouteTarget};
 use netlink_packet_core::Parseable;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
@@ -111,6 +111,12 @@ fn message(index: u32, route: &Route) -> RouteMessage {
     attributes.push(RouteAttribute::Oif(index));
     attributes.extend(route.source.map(|source| RouteAttribute::PrefSource(source.into())));
     attributes.extend(route.metric.map(RouteAttribute::Priority));
+    let RouteSettings { table, mtu, advmss } = route.settings;
+    // RTA_TABLE overrides the 8-bit table ID in the header.
+    attributes.extend(table.map(RouteAttribute::Table));
+    let limits = [mtu.map(u32::from).map(RouteMetric::Mtu), advmss.map(u32::from).map(RouteMetric::Advmss)];
+    let limits: Vec<RouteMetric> = limits.into_iter().flatten().collect();
+    attributes.extend((!limits.is_empty()).then_some(RouteAttribute::Metrics(limits)));
     message
 }
 
@@ -145,8 +151,16 @@ fn unbound_message(route: &NamespaceRoute) -> RouteMessage {
         RouteTarget::Unreachable => (RouteType::Unreachable, None),
         RouteTarget::Prohibit => (RouteType::Prohibit, None),
     };
-    let mut message =
-        message(0, &Route { destination: route.destination, via, source: None, metric: Some(route.metric) });
+    let mut message = message(
+        0,
+        &Route {
+            destination: route.destination,
+            via,
+            source: None,
+            metric: Some(route.metric),
+            settings: Default::default(),
+        },
+    );
     (message.header.kind, message.header.scope) = (kind, RouteScope::Universe);
     message.attributes.retain(|attribute| !matches!(attribute, RouteAttribute::Oif(_)));
     message
@@ -169,8 +183,10 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<Vec<ObservedRoute>> {
         _ => return None,
     };
     let (mut destination, mut source, mut metric, mut hops) = (any, None, None, &[][..]);
+    let mut settings = RouteSettings::default();
     for attribute in &message.attributes {
         match attribute {
+            RouteAttribute::Metrics(limits) => settings = read_limits(limits),
             RouteAttribute::Destination(to) => destination = ip(to)?,
             RouteAttribute::PrefSource(from) => source = ip(from),
             // Report the kernel's default metric as unset.
@@ -181,10 +197,23 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<Vec<ObservedRoute>> {
     }
     let destination = IpNet::new(destination, header.destination_prefix_length).ok()?;
     let automatic = matches!(header.protocol, RouteProtocol::Kernel | RouteProtocol::Ra);
-    let observed = |link, via| ObservedRoute { link, route: Route { destination, via, source, metric }, automatic };
+    let observed =
+        |link, via| ObservedRoute { link, route: Route { destination, via, source, metric, settings }, automatic };
     let mut routes: Vec<_> = next_hop(&message.attributes).map(|(link, via)| observed(link, via)).into_iter().collect();
     routes.extend(hops.iter().map(|hop: &RouteNextHop| observed(hop.interface_index, gateway(&hop.attributes))));
     Some(routes)
+}
+
+fn read_limits(limits: &[RouteMetric]) -> RouteSettings {
+    let mut settings = RouteSettings::default();
+    for limit in limits {
+        match limit {
+            RouteMetric::Mtu(mtu) => settings.mtu = u16::try_from(*mtu).ok(),
+            RouteMetric::Advmss(size) => settings.advmss = u16::try_from(*size).ok(),
+            _ => {}
+        }
+    }
+    settings
 }
 
 /// Returns the metric that the kernel assigns by default (net/ipv6/route.c, IP6_RT_PRIO_USER).

@@ -30,6 +30,7 @@ fn route_messages_round_trip() {
             via: via.map(|via| via.parse().unwrap()),
             source: None,
             metric,
+            settings: Default::default(),
         };
         let read = routes::read(routes::RTM_NEWROUTE, &body(routes::add(7, &route))).unwrap();
         assert_eq!(read, [routes::ObservedRoute { link: 7, route, automatic: false }]);

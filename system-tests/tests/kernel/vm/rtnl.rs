@@ -50,6 +50,7 @@ fn ipvlan_supports_every_mode_and_flag() {
                     via: None,
                     source: None,
                     metric: None,
+                    settings: Default::default(),
                 }));
                 ops.push(Op::AddAddress { address: "fd00::2/64".parse().unwrap(), dad: false });
                 ops.push(Op::AddRoute(Route {
@@ -57,6 +58,7 @@ fn ipvlan_supports_every_mode_and_flag() {
                     via: None,
                     source: None,
                     metric: None,
+                    settings: Default::default(),
                 }));
                 for ops in [&ops[..], &ops[1..]] {
                     kernel.apply(&sandbox.place(), LinkTag(3), ops).unwrap();

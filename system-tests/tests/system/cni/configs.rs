@@ -186,6 +186,24 @@ fn changed_config_replaces_unused_network() {
 }
 
 #[test]
+fn route_settings_are_applied_and_reported() {
+    with_lan(|_, fixture| {
+        let c = Container::new("c");
+        let routes = json!([
+            { "dst": "10.7.0.0/16", "gw": "10.20.0.1", "mtu": 1400, "advmss": 1360 },
+            { "dst": "0.0.0.0/0", "gw": "10.20.0.1", "table": 1000 },
+        ]);
+        let ipam = json!({ "type": "host-local", "subnet": "10.20.0.0/24", "routes": routes });
+        let config = config(fixture, &json!({ "cniVersion": "1.1.0", "ipam": ipam }));
+        let result = fixture.add(&c, &config).result();
+        assert_eq!(result["routes"], routes);
+        assert!(c.ip("route show 10.7.0.0/16").contains("mtu 1400 advmss 1360"), "{}", c.ip("route"));
+        assert!(c.ip("route show table 1000").contains("default via 10.20.0.1"));
+        fixture.check(&c, &config, &result).assert_ok();
+    });
+}
+
+#[test]
 fn gateway_outside_subnet_is_reachable() {
     with_lan(|lan, fixture| {
         lan.router.run("ip", "address add fe80::1/64 dev eth0 nodad".split(' ')).unwrap();

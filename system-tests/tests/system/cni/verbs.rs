@@ -172,7 +172,7 @@ fn add_rejects_unsupported_fields() {
     let fixture = CniFixture::with_daemon(&lan.host);
     let c = Container::new("c");
     for overrides in
-        [json!({ "linkInContainer": true }), json!({ "ipam": { "routes": [{ "dst": "0.0.0.0/0", "table": 100 }] } })]
+        [json!({ "linkInContainer": true }), json!({ "ipam": { "routes": [{ "dst": "0.0.0.0/0", "scope": 254 }] } })]
     {
         let (code, text) = fixture.add(&c, &fixture.config("1.1.0", &overrides)).error();
         assert_eq!(code, 2, "{text}");
