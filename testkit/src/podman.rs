@@ -4,6 +4,7 @@ use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, TestDaemon, command};
 use std::{
     env,
     path::{Path, PathBuf},
+    process::Command,
 };
 use tempfile::TempDir;
 
@@ -94,12 +95,20 @@ impl<'h> Podman<'h> {
 
     /// Runs `podman ARGUMENTS` and captures its output. A nonzero exit code is not an error.
     pub fn podman<S: AsRef<str>>(&self, arguments: impl IntoIterator<Item = S>) -> Result<Output, Error> {
-        let root = self.root.display().to_string();
-        let arguments: Vec<String> = arguments.into_iter().map(|word| word.as_ref().to_owned()).collect();
-        let args = [root.as_str(), "podman"].into_iter().chain(arguments.iter().map(String::as_str));
-        let mut command = self.host.command("chroot", args);
+        command::run(self.host.name(), self.command("podman", arguments))
+    }
+
+    /// Builds a command that runs `program` from Podman's root file system.
+    pub fn command<S: AsRef<str>>(&self, program: &str, arguments: impl IntoIterator<Item = S>) -> Command {
+        let mut command = self.host.command("chroot", [&self.root]);
+        command.arg(program).args(arguments.into_iter().map(|word| word.as_ref().to_owned()));
         command.env("TRUNKLINE_SOCKET", &self.socket).env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
-        command::run(self.host.name(), command)
+        command
+    }
+
+    /// Returns the path of Podman's root file system on the test host.
+    pub fn root(&self) -> &Path {
+        &self.root
     }
 
     /// Runs `podman` with whitespace-separated arguments and returns its trimmed stdout. Fails on a nonzero exit code.

@@ -8,31 +8,6 @@ use testkit::{DhcpServer, DnsServer, until};
 const MACVLAN: &str = "network create -d trunkline-macvlan --ipam-driver trunkline";
 
 #[test]
-fn macvlan_containers_reach_lan() {
-    let (host, router) = lan();
-    let node = DockerHost::start(&host);
-    node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 --gateway 192.168.1.254 -o parent=eth0 -o name=mcv mcv"));
-    node.start_container("--net mcv", "c0");
-    node.start_container("--net mcv --ip 192.168.1.40 --mac-address 02:11:22:33:44:55", "c1");
-    assert_eq!(node.endpoints().len(), 2);
-    assert!(node.inside("c1", "ip address show eth0").contains("02:11:22:33:44:55"));
-    assert!(node.inside("c1", "ip address show eth0").contains("192.168.1.40/24"));
-    assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254 dev eth0"));
-    assert!(node.inside("c0", "ip address show eth0").contains("02:42:c0:a8:01:"));
-    node.ping("c0", "192.168.1.40");
-    node.ping("c0", "192.168.1.254");
-    router.run("ping", ["-c", "1", "192.168.1.40"]).unwrap();
-    node.check();
-    node.assert_fails("run --rm --net mcv --ip 192.168.1.40 busybox true", &["192.168.1.40", "[address_in_use]"]);
-    node.docker("rm -f c0 c1");
-    assert_eq!(node.endpoints().len(), 0);
-    node.docker("network rm mcv");
-    assert_eq!(node.ok("network ls -q"), "");
-    assert!(node.pending_links().is_empty());
-    node.check();
-}
-
-#[test]
 fn docker_networks_need_a_subnet_and_follow_updates() {
     let (host, _router) = lan();
     host.add_address("eth0", "192.168.1.250/24").unwrap();

@@ -34,7 +34,8 @@ pub(crate) struct Args {
     /// Run only tests that match a nextest filterset, such as `package(trunkline-engine)`
     #[arg(short = 'E', long, value_name = "EXPR")]
     filterset: Option<String>,
-    /// Run the extended suite instead: long chaos runs, slow tests on the other kernel, and a rolling upgrade
+    /// Run the extended suite instead: long chaos runs, all differential tests, slow tests on the other kernel, and a
+    /// rolling upgrade
     #[arg(long)]
     extended: bool,
     /// Run the `vm::` tests in a virtual machine with this kernel, even if the host kernel could run them
@@ -58,11 +59,11 @@ impl Args {
 /// Runs the selected tests and returns the exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let started = Instant::now();
-    let build = prepare(!args.extended && !args.skip_latest_runtimes)?;
+    let build = prepare(!args.skip_latest_runtimes)?;
+    let latest_runtimes = (!args.skip_latest_runtimes).then(rootfs::newest).transpose()?;
     let queues = if args.extended {
-        suite::extended(&upgrade::build_old_version(upgrade::BASELINE)?)
+        suite::extended(&upgrade::build_old_version(upgrade::BASELINE)?, latest_runtimes.as_deref())
     } else {
-        let latest_runtimes = (!args.skip_latest_runtimes).then(rootfs::newest).transpose()?;
         let kernels = match args.vm_kernel.as_slice() {
             [] if probe::full_kernel()? => Vec::new(),
             [] => vm::KERNELS.map(str::to_owned).into(),

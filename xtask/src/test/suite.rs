@@ -8,6 +8,8 @@ const FULL_KERNEL: &str = "(package(trunkline-system-tests) & test(/^vm::/))";
 const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::/))";
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
 const RUNTIMES: &str = "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::/))";
+const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
+const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
 const CHAOS: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 
 /// Two groups of tests that take minutes under emulation. The standard suite runs each group on one kernel, and the
@@ -50,6 +52,13 @@ impl Suite {
         self.env.push((name.to_owned(), value.to_string()));
         self
     }
+
+    /// Makes the suite take its container runtimes and CNI plugins from the root file system `rootfs`.
+    fn with_latest_runtimes(self, rootfs: &Path) -> Self {
+        let hint = "this suite uses Docker and Podman from Debian sid, which changes daily. If the same tests passed \
+                    with the stable runtimes, suspect a change in sid; `--skip-latest-runtimes` leaves this suite out";
+        Self { hint: Some(hint), ..self.with_env("TRUNKLINE_LAB_ENGINES", rootfs.display()) }
+    }
 }
 
 /// Returns the standard suites as queues that run concurrently. Without `kernels`, the `vm::` tests run on the host.
@@ -57,7 +66,9 @@ pub(super) fn standard(kernels: &[String], latest_runtimes: Option<&Path>) -> Ve
     let in_vm = if kernels.is_empty() { "none()" } else { FULL_KERNEL };
     let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
-    host.extend(latest_runtimes.map(latest));
+    let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
+    let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
+    host.extend(latest_runtimes.map(|rootfs| latest.with_latest_runtimes(rootfs)));
     host.push(Suite::new("doctests", Kind::Doctests, "all()"));
 
     let mut machines: Vec<Vec<Suite>> = Vec::new();
@@ -76,24 +87,21 @@ pub(super) fn standard(kernels: &[String], latest_runtimes: Option<&Path>) -> Ve
 }
 
 /// Returns the extended suites as queues that run concurrently.
-pub(super) fn extended(old_binary: &Path) -> Vec<Vec<Suite>> {
+pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>) -> Vec<Vec<Suite>> {
     let chaos = |seeds: &str| {
         vec![Suite::new(&format!("seeds {seeds}"), Kind::Host("extended"), CHAOS).with_env("TRUNKLINE_SEEDS", seeds)]
     };
     let mut queues: Vec<_> = ["1-250", "251-500", "501-750", "751-1000"].map(chaos).into();
     let machines = [Suite::in_vm(KERNELS[0], SLOW_IN_VM[1]), Suite::in_vm(KERNELS[1], SLOW_IN_VM[0])];
     queues.push([upgrade(old_binary)].into_iter().chain(machines).collect());
+    let differential =
+        |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");
+    let latest = latest_runtimes.map(|rootfs| differential("differential, latest").with_latest_runtimes(rootfs));
+    queues.push([differential("differential")].into_iter().chain(latest).collect());
     queues
 }
 
 /// Returns the suite that upgrades a cluster from `old_binary`.
 pub(super) fn upgrade(old_binary: &Path) -> Suite {
     Suite::new("upgrade", Kind::Host("default"), UPGRADE).with_env("TRUNKLINE_OLDER_BIN", old_binary.display())
-}
-
-fn latest(rootfs: &Path) -> Suite {
-    let hint = "this suite uses Docker and Podman from Debian sid, which changes daily. If the same tests passed in \
-                the host suite, suspect a change in sid; `--skip-latest-runtimes` leaves this suite out";
-    let suite = Suite::new("latest runtimes", Kind::Host("default"), RUNTIMES);
-    Suite { hint: Some(hint), ..suite.with_env("TRUNKLINE_LAB_ENGINES", rootfs.display()) }
 }

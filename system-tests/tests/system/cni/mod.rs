@@ -4,7 +4,7 @@ mod addressing;
 mod configs;
 mod conformance;
 mod delegation;
-mod fixture;
+pub(crate) mod fixture;
 mod runtimes;
 mod standalone;
 mod verbs;

@@ -1,0 +1,115 @@
+//! Scenarios for IP and MAC addresses.
+
+use super::scene::{ATTEMPT, DHCP, Failure, IPV6, LAN, Outcome, Scene, ensure};
+use crate::fixtures::testbed::{Container, INTERNET, Runtime, connects};
+use testkit::until;
+
+fn addresses(container: &Container) -> Vec<String> {
+    container.interface().addresses.iter().map(ToString::to_string).collect()
+}
+
+pub(super) fn static_ip(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} {IPV6}"), "--ip=192.168.1.77 --ip6=fd00:1::77")?;
+    ensure!(addresses(&web) == ["192.168.1.77/24", "fd00:1::77/64"], "addresses are {:?}", addresses(&web));
+    until!(scene.router.enter(|| connects(web.address(), ATTEMPT)).unwrap());
+    let second = scene.start("db", "lan", "--ip=192.168.1.77");
+    ensure!(matches!(second, Err(Failure::Rejected(e)) if e.contains("address_in_use")), "an address was shared");
+    Ok(())
+}
+
+pub(super) fn static_mac(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(LAN, "--mac-address=02:00:00:00:00:77")?;
+    ensure!(web.interface().mac == "02:00:00:00:00:77", "MAC address is {}", web.interface().mac);
+    web.assert_reaches(INTERNET[0]);
+    Ok(())
+}
+
+pub(super) fn generated_mac(scene: &Scene<'_>) -> Outcome {
+    for (policy, is_derived) in [("ipv4", true), ("random", false)] {
+        let mac = scene.start_on_lan(&format!("{LAN} --opt=mac={policy}"), "--ip=192.168.1.77")?.interface().mac;
+        ensure!((mac == "02:42:c0:a8:01:4d") == is_derived, "mac={policy} gave {mac}");
+        scene.reset();
+    }
+    Ok(())
+}
+
+pub(super) fn range(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --ip-range=192.168.1.130/32"), "")?;
+    ensure!(addresses(&web) == ["192.168.1.130/24"], "addresses are {:?}", addresses(&web));
+    ensure!(scene.start("db", "lan", "").is_err(), "a container got an address outside the range");
+    Ok(())
+}
+
+pub(super) fn several_ranges(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --ip-range=192.168.1.130/32 --ip-range=192.168.1.140/32"), "")?;
+    let both = [addresses(&web), addresses(&scene.start("db", "lan", "")?)].concat();
+    ensure!(both == ["192.168.1.130/24", "192.168.1.140/24"], "addresses are {both:?}");
+    Ok(())
+}
+
+pub(super) fn several_addresses(scene: &Scene<'_>) -> Outcome {
+    let flags = match scene.kind {
+        Runtime::Podman => "--network=lan:ip=192.168.1.77,ip=192.168.1.78",
+        _ => "--ip=192.168.1.77 --ip=192.168.1.78",
+    };
+    let web = scene.start_on_lan(LAN, flags)?;
+    ensure!(addresses(&web) == ["192.168.1.77/24", "192.168.1.78/24"], "addresses are {:?}", addresses(&web));
+    Ok(())
+}
+
+pub(super) fn reserved(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --ip-range=192.168.1.130/31 --aux-address=tv=192.168.1.130"), "")?;
+    ensure!(addresses(&web) == ["192.168.1.131/24"], "addresses are {:?}", addresses(&web));
+    Ok(())
+}
+
+pub(super) fn conflict_detection(scene: &Scene<'_>) -> Outcome {
+    for (probe, is_accepted) in [("true", false), ("false", true)] {
+        scene.network("lan", "macvlan", &format!("{LAN} --opt=probe={probe}"))?;
+        let started = scene.start("web", "lan", "--ip=192.168.1.254").map(drop);
+        ensure!(started.is_ok() == is_accepted, "requesting the router's address with probe={probe} gave {started:?}");
+        scene.reset();
+    }
+    Ok(())
+}
+
+pub(super) fn survive_restart(scene: &Scene<'_>) -> Outcome {
+    survive(scene, || Ok(scene.runtime.restart("web")?))
+}
+
+pub(super) fn survive_recreation(scene: &Scene<'_>) -> Outcome {
+    survive(scene, || {
+        scene.runtime.remove("web")?;
+        scene.start("web", "lan", "").map(drop)
+    })
+}
+
+/// Checks that `web` keeps its addresses across `event`, although a lower address has become free.
+fn survive(scene: &Scene<'_>, event: impl Fn() -> Outcome) -> Outcome {
+    scene.network("lan", "macvlan", &format!("{LAN} {IPV6}"))?;
+    scene.start("older", "lan", "")?;
+    let identity = |container: Container| (addresses(&container), container.interface().mac);
+    let before = identity(scene.start("web", "lan", "")?);
+    scene.runtime.remove("older")?;
+    event()?;
+    let after = identity(scene.runtime.container("web"));
+    ensure!(after == before, "addresses changed from {before:?} to {after:?}");
+    Ok(())
+}
+
+pub(super) fn dhcp(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(DHCP, "")?;
+    let lease = format!("{} {} ", web.interface().mac, web.address());
+    until!(scene.dhcp.leases().contains(&lease));
+    web.assert_reaches(INTERNET[0]);
+    Ok(())
+}
+
+/// The router answers from 192.168.1.1, so its offers must be ignored.
+pub(super) fn dhcp_servers(scene: &Scene<'_>) -> Outcome {
+    let started =
+        scene.start_on_lan(&format!("{DHCP} --opt=dhcp_servers=192.168.1.2 --opt=dhcp_timeout=4"), "").map(drop);
+    let has_timed_out = matches!(&started, Err(Failure::Rejected(e)) if e.contains("dhcp_no_lease"));
+    ensure!(has_timed_out, "starting a container gave {started:?}");
+    Ok(())
+}

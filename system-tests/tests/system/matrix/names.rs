@@ -1,0 +1,30 @@
+//! Scenarios for hostnames and DNS.
+
+use super::scene::{DHCP, LAN, Outcome, Scene, ensure};
+use crate::fixtures::testbed::{EXTERNAL_NAME, Runtime};
+use testkit::until;
+
+pub(super) fn dhcp_hostname(scene: &Scene<'_>) -> Outcome {
+    let address = scene.start_on_lan(DHCP, "")?.address();
+    until!(scene.dhcp.leases().contains(&format!(" {address} web ")));
+    Ok(())
+}
+
+pub(super) fn lease_dns(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(DHCP, "")?;
+    until!(!web.resolve(EXTERNAL_NAME).is_empty());
+    ensure!(web.resolv_conf.contains("nameserver 192.168.1.1\n"), "resolv.conf is {:?}", web.resolv_conf);
+    Ok(())
+}
+
+pub(super) fn container_names(scene: &Scene<'_>) -> Outcome {
+    scene.network("lan", "macvlan", &format!("{LAN} --opt=dns=true"))?;
+    let db = scene.start("db", "lan", "--network-alias=postgres")?.address();
+    // A Docker plugin cannot set the DNS server.
+    let web = scene.start("web", "lan", if scene.kind == Runtime::Docker { "--dns=169.254.53.53" } else { "" })?;
+    for name in ["db", "postgres", "db.lan.internal"] {
+        until(&format!("{name} resolves"), || web.resolve(name).contains(&db));
+    }
+    until!(!web.resolve(EXTERNAL_NAME).is_empty());
+    Ok(())
+}

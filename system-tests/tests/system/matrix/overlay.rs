@@ -1,0 +1,68 @@
+//! Scenarios for overlays. Traffic between hosts does not depend on the runtime, and is covered by `runtimes::`.
+
+use super::scene::{ATTEMPT, Outcome, Scene, ensure};
+use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET};
+use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use testkit::{until, wait_for};
+
+const SUBNET: &str = "--subnet=10.9.0.0/24";
+
+pub(super) fn egress(scene: &Scene<'_>) -> Outcome {
+    scene.network("app", "overlay", &format!("{SUBNET} --opt=peers=lazy"))?;
+    let (web, db) = (scene.start("web", "app", "")?, scene.start("db", "app", "")?);
+    web.assert_reaches(db.address());
+    web.assert_reaches(INTERNET[0]);
+    let network = scene.trunkline("network inspect app")?;
+    ensure!(network.contains(r#""peers": "lazy""#), "the network is {network}");
+    Ok(())
+}
+
+/// The router stands in for the other host, and receives the container's ARP request in a VXLAN packet.
+pub(super) fn static_peers(scene: &Scene<'_>) -> Outcome {
+    for (peers, port) in [("--opt=remote=192.168.1.1", 4790), ("--opt=group=239.1.1.1 --opt=parent=eth0", 4791)] {
+        let socket = scene.router.enter(|| UdpSocket::bind(("0.0.0.0", port))).unwrap().unwrap();
+        socket.join_multicast_v4(&Ipv4Addr::new(239, 1, 1, 1), &Ipv4Addr::new(192, 168, 1, 1)).unwrap();
+        socket.set_read_timeout(Some(ATTEMPT)).unwrap();
+        scene.network("app", "overlay", &format!("{SUBNET} {peers} --opt=vxlanid_list=77 --opt=vxlan_port={port}"))?;
+        let web = scene.start("web", "app", "")?;
+        let mut header = [0; 8];
+        wait_for("a VXLAN packet arrives", || {
+            web.reaches("10.9.0.200".parse().unwrap(), ATTEMPT / 100);
+            socket.recv(&mut header).ok()
+        });
+        // The VNI is in bytes 4 to 6 (RFC 7348 section 5).
+        ensure!(header[4..7] == [0, 0, 77], "the VXLAN header is {header:?}");
+        scene.reset();
+    }
+    Ok(())
+}
+
+pub(super) fn published_ports(scene: &Scene<'_>) -> Outcome {
+    scene.network("app", "overlay", SUBNET)?;
+    let web = scene.start("web", "app", "--publish=8080:80")?;
+    let listener = web.netns.enter(|| TcpListener::bind("0.0.0.0:80")).unwrap().unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let published = format!("{HOST_ADDRESS}:8080").parse().unwrap();
+    let connect = || TcpStream::connect_timeout(&published, ATTEMPT);
+    let _client = wait_for("the router connects", || scene.router.enter(connect).unwrap().ok());
+    until!(listener.accept().is_ok());
+    Ok(())
+}
+
+/// Two containers send a datagram from an address that is not theirs, and only the router's may arrive.
+pub(super) fn routers(scene: &Scene<'_>) -> Outcome {
+    scene.network("app", "overlay", &format!("{SUBNET} --opt=routers=10.9.0.77"))?;
+    let db = scene.start("db", "app", "")?;
+    let socket = db.netns.enter(|| UdpSocket::bind("0.0.0.0:5000")).unwrap().unwrap();
+    socket.set_read_timeout(Some(ATTEMPT)).unwrap();
+    let destination = db.address();
+    for (name, own, foreign) in [("web", "10.9.0.78", "10.9.0.178"), ("vpn", "10.9.0.77", "10.9.0.177")] {
+        let sender = scene.start(name, "app", &format!("--ip={own}"))?;
+        sender.assert_reaches(destination);
+        sender.ip(&format!("address add {foreign}/32 dev lo"));
+        sender.netns.enter(|| UdpSocket::bind((foreign, 0))?.send_to(b"hello", (destination, 5000))).unwrap().unwrap();
+    }
+    let (_, source) = wait_for("a datagram arrives", || socket.recv_from(&mut [0; 8]).ok());
+    ensure!(source.ip().to_string() == "10.9.0.177", "a datagram from {source} arrived");
+    Ok(())
+}

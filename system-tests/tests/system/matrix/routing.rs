@@ -1,0 +1,86 @@
+//! Scenarios for routes and reachability.
+
+use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
+use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, connects};
+use testkit::{DhcpServer, Host, until};
+
+const DEFAULT: &str = "0.0.0.0/0";
+
+pub(super) fn ipv6(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} {IPV6}"), "")?;
+    INTERNET.iter().for_each(|address| web.assert_reaches(address));
+    Ok(())
+}
+
+pub(super) fn gateway_outside_subnet(scene: &Scene<'_>) -> Outcome {
+    let web =
+        scene.start_on_lan("--opt=parent=eth0 --opt=onlink=true --subnet=192.168.3.0/24 --gateway=192.168.1.1", "")?;
+    ensure!(web.route(DEFAULT)["gateway"] == "192.168.1.1", "routes are {:?}", web.routes());
+    web.assert_reaches(INTERNET[0]);
+    Ok(())
+}
+
+pub(super) fn static_routes(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --route=203.0.113.0/24,192.168.1.254"), "")?;
+    let gateways = ["203.0.113.0/24", DEFAULT].map(|destination| web.route(destination)["gateway"].clone());
+    ensure!(gateways == ["192.168.1.254", "192.168.1.1"], "routes are {:?}", web.routes());
+    Ok(())
+}
+
+pub(super) fn metric(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --opt=metric=50"), "")?;
+    ensure!(web.route(DEFAULT)["metric"] == 50, "routes are {:?}", web.routes());
+    Ok(())
+}
+
+pub(super) fn no_default_route(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --opt=no_default_route=true"), "")?;
+    ensure!(web.route(DEFAULT).is_null(), "routes are {:?}", web.routes());
+    web.assert_reaches("192.168.1.1");
+    Ok(())
+}
+
+pub(super) fn internal(scene: &Scene<'_>) -> Outcome {
+    // The host's default route would supply a gateway if the network were not internal.
+    let web = scene.start_on_lan("--opt=parent=eth0 --subnet=192.168.1.0/24 --internal", "")?;
+    ensure!(web.route(DEFAULT).is_null() && web.interfaces().len() == 1, "routes are {:?}", web.routes());
+    web.assert_reaches(scene.start("db", "lan", "")?.address());
+    Ok(())
+}
+
+pub(super) fn second_network(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(LAN, "")?;
+    scene.network("other", "macvlan", "--opt=parent=eth2 --subnet=192.168.2.0/24 --gateway=192.168.2.1")?;
+    scene.runtime.connect("web", "other")?;
+    ensure!(web.route(DEFAULT)["gateway"] == "192.168.1.1", "routes after connecting are {:?}", web.routes());
+    scene.runtime.disconnect("web", "lan")?;
+    ensure!(web.route(DEFAULT)["gateway"] == "192.168.2.1", "routes after disconnecting are {:?}", web.routes());
+    ensure!(web.interfaces().len() == 1, "interfaces are {:?}", web.interfaces());
+    web.assert_reaches(INTERNET[0]);
+    Ok(())
+}
+
+pub(super) fn host_access(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{LAN} --opt=host_access=true"), "")?;
+    let address = web.address();
+    until!(scene.host.enter(|| connects(address, ATTEMPT)).unwrap());
+    web.assert_reaches(HOST_ADDRESS);
+    Ok(())
+}
+
+/// A second server, on its own link, sends a classless static route.
+pub(super) fn lease_routes(scene: &Scene<'_>) -> Outcome {
+    let server = Host::new("server").unwrap();
+    scene.host.wire("eth3", &server, "eth0").unwrap();
+    server.add_address("eth0", "192.168.4.1/24").unwrap();
+    let routes = "--dhcp-option=option:classless-static-route,10.8.0.0/16,192.168.4.8,0.0.0.0/0,192.168.4.1";
+    let _dhcp = DhcpServer::dnsmasq(&server, "192.168.4.100,192.168.4.110,1h", &[routes]).unwrap();
+    for is_enabled in [true, false] {
+        let web =
+            scene.start_on_lan(&format!("--opt=parent=eth3 --opt=dhcp=true --opt=dhcp_routes={is_enabled}"), "")?;
+        let has_route = web.route("10.8.0.0/16")["gateway"] == "192.168.4.8";
+        ensure!(has_route == is_enabled && !web.route(DEFAULT).is_null(), "routes are {:?}", web.routes());
+        scene.reset();
+    }
+    Ok(())
+}
