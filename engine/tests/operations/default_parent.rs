@@ -56,6 +56,11 @@ fn each_host_keeps_its_own_parent_while_it_has_endpoints() {
     }
     assert_eq!(attach(b, "b3").unwrap(), preferred);
     assert_eq!(attach(a, "a2").unwrap(), on_a);
+
+    b.detach("n", "b3").unwrap();
+    let define = Some(spec("macvlan", "n", &["192.0.2.0/24"], &[("parent", "ens4")]));
+    let explicit = ConnectRequest { target: Target::Path(path("b3")), endpoint: EndpointSpec::default(), define };
+    assert_error(&b.engine().connect("n", &explicit).unwrap_err(), ErrorCode::NetworkMismatch, &["default route"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::{Environment, Error, Verb, Version, address, comparison, resolv};
 use engine::{Engine, Kind};
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, Target};
 use model::view::Finding;
-use model::{FindingCode, NetworkSpec, Runtime};
+use model::{ErrorCode, FindingCode, NetworkSpec, Runtime};
 
 /// Executes a request and returns the text for the plugin to print.
 ///
@@ -101,7 +101,10 @@ fn status(engine: &Engine, request: &Environment, config: &Config, version: Vers
     let found = match engine.check_network(config.network_name()?, &CheckRequest { target: None, define }) {
         // The first ADD will create the network from its static address.
         Err(error) if deferred && error.kind() == Kind::NotFound => return Ok(()),
-        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => {
+        Err(error)
+            if matches!(error.kind(), Kind::NotFound | Kind::Unavailable)
+                || error.code() == ErrorCode::ParentRequired =>
+        {
             return Err(Error::engine(Error::NOT_AVAILABLE, error));
         }
         found => found?,

@@ -40,6 +40,7 @@ mod run;
 mod runtimes;
 mod runtimes_crash;
 mod serf_agent;
+mod several_addresses;
 mod store_login;
 mod underlay;
 mod upgrade;

@@ -43,5 +43,5 @@ pub(crate) fn with_local_parent(cx: &Context, network: Network) -> Result<Networ
     if let Some(parent) = parent.filter(|_| registry.endpoints.on(&network.id).is_empty()) {
         registry.set_default_parent(&network.id, parent);
     }
-    registry.network(network.id.as_str()).cloned()
+    Ok(Network { parent: registry.network(network.id.as_str())?.parent.clone(), ..network })
 }

@@ -9,6 +9,7 @@ use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::target::find_endpoint;
 use crate::ops::network::create::plan_network;
+use crate::ops::network::default_parent::with_local_parent;
 use crate::ops::network::define::{Action, can_free_parent, plan_definition, preview_definition};
 use crate::ops::reconcile::repair::parent_problem;
 use crate::ops::view::objects::endpoint_view;
@@ -37,6 +38,7 @@ pub(crate) fn check_network(
         (None, Some(id)) => cx.registry.lock().endpoint_with_network(id).ok_or_else(|| missing(id))?.0,
         (None, None) => cx.registry.lock().network(reference)?.clone(),
     };
+    let network = with_local_parent(cx, network)?;
     let mut findings = check_attachable(cx, &network);
     let Some(id) = id else { return Ok(only_findings(findings)) };
     // Wait for any attach, detach or repair in progress, which would otherwise be reported as drift.

@@ -99,6 +99,25 @@ fn every_command_reaches_the_plugin() {
 }
 
 #[test]
+fn plugin_can_assign_addresses_in_different_subnets() {
+    let (lan, plugins) = (Lan::new(), Plugins::new());
+    let fixture = CniFixture::with_daemon(&lan.host);
+    let containers = ["10.20.0.77/24", "10.21.0.77/24", "10.22.0.77/32"].map(|assigned| {
+        let ipam = json!({ "type": "scripted", "ADD": { "ips": [{ "address": assigned }] } });
+        let (c, config) = (Container::new(&assigned[..5]), config(&fixture, "1.0.0", &ipam));
+        let result = plugins.call(&fixture, "ADD", &c, &config).result();
+        assert_eq!(c.addresses(), [assigned]);
+        (c, with(&config, &json!({ "prevResult": result })))
+    });
+    for (c, config) in &containers {
+        assert_eq!(plugins.call(&fixture, "ADD", c, config).error().0, 100);
+        plugins.call(&fixture, "CHECK", c, config).assert_ok();
+        plugins.call(&fixture, "DEL", c, config).assert_ok();
+        assert!(c.addresses().is_empty());
+    }
+}
+
+#[test]
 fn failed_add_is_rolled_back() {
     let (lan, plugins) = (Lan::new(), Plugins::new());
     let (mut fixture, c) = (CniFixture::with_daemon(&lan.host), Container::new("c"));

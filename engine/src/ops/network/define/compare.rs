@@ -38,6 +38,10 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
         let (actual, requested) = (name(network.parent.as_ref()), name(parent.as_ref()));
         return Some(format!("its parent interface is {actual}, not {requested}"));
     }
+    // Without local endpoints, the next attach would choose the parent again and could ignore the requested one.
+    if actual.default_parent && !requested.default_parent && cx.registry.lock().endpoints.on(&network.id).is_empty() {
+        return Some("its parent interface follows the default route".into());
+    }
     if let Some(vni) = definition.vni.filter(|vni| network.vni != Some(*vni)) {
         return Some(format!("its VNI is {}, not {vni}", display_or_empty(network.vni.as_ref())));
     }
