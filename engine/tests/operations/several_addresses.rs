@@ -77,7 +77,10 @@ fn docker_pools_of_one_subnet_become_its_ranges() {
             PoolRequest { subnet: Some(SUBNETS[0].into()), range: Some(range.into()), ..PoolRequest::default() };
         fixture.engine.request_pool(&request).unwrap().id
     });
-    let gateways = vec!["10.1.0.1".into(), "10.1.0.254".into()];
+    for pool in &pools {
+        fixture.engine.request_address(Docker, pool, "10.1.0.1".parse().ok(), true).unwrap();
+    }
+    let gateways = vec!["10.1.0.1".into(); 2];
     let spec = NetworkSpec { gateways, ..spec("macvlan", "n", &[SUBNETS[0]; 2], LAN) };
     fixture.engine.bind_network(Docker, &RuntimeNetwork { id: "1".repeat(64), existing: None, spec }).unwrap();
     let next = |pool| fixture.engine.request_address(Docker, pool, None, false).map(|address| address.to_string());

@@ -154,7 +154,10 @@ pub(super) fn claim_static(
     id: &PoolId,
     address: IpAddr,
 ) -> ipam::Result<ipam::Claim> {
+    // Docker requests a gateway for each range of a subnet, and they usually have the same one.
+    let is_pending = registry.runtimes.pools().values().any(|pool| pool.taken.contains(&address));
     match registry.addresses.allocator_mut().claim(holder, address) {
+        Err(ipam::Error::InUse { .. }) if is_pending => Ok(ipam::Claim { address, subnet: id.subnet }),
         Err(ipam::Error::InUse {
             by: Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::ExternalDevice(_),
             ..
