@@ -203,8 +203,8 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Fails without changing anything if `update` is invalid, would strand an endpoint or cannot be followed by Docker,
-    /// or if the store is unreachable.
+    /// Fails without changing anything if `update` is invalid, would strand an endpoint or cannot be followed by
+    /// Docker, or if the store is unreachable.
     pub fn update_network(
         &self,
         reference: &str,
@@ -221,7 +221,7 @@ impl Engine {
     /// Fails if a network with that name differs from `spec` and cannot be changed. See also
     /// [`Engine::create_network`].
     pub fn define_network(&self, name: &str, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
-        ensure_network(&self.cx, &self.managers, name, spec).map(|(_, defined)| defined)
+        ensure_network(&self.cx, &self.managers, name, spec)
     }
 
     /// Removes a network and any managed parent interfaces that become unused.

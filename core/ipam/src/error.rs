@@ -119,8 +119,8 @@ pub enum Error {
     /// All addresses in the dynamic ranges are in use.
     #[error(
         "no available {family} addresses on this network's address pools: {network} ({}); hint: all addresses are in \
-         use by endpoints or other devices on the LAN; detach an endpoint, or create a network with a different \
-         --ip-range",
+         use by endpoints or other devices on the LAN; detach an endpoint, or widen the range with \
+         `trunkline network update --ip-range`",
         list(ranges)
     )]
     Exhausted {

@@ -113,8 +113,8 @@ fn allocation_skips_auxiliary_addresses_like_docker() {
     assert_eq!(
         next4(&mut space, "n"),
         "no available IPv4 addresses on this network's address pools: n (10.53.0.128/29); hint: all addresses are in \
-         use by endpoints or other devices on the LAN; detach an endpoint, or create a network with a different \
-         --ip-range"
+         use by endpoints or other devices on the LAN; detach an endpoint, or widen the range with \
+         `trunkline network update --ip-range`"
     );
     space.claim(&"n", ip("10.53.0.20")).unwrap();
     for (address, by) in [

@@ -102,3 +102,20 @@ fn different_subnets_under_one_cni_name_coexist() {
     let collected = b.engine().collect_endpoints("n", &CollectRequest { engine: Runtime::Cni, keep: Vec::new() });
     assert_eq!(collected.unwrap().gone.len(), 2);
 }
+
+/// A network that has no endpoint yet can be replaced by the other definition while the first attach is in progress.
+#[test]
+fn concurrent_definitions_each_get_their_own_subnet() {
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    std::thread::scope(|scope| {
+        for n in 0..6 {
+            scope.spawn(move || {
+                let lan = format!("10.{}.0.", n % 2 + 1);
+                let definition = spec("macvlan", "n", &[&format!("{lan}0/24")], &[("parent", "eth0")]);
+                let state = attach(host, Runtime::Cni, &format!("c{n}"), &definition).unwrap();
+                assert!(state.starts_with(&lan), "{state}");
+            });
+        }
+    });
+}

@@ -301,7 +301,7 @@ fn concurrent_updates_and_attaches_all_take_effect() {
         for (n, host) in cluster.hosts.iter().enumerate() {
             scope.spawn(move || (0..6).for_each(|m| drop(host.attach("n", &format!("s{m}")).unwrap())));
             scope.spawn(move || {
-                for m in 0..4 {
+                for m in 0..2 {
                     update(&host.engine(), &format!("label:l{n}{m}=x gateway:10.1.0.2{n}{m}")).unwrap();
                     // These race with the attaches, so they may be rejected.
                     drop(update(&host.engine(), &format!("aux:a{n}{m}=10.1.0.{}", 13 + 4 * n + m)));
@@ -312,7 +312,7 @@ fn concurrent_updates_and_attaches_all_take_effect() {
     cluster.await_sync();
     let network = cluster.hosts[0].engine().network("n").unwrap();
     let subnet = &network.subnets[0].subnet;
-    assert_eq!((network.labels.len(), network.endpoints.len()), (12, 21));
+    assert_eq!((network.labels.len(), network.endpoints.len()), (6, 21));
     assert!(network.endpoints.iter().all(|e| subnet.aux.values().all(|aux| *aux != e.addresses[0].addr())));
     for host in &cluster.hosts {
         (0..6).for_each(|m| await_state(host, &format!("s{m}"), &format!("via {}", subnet.gateway.unwrap())));

@@ -16,7 +16,7 @@ fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> i
     io::Error::new(ErrorKind::InvalidData, error)
 }
 
-/// Encodes a request into one buffer, and returns it with the parser for the response. GET and DELETE do not send `body`.
+/// Encodes a request into one buffer, and returns it with the parser for the response. GET and DELETE omit `body`.
 pub(crate) fn encode(method: &Method, path: &str, body: &[u8]) -> io::Result<(Vec<u8>, Call<RecvResponse>)> {
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, "trunkline");
     if [Method::POST, Method::PUT, Method::PATCH].contains(method) {

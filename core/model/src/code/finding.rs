@@ -15,7 +15,8 @@ codes! {
             "Check the cable and the switch port.";
         GatewayUnreachable = "gateway_unreachable",
             "The gateway does not respond and does not match the host's own configuration.",
-            "Set the LAN's gateway with `trunkline network update --gateway`. For a wrong subnet, recreate the network.";
+            "Set the LAN's gateway with `trunkline network update --gateway`. If the subnet is wrong, recreate \
+             the network.";
         UpdateIncomplete = "update_incomplete",
             "The network was updated, but this host has not been able to apply the change yet.",
             "Correct the cause that the message describes. The daemon keeps retrying.";

@@ -18,7 +18,7 @@ use crate::ops::network::define::{ensure_network, labeled};
 use crate::ops::view::objects::endpoint_view;
 use crate::registry::phase::Phase;
 use crate::system::entropy;
-use crate::{Error, schema};
+use crate::{Error, ObjectKind, schema};
 use kernel::LinkRef;
 use model::EndpointId;
 use model::request::ConnectRequest;
@@ -48,11 +48,19 @@ pub(crate) fn connect_for(
     }
     let attachment = locate(cx, &request.target)?;
     authorize_target(cx, caller, &attachment)?;
-    let runtime = request.endpoint.owner.as_ref().map(|owner| owner.engine);
-    let define = |definition| ensure_network(cx, managers, network, &labeled(definition, runtime));
-    let defined = request.define.as_ref().map(define).transpose()?;
-    let network = defined.as_ref().map_or(network, |(name, _)| name.as_str());
-    attach(cx, managers, network, &Workload::direct(cx, &request.endpoint, attachment)?)
+    let Some(definition) = &request.define else {
+        return attach(cx, managers, network, &Workload::direct(cx, &request.endpoint, attachment)?);
+    };
+    let definition = labeled(definition, request.endpoint.owner.as_ref().map(|owner| owner.engine));
+    let mut retries = 0;
+    loop {
+        // Attach by ID, because another definition can replace the network as long as it has no endpoints.
+        let id = ensure_network(cx, managers, network, &definition)?.id;
+        match attach(cx, managers, id.as_str(), &Workload::direct(cx, &request.endpoint, attachment.clone())?) {
+            Err(Error::NotFound { object: ObjectKind::Network, .. }) if retries < MAX_RETRIES => retries += 1,
+            result => return result,
+        }
+    }
 }
 
 /// Attaches `workload` to `network`, and returns the endpoint's addresses, routes and DNS settings.
@@ -82,7 +90,10 @@ pub(crate) fn attach(
                 && matches!(error, Error::NoOfflineAddress { .. })
                 && cx.records.await_first_contact() => {}
             _ if retries == 0 && error.is_network_full() => free_abandoned(&managers.probe, cx, network),
-            _ => return Err(cx.records.map_store_error(network, error)),
+            _ => {
+                let name = cx.registry.lock().network(network).map(|network| network.name.to_string());
+                return Err(cx.records.map_store_error(name.as_deref().unwrap_or(network), error));
+            }
         }
         retries += 1;
     }

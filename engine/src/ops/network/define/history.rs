@@ -1,9 +1,9 @@
 //! Tells a changed definition from a stale one.
 //!
-//! Every attach carries the host's copy of the definition, and copies are not edited on all hosts at once. The network's
-//! record therefore holds the definition that was applied last, and digests of those before it. A definition is a change
-//! if it is new, or if the host that applied the last one has gone back to it. Only its differences from the last one
-//! are applied, so it does not undo `trunkline network update`.
+//! Every attach carries the host's copy of the definition, and copies are not edited on all hosts at once. The
+//! network's record therefore holds the definition that was applied last, and digests of those before it. A definition
+//! is a change if it is new, or if the host that applied the last one has gone back to it. Only its differences from
+//! the last one are applied, so it does not undo `trunkline network update`.
 
 use crate::ops::network::define::compare::implied_definition;
 use crate::{Error, schema};

@@ -1,8 +1,8 @@
 //! Creates and updates networks from the definitions that CNI and Podman send with their requests.
 //!
 //! The first request creates the network. If a later definition from the same runtime differs, the network is updated
-//! (see [`history`]). If an update cannot make the change, an unused network is replaced, which is safe because the next
-//! request for the old network recreates it. A CNI configuration with other subnets gets a network of its own.
+//! (see [`history`]). If an update cannot make the change, an unused network is replaced, which is safe because the
+//! next request for the old network recreates it. A CNI configuration with other subnets gets its own network.
 
 mod compare;
 mod history;
@@ -48,14 +48,13 @@ pub(crate) fn labeled(spec: &NetworkSpec, runtime: Option<Runtime>) -> NetworkSp
     spec
 }
 
-/// Creates, updates or replaces the network that `spec` defines. Returns its name, which may differ from the
-/// definition's, and its ID.
+/// Creates, updates or replaces the network that `spec` defines.
 pub(crate) fn ensure_network(
     cx: &Context,
     managers: &Managers,
     reference: &str,
     spec: &NetworkSpec,
-) -> Result<(String, NetworkCreated), Error> {
+) -> Result<NetworkCreated, Error> {
     if reference != spec.name {
         return Err(Error::Invalid(
             ErrorCode::InvalidArgument,
@@ -81,6 +80,7 @@ pub(crate) fn ensure_network(
             Action::Replace(network, _) => {
                 match remove_network(cx, managers, network.id.as_str()) {
                     Ok(_) | Err(Error::NotFound { .. }) => continue,
+                    Err(Error::Conflict(..)) if !is_idle(cx, &network) => continue,
                     Err(Error::Conflict(..)) => {
                         return Err(mismatch(&network, fixed_difference(cx, &network, &resolved)));
                     }
@@ -88,12 +88,12 @@ pub(crate) fn ensure_network(
                 };
             }
             Action::Create(spec) => match create(cx, managers, &spec)? {
-                Some(created) => return Ok((spec.name, created)),
+                Some(created) => return Ok(created),
                 None => continue,
             },
         };
         trust_local_definition(cx, &network, &resolved)?;
-        return Ok((network.name.to_string(), NetworkCreated { id: network.id, warnings }));
+        return Ok(NetworkCreated { id: network.id, warnings });
     }
     Err(Error::Conflict(ErrorCode::Busy, format!("network {} is being created or removed; hint: try again", spec.name)))
 }
