@@ -234,12 +234,13 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
 /// Returns sysctls that stop containers from changing host routes through router advertisements or redirects.
 ///
 /// Published ports also need `route_localnet`, without which the kernel does not route 127.0.0.1 over the bridge
-/// (`__mkroute_output` and `ip_route_input_slow` in net/ipv4/route.c).
+/// (`__mkroute_output` and `ip_route_input_slow` in net/ipv4/route.c). It is never turned off, because CNI's `portmap`
+/// sets it too. The egress rules drop containers' packets to loopback addresses either way.
 fn gateway_sysctls(ipv6: bool, publishes: bool) -> Vec<Sysctl> {
     let no_redirects = |family| Sysctl { family, key: "accept_redirects".into(), value: "0".into() };
-    let localnet = if publishes { "1" } else { "0" };
-    let localnet = Sysctl { family: SysctlFamily::Ipv4, key: "route_localnet".into(), value: localnet.into() };
-    let mut all = vec![no_redirects(SysctlFamily::Ipv4), localnet];
+    let localnet = Sysctl { family: SysctlFamily::Ipv4, key: "route_localnet".into(), value: "1".into() };
+    let mut all = vec![no_redirects(SysctlFamily::Ipv4)];
+    all.extend(publishes.then_some(localnet));
     all.extend(ipv6_sysctls(ipv6, false));
     all.extend(ipv6.then(|| no_redirects(SysctlFamily::Ipv6)));
     all

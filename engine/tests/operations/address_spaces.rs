@@ -57,7 +57,7 @@ fn networks_on_same_lan_share_address_space() {
     assert_eq!(join(&fixture, "again", "b", EndpointSpec::default()).unwrap(), "192.0.2.3");
     assert_eq!(join(&fixture, "half", "c", EndpointSpec::default()).unwrap(), "192.0.2.4");
     let error = join(&fixture, "more", "d", fixed("192.0.2.3")).unwrap_err();
-    assert!(error.to_string().contains("endpoint of network again"), "{error}");
+    assert!(error.to_string().ends_with("of network again"), "{error}");
     assert_eq!(join(&fixture, "more", "d", fixed("192.0.2.9")).unwrap(), "192.0.2.9");
     // The conventional gateway address can be requested explicitly, for a container that acts as the router.
     assert_eq!(join(&fixture, "whole", "router", fixed("192.0.2.1")).unwrap(), "192.0.2.1");

@@ -60,7 +60,7 @@ fn changed_definition_updates_network_and_stale_one_does_not() {
         assert_eq!(free(), 41 - 9);
         assert_eq!(attach(a, "a6", &v1), "10.1.0.19 mtu 1300 via 10.1.0.254");
         let error = self::attach(b, runtime, "b5", &version(12, "1400")).unwrap_err();
-        assert_error(&error, ErrorCode::UpdateRejected, &["10.1.0.13"]);
+        assert_error(&error, ErrorCode::UpdateRejected, &["the new range excludes", "and 2 more"]);
     }
 }
 

@@ -96,8 +96,8 @@ fn run_sets_environment_directory_and_dns() {
     // Descriptor 3 is the directory that `ls` is reading.
     assert_eq!(output.stdout.trim_end(), "b=c\n/usr\nnameserver 192.0.2.53\n0 1 2 3", "{output}");
     assert!(!std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default().contains("192.0.2.53"));
-    let left = std::fs::read_dir(fixture.daemon.run_dir()).unwrap().map(|e| e.unwrap().file_name()).collect::<Vec<_>>();
-    assert!(!left.iter().any(|name| name.to_string_lossy().starts_with("resolv")), "{left:?}");
+    let left: Vec<_> = std::fs::read_dir(fixture.daemon.run_dir().join("resolv")).unwrap().collect();
+    assert!(left.is_empty(), "{left:?}");
 }
 
 /// A stub resolver on the host's loopback address is unreachable from another network namespace.

@@ -74,7 +74,8 @@ fn open_to_others(directory: &Path) -> Vec<String> {
         if file.permissions().mode() & 0o077 != 0 {
             found.push(format!("{:o} {}", file.permissions().mode(), path.display()));
         }
-        if file.is_dir() {
+        // A sandbox's resolv.conf must be readable through its mount, so only its directory is private.
+        if file.is_dir() && !path.ends_with("resolv") {
             found.extend(open_to_others(&path));
         }
     }

@@ -45,24 +45,21 @@ pub(super) fn report_conflicts(
                 .into_iter()
                 .any(|(address, mac)| !own.contains(&mac) && lan.add_suspect((address, mac)))
     });
-    for Finding { code, name, problem, hint, .. } in conflicts(manager, cx, network, &examined) {
-        // The replicas of a job have the same name, so find the endpoint by the address in the message.
-        let is_subject = |e: &&Endpoint| e.ep_iface.addresses().any(|a| problem.contains(&format!(" {} ", a.addr())));
-        let Some(endpoint) = examined.iter().find(is_subject) else { continue };
-        if lan.mark_reported(&endpoint.id, &problem) {
-            let attributes = Problem { code, reason: problem, hint }.into_attributes();
-            cx.events.emit(EventKind::EndpointConflict, endpoint.id.as_str(), &name, &attributes);
+    for (endpoint, problem) in conflicts(manager, cx, network, &examined) {
+        if lan.mark_reported(&endpoint.id, &problem.reason) {
+            let attributes = problem.into_attributes();
+            cx.events.emit(EventKind::EndpointConflict, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
         }
     }
 }
 
-/// Probes the addresses of `endpoints` and returns a finding for each one that another device also uses.
-pub(super) fn conflicts(
+/// Probes the addresses of `endpoints` and returns a problem for each one that another device also uses.
+pub(super) fn conflicts<'a>(
     manager: &ProbeManager,
     cx: &Context,
     network: &Network,
-    endpoints: &[Endpoint],
-) -> Vec<Finding> {
+    endpoints: &'a [Endpoint],
+) -> Vec<(&'a Endpoint, Problem)> {
     let Some(lan) = endpoints.first().and_then(|_| ensure_listener(manager, cx, network)) else { return Vec::new() };
     let owners: BTreeMap<IpAddr, (&Endpoint, Vec<MacAddr>)> = endpoints
         .iter()
@@ -83,11 +80,11 @@ pub(super) fn conflicts(
     // Probes do not reach this host, so check its addresses separately.
     let registry = cx.registry.lock();
     let on_host = registry.host_addresses_on(network).map(|(link, address)| (*address, format!("this host on {link}")));
-    let finding = |(address, owner): (IpAddr, String)| {
+    let conflict = |(address, owner): (IpAddr, String)| {
         let problem = format!("IP address {address} is also used by {owner}; hint: change one of the two addresses");
-        Some(Finding::new(FindingCode::AddressConflict, "endpoint", owners.get(&address)?.0.display_name(), problem))
+        Some((owners.get(&address)?.0, Problem::new(FindingCode::AddressConflict, problem)))
     };
-    on_lan.chain(on_host).filter_map(finding).collect()
+    on_lan.chain(on_host).filter_map(conflict).collect()
 }
 
 /// Returns all MAC addresses from which an endpoint may reply.

@@ -27,6 +27,7 @@ impl Manager for ProbeManager {
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let conflicts = conflicts(self, cx, network, endpoints).into_iter();
+        let conflicts = conflicts.map(|(endpoint, problem)| problem.into_finding("endpoint", endpoint.display_name()));
         Ok(conflicts.chain(wrong_gateway(cx, network)).chain(occupied_range(self, cx, network)).collect())
     }
 }

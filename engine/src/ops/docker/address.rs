@@ -96,7 +96,13 @@ fn previous_address(
         let registry = cx.registry.lock();
         let is_free =
             |a: &IpAddr| subnet.contains(a) && registry.addresses.allocator().is_allocatable(&network.name, *a);
-        let free = |old: &PreviousAssignment| old.addresses.iter().copied().find(is_free).filter(|_| !old.fixed);
+        // A static address must not go to another container. Its assignment can also have a dynamic address of the
+        // other family, which is restored once the sole candidate or a request for the static address identifies it.
+        let is_reserved = |a: &IpAddr| registry.addresses.reserved().contains_key(&schema::claim_key(network, *a));
+        let is_restorable =
+            |old: &PreviousAssignment| !old.fixed || candidates.len() == 1 || old.addresses.iter().any(is_reserved);
+        let free =
+            |old: &PreviousAssignment| old.addresses.iter().copied().find(is_free).filter(|_| is_restorable(old));
         docker_assignment(&registry, network, candidates, 0, |old| free(old).is_some()).and_then(free)?
     };
     exclude_used_addresses(&managers.probe, cx, network, &filter_unprobed(&managers.probe, network, vec![address]));

@@ -71,10 +71,15 @@ pub(crate) fn without_parent_subnet(spec: NetworkSpec) -> NetworkSpec {
 pub(crate) fn reject_default_pool(cx: &Context, spec: &NetworkSpec, pools: &[PendingPool]) -> Result<(), Error> {
     let (Some((parent, _)), Ok(resolved)) = (on_lan(spec), spec.resolve()) else { return Ok(()) };
     let Some(subnet) = resolved.subnets.iter().find(|subnet| !subnet.is_ipv6()) else { return Ok(()) };
+    let is_from_default_pool = |prefix| pools.iter().any(|pool| pool.is_default && pool.id.subnet == prefix);
+    // Docker before 28 cannot disable IPv4, so it adds a default pool to a network that is meant for IPv6 only.
+    if resolved.subnets.iter().any(|subnet| subnet.is_ipv6() && !is_from_default_pool(subnet.prefix)) {
+        return Ok(());
+    }
     let lans: Vec<IpNet> = parent_subnets(cx, &parent)?.into_iter().filter(|lan| lan.addr().is_ipv4()).collect();
     let is_default = match spec.labels.contains_key(DOCKER_IPAM_LABEL) {
         true => is_chosen_by_docker(cx, subnet, &lans)?,
-        false => pools.iter().any(|pool| pool.is_default && pool.id.subnet == subnet.prefix),
+        false => is_from_default_pool(subnet.prefix),
     };
     if !is_default {
         return Ok(());

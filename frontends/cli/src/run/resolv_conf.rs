@@ -11,14 +11,16 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{AtFlags, Mode, OFlags, lstat, open, statat};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 
+/// The files' directory below the run directory. Only root can enter it, because the files must be world-readable.
+const DIRECTORY: &str = "resolv";
 /// Delay before another attempt to mount the file while the host's is being replaced.
 const RETRY_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
@@ -32,7 +34,8 @@ impl ResolvFile {
         // `update` does not find the file under this name, so it leaves the user's servers alone.
         let file = Self(if job.dns.is_empty() { path } else { path.with_extension("fixed") });
         let text = contents(&sandbox.resolver.clone().with_servers(&job.dns));
-        let created = File::create(&file.0).and_then(|mut created| {
+        let directory = DirBuilder::new().recursive(true).mode(0o700).create(job.run_dir.join(DIRECTORY));
+        let created = directory.and_then(|()| File::create(&file.0)).and_then(|mut created| {
             // Make the file readable by the command's user, regardless of the umask.
             created.set_permissions(Permissions::from_mode(0o644))?;
             created.write_all(text.as_deref().unwrap_or_default().as_bytes())
@@ -68,7 +71,7 @@ pub(crate) fn update(run_dir: &Path, sandbox: &SandboxView) -> io::Result<()> {
 }
 
 fn path_of(run_dir: &Path, sandbox: &SandboxView) -> PathBuf {
-    run_dir.join(format!("resolv-{}.conf", sandbox.id.short()))
+    run_dir.join(DIRECTORY).join(format!("{}.conf", sandbox.id.short()))
 }
 
 /// Returns the contents of the sandbox's resolv.conf, or `None` to use the host's file.

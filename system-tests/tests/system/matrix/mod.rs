@@ -115,7 +115,7 @@ impl Feature {
     /// Runs the scenario and returns a description of the problem if its outcome is not the expected one.
     fn check(&self, bed: &Testbed<'_>) -> Option<String> {
         let scene = Scene::new(bed);
-        let outcome = (self.scenario)(&scene).and_then(|()| Ok(bed.trunkline("check").map(drop)?));
+        let outcome = (self.scenario)(&scene).and_then(|()| scene.check());
         bed.reset();
         match (self.support(bed.kind), outcome) {
             (Yes, Ok(())) => {

@@ -1,7 +1,7 @@
 //! Scenarios for routes and reachability.
 
 use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
-use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, connects};
+use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, Runtime, connects};
 use testkit::{DhcpServer, Host, until};
 
 const DEFAULT: &str = "0.0.0.0/0";
@@ -52,7 +52,9 @@ pub(super) fn second_network(scene: &Scene<'_>) -> Outcome {
     let web = scene.start_on_lan(LAN, "")?;
     scene.network("other", "macvlan", "--opt=parent=eth2 --subnet=192.168.2.0/24 --gateway=192.168.2.1")?;
     scene.runtime.connect("web", "other")?;
-    ensure!(web.route(DEFAULT)["gateway"] == "192.168.1.1", "routes after connecting are {:?}", web.routes());
+    // Podman's own drivers prefer the network that was connected last.
+    let preferred = if scene.kind == Runtime::Podman { "192.168.2.1" } else { "192.168.1.1" };
+    ensure!(web.route(DEFAULT)["gateway"] == preferred, "routes after connecting are {:?}", web.routes());
     scene.runtime.disconnect("web", "lan")?;
     ensure!(web.route(DEFAULT)["gateway"] == "192.168.2.1", "routes after disconnecting are {:?}", web.routes());
     ensure!(web.interfaces().len() == 1, "interfaces are {:?}", web.interfaces());

@@ -82,6 +82,13 @@ impl<'a> Scene<'a> {
         self.start("web", "lan", container_flags)
     }
 
+    /// Fails if `trunkline check` reports a problem.
+    pub(super) fn check(&self) -> Outcome {
+        let output = self.daemon.cli(["check"]).unwrap();
+        ensure!(output.success(), "check reports {}{}", output.stdout, output.stderr);
+        Ok(())
+    }
+
     pub(super) fn has_used_option(&self, key: &str) -> bool {
         self.flags.borrow().contains(&format!("--opt={key}="))
     }
