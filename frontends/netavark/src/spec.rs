@@ -305,6 +305,10 @@ fn resolver(network: &Network, endpoint: &EndpointView) -> Resolver {
         let host = ResolvConf::of_host(std::fs::read_to_string);
         // Only some versions of Podman append the host's search domains to those of a network.
         resolver.search = resolver.over(&host).search;
+        if resolver.search == host.search {
+            // Podman uses the host's domains by default, and would list each of them twice.
+            resolver.search.clear();
+        }
         // Podman ignores `--dns` if a network has servers, so omit those that it would take from the host anyway.
         let host = host.behind_stub(std::fs::read_to_string).unwrap_or(host);
         if endpoint.name_servers.is_empty() && host.addresses().map(|(ip, _)| ip).eq(resolver.servers.iter().copied()) {
