@@ -21,11 +21,7 @@ pub(super) const SUITE: Suite = Suite {
         ],
         &[ABSENT, trunkline("--ipam-driver=trunkline")],
         &[network("-o parent=eth0"), network("-o parent=eth1")],
-        &[
-            network("--subnet=192.168.1.0/24").provides("v4"),
-            network("--subnet=192.168.1.0/24 --subnet=192.168.3.0/24").provides("v4"),
-            network("--ipv4=false").when("v6").since(28),
-        ],
+        &[network("--subnet=192.168.1.0/24").provides("v4"), network("--ipv4=false").when("v6").since(28)],
         &[
             ABSENT,
             network("--ipv6 --subnet=fd00:1::/64").provides("v6"),
@@ -85,7 +81,15 @@ pub(super) const SUITE: Suite = Suite {
         &[LAN, network("--ip-range=192.168.1.130/26")],
         &[LAN, network("--aux-address=host=192.168.1.250")],
         &[LAN, network("--ip-range=192.168.1.78/32").provides("invalid"), lifecycle(Neighbor)],
-        &[LAN, network("--ip-range=192.168.1.78/32 --subnet=192.168.3.0/24"), lifecycle(Neighbor)],
+        // Docker's CLI sends subnets in random order, so only a static address selects one reproducibly.
+        &[LAN, network("--subnet=192.168.3.0/24"), container("--ip=192.168.3.77"), lifecycle(Restart)],
+        &[
+            LAN,
+            network("--ipv6 --subnet=fd00:1::/64").provides("sample"),
+            trunkline("--ipam-driver=trunkline"),
+            container("--ip=192.168.1.77"),
+            lifecycle(Restart),
+        ],
         &[LAN, network("-o macvlan_mode=passthru").provides("invalid"), lifecycle(Neighbor)],
         &[
             LAN,
