@@ -219,7 +219,12 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
         let claimed = match (reserved, address) {
             (Some(reserved), _) => return cidr(reserved, id.subnet.prefix_len()),
             (None, Some(address)) => claim_static(&mut registry, &holder, id, address),
-            (None, None) => registry.addresses.allocator_mut().claim_dynamic_in(&holder, &id.subnet),
+            (None, None) => {
+                // Dynamic allocation would skip the subnet's first address once a probe has found the router there.
+                let first = model::Subnet::bare(id.subnet).presumed_router().filter(|_| gateway && id.range.is_none());
+                let claimed = first.and_then(|first| claim_static(&mut registry, &holder, id, first).ok());
+                claimed.map_or_else(|| registry.addresses.allocator_mut().claim_dynamic_in(&holder, &id.subnet), Ok)
+            }
         };
         let claimed = claimed.map_err(Error::ipam_in(format!("pool {id}")))?;
         let Some(pool) = registry.runtimes.pool_mut(&id.to_string()) else {
