@@ -257,7 +257,7 @@ fn docker_pool_outlives_a_range_update() {
 
     request.spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
     fixture.engine.bind_network(Runtime::Docker, &request).unwrap();
-    for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5"] {
+    for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5", "opt:host_access=true"] {
         assert_error(&update(&fixture.engine, request).unwrap_err(), ErrorCode::UpdateRejected, &["--ipam-driver"]);
     }
     update(&fixture.engine, "opt:mtu=1400").unwrap();

@@ -65,6 +65,12 @@ pub(super) const DELIBERATE: &[Deliberate] = &[
         explains: |m| m.aspect == "IPv6" && m.reference.contains("advertised"),
     },
     Deliberate {
+        name: "DHCP with --internal or no_default_route",
+        runtimes: &[Podman],
+        tag: "dhcp-without-route",
+        explains: |m| m.aspect == "routes" && !m.trunkline.contains("0.0.0.0/0") || m.aspect.starts_with("reaches "),
+    },
+    Deliberate {
         name: "Two default routes",
         runtimes: &[Cni],
         tag: "two-default-routes",

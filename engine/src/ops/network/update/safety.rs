@@ -38,9 +38,11 @@ pub(super) fn newly_reserved(old: &Network, new: &Network) -> BTreeSet<IpAddr> {
 
 /// Returns why Docker cannot follow the update, if it cannot.
 pub(super) fn check_docker(old: &Network, new: &Network) -> Option<String> {
-    (uses_docker_ipam(old) && old.subnets != new.subnets).then(|| {
-        "Docker's own IPAM driver assigns its addresses and cannot be given a new range, gateway or reserved address; \
-         hint: recreate the Docker network with --ipam-driver trunkline"
+    // Docker would also give the host-access address to its next container.
+    let adds_host_address = new.settings.host_access && !old.settings.host_access;
+    (uses_docker_ipam(old) && (old.subnets != new.subnets || adds_host_address)).then(|| {
+        "Docker's own IPAM driver assigns its addresses and cannot be given a new range, gateway, reserved address or \
+         host-access address; hint: recreate the Docker network with --ipam-driver trunkline"
             .into()
     })
 }
