@@ -37,7 +37,7 @@ pub(crate) struct EndpointRequest {
     pub(crate) fingerprint: u32,
     /// The address from which to derive the DHCP client identifier, unless a MAC address is requested.
     pub(crate) client_id: Option<MacAddr>,
-    /// The IPv4 address of the container's previous lease, which the DHCP server is asked for.
+    /// The IPv4 address of the container's previous lease, to request from the DHCP server.
     pub(crate) previous_ip: Option<Ipv4Addr>,
     /// The IPv4 prefix length from the DHCP lease.
     pub(crate) prefix: Option<u8>,

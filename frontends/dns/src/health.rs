@@ -33,8 +33,8 @@ impl Health {
         }
     }
 
-    /// Starts a probe, unless one is in progress. `patience` is the time that a working server may take to respond.
-    pub(crate) fn probe(self: &Arc<Self>, target: &Target, patience: Duration) {
+    /// Starts a probe, unless one is in progress. `max_wait` is the time that a working server may take to respond.
+    pub(crate) fn probe(self: &Arc<Self>, target: &Target, max_wait: Duration) {
         if std::mem::replace(&mut self.0.lock().entry(target.address).or_default().is_probed, true) {
             return;
         }
@@ -42,13 +42,13 @@ impl Health {
         tokio::spawn(async move {
             let query = dns_core::probe();
             let mut response = pin!(target.query(&query));
-            let mut result = timeout(patience / 4, &mut response).await;
+            let mut result = timeout(max_wait / 4, &mut response).await;
             if !matches!(result, Ok(Ok(_))) {
                 health.mark_down(target.address);
             }
             // Keep waiting, so that a slow server is not considered down for long.
             if result.is_err() {
-                result = timeout(patience, &mut response).await;
+                result = timeout(max_wait, &mut response).await;
             }
             match result {
                 Ok(Ok(_)) => health.record_response(target.address),

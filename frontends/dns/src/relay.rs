@@ -1,7 +1,7 @@
 //! Queries an upstream server that runs in a local macvlan or ipvlan container, such as Pi-hole.
 //!
 //! The host cannot reach such a container, but the network's listener can. This process cannot open more sockets in
-//! the listener's namespace, so the queries share its UDP socket and are told apart by their IDs.
+//! the listener's namespace, so the queries share its UDP socket and are distinguished by their IDs.
 
 use dns_core::is_response_to;
 use parking_lot::Mutex;

@@ -62,10 +62,10 @@ fn lan_devices_cannot_use_the_forwarder() {
         until!(dig(&fixture.daemon, name, WWW) == "203.0.113.1");
         other.add_address("eth0", attacker).unwrap();
         ip(&other, &format!("route add {server} dev eth0"));
-        let output = other.output("dig", ["+tries=1", "+time=1", &format!("@{server}"), "stranger.test"]).unwrap();
+        let output = other.output("dig", ["+tries=1", "+time=1", &format!("@{server}"), "unmanaged.test"]).unwrap();
         assert_eq!(parse_answer(&output), "no answer", "{name}");
     }
-    assert_eq!(upstream.queries("stranger"), 0);
+    assert_eq!(upstream.queries("unmanaged"), 0);
 }
 
 /// The attacker asks for names in a dead zone from the addresses of many endpoints, until the server turns it away.
