@@ -32,6 +32,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod backoff;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod consul;
@@ -55,6 +56,7 @@ mod txn;
 mod watch;
 
 pub use crate::address::{Address, Endpoint, Servers};
+pub use crate::backoff::jitter;
 pub use crate::error::Error;
 pub use crate::health::Health;
 pub use crate::lease::LeaseId;

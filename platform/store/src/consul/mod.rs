@@ -1,7 +1,7 @@
 //! The Consul backend, using the HTTP API.
 //!
-//! Revisions map to Consul indexes, and leases to sessions that delete their keys. A watch repeatedly lists its prefix
-//! with a blocking query and compares each result with the previous one.
+//! Revisions map to Consul indexes, and leases to sessions that delete their keys. A watch lists its prefix after each
+//! change and compares each result with the previous one.
 
 mod http;
 mod responses;

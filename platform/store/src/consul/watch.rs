@@ -1,4 +1,4 @@
-//! Implements watches by comparing the results of successive blocking list queries.
+//! Implements watches by waiting for a change with a blocking query, then comparing successive list results.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::Infallible;
@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::Consul;
 use super::http::{Server, escape};
 use super::responses::Pair;
+use super::{Consul, request_error};
 use crate::remote::{RequestError, Sender};
 use crate::{Batch, Error, Event, EventKind};
 
@@ -124,10 +124,9 @@ impl Consul {
         sender: &Sender,
     ) -> Result<Infallible, RequestError> {
         let path = format!("/v1/kv/{}?recurse", escape(&self.prefix.full(&cursor.prefix)));
-        // The first query does not block, so changes made while disconnected arrive immediately.
-        let mut query = path.clone();
+        // List before waiting, so that changes made while disconnected arrive immediately.
         loop {
-            let response = server.wait(&query).await?;
+            let response = server.wait(&path).await?;
             let (mut pairs, mut index) = self.pairs(&response)?;
             sender.connected(true);
             if index < cursor.index {
@@ -137,7 +136,24 @@ impl Consul {
                 self.quorum_read(server).await?;
             }
             self.advance(cursor, &pairs, index, sender).await?;
-            query = format!("{path}&index={}&wait={BLOCKING_QUERY_TIMEOUT}", cursor.index.max(1));
+            self.await_change(server, cursor).await?;
+        }
+    }
+
+    /// Waits until the index of the cursor's prefix changes.
+    ///
+    /// A blocking query returns its whole result even if it times out. This one therefore requests only the first level
+    /// of key names, for which Consul reports the same index as for the recursive list.
+    async fn await_change(&self, server: &Server, cursor: &WatchCursor) -> Result<(), RequestError> {
+        let (prefix, index) = (escape(&self.prefix.full(&cursor.prefix)), cursor.index.max(1));
+        let query = format!("/v1/kv/{prefix}?keys&separator=/&index={index}&wait={BLOCKING_QUERY_TIMEOUT}");
+        loop {
+            let response = server.wait(&query).await?;
+            match response.status {
+                200 | 404 if response.index == Some(index) => {}
+                200 | 404 => return Ok(()),
+                _ => return Err(request_error(&response)),
+            }
         }
     }
 

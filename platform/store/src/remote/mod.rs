@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use crate::backoff::reconnect_delay;
 use crate::{Capabilities, Commit, Entry, Error, Health, LeaseId, Pending, Servers, Store, Txn, Watch};
 use driver::Driver;
 use fence::Fence;
@@ -288,7 +289,7 @@ impl<P: Protocol> Inner<P> {
             let Ok(member) = self.pool.connect().await else {
                 sender.connected(false);
                 tokio::select! {
-                    () = sleep(RETRY_DELAY) => continue,
+                    () = sleep(reconnect_delay(self.pool.health().since.elapsed())) => continue,
                     error = rollbacks.next() => return error,
                 }
             };

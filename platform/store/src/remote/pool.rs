@@ -9,12 +9,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Protocol, RequestError};
+use crate::backoff::reconnect_delay;
 use crate::{Endpoint, Health};
 
 /// Interval between health checks of the connected server.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between connection attempts while no server is reachable.
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
+/// Delay between a failed health check and the first attempt to reconnect.
+const FAILOVER_DELAY: Duration = Duration::from_millis(25);
 
 /// An established connection to one cluster member.
 pub(crate) struct Member<T> {
@@ -127,7 +128,7 @@ impl<P: Protocol> Pool<P> {
     pub(super) async fn supervise(&self) {
         loop {
             let Ok(member) = self.connect().await else {
-                sleep(RECONNECT_INTERVAL).await;
+                sleep(reconnect_delay(self.health().since.elapsed())).await;
                 continue;
             };
             let reason = match timeout(self.server_timeout(), self.protocol.probe(&member.conn)).await {
@@ -144,7 +145,7 @@ impl<P: Protocol> Pool<P> {
             };
             tracing::debug!(endpoint = %member.endpoint, reason, "connection to store server failed");
             self.fail(&member, &reason);
-            sleep(RECONNECT_INTERVAL / 10).await;
+            sleep(FAILOVER_DELAY).await;
         }
     }
 
