@@ -37,6 +37,18 @@ pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address:
     })
 }
 
+/// Claims a random `suitable` address if other hosts are competing for the next ones. Otherwise returns `None`, and the
+/// caller allocates in the usual order.
+pub(crate) fn claim_if_contended(
+    registry: &mut Registry,
+    network: &Network,
+    suitable: impl Fn(&Claim) -> bool,
+) -> Option<Claim> {
+    let address =
+        registry.contention.choose(registry.addresses.allocator(), network, registry.hosts().len(), suitable)?;
+    registry.addresses.claim(network, address).ok()
+}
+
 /// Allocates the addresses that a runtime chose, and returns the reservations that this consumed.
 ///
 /// Addresses without a reservation are claimed now. On error, all claims and reservations are rolled back.
@@ -127,16 +139,19 @@ fn claim_each(
     for address in request.addresses() {
         claims.push(claim_address(registry, network, address)?);
     }
-    let allocator = registry.addresses.allocator_mut();
     for (index, set) in request.range_sets.iter().enumerate() {
         let is_leased = network.settings.dhcp && set.iter().any(|range| range.first().is_ipv4());
         if !is_leased && !claims.iter().any(|claim| request.range_set_of(network, claim.address) == Some(index)) {
-            claims.push(allocator.claim_dynamic_within(&network.name, set).map_err(failed())?);
+            let spread = claim_if_contended(registry, network, |c| set.iter().any(|range| range.contains(&c.address)));
+            let next = || registry.addresses.allocator_mut().claim_dynamic_within(&network.name, set);
+            claims.push(spread.map_or_else(next, Ok).map_err(failed())?);
         }
     }
     for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
         if enabled && !claims.iter().any(|claim| Family::of_net(&claim.subnet) == family) {
-            claims.push(allocator.claim_dynamic(&network.name, family).map_err(failed())?);
+            let spread = claim_if_contended(registry, network, |claim| Family::of_net(&claim.subnet) == family);
+            let next = || registry.addresses.allocator_mut().claim_dynamic(&network.name, family);
+            claims.push(spread.map_or_else(next, Ok).map_err(failed())?);
         }
     }
     check_address_count(claims.len())

@@ -8,6 +8,7 @@ pub(crate) mod allocate;
 pub(crate) mod apply;
 mod apply_hosts;
 pub(crate) mod change;
+mod contention;
 pub(crate) mod docker_assignments;
 mod endpoints;
 pub(crate) mod excluded_addresses;
@@ -32,12 +33,14 @@ pub(crate) mod runtime_networks;
 pub(crate) mod runtimes;
 mod sandboxes;
 pub(crate) mod sticky;
+mod sweep;
 mod sync;
 pub(crate) mod updates;
 pub(crate) mod watch_scope;
 
 use crate::registry::addresses::Addresses;
 use crate::registry::change::{Change, ChangeFeed};
+use crate::registry::contention::Contention;
 use crate::registry::endpoints::LocalEndpoints;
 use crate::registry::hosts::HostState;
 use crate::registry::networks::KnownNetworks;
@@ -51,6 +54,7 @@ use crate::registry::remote::RemoteEndpoints;
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::registry::runtimes::RuntimeObjects;
 use crate::registry::sandboxes::Sandboxes;
+use crate::registry::sweep::SweepSchedule;
 use crate::registry::sync::SyncState;
 use crate::this_host::ThisHost;
 use crate::{Error, ObjectKind, reference, schema};
@@ -74,6 +78,7 @@ pub(crate) struct Registry {
     /// The hosts in the cluster, including this one.
     hosts: BTreeMap<HostId, HostState>,
     pub(crate) addresses: Addresses,
+    pub(crate) contention: Contention,
     pub(crate) previous_assignments: PreviousAssignments,
     /// The parent interfaces that Trunkline created.
     parents: BTreeMap<LinkName, ProvisionedLink>,
@@ -81,6 +86,7 @@ pub(crate) struct Registry {
     /// Endpoint changes that have not been written to the shared store yet.
     pub(crate) outbox: Outbox,
     pub(crate) sync: SyncState,
+    pub(crate) sweeps: SweepSchedule,
     pub(crate) runtimes: RuntimeObjects,
     pub(crate) orphans: OrphanedLinks,
     pub(crate) quarantine: Quarantine,

@@ -1,12 +1,14 @@
 //! Tests hosts that race for the same resource: only one wins, and the losers leak nothing.
 
 use crate::assert_error;
-use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::cluster::{Cluster, Condition, TestHost};
 use crate::fixture::spec;
 use model::ErrorCode;
 use model::request::EndpointSpec;
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::thread;
+use std::time::Duration;
 use testkit::until;
 use trunkline_engine::Kind;
 
@@ -67,6 +69,19 @@ fn concurrent_attaches_fill_pool_without_duplicates() {
     cluster.hosts[3].engine().remove_network("n").unwrap();
     until("all hosts observe the removal", || cluster.hosts.iter().all(|h| !h.has_network("n")));
     cluster.assert_no_leaks();
+}
+
+/// If the losers all tried the next address, they would lose up to 24 * 23 / 2 races in total.
+#[test]
+fn lost_races_per_attach_do_not_grow_with_hosts() {
+    let cluster = Cluster::new(24);
+    cluster.overlay("n", &["10.9.0.0/16"], &[]);
+    cluster.hosts.iter().for_each(|host| host.connection.set(Condition::Slow(Duration::from_millis(50))));
+    let addresses = concurrently(&cluster, |_, host| host.attach("n", "c").unwrap().addresses[0]);
+    assert_eq!(BTreeSet::from_iter(addresses).len(), 24);
+    let lost: usize = cluster.hosts.iter().map(|host| host.connection.lost_races.load(Ordering::SeqCst)).sum();
+    assert!((1..=2 * 24).contains(&lost), "{lost} lost races");
+    cluster.assert_claims();
 }
 
 #[test]

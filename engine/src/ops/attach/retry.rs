@@ -75,6 +75,7 @@ fn classify_store_conflict(
             )
             .into();
         }
+        cx.registry.lock().contention.record_lost_race(&network.id);
     } else if key == schema::endpoint_name_key(endpoint) {
         let holder = cx.store.get(&key).ok().flatten();
         if holder.is_none_or(|holder| cx.registry.lock().outbox.is_departed(&holder)) {

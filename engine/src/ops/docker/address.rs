@@ -15,7 +15,7 @@ use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach_stale;
 use crate::ops::endpoint::offline_ipam::reserve_offline;
 use crate::ops::endpoint::outbox::flush_network_outbox;
-use crate::registry::allocate::claim_address;
+use crate::registry::allocate::{claim_address, claim_if_contended};
 use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::reserved_addresses::{AddressRequest, ReservedAddress, owner};
 use crate::schema::sticky::PreviousAssignment;
@@ -142,8 +142,9 @@ fn try_claim(
                 claim_address(&mut registry, &network, address)
             }
             (AddressRequest::In(subnet), None) => {
-                let claimed = registry.addresses.allocator_mut().claim_dynamic_in(&network.name, &subnet);
-                claimed.map_err(Error::ipam(&network.name))
+                let spread = claim_if_contended(&mut registry, &network, |claim| claim.subnet == subnet);
+                let next = || registry.addresses.allocator_mut().claim_dynamic_in(&network.name, &subnet);
+                spread.map_or_else(next, Ok).map_err(Error::ipam(&network.name))
             }
         };
         let revision = registry.networks.revision(&network.id);
@@ -188,7 +189,10 @@ fn try_claim(
                 registry.addresses.add_remote_claim(&key, &network.name, claimed.address);
             }
             match request {
-                AddressRequest::In(_) => Ok(None),
+                AddressRequest::In(_) => {
+                    registry.contention.record_lost_race(&network.id);
+                    Ok(None)
+                }
                 AddressRequest::Address(address) => Err(Error::Conflict(
                     ErrorCode::AddressInUse,
                     format!("network {}: address {address} is already in use on another host", network.name),
