@@ -9,10 +9,15 @@ pub(crate) const TIME_WINDOW: u64 = 512;
 const MAX_BYTES: usize = 1 << 20;
 const EVENT_OVERHEAD: usize = 64;
 
+/// Number of push/pull intervals for which an event is recent. Each member takes part in two exchanges per interval.
+const RECENT_ROUNDS: u64 = 4;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BufferedEvent {
     pub(crate) name: Box<str>,
     pub(crate) payload: Box<[u8]>,
+    /// The push/pull interval in which the event arrived.
+    round: u64,
 }
 
 /// Recent user events, indexed by Lamport time.
@@ -22,11 +27,13 @@ pub(crate) struct EventBuffer {
     /// Events with an earlier Lamport time are rejected.
     min_time: u64,
     size: usize,
+    /// Number of push/pull intervals so far.
+    round: u64,
 }
 
 impl EventBuffer {
     pub(crate) fn new() -> Self {
-        Self { times: BTreeMap::new(), min_time: 0, size: 0 }
+        Self { times: BTreeMap::new(), min_time: 0, size: 0, round: 0 }
     }
 
     /// Drops events older than `time` and rejects them from now on.
@@ -52,7 +59,7 @@ impl EventBuffer {
         if events.iter().any(|event| *event.name == *name && *event.payload == *payload) {
             return false;
         }
-        let event = BufferedEvent { name: name.into(), payload: payload.into() };
+        let event = BufferedEvent { name: name.into(), payload: payload.into(), round: self.round };
         self.size += cost(&event);
         events.push(event);
         // Evict the oldest events. Raising the minimum time prevents their redelivery.
@@ -62,6 +69,16 @@ impl EventBuffer {
             self.raise_min_time(oldest + 1);
         }
         true
+    }
+
+    /// Starts the next push/pull interval.
+    pub(crate) fn next_round(&mut self) {
+        self.round += 1;
+    }
+
+    /// Returns whether `event` arrived within the last [`RECENT_ROUNDS`] push/pull intervals.
+    pub(crate) fn is_recent(&self, event: &BufferedEvent) -> bool {
+        self.round - event.round < RECENT_ROUNDS
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &[BufferedEvent])> {

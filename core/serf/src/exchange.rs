@@ -270,22 +270,22 @@ impl Serf {
         }
     }
 
-    /// Encodes the full local state as a push/pull message.
+    /// Encodes the local state as a push/pull message.
+    ///
+    /// Unlike in Serf, a periodic exchange omits old events, which an idle cluster would otherwise resend forever. A
+    /// join or reconnection includes them all.
     fn local_state(&self, join: bool) -> Vec<u8> {
         let left = self.members.iter().filter(|(_, record)| record.status == Status::Left);
+        let events = self.event_buffer.iter().map(|(time, events)| {
+            let sent = events.iter().filter(|event| join || self.event_buffer.is_recent(event));
+            EventsAt { time, events: sent.map(|event| (&*event.name, &*event.payload)).collect() }
+        });
         let state = UserState {
             time: self.clock.time(),
             status_times: self.members.iter().map(|(name, record)| (&**name, record.status_time)).collect(),
             left: left.map(|(name, _)| &**name).collect(),
             event_time: self.event_clock.time(),
-            events: self
-                .event_buffer
-                .iter()
-                .map(|(time, events)| EventsAt {
-                    time,
-                    events: events.iter().map(|event| (&*event.name, &*event.payload)).collect(),
-                })
-                .collect(),
+            events: events.filter(|at| !at.events.is_empty()).collect(),
             query_time: self.query_clock.time(),
         };
         let user_state = state.encode();
@@ -358,6 +358,7 @@ impl Serf {
     /// Starts the periodic push/pull with a random alive member and schedules the next one.
     pub(crate) fn push_pull_tick(&mut self, now: Duration) {
         self.timers.set(now + self.push_pull_interval(), Timer::PushPull);
+        self.event_buffer.next_round();
         let picked = self.swim.pick(1, |node| node.state == State::Alive);
         if let Some(to) = picked.first().map(|node| node.address)
             && self.stage == Stage::Member
@@ -367,11 +368,12 @@ impl Serf {
     }
 
     /// Returns the push/pull interval, which grows by one base interval each time the cluster doubles beyond 32 members
-    /// (memberlist's `pushPullScale`).
+    /// (memberlist's `pushPullScale`). In large clusters it grows linearly, like the size of the state, so that each
+    /// member's traffic stays constant.
     fn push_pull_interval(&self) -> Duration {
         let factor = match self.swim.size() {
             0..=32 => 1,
-            members => ((members as f64).log2() - 5.0).ceil() as u32 + 1,
+            members => (((members as f64).log2() - 5.0).ceil() as u32 + 1).max((members / 32) as u32),
         };
         self.config.timing.push_pull_interval * factor
     }

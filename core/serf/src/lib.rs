@@ -47,6 +47,7 @@ mod msgpack;
 mod names;
 mod query;
 mod random;
+mod rotation;
 #[cfg(test)]
 mod roundtrip;
 mod secret;

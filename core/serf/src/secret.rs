@@ -2,6 +2,9 @@
 //!
 //! Messages are signed but not encrypted, so a stock `serf agent` can join and observe, while hosts trust only signed
 //! messages. The signature is appended as the last space-separated field, which parsers of the leading fields ignore.
+//!
+//! After a key rotation, a host also signs its metadata and events with its previous keys, so that hosts that have not
+//! received the new key yet still accept them. It never accepts a new signature from a previous key.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -12,6 +15,12 @@ const SIGNATURE_BYTES: usize = 16;
 
 /// Signature length in hexadecimal digits.
 const SIGNATURE_DIGITS: usize = 2 * SIGNATURE_BYTES;
+
+/// Maximum number of previous keys to sign with. Each adds 34 bytes to an event and 50 bytes to the metadata.
+const MAX_PREVIOUS_KEYS: usize = 3;
+
+/// Precedes each signature from a previous key in an event.
+const PREVIOUS_MARKER: &[u8] = b" ~";
 
 /// Domain separator for signatures. A signature is valid only for the purpose it was created for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,20 +35,39 @@ pub enum Purpose {
     Response,
 }
 
-/// A 32-byte HMAC key shared by all hosts in a cluster.
+/// A 32-byte HMAC key shared by all hosts in a cluster, and the keys that it recently replaced.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret([u8; 32]);
+pub struct Secret {
+    key: [u8; 32],
+    /// The keys that other hosts may still be using, newest first.
+    previous: Vec<[u8; 32]>,
+}
 
 impl Secret {
     /// Creates a secret from cryptographically random bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
-        Self(bytes)
+        Self { key: bytes, previous: Vec::new() }
+    }
+
+    /// Returns this secret as the successor of `old`.
+    pub(crate) fn replacing(self, old: &Self) -> Self {
+        let previous = [old.key].into_iter().chain(old.previous.iter().copied()).filter(|key| *key != self.key);
+        Self { key: self.key, previous: previous.take(MAX_PREVIOUS_KEYS).collect() }
+    }
+
+    /// Returns this secret without its previous keys.
+    pub(crate) fn current(&self) -> Self {
+        Self::new(self.key)
+    }
+
+    pub(crate) fn previous(&self) -> impl Iterator<Item = Self> {
+        self.previous.iter().copied().map(Self::new)
     }
 
     fn mac(&self, purpose: Purpose, parts: &[&[u8]]) -> Hmac<Sha256> {
         // HMAC pads a short key with zeros to the hash block size (RFC 2104 section 2).
         let mut block = [0; 64];
-        block[..32].copy_from_slice(&self.0);
+        block[..32].copy_from_slice(&self.key);
         let mut mac = <Hmac<Sha256> as KeyInit>::new(&block.into());
         mac.update(&[purpose as u8]);
         for part in parts {
@@ -59,18 +87,33 @@ impl Secret {
         self.mac(purpose, parts).verify_truncated_left(&signature).is_ok()
     }
 
-    /// Returns `text` followed by a space and its hexadecimal signature.
+    /// Returns `text` followed by a space and its hexadecimal signature. In an event, the signatures from previous keys
+    /// come between the two.
     pub fn seal(&self, purpose: Purpose, context: &[u8], text: &[u8]) -> Vec<u8> {
-        let signature = self.sign(purpose, &[context, text]);
-        [text, b" ", signature.as_bytes()].concat()
+        let mut signed = text.to_vec();
+        for previous in self.previous().filter(|_| purpose == Purpose::Event) {
+            signed.extend(PREVIOUS_MARKER);
+            signed.extend(previous.sign(purpose, &[context, text]).as_bytes());
+        }
+        let signature = self.sign(purpose, &[context, &signed]);
+        [&signed[..], b" ", signature.as_bytes()].concat()
     }
 
-    /// Verifies and strips the signature. Returns `None` if it is missing or does not match this secret, purpose and
-    /// context.
+    /// Verifies and strips the signatures. Returns `None` unless one matches this secret's current key, the purpose and
+    /// the context.
     pub fn open<'a>(&self, purpose: Purpose, context: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
-        let (rest, signature) = sealed.split_at_checked(sealed.len().checked_sub(SIGNATURE_DIGITS)?)?;
-        let text = rest.strip_suffix(b" ")?;
-        self.verify(purpose, &[context, text], signature).then_some(text)
+        let (signed, signature) = split_signature(sealed, b" ")?;
+        let (mut text, mut previous) = (signed, Vec::new());
+        while purpose == Purpose::Event
+            && previous.len() < MAX_PREVIOUS_KEYS
+            && let Some((rest, signature)) = split_signature(text, PREVIOUS_MARKER)
+        {
+            text = rest;
+            previous.push(signature);
+        }
+        let is_valid = self.verify(purpose, &[context, signed], signature)
+            || previous.iter().any(|signature| self.verify(purpose, &[context, text], signature));
+        is_valid.then_some(text)
     }
 
     /// Returns the public cluster ID derived from this secret.
@@ -83,6 +126,12 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Secret({})", self.cluster())
     }
+}
+
+/// Splits `sealed` into the text before `separator` and the signature at the end.
+fn split_signature<'a>(sealed: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (rest, signature) = sealed.split_at_checked(sealed.len().checked_sub(SIGNATURE_DIGITS)?)?;
+    Some((rest.strip_suffix(separator)?, signature))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -134,6 +183,20 @@ mod tests {
         assert_eq!(secret.open(Purpose::Event, b"jl aj", &sealed[1..]), None);
         assert_ne!(secret.cluster(), other.cluster());
         assert!(!format!("{secret:?}").contains("01010101"));
+    }
+
+    #[test]
+    fn previous_keys_sign_events_but_are_not_accepted() {
+        let keys = [1, 2, 3, 4, 5].map(|byte| Secret::new([byte; 32]));
+        let latest = keys.iter().cloned().reduce(|old, new| new.replacing(&old)).unwrap();
+        let sealed = latest.seal(Purpose::Event, b"jl", b"join");
+        let text = Some(&b"join"[..]);
+        assert_eq!(keys.each_ref().map(|key| key.open(Purpose::Event, b"jl", &sealed)), [None, text, text, text, text]);
+        assert_eq!(latest.open(Purpose::Event, b"jl", &keys[3].seal(Purpose::Event, b"jl", b"join")), None);
+        assert_eq!(keys[3].open(Purpose::Event, b"jl", &[b"x", &sealed[..]].concat()), None);
+        // Older versions verify only the last signature.
+        let (signed, signature) = split_signature(&sealed, b" ").unwrap();
+        assert!(keys[4].verify(Purpose::Event, &[b"jl", signed], signature));
     }
 
     proptest! {

@@ -12,7 +12,6 @@ use crate::message::kind;
 use crate::names::{NameMap, SeededState};
 use crate::query::{PendingQuery, QueryBuffer};
 use crate::random::Random;
-use crate::secret::Secret;
 use crate::snapshot::Snapshot;
 use crate::stats::Stats;
 use crate::swim::{Swim, Transmit};
@@ -39,6 +38,8 @@ pub(crate) enum Timer {
     Stream(StreamId),
     /// Prunes the named member after its leave has propagated.
     Prune(Arc<str>),
+    /// Discards the previous keys if no host uses them.
+    RetireKeys,
 }
 
 /// The local member of a Serf cluster, as a sans-I/O state machine.
@@ -68,6 +69,8 @@ pub struct Serf {
     pub(crate) revision: u64,
     /// Time of the last [`Event::NameTaken`], for rate limiting.
     pub(crate) last_conflict_report: Option<Duration>,
+    /// Earliest time at which the previous keys may be discarded.
+    pub(crate) retire_keys_at: Duration,
 }
 
 impl Serf {
@@ -102,6 +105,7 @@ impl Serf {
             timers: Timers::new(),
             revision: 0,
             last_conflict_report: None,
+            retire_keys_at: Duration::ZERO,
             config,
         };
         let timing = &serf.config.timing;
@@ -174,6 +178,7 @@ impl Serf {
                 Timer::QueryEnd(time) => self.query_end(time),
                 Timer::Stream(id) => self.stream_timeout(now, id),
                 Timer::Prune(name) => self.prune_due(&name),
+                Timer::RetireKeys => self.retire_keys(now),
             }
         }
         self.process_pending(now);
@@ -246,25 +251,6 @@ impl Serf {
         self.check_stage()?;
         let old = std::mem::replace(&mut self.config.tags, tags);
         let meta = self.config.metadata().inspect_err(|_| self.config.tags = old)?;
-        self.swim.announce(now, meta);
-        self.process_pending(now);
-        Ok(())
-    }
-
-    /// Replaces the cluster secret and re-authenticates all members. Members signed with a different secret are
-    /// removed, but can rejoin once they have the new one.
-    ///
-    /// # Errors
-    /// Returns [`Error::TooLong`] if the signed tags exceed the size limit, or [`Error::Left`] if this member is
-    /// leaving or has left.
-    pub fn set_secret(&mut self, now: Duration, secret: Option<Secret>) -> Result<()> {
-        self.check_stage()?;
-        if self.config.secret == secret {
-            return Ok(());
-        }
-        let old = std::mem::replace(&mut self.config.secret, secret);
-        let meta = self.config.metadata().inspect_err(|_| self.config.secret = old)?;
-        self.swim.set_secret(now, self.config.secret.clone());
         self.swim.announce(now, meta);
         self.process_pending(now);
         Ok(())

@@ -50,3 +50,26 @@ fn cluster_converges_with_encryption_label_and_compression() {
         config.compress = true;
     });
 }
+
+#[test]
+fn idle_traffic_does_not_grow_with_past_events() {
+    let mut simulation = Simulation::cluster(1, RELIABLE, 5, |_| ());
+    let idle_bytes = |simulation: &mut Simulation| {
+        let sent = |it: &Simulation| (0..5).map(|host| it.serf(host).stats().stream_bytes_out).sum::<u64>();
+        simulation.run(s(180));
+        let before = sent(simulation);
+        simulation.run(s(300));
+        sent(simulation) - before
+    };
+    let empty = idle_bytes(&mut simulation);
+    let names: Vec<String> = (0..200).map(|n| format!("event {n}")).collect();
+    for name in &names {
+        simulation.with(0, |serf, now| serf.user_event(now, name, &[b'x'; 200], false)).unwrap();
+    }
+    let loaded = idle_bytes(&mut simulation);
+    assert!(loaded < 2 * empty, "{empty} bytes before the events, {loaded} after");
+    // A member that joins later still receives them.
+    let late = simulation.add(simulator::config(5), None);
+    simulation.join(late, 0);
+    simulation.until("all hosts receive the events", s(5), |it| it.delivered_once(&names));
+}

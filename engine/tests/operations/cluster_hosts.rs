@@ -375,6 +375,26 @@ fn hosts_share_one_gossip_key() {
 }
 
 #[test]
+fn host_removal_rotates_gossip_key_on_all_remaining_hosts() {
+    let cluster = Cluster::new(4);
+    let [a, offline, stopped, removed] = &cluster.hosts[..] else { unreachable!() };
+    let old = a.engine().gossip_key();
+    assert!(a.engine().force_remove_host(&removed.name).is_err());
+    removed.disconnect_store();
+    offline.disconnect_store();
+    stopped.stop();
+    until!(is_missing(a, removed));
+    assert_eq!(a.engine().gossip_key(), old, "a rejected removal must not rotate the key");
+    a.engine().force_remove_host(&removed.name).unwrap();
+    until!(a.engine().gossip_key() != old);
+    offline.reconnect_store();
+    stopped.start();
+    let new = a.engine().gossip_key();
+    until!([offline, stopped].iter().all(|host| host.engine().gossip_key() == new));
+    assert!(new.is_some() && removed.engine().gossip_key() == old);
+}
+
+#[test]
 fn moved_address_converges_to_latest_revision() {
     let cluster = Cluster::new(3);
     let [a, b, c] = &cluster.hosts[..] else { unreachable!() };

@@ -3,6 +3,8 @@
 //! The daemon does not leave the cluster on shutdown, because other hosts must not mistake a restart for a departure.
 //! `trunkline host rm` announces that a host has been removed permanently.
 
+mod backoff;
+mod hosts;
 mod membership;
 
 pub(crate) use membership::Membership;
@@ -13,29 +15,22 @@ use crate::peer_checks;
 use crate::vtep;
 use engine::{Engine, Gossip, GossipKey, PEER_LOOKUP};
 use kernel::Kernel;
-use model::view::{HostState, HostView};
 use serf_net::{Change, Event, Member, Query, Transport};
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use underlay_check::Responder;
 
-/// Delay before retrying a join or a switch to a new local address.
+/// Delay before retrying a switch to a new local address.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval for checking that every live host in the store is a gossip member.
-const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum wait for a gossip event before checking for shutdown, a new signing key or a new local address.
 const EVENT_POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Interval for checking whether this host's underlay address has changed.
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Interval for rejoining a host that is a gossip member but has not authenticated. It may be running an older version.
-const UNAUTHENTICATED_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Name of the Serf tag that contains the daemon's version.
 const VERSION_TAG: &str = "trunkline";
@@ -74,7 +69,7 @@ pub(crate) fn start(
 ) -> Result<GossipService, Error> {
     let key = engine.gossip_key();
     let (transport, events) = transport(config, vtep, key)?;
-    let membership = Arc::new(Membership::new(transport, key));
+    let membership = Arc::new(Membership::new(transport));
     engine.attach_gossip(Box::new(GossipAdapter(Arc::clone(&membership))));
     let mut service = GossipService { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
     let (thread_engine, thread_config) = (Arc::clone(engine), config.clone());
@@ -85,10 +80,11 @@ pub(crate) fn start(
     let (thread_config, thread_engine) = (config.clone(), Arc::clone(engine));
     service
         .thread("underlay-address", move |stopped| watch_address(&thread_config, &thread_engine, &*kernel, stopped))?;
-    if config.join.is_empty() {
-        let (engine, membership) = (Arc::clone(engine), Arc::clone(&service.membership));
-        service.thread("gossip-hosts", move |stopped| join_registered(&engine, &membership, stopped))?;
-    }
+    let (engine, membership, has_seeds) =
+        (Arc::clone(engine), Arc::clone(&service.membership), !config.join.is_empty());
+    service.thread("gossip-hosts", move |stopped| {
+        hosts::track_hosts(&engine, &membership, has_seeds, |wait| wait_for_stop(stopped, wait));
+    })?;
     Ok(service)
 }
 
@@ -230,33 +226,6 @@ fn watch_address(config: &Config, engine: &Engine, kernel: &dyn Kernel, stopped:
             engine.set_address(observed, Some(gossip));
         }
         last = observed;
-    }
-}
-
-/// Periodically joins the hosts that are registered in the store but missing from the gossip cluster.
-fn join_registered(engine: &Engine, membership: &Membership, stopped: &Receiver<()>) {
-    let mut wait = Duration::from_millis(500);
-    let mut last_attempts: BTreeMap<String, Instant> = BTreeMap::new();
-    while !wait_for_stop(stopped, wait) {
-        wait = MEMBER_CHECK_INTERVAL;
-        let mut addresses = Vec::new();
-        let is_missing = |host: &HostView| !host.this && host.status == HostState::Alive;
-        for host in engine.hosts().into_iter().filter(is_missing).filter(|host| !membership.is_alive(&host.name)) {
-            let Some(address) = host.gossip.filter(|address| engine.is_valid_peer_address(address.ip())) else {
-                continue;
-            };
-            if membership.has_live_member_at(&host.name, address) {
-                if last_attempts.get(&host.name).is_some_and(|tried| tried.elapsed() < UNAUTHENTICATED_RETRY_INTERVAL) {
-                    continue;
-                }
-                last_attempts.insert(host.name, Instant::now());
-            }
-            addresses.push(address.to_string());
-        }
-        if !addresses.is_empty() {
-            wait = RETRY_INTERVAL;
-            membership.join(&addresses);
-        }
     }
 }
 

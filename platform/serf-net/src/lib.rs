@@ -256,7 +256,23 @@ impl Transport {
         self.shared.with(|core, now| core.serf.set_tags(now, tags))
     }
 
-    /// Replaces the cluster secret and re-authenticates all members.
+    /// Returns the cluster secret, including the previous keys during a rotation.
+    pub fn secret(&self) -> Option<Secret> {
+        self.shared.lock().serf.secret().cloned()
+    }
+
+    /// Removes the hosts that still use a previous secret, except those for which `keep` returns `true`.
+    ///
+    /// # Errors
+    /// Returns [`Error::Stopped`] after shutdown.
+    pub fn expel_outdated(&self, keep: impl Fn(&str) -> bool) -> Result<(), Error> {
+        self.shared.with(|core, now| {
+            core.serf.expel_outdated(now, keep);
+            Ok(())
+        })
+    }
+
+    /// Replaces the cluster secret. See [`Serf::set_secret`].
     ///
     /// # Errors
     /// Fails if the signed tags are too large, or this member has left or stopped.

@@ -179,3 +179,34 @@ fn store_prefix_isolates_gossip_clusters() {
     until!(!gossip(&daemons[0], "192.168.56.12:7946"));
     assert!(!gossip(&daemons[1], "192.168.56.11:7946") && !gossip(&daemons[2], "192.168.56.11:7946"));
 }
+
+/// h2 and h3 cannot reach the store, but keep gossiping with the old key. Only h3 is removed.
+#[test]
+fn host_removal_rotates_key_without_losing_other_hosts() {
+    let underlay = Underlay::new(4);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::with_net(&underlay, &etcd);
+    let sees = |observer: usize, host: usize| {
+        let (status, address) = (cluster.ok(observer, "status"), format!("192.168.56.{}:7946", 11 + host));
+        status.lines().any(|line| line.contains(&address) && (line.contains("alive") || line.contains("leaving")))
+    };
+    until!((0..4).all(|observer| (0..4).all(|host| sees(observer, host))));
+    let nft = |host: usize, script: &str| drop(underlay.hosts[host].run("nft", [script]).unwrap());
+    for host in [2, 3] {
+        nft(host, "table ip cut { chain out { type filter hook output priority 0; tcp dport 2379 drop; }; }");
+    }
+    until!(cluster.host_status(0, 3) == "unknown" && cluster.ok(2, "status").contains("unreachable since "));
+    cluster.ok(0, "host rm --force h3");
+    until!(!sees(0, 3) && !sees(1, 3));
+    assert!(!cluster.cli(3, "check --peers").success());
+
+    // h2 can learn of this endpoint only from an event that it can verify with the old key.
+    cluster.ok(0, "run -d --net net --ip 10.9.0.20 --name late sleep 3600");
+    until!(cluster.inside(2, "net", "bridge fdb show dev vxlan0").stdout.contains("02:42:0a:09:00:14"));
+    nft(2, "delete table ip cut");
+    until!((0..3).all(|host| !sees(host, 3) && cluster.cli(host, "check --peers").success()));
+    for daemon in &cluster.daemons[..3] {
+        let log = daemon.log();
+        assert!(log.lines().filter(|line| line.contains("member left")).all(|line| line.contains("h3")), "{log}");
+    }
+}

@@ -5,6 +5,7 @@ mod gossip;
 pub(crate) mod origin;
 mod probe;
 mod queue;
+mod rekey;
 mod state;
 mod suspicion;
 pub(crate) mod table;

@@ -2,7 +2,8 @@
 //!
 //! Without encryption, an attacker can announce fake members. Hosts therefore sign their name, address and tags with
 //! the shared [`Secret`] and publish the signature in the `cluster` tag. Members without that tag are listeners, which
-//! are limited in number and cannot replace a live host.
+//! are limited in number and cannot replace a live host. During a key rotation, the `previous` tag holds a cluster ID
+//! and signature for each previous key.
 
 use crate::error::Result;
 use crate::secret::{Purpose, Secret};
@@ -11,6 +12,9 @@ use std::net::SocketAddr;
 
 /// Name of the tag that holds a host's cluster ID and signature.
 pub(crate) const CLUSTER: &str = "cluster";
+
+/// Name of the tag that holds the cluster IDs and signatures from previous keys, separated by commas.
+const PREVIOUS: &str = "previous";
 
 /// Maximum number of live listeners.
 pub(super) const MAX_LISTENERS: usize = 64;
@@ -26,6 +30,8 @@ pub(crate) enum Origin {
     Listener,
     /// The member's tag identifies a different cluster.
     OtherCluster,
+    /// The member's tag identifies a previous key of this cluster, which a removed host may know.
+    PreviousKey,
     /// The member claims this cluster's ID but has an invalid signature.
     Forged,
 }
@@ -39,8 +45,16 @@ pub(crate) fn metadata(secret: Option<&Secret>, name: &str, address: SocketAddr,
     let Some(secret) = secret else { return encode_tags(tags) };
     let mut tags = tags.clone();
     tags.remove(CLUSTER);
-    let signature = secret.sign(Purpose::Member, &parts(name, &address.to_string(), &encode_tags(&tags)?));
-    tags.insert(CLUSTER.to_owned(), format!("{} {signature}", secret.cluster()));
+    tags.remove(PREVIOUS);
+    let sign = |secret: &Secret, tags: &Tags| -> Result<String> {
+        let signature = secret.sign(Purpose::Member, &parts(name, &address.to_string(), &encode_tags(tags)?));
+        Ok(format!("{} {signature}", secret.cluster()))
+    };
+    let previous = secret.previous().map(|previous| sign(&previous, &tags)).collect::<Result<Vec<_>>>()?;
+    if !previous.is_empty() {
+        tags.insert(PREVIOUS.to_owned(), previous.join(","));
+    }
+    tags.insert(CLUSTER.to_owned(), sign(secret, &tags)?);
     encode_tags(&tags)
 }
 
@@ -50,13 +64,23 @@ pub(crate) fn origin(secret: Option<&Secret>, name: &str, address: SocketAddr, m
     let mut tags = decode_tags(meta);
     let Some(tag) = tags.remove(CLUSTER) else { return Origin::Listener };
     let Some((cluster, signature)) = tag.split_once(' ') else { return Origin::OtherCluster };
-    if cluster != secret.cluster() {
-        return Origin::OtherCluster;
+    let verify = |tags: &Tags, signature: &str| {
+        let signed = encode_tags(tags).is_ok_and(|rest| {
+            secret.verify(Purpose::Member, &parts(name, &address.to_string(), &rest), signature.as_bytes())
+        });
+        if signed { Origin::Host } else { Origin::Forged }
+    };
+    let local_cluster = secret.cluster();
+    if cluster == local_cluster {
+        return verify(&tags, signature);
     }
-    let signed = encode_tags(&tags).is_ok_and(|rest| {
-        secret.verify(Purpose::Member, &parts(name, &address.to_string(), &rest), signature.as_bytes())
-    });
-    if signed { Origin::Host } else { Origin::Forged }
+    // The member may have a newer key than the local host.
+    let previous = tags.remove(PREVIOUS).unwrap_or_default();
+    match previous.split(',').filter_map(|entry| entry.split_once(' ')).find(|(id, _)| *id == local_cluster) {
+        Some((_, signature)) => verify(&tags, signature),
+        None if secret.previous().any(|previous| previous.cluster() == cluster) => Origin::PreviousKey,
+        None => Origin::OtherCluster,
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use super::origin::{MAX_DEAD_LISTENERS, MAX_LISTENERS, Origin, origin};
 use super::suspicion::{Suspicion, min_timeout};
 use super::table::Node;
 use super::{Notification, Swim, Timer};
-use crate::secret::Secret;
 use crate::wire::kind;
 use crate::wire::message::{Alive, SuspectOrDead, VERSIONS, Versions, is_unicast};
 use crate::wire::push_pull::{RemoteNode, State};
@@ -79,24 +78,8 @@ impl Swim {
         Some(alive.encode())
     }
 
-    /// Replaces the secret and re-authenticates every node.
-    pub(crate) fn set_secret(&mut self, now: Duration, secret: Option<Secret>) {
-        self.secret = secret;
-        let classify =
-            |node: &Node| (node.name.clone(), origin(self.secret.as_ref(), &node.name, node.address, &node.meta));
-        let origins: Vec<_> = self.table.iter().map(classify).collect();
-        for (name, origin) in origins {
-            let is_local = Arc::ptr_eq(&name, &self.name);
-            if matches!(origin, Origin::OtherCluster | Origin::Forged) && !is_local {
-                self.exclude(now, &name);
-            } else if let Some(node) = self.table.get_mut(&name) {
-                node.is_host = self.secret.is_some() && (is_local || origin == Origin::Host);
-            }
-        }
-    }
-
     /// Marks a node that belongs to a different cluster as left, without broadcasting the change.
-    fn exclude(&mut self, now: Duration, name: &str) {
+    pub(crate) fn exclude(&mut self, now: Duration, name: &str) {
         let Some(node) = self.table.get_mut(name).filter(|node| !node.is_dead_or_left()) else { return };
         (node.state, node.since, node.suspicion, node.is_host) = (State::Left, now, None, false);
         let name = node.name.clone();
@@ -122,10 +105,10 @@ impl Swim {
             self.stats.rejected += 1;
             return;
         }
-        let origin = self.origin_of(alive, address);
+        let origin = self.origin_of(alive.node, address, alive.meta);
         match origin {
             Origin::Host | Origin::Listener => {}
-            Origin::Forged => return self.stats.rejected += 1,
+            Origin::Forged | Origin::PreviousKey => return self.stats.rejected += 1,
             Origin::OtherCluster => {
                 self.stats.rejected += 1;
                 let is_member = self.table.get(alive.node).is_some_and(|node| node.address == address);
@@ -187,16 +170,21 @@ impl Swim {
         alive.len() >= MAX_LISTENERS || gone.len() >= MAX_DEAD_LISTENERS
     }
 
-    fn origin_of(&self, alive: &Alive<'_>, address: SocketAddr) -> Origin {
+    fn origin_of(&self, name: &str, address: SocketAddr, meta: &[u8]) -> Origin {
         if self.secret.is_none() {
             return Origin::Listener;
         }
-        // Skip signature verification if an authenticated host's address and metadata are unchanged.
-        let known = self.table.get(alive.node).filter(|node| node.address == address && *node.meta == *alive.meta);
+        // Skip signature verification if an authenticated host's address and metadata are unchanged. This also keeps a
+        // host that was authenticated before a key rotation.
+        let known = self.table.get(name).filter(|node| node.address == address && *node.meta == *meta);
         match known {
             Some(node) if node.is_host => Origin::Host,
-            _ => origin(self.secret.as_ref(), alive.node, address, alive.meta),
+            _ => origin(self.secret.as_ref(), name, address, meta),
         }
+    }
+
+    fn is_foreign(&self, name: &str, address: SocketAddr, meta: &[u8]) -> bool {
+        matches!(self.origin_of(name, address, meta), Origin::OtherCluster | Origin::PreviousKey)
     }
 
     fn add_node(&mut self, now: Duration, alive: &Alive<'_>, address: SocketAddr, is_host: bool) {
@@ -357,7 +345,7 @@ impl Swim {
         let mut peer_nodes = remote.iter().filter(|node| node.address == from && node.state == State::Alive);
         peer_nodes.any(|node| {
             let address = SocketAddr::new(node.address, node.port);
-            origin(self.secret.as_ref(), node.name, address, node.meta) == Origin::OtherCluster
+            self.is_foreign(node.name, address, node.meta)
         })
     }
 
@@ -367,9 +355,7 @@ impl Swim {
         for node in remote {
             let (incarnation, name) = (node.incarnation, node.name);
             let address = SocketAddr::new(node.address, node.port);
-            if node.state != State::Alive
-                && origin(self.secret.as_ref(), name, address, node.meta) == Origin::OtherCluster
-            {
+            if node.state != State::Alive && self.is_foreign(name, address, node.meta) {
                 // Ignore dead nodes of other clusters, because a node in this cluster may have the same name.
                 continue;
             }

@@ -9,6 +9,7 @@ use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::evicted::record_evicted;
 use crate::ops::view::hosts::list_hosts;
 use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::gossip_key::put_new_gossip_key;
 use crate::records::cluster::local_copies::joined_at;
 use crate::registry::hosts::Eviction;
 use crate::registry::sticky::departure;
@@ -91,8 +92,11 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
         }
     }
     let txn = Txn::new().absent(schema::host_key(&view.id)).delete(schema::known_key(&view.id));
-    commit_release(cx, &view, txn.put(tombstone_key, schema::json(&removal)))?;
+    // The removed host knows the gossip key, so the same transaction replaces it.
+    commit_release(cx, &view, put_new_gossip_key(txn.put(tombstone_key, schema::json(&removal)))?)?;
     cx.registry.lock().remove_host(&view.id);
+    // Addresses that the host had reserved for Docker are now orphans.
+    cx.registry.lock().sweeps.request();
     cx.events.emit(EventKind::HostRemove, view.id.as_str(), &view.name, &[("endpoints", released.len().to_string())]);
     Ok(view)
 }

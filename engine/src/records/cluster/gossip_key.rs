@@ -1,21 +1,25 @@
-//! Creates the key that authenticates gossip between hosts.
+//! Creates and replaces the key that authenticates gossip between hosts.
 //!
 //! Every client that can read the shared store is trusted with the key. Each host also caches it in its snapshot, so
 //! gossip works after a restart during a store outage.
 
 use crate::records::cluster::ClusterRecords;
-use crate::schema;
 use crate::system::entropy;
+use crate::{Error, schema};
 use store::{Entry, Txn};
+
+/// Adds a random gossip key to `txn`. Hosts adopt it through their store watch.
+pub(crate) fn put_new_gossip_key(txn: Txn) -> Result<Txn, Error> {
+    let text: String = entropy::<32>()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(txn.put(schema::GOSSIP_KEY, text))
+}
 
 /// Generates the gossip key unless `entries` contains one. If several hosts race, all use the first key committed.
 pub(crate) fn ensure_gossip_key(cluster: &ClusterRecords, entries: &[Entry]) -> Result<(), store::Error> {
     if entries.iter().any(|entry| entry.key == schema::GOSSIP_KEY) {
         return Ok(());
     }
-    let Ok(bytes) = entropy::<32>() else { return Ok(()) };
-    let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    let txn = Txn::new().absent(schema::GOSSIP_KEY).put(schema::GOSSIP_KEY, text);
+    let Ok(txn) = put_new_gossip_key(Txn::new().absent(schema::GOSSIP_KEY)) else { return Ok(()) };
     match cluster.store.commit(txn) {
         Err(error) if !error.is_conflict() => return Err(error),
         _ => {}

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 pub(crate) struct Membership {
     /// `None` while the transport is restarting on a new address.
     transport: RwLock<Option<Transport>>,
-    secret: RwLock<Option<Secret>>,
 }
 
 impl std::fmt::Debug for Membership {
@@ -33,8 +32,8 @@ pub(crate) struct DecodedQuery {
 }
 
 impl Membership {
-    pub(crate) fn new(transport: Transport, key: Option<GossipKey>) -> Self {
-        Self { transport: RwLock::new(Some(transport)), secret: RwLock::new(key.map(Secret::new)) }
+    pub(crate) fn new(transport: Transport) -> Self {
+        Self { transport: RwLock::new(Some(transport)) }
     }
 
     /// Shuts down the current transport, then replaces it with the one that `start` returns.
@@ -49,10 +48,15 @@ impl Membership {
 
     /// Sets the key for signing and verifying messages.
     pub(crate) fn set_key(&self, key: GossipKey) {
-        let secret = Secret::new(key);
-        *self.secret.write() = Some(secret.clone());
-        if let Some(Err(error)) = self.with_transport(|transport| transport.set_secret(secret)) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.set_secret(Secret::new(key))) {
             tracing::warn!(%error, "gossip: failed to apply the key from the store");
+        }
+    }
+
+    /// Removes the members that still use a previous key, except those for which `keep` returns `true`.
+    pub(crate) fn expel_outdated(&self, keep: impl Fn(&str) -> bool) {
+        if let Some(Err(error)) = self.with_transport(|transport| transport.expel_outdated(keep)) {
+            tracing::debug!(%error, "gossip: failed to remove members that use a previous key");
         }
     }
 
@@ -61,7 +65,7 @@ impl Membership {
     }
 
     fn secret(&self) -> Option<Secret> {
-        self.secret.read().clone()
+        self.with_transport(Transport::secret).flatten()
     }
 
     /// Returns whether `host` is an authenticated member and is alive.
@@ -75,12 +79,6 @@ impl Membership {
     /// Returns whether `member` has proved that it has the shared store's key.
     pub(crate) fn is_host(&self, member: &str) -> bool {
         self.with_transport(|transport| transport.is_host(member)).unwrap_or(false)
-    }
-
-    /// Returns whether a live member has this name and address, even if it has not authenticated.
-    pub(crate) fn has_live_member_at(&self, host: &str, address: SocketAddr) -> bool {
-        let member = self.with_transport(|transport| transport.member(host)).flatten();
-        member.is_some_and(|member| member.status == Status::Alive && member.address == address)
     }
 
     pub(crate) fn join(&self, addresses: &[String]) {
