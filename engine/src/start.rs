@@ -84,6 +84,7 @@ pub(crate) fn wire(
     // Subscribe before reading any interface, so that no change is missed.
     let kernel_events = kernel.events().map_err(Error::kernel("watch", "host interfaces"))?;
     restore_host_id(&*raw_local)?;
+    let has_rebooted = clone_detection::has_rebooted(&*raw_local, &namespace);
     if let Some(shared) = &config.shared {
         clone_detection::reset_if_cloned(&**shared, &*raw_local, &namespace, config.lease_ttl)?;
     }
@@ -94,6 +95,10 @@ pub(crate) fn wire(
     let servers = config.store_servers.iter().map(|server| (server.ip(), "used by the shared store".to_owned()));
     let services = config.services.iter().cloned().chain(servers).collect();
     let registry = Arc::new(Mutex::new(Registry::new(&this_host, services, &changes)));
+    if has_rebooted {
+        // Intents do not survive a reboot, so an interrupted attach may have left records in the shared store.
+        registry.lock().sweeps.request();
+    }
     let cluster = config.shared.clone().map(|shared| {
         Arc::new(ClusterRecords {
             store: guard::wrap(shared),

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::managers::set::Managers;
-use crate::ops::reconcile::check::check_host;
+use crate::ops::reconcile::check::check_host_cached;
 
 /// A snapshot of the engine's object counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct Gauges {
 }
 
 pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
-    let degraded = check_host(cx, managers).map_or(1, |found| found.len());
+    let degraded = check_host_cached(cx, managers).map_or(1, |found| found.len());
     let peers = managers.overlay.peer_counts();
     let registry = cx.registry.lock();
     Gauges {

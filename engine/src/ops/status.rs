@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::repair::ready_networks;
-use crate::ops::view::hosts::list_hosts;
+use crate::ops::view::hosts::host_views;
 use model::view::{Finding, Health, Status};
 use model::{FindingCode, Problem};
 
@@ -33,7 +33,7 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
         ((*module).to_owned(), health)
     };
     let modules = KERNEL_MODULES.iter().map(module).collect();
-    let (store_state, host) = (cx.records.store_state(), list_hosts(cx).into_iter().find(|host| host.this));
+    let (store_state, host) = (cx.records.store_state(), host_views(cx, &[]).into_iter().find(|host| host.this));
     // Reuse `check`, so that both commands describe problems identically.
     let degraded = check(cx, managers)
         .unwrap_or_else(|error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)]);

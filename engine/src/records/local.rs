@@ -72,6 +72,10 @@ impl Records for LocalRecords {
         true
     }
 
+    fn take_due_sweep(&self) -> bool {
+        true
+    }
+
     fn reregister(&self) {}
 
     fn close(&self) {}

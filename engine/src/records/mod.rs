@@ -62,8 +62,11 @@ pub(crate) trait Records: Send + Sync {
     /// Converts `entries` to the layout that a cluster can import.
     fn prepare_export(&self, entries: &mut Vec<Entry>);
 
-    /// Returns whether this host should remove orphaned records in the current audit.
+    /// Returns whether this host cleans up the records that belong to no particular host.
     fn is_cleanup_leader(&self) -> bool;
+
+    /// Returns whether the current audit should search the whole store for orphaned records. Call it once per audit.
+    fn take_due_sweep(&self) -> bool;
 
     /// Requests that this host's record be written again.
     fn reregister(&self);

@@ -207,6 +207,15 @@ pub(crate) fn stale_records(registry: &Registry, local_host: &HostId, entries: &
     endpoints.chain(dead.map(schema::delete_network)).collect()
 }
 
+/// Applies the record of a postponed network again. Returns whether the network is no longer postponed.
+pub(crate) fn retry_network(registry: &mut Registry, entry: Entry) -> bool {
+    registry.sync.cancel_postponed_network(&entry.key);
+    let event = Event { key: entry.key, kind: EventKind::Put(entry.value.clone()), revision: entry.revision };
+    // The listing that follows a success produces the same actions.
+    network_put(registry, &event, &entry.value, &mut SyncActions::default());
+    !registry.sync.postponed_networks().contains(&event.key)
+}
+
 fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &mut SyncActions) {
     let network = match network_record::load(&event.key, value) {
         Ok(network) => network,
@@ -321,6 +330,10 @@ fn local_endpoint_put(registry: &mut Registry, id: &EndpointId, revision: u64) {
     }
     let Some(endpoint) = registry.sync.local_copies().get(id).filter(|_| !registry.outbox.has_departed(id)).cloned()
     else {
+        if registry.sync.first_pending() && !registry.outbox.has_departed(id) {
+            // The record has no local copy, so it is probably an orphan.
+            registry.sweeps.request();
+        }
         return;
     };
     let Some(network) = registry.networks.get(&endpoint.network).cloned() else { return };

@@ -27,6 +27,8 @@ pub(crate) struct SyncState {
     gossip_key: Option<GossipKey>,
     /// Networks that a manager needs watched even without local endpoints.
     pinned: BTreeSet<NetworkId>,
+    /// Keys of this host's network holds, if they have been verified in the store since the last listing.
+    pub(crate) published_holds: Option<BTreeSet<String>>,
 }
 
 impl SyncState {
@@ -63,6 +65,10 @@ impl SyncState {
 
     pub(crate) fn has_postponed_networks(&self) -> bool {
         !self.postponed_networks.is_empty()
+    }
+
+    pub(crate) fn postponed_networks(&self) -> &BTreeSet<String> {
+        &self.postponed_networks
     }
 
     /// Marks records of `network` up to `revision` as obsolete.
@@ -104,6 +110,7 @@ impl SyncState {
     pub(super) fn start_listing(&mut self, watched: WatchSet) {
         self.postponed_networks.clear();
         self.watched = watched;
+        self.published_holds = None;
     }
 
     pub(super) fn postpone_network(&mut self, key: &str) {

@@ -7,6 +7,7 @@ mod fixture;
 
 mod address_spaces;
 mod cluster;
+mod cluster_cost;
 mod cluster_data_loss;
 mod cluster_host_access;
 mod cluster_hosts;

@@ -25,6 +25,7 @@ mod fixtures;
 mod gossip;
 mod hostile;
 mod hosts;
+mod idle_cost;
 mod lab_fixtures;
 mod listings;
 mod matrix;

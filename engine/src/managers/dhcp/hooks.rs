@@ -51,7 +51,7 @@ impl Manager for DhcpManager {
         if !dry_run && !cx.registry.lock().sync.first_pending() {
             forget_leases(cx, |id| cx.registry.lock().networks.get(id).is_none())?;
         }
-        collect_subnets(cx, dry_run)
+        collect_subnets(self, cx, dry_run)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {

@@ -21,7 +21,7 @@ use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::probe::ProbeManager;
 use crate::registry::Registry;
 use ipnet::IpNet;
-use model::{Endpoint, EndpointId, Timestamp};
+use model::{Endpoint, EndpointId, NetworkId, Timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +30,8 @@ use std::sync::Arc;
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
+    /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
+    subnet_claims: Mutex<BTreeMap<(NetworkId, IpNet), String>>,
 }
 
 #[derive(Default)]
@@ -42,7 +44,7 @@ struct DynamicAddresses {
 
 impl DhcpManager {
     pub(crate) fn new(probe: Arc<ProbeManager>) -> Self {
-        Self { probe, endpoints: Mutex::default() }
+        Self { probe, endpoints: Mutex::default(), subnet_claims: Mutex::default() }
     }
 
     /// Returns the client identifiers of the leases that local endpoints hold.

@@ -31,7 +31,7 @@ use crate::records::cluster::reachability::WatchScope;
 use crate::records::cluster::restore::{restore_lost_endpoint, restore_lost_network};
 use crate::records::cluster::snapshot::{save_snapshot, update_snapshot};
 use crate::records::cluster::watch::{list_watched, start_watch};
-use crate::registry::apply::{SyncActions, adopt, apply};
+use crate::registry::apply::{SyncActions, adopt, apply, retry_network};
 use crate::registry::needed_networks::watches_unused_network;
 use crate::registry::phase::Phase;
 use crate::registry::watch_scope::{Listed, WatchSet};
@@ -39,13 +39,13 @@ use crate::{Error, schema};
 use model::Network;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use store::{Batch, Entry, Txn, Watch};
+use store::{Batch, Txn, Watch};
 
 /// Initial delay between attempts to reach the store. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// An open store watch, with the times of the last full listing and the last consistency check.
+/// An open store watch, with the times at which networks were last loaded and the periodic checks last ran.
 struct ActiveWatch {
     watch: Watch,
     listed: Instant,
@@ -72,7 +72,7 @@ pub(crate) fn watch_store(cx: &Context, managers: &Managers, cluster: &ClusterRe
             Err(error) => {
                 cx.records.report_failure(&error);
 
-                std::thread::sleep(backoff);
+                std::thread::sleep(store::jitter(backoff));
                 backoff = (backoff * 2).min(MAX_BACKOFF);
             }
         }
@@ -183,19 +183,17 @@ fn poll_watch(
         cluster.reachability.load_failures.store(tries, Ordering::SeqCst);
         if postponed && active.listed.elapsed() > INITIAL_BACKOFF * (1 << tries.min(7)) {
             cluster.reachability.load_failures.store(tries + 1, Ordering::SeqCst);
-            return Ok(None);
+            active.listed = Instant::now();
+            if retry_postponed_networks(cx)? {
+                return Ok(None);
+            }
         }
         if cluster.reachability.relist.swap(false, Ordering::SeqCst) {
             return Ok(None);
         }
         if active.compared.elapsed() > cx.this_host.lease_ttl / 3 {
             active.compared = Instant::now();
-            // Poll the revision, because a watch does not report that the store was restored or replaced.
-            let (entries, revision) = cx.store.list(schema::HOSTS)?;
-            if revision < cx.registry.lock().sync.revision()
-                || is_live_host_missing(cx, &entries)
-                || watches_unused_network(&cx.registry.lock())
-            {
+            if watches_unused_network(&cx.registry.lock()) {
                 return Ok(None);
             }
             restore_lost_endpoints(cx, managers, cluster);
@@ -224,11 +222,17 @@ fn poll_watch(
     Ok((!relist).then_some(active))
 }
 
-/// Returns whether a host that the registry considers alive is missing from `entries`.
-fn is_live_host_missing(cx: &Context, entries: &[Entry]) -> bool {
-    let registry = cx.registry.lock();
-    let mut alive = registry.hosts().values().filter(|h| h.missing_since.is_none());
-    alive.any(|h| !entries.iter().any(|e| e.key == schema::host_key(&h.host.id)))
+/// Reads the records of the networks that failed to load, and tries them again. Returns `true` if any of them no longer
+/// fails, in which case the caller must list the store to load its endpoints.
+fn retry_postponed_networks(cx: &Context) -> Result<bool, store::Error> {
+    let keys = cx.registry.lock().sync.postponed_networks().clone();
+    for key in keys {
+        let Some(entry) = cx.store.get(&key)? else { return Ok(true) };
+        if retry_network(&mut cx.registry.lock(), entry) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Runs the follow-up actions that result from applying store changes to the registry.

@@ -118,7 +118,7 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
 /// Runs the periodic audit, which removes unused resources and repairs drift.
 pub(super) fn audit(cx: &Context, managers: &Managers) {
     let mut collected = collect_local(cx, managers, false);
-    if cx.records.is_cleanup_leader() {
+    if cx.records.take_due_sweep() {
         collected = collect_orphans(cx, false).and(collected);
     }
     if let Err(error) = collected {

@@ -13,7 +13,7 @@ use crate::ops::integrity::scan::invalid_record_findings;
 use crate::ops::network::rollout::check_updates;
 use crate::ops::orphans;
 use crate::ops::orphans::{check_orphaned_links, check_unknown_links};
-use crate::ops::reconcile::claims::{check_claims, check_orphans};
+use crate::ops::reconcile::claims::{ClaimSource, check_claims, check_orphans};
 use crate::ops::reconcile::intents::{interrupted_operation, stale_intents};
 use crate::ops::reconcile::repair::{dependency_problem, endpoint_drift, parent_plans, ready_networks};
 use crate::ops::view::hosts::check_hosts;
@@ -39,8 +39,17 @@ fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     Ok(found)
 }
 
-/// Runs the checks that concern only this host. The cost is independent of the cluster size.
+/// Runs the checks that concern only this host.
 pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    host_findings(cx, managers, ClaimSource::Store)
+}
+
+/// Runs the checks of [`check_host`] without reading the shared store, so that it can be called for every scrape.
+pub(crate) fn check_host_cached(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    host_findings(cx, managers, ClaimSource::Watch)
+}
+
+fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Result<Vec<Finding>, Error> {
     let (networks, mut found) = (ready_networks(cx), Vec::new());
     // Report a down parent with its networks, and not again as interface drift.
     let mut reported = BTreeSet::new();
@@ -80,7 +89,7 @@ pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Findin
     found.extend(check_plugin(cx));
     found.extend(check_hosts(cx));
     found.extend(managers.findings(|manager| manager.check(cx))?);
-    found.extend(check_claims(cx, managers)?);
+    found.extend(check_claims(cx, managers, claims)?);
     found.extend(unknown_links(cx)?);
     found.extend(check_unknown_links(cx));
     found.extend(check_orphaned_links(cx)?);

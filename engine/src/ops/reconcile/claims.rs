@@ -19,8 +19,17 @@ pub(crate) struct Orphan {
     pub(crate) remove: Txn,
 }
 
+/// How a check finds missing claims.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClaimSource {
+    /// Reads the claims of every network that this host uses, including those of other hosts.
+    Store,
+    /// Relies on the deletions that the store watch has reported, and reads nothing from a shared store.
+    Watch,
+}
+
 /// Reports addresses that are in use on this host but have no claim in the store.
-pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+pub(super) fn check_claims(cx: &Context, managers: &Managers, source: ClaimSource) -> Result<Vec<Finding>, Error> {
     if let Some(reason) = cx.records.outage() {
         return Ok(vec![Finding::new(
             FindingCode::StoreUnreachable,
@@ -28,6 +37,15 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Find
             &cx.this_host.store_name,
             format!("store is unreachable, so IP allocations were not verified: {reason}"),
         )]);
+    }
+    if source == ClaimSource::Watch && cx.records.watched_revision().is_some() {
+        let lost: BTreeSet<String> = cx.registry.lock().endpoints.lost().iter().map(ToString::to_string).collect();
+        let claims = local_claims(cx, managers);
+        return Ok(claims
+            .iter()
+            .filter(|(_, owner)| lost.contains(*owner))
+            .map(|(key, _)| missing_claim(key))
+            .collect());
     }
     // Read the registry before the store, so that a concurrent attach is not reported as a missing claim.
     let known = local_claims(cx, managers);
@@ -44,15 +62,11 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers) -> Result<Vec<Find
     }
     let now = local_claims(cx, managers);
     let missing = known.iter().filter(|(key, owner)| !stored.contains(*key) && now.get(*key) == Some(owner));
-    let found = |(key, _)| {
-        Finding::new(
-            FindingCode::AllocationMissing,
-            "claim",
-            key,
-            "IP address is in use but not allocated in the store",
-        )
-    };
-    Ok(missing.map(found).collect())
+    Ok(missing.map(|(key, _)| missing_claim(key)).collect())
+}
+
+fn missing_claim(key: &str) -> Finding {
+    Finding::new(FindingCode::AllocationMissing, "claim", key, "IP address is in use but not allocated in the store")
 }
 
 /// Reports orphaned claims from any host, and orphaned endpoint records from this host.
@@ -147,6 +161,7 @@ pub(super) fn collect_orphans(cx: &Context, dry_run: bool) -> Result<Vec<Finding
         return Ok(Vec::new());
     }
     let (entries, _) = cx.store.list("").map_err(Error::store("list", "IP allocations"))?;
+    cx.registry.lock().sweeps.set_store_bytes(entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum());
     if !dry_run {
         delete_orphaned_sticky_records(cx, &entries)?;
     }

@@ -6,6 +6,7 @@ use crate::registry::hosts::HostState;
 use crate::system::now;
 use model::view::{Finding, HostState as Standing, HostView};
 use model::{FindingCode, HostId, Problem};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time after a host registers or loses its lease before its silence is reported as a problem.
@@ -21,8 +22,10 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
     // Expect a heartbeat only after both hosts have been registered for the grace period.
     let is_past_grace = |h: &HostState| now().0.saturating_sub(h.host.registered.0) > GRACE_PERIOD.as_millis() as u64;
     let too_early = !cx.gossip.is_attached() || hosts.iter().any(|h| h.host.id == cx.this_host.id && !is_past_grace(h));
+    let mut name_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    hosts.iter().for_each(|h| *name_counts.entry(&h.host.name).or_default() += 1);
     let problem = |h: &HostState| {
-        let is_ambiguous = hosts.iter().any(|other| other.host.name == h.host.name && other.host.id != h.host.id);
+        let is_ambiguous = name_counts.get(h.host.name.as_str()) > Some(&1);
         let name = if is_ambiguous { h.host.id.short() } else { h.host.name.as_str() };
         match h.missing_since {
             Some(_) if h.failed => {
@@ -70,9 +73,11 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
     let alive = |h: &HostState| h.missing_since.is_none();
     let mut views: Vec<HostView> = {
         let registry = cx.registry.lock();
+        let mut remote: BTreeMap<&HostId, usize> = BTreeMap::new();
+        registry.remote.values().chain(unwatched).for_each(|endpoint| *remote.entry(&endpoint.host).or_default() += 1);
         let count = |id: &HostId| match *id == cx.this_host.id {
             true => registry.endpoints.len(),
-            false => registry.remote.values().chain(unwatched.iter()).filter(|e| e.host == *id).count(),
+            false => remote.get(id).copied().unwrap_or_default(),
         };
         let view = |h: &HostState| HostView {
             id: h.host.id.clone(),

@@ -11,7 +11,6 @@ use crate::records::cluster::snapshot::cache_network;
 use crate::records::cluster::watch::{unwatched_endpoints, watch_network};
 use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, removed_at, store_health, timestamp_of};
 use crate::registry::Registry;
-use crate::registry::hosts::HostState;
 use crate::registry::outbox::{OfflineReservation, OutboxEntry};
 use crate::schema::access::commit_to;
 use crate::schema::origin::{delete_origin_marker, put_origin_marker};
@@ -74,9 +73,16 @@ impl Records for ClusterRecords {
     fn prepare_export(&self, _entries: &mut Vec<Entry>) {}
 
     fn is_cleanup_leader(&self) -> bool {
-        let is_higher = |host: &HostState| host.missing_since.is_some() || host.host.id >= self.this_host.id;
-        let is_lowest = self.registry.lock().hosts().values().all(is_higher);
-        self.reachability.take_initial_cleanup() || is_lowest
+        rank(&self.registry.lock(), &self.this_host.id) == 0
+    }
+
+    fn take_due_sweep(&self) -> bool {
+        if self.outage().is_some() {
+            return false;
+        }
+        let mut registry = self.registry.lock();
+        let rank = rank(&registry, &self.this_host.id);
+        registry.sweeps.take_due(rank)
     }
 
     fn reregister(&self) {
@@ -186,6 +192,11 @@ impl Records for ClusterRecords {
     fn flush_outbox(&self, detach: Detach<'_>) {
         flush(self, detach);
     }
+}
+
+/// Returns the number of registered hosts whose ID is lower than `host`.
+fn rank(registry: &Registry, host: &HostId) -> usize {
+    registry.hosts().values().filter(|other| other.missing_since.is_none() && other.host.id < *host).count()
 }
 
 /// Deletes an endpoint's records, or queues the deletion if the store is unreachable.

@@ -53,6 +53,12 @@ pub(crate) fn reset_if_cloned(
     local.commit(txn).map(drop).map_err(Error::store("record", "the host location"))
 }
 
+/// Returns whether the daemon last ran in another namespace than `here`, as it does before a reboot. Call this before
+/// [`reset_if_cloned`], which records `here`.
+pub(crate) fn has_rebooted(local: &dyn Store, here: &NamespaceId) -> bool {
+    local.get(RUNS_IN).ok().flatten().is_some_and(|entry| entry.value != schema::json(here))
+}
+
 /// Returns the host registered at `key` if it runs in another namespace and keeps renewing its lease.
 fn running_elsewhere(shared: &dyn Store, key: &str, here: &NamespaceId, ttl: Duration) -> Option<Host> {
     // Stores that report every change expire leases on time. Others may take twice the TTL.

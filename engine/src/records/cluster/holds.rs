@@ -43,6 +43,12 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
         };
         defined.chain(bound).map(binding).collect()
     };
+    // The listing includes the holds of all hosts, so read it only if this host's holds may have changed.
+    let keys = Some(desired.keys().cloned().collect());
+    if cluster.registry.lock().sync.published_holds == keys {
+        return Ok(());
+    }
+    cluster.registry.lock().sync.published_holds = None;
     let stored = list_holds(cluster, NETWORK_HOLDS)?;
     let local = stored.iter().filter(|entry| host(&entry.key).as_ref() == Some(&cluster.this_host.id));
     let stale = local.filter(|entry| !desired.contains_key(&entry.key));
@@ -52,7 +58,9 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
         let exists = Txn::new().exists(schema::network_key(&binding.network));
         exists.put(key.clone(), schema::json(binding))
     });
-    stale.chain(missing).try_for_each(|txn| write_hold(cluster, txn))
+    stale.chain(missing).try_for_each(|txn| write_hold(cluster, txn))?;
+    cluster.registry.lock().sync.published_holds = keys;
+    Ok(())
 }
 
 fn write_hold(cluster: &ClusterRecords, txn: Txn) -> Result<(), Error> {

@@ -42,8 +42,6 @@ pub(crate) struct Reachability {
     pub(crate) unregistered: AtomicBool,
     /// Number of consecutive failures to load a network created on another host.
     pub(crate) load_failures: AtomicU32,
-    /// Whether this host has scanned the store for orphaned records since startup.
-    cleaned_up: AtomicBool,
 }
 
 impl Reachability {
@@ -61,7 +59,6 @@ impl Reachability {
             relist: AtomicBool::new(false),
             unregistered: AtomicBool::new(false),
             load_failures: AtomicU32::new(0),
-            cleaned_up: AtomicBool::new(false),
         }
     }
 
@@ -79,11 +76,6 @@ impl Reachability {
 
     pub(crate) fn request_flush(&self) {
         self.flush_pending.store(true, Ordering::SeqCst);
-    }
-
-    /// Returns `true` on the first call made while the store is reachable, so that each host cleans up once.
-    pub(crate) fn take_initial_cleanup(&self) -> bool {
-        self.is_reachable() && !self.cleaned_up.swap(true, Ordering::SeqCst)
     }
 
     pub(crate) fn request_relist(&self) {
