@@ -172,7 +172,7 @@ pub(crate) fn own_cpu() -> Duration {
 }
 
 /// Returns the sum of utime and stime, fields 14 and 15 of `/proc/PID/stat`.
-fn cpu_of(process: &str) -> Duration {
+pub(crate) fn cpu_of(process: &str) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     // Count from the closing parenthesis, because the command name may contain spaces (proc(5)).
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default().split_ascii_whitespace();

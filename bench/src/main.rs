@@ -19,6 +19,7 @@ mod peer;
 mod plugin;
 mod pool;
 mod raw;
+mod scale;
 mod stats;
 mod table;
 mod workload;
@@ -55,6 +56,8 @@ enum Command {
     Dns(dns::Args),
     /// Measure overlay propagation delay and the first ping from a newly joined host
     Overlay(overlay::Args),
+    /// Measure how the cost of a host grows with hosts, endpoints and networks, and draw charts
+    Scale(scale::Args),
 }
 
 fn main() -> ExitCode {
@@ -67,6 +70,7 @@ fn main() -> ExitCode {
         Command::Idle(args) => idle::run(&args),
         Command::Dns(args) => dns::run(&args),
         Command::Overlay(args) => overlay::run(&args),
+        Command::Scale(args) => scale::run(&args),
     };
     match outcome {
         Ok(text) => {

@@ -35,6 +35,8 @@ enum Benchmark {
     Dns,
     /// Overlay convergence time
     Overlay,
+    /// Cost per host as the numbers of hosts, endpoints and networks grow
+    Scale,
 }
 
 /// Runs the benchmark and returns its exit code.

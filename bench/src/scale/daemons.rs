@@ -1,0 +1,159 @@
+//! Measures a growing cluster of real daemons that share one overlay.
+
+use super::lab::{Lab, concurrently, cpu_ms, etcd_cpu_ms, wait_until};
+use super::results::Results;
+use crate::{Error, daemon};
+use api::{Client, call};
+use model::NetworkSpec;
+use model::request::{ConnectRequest, EndpointSpec, Target};
+use std::io::read_to_string;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use testkit::{EtcdServer, Sandbox, StoreServer, TestDaemon};
+
+const NETWORK: &str = "scale";
+
+struct Cluster<'l> {
+    lab: &'l Lab,
+    daemons: Vec<TestDaemon<'l>>,
+    etcd: EtcdServer<'l>,
+    sandboxes: Vec<Sandbox>,
+}
+
+/// Grows a cluster through `sizes`, with two endpoints per host, and measures it at each size.
+pub(super) fn measure(sizes: &[usize], idle: Duration, program: &Path) -> Result<Results, Error> {
+    let lab = Lab::new(sizes.last().copied().unwrap_or_default())?;
+    let mut cluster = Cluster { lab: &lab, daemons: Vec::new(), etcd: lab.start_etcd()?, sandboxes: Vec::new() };
+    let mut results = Results::default();
+    for &size in sizes {
+        eprintln!("Measuring {size} daemons");
+        let mut add = |name: &str, value: f64| results.add(&format!("daemons.{name}"), size as f64, value);
+        let existing = cluster.daemons.len();
+        cluster.grow(size, program)?;
+        cluster.attach(existing)?;
+        add("rejected_txns_per_concurrent_attach", cluster.measure_race()?);
+        cluster.settle()?;
+        cluster.measure_idle(idle, &mut add)?;
+        cluster.measure_restart(&mut add)?;
+    }
+    Ok(results)
+}
+
+impl Cluster<'_> {
+    fn grow(&mut self, size: usize, program: &Path) -> Result<(), Error> {
+        let (existing, store) = (self.daemons.len(), self.etcd.url());
+        for host in &self.lab.hosts[existing..size] {
+            let arguments = ["--store", &store, "--advertise", "eth0", "--host-name", host.name()];
+            self.daemons.push(TestDaemon::start_program_with(host, program, &arguments)?);
+        }
+        self.settle()?;
+        if existing == 0 {
+            let (name, driver, subnets) = (NETWORK.into(), "overlay".into(), vec!["10.9.0.0/16".into()]);
+            let spec = NetworkSpec { name, driver, subnets, ..NetworkSpec::default() };
+            let created = client(&self.daemons[0].socket())?.send(&call::create_network(&spec));
+            created.map_err(Error::api("create a network"))?;
+        }
+        self.await_all("trunkline_networks", 1.0)
+    }
+
+    /// Attaches two endpoints on each host from number `first` on.
+    fn attach(&mut self, first: usize) -> Result<(), Error> {
+        for daemon in self.daemons[first..].iter().flat_map(|daemon| [daemon, daemon]) {
+            let sandbox = Sandbox::new()?;
+            connect(&daemon.socket(), &sandbox)?;
+            self.sandboxes.push(sandbox);
+        }
+        Ok(())
+    }
+
+    /// Attaches a temporary endpoint on all hosts at the same moment, and returns the average number of rejected
+    /// transactions. A lost race for an address causes two: the attach and its rollback.
+    fn measure_race(&self) -> Result<f64, Error> {
+        let with_sandbox = |daemon: &TestDaemon<'_>| Ok((daemon.socket(), Sandbox::new()?));
+        let attaches = self.daemons.iter().map(with_sandbox).collect::<Result<Vec<(PathBuf, Sandbox)>, Error>>()?;
+        let before = self.average(&["trunkline_store_conflicts_total"])?;
+        concurrently(&attaches, |(socket, sandbox)| connect(socket, sandbox))?;
+        let conflicts = self.average(&["trunkline_store_conflicts_total"])? - before;
+        for (socket, sandbox) in &attaches {
+            let request = model::request::DisconnectRequest { target: Target::Path(sandbox.path()) };
+            client(socket)?.send(&call::disconnect(NETWORK, &request)).map_err(Error::api("detach"))?;
+        }
+        Ok(conflicts)
+    }
+
+    /// Measures an idle period, in which the metrics of every host are scraped twice.
+    fn measure_idle(&self, idle: Duration, add: &mut impl FnMut(&str, f64)) -> Result<(), Error> {
+        const GOSSIP: &[&str] = &["trunkline_gossip_bytes_total", "trunkline_gossip_stream_bytes_total"];
+        let (started, bytes) = (Instant::now(), self.lab.store_bytes()?);
+        let (gossip, cpu, etcd_cpu) = (self.average(GOSSIP)?, self.average_cpu_ms(), etcd_cpu_ms(&self.etcd));
+        let cpu_started = Instant::now();
+        std::thread::sleep(idle);
+        let seconds = cpu_started.elapsed().as_secs_f64();
+        add("cpu_ms_per_s", (self.average_cpu_ms() - cpu) / seconds);
+        add("etcd_cpu_ms_per_s", (etcd_cpu_ms(&self.etcd) - etcd_cpu) / seconds);
+        let seconds = started.elapsed().as_secs_f64();
+        add("gossip_bytes_per_s", (self.average(GOSSIP)? - gossip) / seconds);
+        let read = self.lab.store_bytes()?.into_iter().zip(bytes).map(|(after, before)| after - before);
+        add("store_read_bytes_per_s", read.fold(0.0, f64::max) / started.elapsed().as_secs_f64());
+        let memory = self.daemons.iter().filter_map(TestDaemon::pid).map(daemon::resident);
+        add("memory_mib", memory.collect::<Result<Vec<_>, _>>()?.into_iter().max().unwrap_or_default() as f64 / 1024.0);
+        Ok(())
+    }
+
+    /// Kills all daemons, starts them again, and measures the average cost until the cluster has settled.
+    fn measure_restart(&mut self, add: &mut impl FnMut(&str, f64)) -> Result<(), Error> {
+        self.daemons.iter_mut().try_for_each(|daemon| daemon.kill9().map(drop))?;
+        let before: f64 = self.lab.store_bytes()?.iter().sum();
+        self.daemons.iter_mut().try_for_each(TestDaemon::launch)?;
+        self.settle()?;
+        let read = self.lab.store_bytes()?.iter().sum::<f64>() - before;
+        add("restart_read_kb", read / 1000.0 / self.daemons.len() as f64);
+        add("restart_cpu_ms", self.average_cpu_ms());
+        Ok(())
+    }
+
+    /// Waits until every host sees all others and has no gossip queued.
+    fn settle(&self) -> Result<(), Error> {
+        let hosts = self.daemons.len() as f64;
+        self.await_all("trunkline_hosts{state=\"alive\"}", hosts)?;
+        self.await_all("trunkline_gossip_members{state=\"alive\"}", hosts)?;
+        self.await_all("trunkline_gossip_queued", 0.0)
+    }
+
+    fn await_all(&self, metric: &str, value: f64) -> Result<(), Error> {
+        self.daemons.iter().try_for_each(|daemon| {
+            let description = format!("{metric} is {value} on {}", daemon.host().name());
+            wait_until(&description, || Ok(scrape(daemon, &[metric])? == value))
+        })
+    }
+
+    fn average(&self, metrics: &[&str]) -> Result<f64, Error> {
+        let total: f64 = self.daemons.iter().map(|daemon| scrape(daemon, metrics)).sum::<Result<_, _>>()?;
+        Ok(total / self.daemons.len() as f64)
+    }
+
+    fn average_cpu_ms(&self) -> f64 {
+        self.daemons.iter().map(|daemon| cpu_ms(daemon.pid())).sum::<f64>() / self.daemons.len() as f64
+    }
+}
+
+fn client(socket: &Path) -> Result<Client, Error> {
+    Client::connect(socket).map_err(Error::api("connect to the daemon"))
+}
+
+fn connect(socket: &Path, sandbox: &Sandbox) -> Result<(), Error> {
+    let endpoint = EndpointSpec { network: NETWORK.into(), ..EndpointSpec::default() };
+    let request = ConnectRequest { target: Target::Path(sandbox.path()), endpoint, define: None };
+    client(socket)?.send(&call::connect(NETWORK, &request)).map(drop).map_err(Error::api("attach"))
+}
+
+/// Returns the sum of a daemon's samples of `metrics`. A name without labels matches all of its samples.
+fn scrape(daemon: &TestDaemon<'_>, metrics: &[&str]) -> Result<f64, Error> {
+    let response = UnixStream::connect(daemon.socket()).and_then(|stream| api::get(stream, "/metrics"));
+    let text = response.and_then(read_to_string).map_err(Error::io("scrape the metrics"))?;
+    let is_wanted = |name: &str| metrics.iter().any(|metric| name == *metric || name.split('{').next() == Some(metric));
+    let samples = text.lines().filter_map(|line| line.rsplit_once(' ')).filter(|(name, _)| is_wanted(name));
+    let sum = samples.filter_map(|(_, value)| value.parse::<f64>().ok()).reduce(|sum, value| sum + value);
+    sum.ok_or_else(|| Error::Other(format!("the daemon does not report {}", metrics.join(" or "))))
+}
