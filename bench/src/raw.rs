@@ -162,7 +162,17 @@ fn copy_link(observed: &ObservedLink, title: LinkNameSpec, lower: Option<LinkNam
         _ => return Err(Error::Other(format!("the baseline does not support the interface type of {}", info.name))),
     };
     let mac = info.mac.filter(|_| matches!(kind, LinkKind::Macvlan(_)));
-    Ok(Link { title, kind, lower, mac, mtu: None, broadcast_queue: None, tag: LinkTag(GROUP), alias: String::new() })
+    Ok(Link {
+        title,
+        kind,
+        lower,
+        mac,
+        mtu: None,
+        broadcast_queue: None,
+        origin: None,
+        tag: LinkTag(GROUP),
+        alias: String::new(),
+    })
 }
 
 /// Sets the interface index in an RTM_NEWLINK request.

@@ -15,6 +15,7 @@ use crate::managers::overlay::gossip::{answer_peer_lookup, handle_gossip_event};
 use crate::managers::overlay::limits::vxlan_ports;
 use crate::managers::overlay::peer_view::list_peers;
 use crate::managers::set::Managers;
+use crate::managers::wireguard::handle::Encryption;
 use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, remove_host};
 use crate::ops::cluster::registration::set_address;
@@ -617,7 +618,12 @@ impl Engine {
         answer_peer_lookup(&self.cx, payload)
     }
 
-    /// Returns the UDP ports of all overlays in ascending order, or the default VXLAN port if there are no overlays.
+    /// Returns a handle to the encryption settings and this host's WireGuard key.
+    pub fn encryption(&self) -> Encryption<'_> {
+        Encryption::new(&self.managers.wireguard, &self.cx)
+    }
+
+    /// Returns the UDP ports of the unencrypted overlays in ascending order, or the default if there are no overlays.
     pub fn vxlan_ports(&self) -> Vec<u16> {
         vxlan_ports(&self.cx)
     }

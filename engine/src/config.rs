@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
@@ -25,6 +25,8 @@ pub struct EngineConfig {
     pub shared: Option<Arc<dyn Store>>,
     /// The name and addresses that this host advertises to the cluster.
     pub host: HostConfig,
+    /// The settings for encrypted overlays.
+    pub wireguard: WireguardConfig,
     /// Addresses and descriptions of services that this host depends on. They are excluded from dynamic allocation.
     pub services: Vec<(IpAddr, String)>,
     /// Whether the daemon serves the Docker plugin API.
@@ -46,8 +48,10 @@ pub struct EngineConfig {
 impl EngineConfig {
     /// Creates a standalone configuration with default settings and the given runtime directory.
     pub fn new(run_dir: impl Into<PathBuf>) -> Self {
+        let run_dir = run_dir.into();
         Self {
-            run_dir: run_dir.into(),
+            wireguard: WireguardConfig::new(&run_dir),
+            run_dir,
             store_name: "redb".into(),
             store_servers: Vec::new(),
             egress_pool: None,
@@ -75,4 +79,25 @@ pub struct HostConfig {
     pub vtep: Option<IpAddr>,
     /// The address on which this host listens for gossip.
     pub gossip: Option<SocketAddr>,
+}
+
+/// The settings of the WireGuard tunnel that carries a host's encrypted overlays.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WireguardConfig {
+    /// The file that holds the private key. It is created on first use.
+    pub key_file: PathBuf,
+    /// The UDP port to listen on.
+    pub port: u16,
+    /// The address and port that other hosts send to, if they differ from [`HostConfig::vtep`] and `port`.
+    pub endpoint: Option<SocketAddr>,
+    /// Whether to run wireguard-go if the kernel does not support WireGuard.
+    pub allows_userspace: bool,
+}
+
+impl WireguardConfig {
+    /// Creates the default settings, which keep the key in `directory`.
+    pub fn new(directory: &Path) -> Self {
+        let (key_file, port) = (directory.join("wireguard.key"), plan::wireguard::DEFAULT_PORT);
+        Self { key_file, port, endpoint: None, allows_userspace: false }
+    }
 }

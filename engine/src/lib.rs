@@ -37,7 +37,7 @@ mod threads;
 
 pub use api::Engine;
 pub use caller::Caller;
-pub use config::{EngineConfig, HostConfig};
+pub use config::{EngineConfig, HostConfig, WireguardConfig};
 pub use error::code::{ObjectKind, store_error_code};
 pub use error::{Error, Kind};
 pub use events::{EVENT_LOG_CAPACITY, EventSubscriber, RecvResult};
@@ -45,6 +45,7 @@ pub use gossip::{Gossip, GossipKey, PEER_LOOKUP};
 pub use host::test_link::TestLink;
 pub use managers::dns::subscriber::DnsSubscriber;
 pub use managers::overlay::Counters;
+pub use managers::wireguard::handle::Encryption;
 pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 pub use ops::docker::network::RuntimeNetwork;
 pub use ops::docker::pool::{Pool, PoolRequest};

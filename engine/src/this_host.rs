@@ -1,7 +1,7 @@
 //! The local host's identity, underlay address and settings.
 
 use crate::Error;
-use crate::config::{EngineConfig, HostConfig};
+use crate::config::{EngineConfig, HostConfig, WireguardConfig};
 use crate::system::entropy;
 use ipnet::IpNet;
 use model::{HostId, NamespaceId};
@@ -33,6 +33,7 @@ pub(crate) struct ThisHost {
     pub(crate) store_servers: Vec<SocketAddr>,
     pub(crate) egress_pool: Option<IpNet>,
     pub(crate) host_access: Vec<IpNet>,
+    pub(crate) wireguard: WireguardConfig,
     pub(crate) serves_docker: bool,
     pub(crate) lease_ttl: Duration,
     pub(crate) peer_idle_timeout: Duration,
@@ -52,6 +53,7 @@ impl ThisHost {
             store_servers: config.store_servers.clone(),
             egress_pool: config.egress_pool,
             host_access: config.host_access.clone(),
+            wireguard: config.wireguard.clone(),
             serves_docker: config.serves_docker,
             lease_ttl: config.lease_ttl,
             peer_idle_timeout: config.peer_idle_timeout,

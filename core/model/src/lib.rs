@@ -9,6 +9,7 @@ mod code;
 mod container;
 pub mod dns;
 mod driver;
+pub mod encryption;
 mod endpoint;
 mod error;
 mod handoff;

@@ -89,6 +89,9 @@ pub struct Settings {
     /// Broadcast queue settings of a macvlan network. If omitted, the kernel's defaults apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broadcast_queue: Option<BroadcastQueue>,
+    /// Whether overlay traffic between hosts is encrypted with WireGuard. False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
 }
 
 impl Settings {
@@ -99,6 +102,7 @@ impl Settings {
             (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
+            (Network::ENCRYPTED, self.encrypted),
         ];
         features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.to_owned()).collect()
     }
@@ -162,8 +166,14 @@ impl Network {
     pub const SCHEMA: u32 = 1;
 
     /// The features in [`Network::requires`] that this version supports.
-    pub const SUPPORTED: &[&str] =
-        &[Self::DHCP, Self::DHCP_RESTRICTIONS, Self::DEFAULT_PARENT, Self::BROADCAST_QUEUE, Self::UPDATE];
+    pub const SUPPORTED: &[&str] = &[
+        Self::DHCP,
+        Self::DHCP_RESTRICTIONS,
+        Self::DEFAULT_PARENT,
+        Self::BROADCAST_QUEUE,
+        Self::UPDATE,
+        Self::ENCRYPTED,
+    ];
 
     /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
     pub const DHCP: &str = "dhcp";
@@ -173,6 +183,9 @@ impl Network {
 
     /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
     pub const DEFAULT_PARENT: &str = "default_parent";
+
+    /// The feature name for [`Settings::encrypted`]. A host without it would send the network's traffic in cleartext.
+    pub const ENCRYPTED: &str = "encrypted";
 
     /// The feature name for [`Settings::broadcast_queue`].
     pub const BROADCAST_QUEUE: &str = "broadcast_queue";

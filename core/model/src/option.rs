@@ -32,7 +32,17 @@ impl DriverOption {
 
     /// Returns whether two values of this option mean the same.
     pub fn values_match(&self, a: &str, b: &str) -> bool {
-        a == b || (self.is_boolean() && matches!((a, b), ("", "true") | ("true", "")))
+        self.canonical_value(a) == self.canonical_value(b)
+    }
+
+    /// Returns `true` or `false` for the other spellings of a boolean, and any other value unchanged.
+    fn canonical_value<'a>(&self, value: &'a str) -> &'a str {
+        match value {
+            _ if self.key == ENCRYPTED && enables_encryption(value) => "true",
+            _ if self.key == ENCRYPTED => "false",
+            "" if self.is_boolean() => "true",
+            _ => value,
+        }
     }
 }
 
@@ -70,6 +80,25 @@ pub fn reject_runtime_options(given: &BTreeMap<String, String>) -> Result<(), Er
 const DNS: &str = "dns";
 const LEGACY_DNS: &str = "names";
 
+/// The key of the option that encrypts an overlay.
+pub const ENCRYPTED: &str = "encrypted";
+
+/// Interprets a value of [`ENCRYPTED`]. Docker encrypts whatever the value is, so only a clear "no" disables it.
+pub(crate) fn enables_encryption(value: &str) -> bool {
+    !["false", "f", "no", "n", "off", "0"].iter().any(|no| value.eq_ignore_ascii_case(no))
+}
+
+/// Fails if an option that is about to be ignored asks for encryption, because the user would rely on it.
+fn reject_ignored_encryption(key: &str, value: &str) -> Result<(), Error> {
+    if key.rsplit('.').next().map(canonical_key) != Some(ENCRYPTED) || !enables_encryption(value) {
+        return Ok(());
+    }
+    Err(Error::Options(format!(
+        "option {} would not encrypt this network; hint: use the overlay driver with -o encrypted",
+        key.escape_debug()
+    )))
+}
+
 /// Converts validated options to the spelling used in network records.
 ///
 /// Older hosts parse a record's options to create its VLAN interface and reject unknown keys, so `dns` is stored under
@@ -96,7 +125,7 @@ pub fn canonical_key(key: &str) -> &str {
 pub fn effective(options: &BTreeMap<String, String>) -> BTreeMap<&'static str, String> {
     let value = |option: &DriverOption| {
         let given = options.get(option.key).or_else(|| options.get(option.alias?))?;
-        let value = if option.is_boolean() && given.is_empty() { "true" } else { given };
+        let value = option.canonical_value(given);
         (!value.is_empty() && Some(value) != option.default).then(|| (option.key, value.to_owned()))
     };
     TABLE.iter().filter_map(value).collect()
@@ -118,6 +147,7 @@ pub fn normalize(
         let Some(known) = TABLE.iter().find(|o| o.key == key || o.alias == Some(key)) else {
             // Docker's built-in drivers ignore each other's options, so only warn about these.
             if key.starts_with("com.docker.network.") {
+                reject_ignored_encryption(key, value)?;
                 warnings.push(format!("ignoring unsupported Docker option {}", key.escape_debug()));
                 continue;
             }
@@ -136,6 +166,7 @@ pub fn normalize(
             });
         };
         if !known.drivers.contains(&driver_name.as_str()) {
+            reject_ignored_encryption(key, value)?;
             warnings.push(format!("ignoring option {key}, which applies only to {}", known.drivers.join(" and ")));
             continue;
         }
@@ -209,12 +240,42 @@ mod tests {
     }
 
     #[test]
+    fn encrypted_accepts_dockers_spellings() {
+        let enabling = ["", "true", "True", "yes", "1", "on", "aes"].map(|value| (value, true));
+        for (value, expected) in enabling.into_iter().chain(["false", "FALSE", "no", "0", "off"].map(|v| (v, false))) {
+            for key in ["encrypted", "secure"] {
+                let resolved = resolve("overlay", &[(key, value)]).unwrap();
+                assert_eq!((resolved.settings.encrypted, resolved.encrypted), (expected, Some(expected)), "{value}");
+                assert_eq!(resolved.settings.required_features().contains(&"encrypted".into()), expected);
+                assert_eq!(effective(&given(&[(key, value)])).contains_key(ENCRYPTED), expected);
+            }
+        }
+        assert_eq!(resolve("overlay", &[]).unwrap().encrypted, None);
+    }
+
+    #[test]
+    fn request_for_encryption_is_never_ignored() {
+        for (driver, options) in [
+            ("macvlan", &[("encrypted", "")][..]),
+            ("ipvlan", &[("secure", "yes")]),
+            ("overlay", &[("com.docker.network.driver.overlay.encrypted", "true")]),
+            ("overlay", &[("encrypted", ""), ("secure", "false")]),
+            ("overlay", &[("encrypted", ""), ("remote", "192.0.2.1"), ("vxlanid_list", "7")]),
+        ] {
+            assert!(matches!(resolve(driver, options), Err(Error::Options(_))), "{options:?}");
+        }
+        assert!(resolve("macvlan", &[("encrypted", "false")]).is_ok());
+    }
+
+    #[test]
     fn documented_defaults_match_actual_defaults() {
         for option in TABLE {
             let Some(default) = option.default.filter(|text| !text.contains(' ')) else { continue };
             for driver in option.drivers {
                 let base: &[_] = if *driver == "overlay" { &[] } else { &[("parent", "eth0.10")] };
                 let explicit = resolve(driver, &[base, &[(option.key, default)]].concat()).unwrap();
+                // Only an explicit `encrypted=false` overrides the cluster's default.
+                let explicit = crate::Resolved { encrypted: None, ..explicit };
                 assert_eq!(explicit, resolve(driver, base).unwrap(), "{}", option.key);
             }
         }

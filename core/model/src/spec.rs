@@ -53,6 +53,8 @@ pub struct Resolved {
     pub parent: Parent,
     /// Requested VNI. Overlay networks only.
     pub vni: Option<Vni>,
+    /// The value of the `encrypted` option. `None` leaves the choice to the cluster's default or an existing network.
+    pub encrypted: Option<bool>,
     /// Explicitly specified subnets.
     pub subnets: Vec<Subnet>,
     /// Whether to allocate a default IPv6 subnet, because IPv6 is enabled without a subnet or `accept_ra`.
@@ -146,6 +148,7 @@ impl NetworkSpec {
             settings,
             parent,
             vni,
+            encrypted: get(option::ENCRYPTED).map(option::enables_encryption),
             subnets,
             warnings,
         })
@@ -206,6 +209,7 @@ impl NetworkSpec {
             routers: overlay::routers(get("routers"))?,
             default_parent: self.default_parent,
             broadcast_queue: broadcast_queue(get)?,
+            encrypted: get(option::ENCRYPTED).is_some_and(option::enables_encryption),
         })
     }
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The options that identify a network's LAN or segment, or the source of its addresses.
-const FIXED_OPTIONS: &[&str] = &["parent", "link", "vlan", "vlan_protocol", "vxlanid_list", "dhcp"];
+/// The options that identify a network's LAN or segment, the source of its addresses, or its encryption.
+const FIXED_OPTIONS: &[&str] = &["parent", "link", "vlan", "vlan_protocol", "vxlanid_list", "dhcp", "encrypted"];
 
 /// The options that running endpoints follow, or that matter only while an endpoint is being attached.
 const LIVE_OPTIONS: &[&str] = &[
@@ -200,8 +200,8 @@ fn changed_options(old: &Network, new: &Network) -> impl Iterator<Item = &'stati
 /// Names a setting that differs between two versions of a network although no update may change it.
 pub fn fixed_difference(old: &Network, new: &Network) -> Option<String> {
     let fixed = |network: &Network| {
-        let Settings { driver, dhcp, internal, default_parent, .. } = network.settings;
-        (driver, dhcp, internal, default_parent)
+        let Settings { driver, dhcp, internal, default_parent, encrypted, .. } = network.settings;
+        (driver, dhcp, internal, default_parent, encrypted)
     };
     let option = changed_options(old, new).find(|key| FIXED_OPTIONS.contains(key));
     option.map(|key| format!("{key} option")).or_else(|| (fixed(old) != fixed(new)).then(|| "driver mode".into()))

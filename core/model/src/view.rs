@@ -292,6 +292,9 @@ pub struct Status {
     pub endpoints: usize,
     /// Number of running sandboxes.
     pub sandboxes_running: usize,
+    /// Encryption of overlays.
+    #[serde(default)]
+    pub encryption: crate::encryption::EncryptionView,
     /// Kernel support for each interface type, keyed by module name.
     pub modules: BTreeMap<String, Health>,
     /// Findings for degraded networks and endpoints.
@@ -323,7 +326,7 @@ pub enum StoreState {
 pub struct PeerCheck {
     /// Name of the remote host.
     pub host: String,
-    /// Test name: `gossip-tcp`, `gossip-udp`, `vxlan`, `path-mtu` or `transfer`.
+    /// Test name: `gossip-tcp`, `gossip-udp`, `vxlan`, `path-mtu`, `transfer` or `wireguard`.
     pub check: String,
     /// Whether the test passed.
     pub ok: bool,

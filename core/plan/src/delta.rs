@@ -123,6 +123,7 @@ fn same_kind(plan: &LinkKind, observed: &ObservedKind) -> bool {
         (LinkKind::Ipvlan(a, f), ObservedKind::Ipvlan(b, g)) => a == b && f == g,
         (LinkKind::Vlan(a), ObservedKind::Vlan(b)) => a == b,
         (LinkKind::Vxlan(a), ObservedKind::Vxlan(b)) => a == b,
+        (LinkKind::Wireguard { .. }, ObservedKind::Other(kind)) => plan.as_str() == kind,
         (LinkKind::Dummy, ObservedKind::Dummy)
         | (LinkKind::Bridge, ObservedKind::Bridge)
         | (LinkKind::Veth(_), ObservedKind::Veth) => true,

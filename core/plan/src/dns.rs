@@ -114,6 +114,7 @@ pub fn link(
             mac,
             mtu: network.settings.mtu,
             broadcast_queue: None,
+            origin: None,
             tag,
             alias: format!("trunkline name server of {scope}network {}", network.name),
         },

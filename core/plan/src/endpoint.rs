@@ -23,6 +23,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
             mac: endpoint.ep_iface.mac,
             mtu: settings.mtu.or(endpoint.mtu),
             broadcast_queue: settings.broadcast_queue,
+            origin: None,
             tag: LinkTag::of(endpoint.id.as_str()),
             alias: format!("trunkline endpoint {} network {}", endpoint.id.short(), network.name),
         },

@@ -18,6 +18,7 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
         mac: None,
         mtu: None,
         broadcast_queue: None,
+        origin: None,
         tag: LinkTag(record.group),
         alias: record.alias.clone(),
     };
@@ -84,6 +85,7 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
             }),
             mtu: network.settings.mtu,
             broadcast_queue: None,
+            origin: None,
             tag: host_access_tag(&network.id),
             alias: format!("trunkline host access to network {}", network.name),
         },

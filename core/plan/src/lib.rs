@@ -20,6 +20,7 @@ mod peer_table;
 mod readdress;
 mod show;
 mod test_link;
+pub mod wireguard;
 
 pub use delta::{delta, restore};
 pub use endpoint::{endpoint, has_default_route, needs_route_priority, routes};

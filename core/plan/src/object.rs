@@ -40,8 +40,8 @@ pub enum LinkNameSpec {
 
 /// The settings of a VXLAN device (RFC 7348), corresponding to `IFLA_INFO_DATA`.
 ///
-/// The UDP socket stays in the caller's namespace (the host's), even if the device is created in another one. See
-/// `vxlan->net` in drivers/net/vxlan.
+/// The UDP socket stays in the caller's namespace ([`Link::origin`]), even if the device is created in another one.
+/// See `vxlan->net` in drivers/net/vxlan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vxlan {
     /// The VXLAN network identifier (`IFLA_VXLAN_ID`).
@@ -99,6 +99,11 @@ pub enum LinkKind {
     Vxlan(Vxlan),
     /// One end of a veth pair. Contains `None` if the pair is created by the other end's plan.
     Veth(Option<VethPeer>),
+    /// A WireGuard interface. Its UDP socket stays in the host namespace.
+    Wireguard {
+        /// Whether the interface is a TUN device that a wireguard-go process serves.
+        userspace: bool,
+    },
 }
 
 impl LinkKind {
@@ -112,6 +117,8 @@ impl LinkKind {
             Self::Bridge => "bridge",
             Self::Vxlan(_) => "vxlan",
             Self::Veth(_) => "veth",
+            Self::Wireguard { userspace: false } => "wireguard",
+            Self::Wireguard { userspace: true } => "tun",
         }
     }
 }
@@ -132,6 +139,10 @@ pub struct Link {
     /// The broadcast queue settings of a macvlan link, or `None` for the kernel's defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broadcast_queue: Option<BroadcastQueue>,
+    /// The namespace from which the link is created, or `None` for the host's. A VXLAN device sends and receives its
+    /// UDP packets only there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<(PathBuf, NamespaceId)>,
     /// The tag that identifies the link.
     pub tag: LinkTag,
     /// A human-readable description of the owner, set as the interface alias.

@@ -21,6 +21,15 @@ pub fn overhead(ipv6_underlay: bool) -> u32 {
     14 + 8 + 8 + if ipv6_underlay { 40 } else { 20 }
 }
 
+/// Returns the number of bytes that a host adds to the packets of `network`, including any encryption.
+pub fn network_overhead(network: &Network, ipv6_underlay: bool) -> u32 {
+    match network.settings.encrypted {
+        // Tunnel addresses are always IPv6.
+        true => overhead(true) + crate::wireguard::overhead(ipv6_underlay),
+        false => overhead(ipv6_underlay),
+    }
+}
+
 /// Returns the file name of an overlay's namespace in the run directory.
 pub fn namespace_name(network: &Network) -> &str {
     network.id.short()
@@ -51,10 +60,11 @@ pub const BRIDGE: &str = "br0";
 
 /// Plans an overlay's bridge and VXLAN device, in that order. Returns `None` if `network` is not an overlay.
 ///
-/// `vtep` is this host's underlay address, and `mtu` is the overlay MTU in bytes.
+/// `vtep` is this host's underlay address in the namespace `origin`, and `mtu` is the overlay MTU in bytes.
 pub fn segment(
     network: &Network,
     vtep: Option<IpAddr>,
+    origin: Option<NetnsRef>,
     mtu: u32,
     local_endpoints: &[&Endpoint],
 ) -> Option<[LinkPlan; 2]> {
@@ -70,6 +80,7 @@ pub fn segment(
             mac: None,
             mtu: Some(mtu),
             broadcast_queue: None,
+            origin: None,
             tag,
             alias: format!("trunkline {title} of network {}", network.name),
         })
@@ -98,6 +109,7 @@ pub fn segment(
     };
     let mut device = link(VXLAN, LinkKind::Vxlan(vxlan), vxlan_tag(network))?;
     device.lower = network.parent.clone();
+    device.origin = origin;
     let vxlan = LinkPlan {
         link: device,
         // Store-backed overlays need no learning because unknown unicast frames are flooded only to this port.
@@ -181,6 +193,7 @@ fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkP
             mac: None,
             mtu,
             broadcast_queue: None,
+            origin: None,
             tag,
             alias,
         },
@@ -218,6 +231,7 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
             mac: derived_mac(&addresses),
             mtu: None,
             broadcast_queue: None,
+            origin: None,
             tag: GATEWAY_TAG,
             alias: "trunkline way out of overlays".into(),
         },
@@ -326,6 +340,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
             mac: derived_mac(addresses),
             mtu: None,
             broadcast_queue: None,
+            origin: None,
             tag,
             alias: format!("trunkline way out of endpoint {} network {}", endpoint.id.short(), network.name),
         },

@@ -54,6 +54,7 @@ mod tests {
                 mac: None,
                 mtu: None,
                 broadcast_queue: None,
+                origin: None,
                 tag: LinkTag(1),
                 alias: String::new(),
             },

@@ -50,7 +50,8 @@ fn new_name(title: &LinkNameSpec, sandbox: Option<&str>) -> String {
 }
 
 fn add_link(link: &Link, name: &str, sandbox: Option<&str>) -> String {
-    let mut command = String::from("ip link add");
+    let origin = link.origin.as_ref().and_then(|(path, _)| path.file_name());
+    let mut command = origin.map_or_else(|| "ip link add".into(), |name| format!("ip -n {} link add", name.display()));
     let mut append = |text: &str| {
         command.push(' ');
         command.push_str(text);
@@ -75,7 +76,7 @@ fn add_link(link: &Link, name: &str, sandbox: Option<&str>) -> String {
         LinkKind::Macvlan(mode) => append(&format!("mode {mode}")),
         LinkKind::Ipvlan(mode, flag) => append(&format!("mode {mode} {flag}")),
         LinkKind::Vlan(tag) => append(&format!("protocol {} id {}", tag.protocol, tag.id)),
-        LinkKind::Dummy | LinkKind::Bridge | LinkKind::Veth(None) => {}
+        LinkKind::Dummy | LinkKind::Bridge | LinkKind::Veth(None) | LinkKind::Wireguard { .. } => {}
         LinkKind::Vxlan(vxlan) => append(&vxlan_args(vxlan, link.lower.as_ref())),
         LinkKind::Veth(Some(peer)) => append(&peer_args(peer)),
     }

@@ -42,6 +42,7 @@ pub fn test_link(end: &TestEnd) -> Option<LinkPlan> {
             mac: None,
             mtu: Some(end.path_mtu.saturating_sub(overhead(end.remote.is_ipv6()))),
             broadcast_queue: None,
+            origin: None,
             tag: LinkTag::of("test of the underlay"),
             alias: "trunkline check --peers".into(),
         },

@@ -17,6 +17,11 @@ pub(crate) fn namespace_path(cx: &Context, network: &Network) -> PathBuf {
     namespace_dir(cx).join(plan::overlay::namespace_name(network))
 }
 
+/// Returns the mount path of the namespace that holds the WireGuard interface.
+pub(crate) fn transit_path(cx: &Context) -> PathBuf {
+    namespace_dir(cx).join(plan::wireguard::NAMESPACE)
+}
+
 /// Lists the daemon's namespaces that no container uses, such as those left by a crash.
 pub(crate) fn orphaned_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error> {
     let mut found = unrecorded_namespaces(cx)?;
@@ -40,7 +45,8 @@ pub(crate) fn unrecorded_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error>
             return Ok(Vec::new());
         }
         let used = registry.networks.values().filter(|n| !registry.endpoints.on(&n.id).is_empty());
-        used.map(|n| namespace_path(cx, n)).collect()
+        // The transit namespace belongs to no network, and its manager removes it.
+        used.map(|n| namespace_path(cx, n)).chain([transit_path(cx)]).collect()
     };
     Ok(found.into_iter().filter(|path| !needed.contains(path)).collect())
 }

@@ -10,9 +10,11 @@ use crate::managers::egress::EgressManager;
 use crate::managers::egress::subnets::validate_prefixes;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::underlay::PlainUnderlay;
 use crate::managers::probe::ProbeManager;
 use crate::managers::routes::RouteManager;
+use crate::managers::wireguard::WireguardManager;
+use crate::managers::wireguard::record::validate_encryption_record;
+use crate::managers::wireguard::underlay::WireguardUnderlay;
 use model::view::Finding;
 use model::{Endpoint, Network};
 use parking_lot::Mutex;
@@ -25,6 +27,7 @@ pub(crate) struct Managers {
     pub(crate) dns: Arc<DnsManager>,
     pub(crate) host_access: Arc<HostAccessManager>,
     pub(crate) egress: Arc<EgressManager>,
+    pub(crate) wireguard: Arc<WireguardManager>,
     pub(crate) overlay: Arc<OverlayManager>,
     ordered: Vec<Arc<dyn Manager>>,
     /// Held while changes are delivered, to keep them in order. Taken before the managers' locks and the registry.
@@ -39,13 +42,15 @@ impl Managers {
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
         let host_access = Arc::new(HostAccessManager::new(layout, Arc::clone(&probe)));
         let egress = Arc::new(EgressManager::default());
-        let overlay = Arc::new(OverlayManager::new(Box::new(PlainUnderlay), Arc::clone(&egress)));
+        let wireguard = Arc::new(WireguardManager::default());
+        let overlay = Arc::new(OverlayManager::new(Box::new(WireguardUnderlay), Arc::clone(&egress)));
         // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.
         let mut ordered: Vec<Arc<dyn Manager>> =
-            vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone(), overlay.clone()];
-        ordered.push(Arc::new(RouteManager));
+            vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone()];
+        // An encrypted overlay needs the tunnel's namespace.
+        ordered.extend::<[Arc<dyn Manager>; 3]>([wireguard.clone(), overlay.clone(), Arc::new(RouteManager)]);
         ordered.extend(extra);
-        Self { dhcp, probe, dns, host_access, egress, overlay, ordered, delivery: Mutex::default() }
+        Self { dhcp, probe, dns, host_access, egress, wireguard, overlay, ordered, delivery: Mutex::default() }
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<dyn Manager>> {
@@ -96,5 +101,6 @@ impl Managers {
 /// Validates a record that belongs to a manager. Accepts keys that no manager owns.
 pub(crate) fn validate_manager_record(key: &str, value: &[u8]) -> Result<(), Error> {
     validate_lease_record(key, value)?;
+    validate_encryption_record(key, value)?;
     validate_prefixes(key, value)
 }

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::managers::set::Managers;
+use crate::managers::wireguard::handle::Encryption;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::repair::ready_networks;
 use crate::ops::view::hosts::host_views;
@@ -38,6 +39,7 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
     let degraded = check(cx, managers)
         .unwrap_or_else(|error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)]);
     let networks = ready_networks(cx).len();
+    let encryption = Encryption::new(&managers.wireguard, cx).view();
     let registry = cx.registry.lock();
     Status {
         version: env!("CARGO_PKG_VERSION").into(),
@@ -48,6 +50,7 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
         networks,
         endpoints: registry.endpoints.len(),
         sandboxes_running: registry.sandboxes.running().count(),
+        encryption,
         modules,
         degraded,
     }

@@ -11,13 +11,14 @@ use store::{Entry, Store};
 ///
 /// Leased records and host-local records (sandboxes, parents, the host ID, the cached snapshot) are not exported.
 pub fn is_shared_record(key: &str) -> bool {
-    const SHARED: [&str; 12] = [
+    const SHARED: &[&str] = &[
         schema::NETWORKS,
         "network-name/",
         schema::ENDPOINTS,
         "endpoint-name/",
         schema::CLAIMS,
         schema::VNIS,
+        schema::ENCRYPTION,
         schema::HOST_ACCESS,
         sticky::PREVIOUS_ASSIGNMENTS,
         schema::NETWORK_HOLDS,

@@ -44,6 +44,8 @@ pub(crate) const NETWORKS: &str = "network/";
 pub(crate) const ENDPOINTS: &str = "endpoint/";
 pub(crate) const CLAIMS: &str = "claim/";
 pub(crate) const VNIS: &str = "vni/";
+/// The cluster's default for encryption, and each host's WireGuard public key.
+pub(crate) const ENCRYPTION: &str = "encryption/";
 pub(crate) const HOSTS: &str = "host/";
 pub(crate) const KNOWN_HOSTS: &str = "known-host/";
 pub(crate) const REMOVED_HOSTS: &str = "removed-host/";

@@ -20,6 +20,7 @@ mod default_parent;
 mod definitions;
 mod dhcp;
 mod dhcp_trust;
+mod encryption;
 mod endpoints;
 mod faults;
 mod handoff;

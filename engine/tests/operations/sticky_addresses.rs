@@ -223,6 +223,7 @@ fn previous_mac_is_skipped_when_another_link_uses_it() {
         mac: web.mac,
         mtu: None,
         broadcast_queue: None,
+        origin: None,
         tag,
         alias: "unmanaged".into(),
     };

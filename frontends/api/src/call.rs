@@ -1,6 +1,7 @@
 //! Typed constructors for the API's requests.
 
 use crate::path;
+use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
@@ -125,6 +126,21 @@ pub fn remove_host(reference: &str) -> Call<HostView> {
 /// Removes a host and releases its resources, even if only its daemon is down.
 pub fn force_remove_host(reference: &str) -> Call<HostView> {
     call(Method::DELETE, format!("{}?force=true", path::fill(path::HOST, reference)))
+}
+
+/// Gets the encryption settings and this host's WireGuard tunnel.
+pub fn encryption() -> Call<EncryptionView> {
+    call(Method::GET, path::ENCRYPTION)
+}
+
+/// Sets whether the cluster encrypts the overlays that are created without the `encrypted` option.
+pub fn set_encryption_default(default: bool) -> Call<EncryptionView> {
+    Call { method: Method::PUT, ..post(path::ENCRYPTION, &EncryptionSettings { default }) }
+}
+
+/// Replaces this host's WireGuard key. With `force`, does so even if a peer's daemon is unreachable.
+pub fn rotate_wireguard_key(force: bool) -> Call<EncryptionView> {
+    call(Method::POST, format!("{}?force={force}", path::ROTATE_KEY))
 }
 
 /// Lists all endpoints.

@@ -34,6 +34,10 @@ pub const HOSTS: &str = "/v1/hosts";
 /// DELETE releases a failed host's resources and returns its [`model::view::HostView`]. Use `?force=true` if only the
 /// host's daemon is down.
 pub const HOST: &str = "/v1/hosts/{reference}";
+/// GET returns a [`model::encryption::EncryptionView`]. PUT first applies [`model::encryption::EncryptionSettings`].
+pub const ENCRYPTION: &str = "/v1/encryption";
+/// POST replaces this host's WireGuard key, with `?force=true` even if a peer's daemon is unreachable.
+pub const ROTATE_KEY: &str = "/v1/encryption/rotate";
 /// GET lists the endpoints of all networks.
 pub const ENDPOINTS: &str = "/v1/endpoints";
 /// GET lists the DNS names and addresses of all endpoints as [`model::view::NameView`]s.

@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::{listing, output};
 use api::call;
+use model::encryption::EncryptionView;
 use model::view::{Finding, Health, MemberView, Status, StoreState};
 
 #[derive(Debug, clap::Args)]
@@ -35,6 +36,7 @@ fn text(status: &Status) -> String {
         format!("Networks:    {}", status.networks),
         format!("Endpoints:   {}", status.endpoints),
         format!("Sandboxes:   {} running", status.sandboxes_running),
+        format!("Encryption:  {}", encryption(&status.encryption)),
         "Kernel:".into(),
     ];
     if let Some(host) = &status.host {
@@ -61,6 +63,14 @@ fn text(status: &Status) -> String {
         lines.extend(hint.as_deref().map(hint_line));
     }
     output::one_per_line(&lines)
+}
+
+fn encryption(view: &EncryptionView) -> String {
+    let default = if view.default { "on by default" } else { "off by default" };
+    let Some(tunnel) = &view.tunnel else { return default.into() };
+    let implementation = if tunnel.userspace { "wireguard-go" } else { "WireGuard" };
+    let peers = if tunnel.peers == 1 { "peer" } else { "peers" };
+    format!("{default}; {implementation} with {} {peers}, public key {}", tunnel.peers, tunnel.public_key)
 }
 
 fn hint_line(hint: &str) -> String {

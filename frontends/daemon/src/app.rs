@@ -15,6 +15,7 @@ use axum::routing::{MethodRouter, delete, get, post};
 use axum::{Extension, Router};
 use engine::{Caller, Engine};
 use model::NetworkSpec;
+use model::encryption::EncryptionSettings;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
 use model::view::{Status, VersionView};
 use serde::Serialize;
@@ -62,6 +63,8 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::PEERS, get(peers)),
         (path::HOSTS, get(hosts)),
         (path::HOST, delete(remove_host)),
+        (path::ENCRYPTION, get(encryption).put(set_encryption)),
+        (path::ROTATE_KEY, post(rotate_key)),
         (path::ENDPOINTS, get(endpoints)),
         (path::NAMES, get(names)),
         (path::SANDBOXES, get(sandboxes).post(create_sandbox)),
@@ -282,6 +285,20 @@ async fn remove_host(State(app): State<App>, path: Reference, RawQuery(query): R
         }
         Ok(removed)
     })
+}
+
+async fn encryption(State(app): State<App>) -> ApiResult {
+    app.call(|engine| Ok(engine.encryption().view()))
+}
+
+async fn set_encryption(State(app): State<App>, body: Payload) -> ApiResult {
+    let settings = payload::<EncryptionSettings>(body)?;
+    app.call(|engine| Ok(engine.encryption().set_default(settings.default)?))
+}
+
+async fn rotate_key(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
+    let force = body::flag(&body::query(query.as_deref(), &["force"])?, "force")?;
+    app.call(|engine| Ok(engine.encryption().rotate_key(force)?))
 }
 
 pub(crate) async fn endpoints(State(app): State<App>) -> ApiResult {

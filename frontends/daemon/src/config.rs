@@ -6,6 +6,7 @@ mod layer;
 mod store;
 #[cfg(test)]
 mod tests;
+mod wireguard;
 
 pub(crate) use address::GOSSIP_PORT;
 pub use address::{
@@ -58,6 +59,8 @@ pub struct Config {
     pub keyring: Option<PathBuf>,
     /// Additional subnets in which networks created by other hosts may assign this host a host access address.
     pub host_access: Vec<IpNet>,
+    /// Settings for encrypted overlays.
+    pub wireguard: engine::WireguardConfig,
     /// Address pool for the overlay egress bridge.
     pub egress_pool: Option<IpNet>,
     /// TCP listen address for metrics.
@@ -162,6 +165,7 @@ impl Config {
         let pool = layers.get(|l| &l.egress_pool).map(|s| s.parse("egress_pool", egress_pool)).transpose()?;
         let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
         let dns_listen = layers.get(|l| &l.dns_listen).map(parse_dns_listen).transpose()?;
+        let wireguard = wireguard::load(layers, &state_dir)?;
         let gossip = [
             ("bind", bind.as_ref().map(|s| &s.place)),
             ("join", join.as_ref().map(|s| &s.place)),
@@ -185,6 +189,7 @@ impl Config {
             join: join.map(|s| s.value).unwrap_or_default(),
             keyring: keyring.map(|s| s.value),
             host_access: host_access.unwrap_or_default(),
+            wireguard,
             egress_pool: pool.map(|s| s.value),
             metrics,
             dns_listen: dns_listen.unwrap_or_default(),

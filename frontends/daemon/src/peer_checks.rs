@@ -14,6 +14,8 @@ use underlay_check::{Outcome, Peer, TestEnd, Tunnel};
 /// Time to wait for a remote daemon's response to each query attempt.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const QUERY_ATTEMPTS: usize = 2;
+/// Time to wait for a reply through the WireGuard tunnel, which allows for one repeated handshake.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// MTU in bytes to assume if a host's underlay MTU is unknown.
 const DEFAULT_MTU: u32 = 1500;
@@ -50,7 +52,7 @@ pub(crate) fn peers(engine: &Engine, membership: Option<&Membership>) -> Result<
     Ok(checks.into_iter().flatten().collect())
 }
 
-/// Runs all checks against one host on the first VXLAN port, and only a reachability check on the remaining ports.
+/// Tests one host through WireGuard if it is a peer, and directly unless all of its overlay traffic is encrypted.
 fn check_host(
     engine: &Engine,
     membership: &Membership,
@@ -59,6 +61,10 @@ fn check_host(
     ports: &[u16],
     host: &HostView,
 ) -> Vec<PeerCheck> {
+    let tunnel = engine.encryption().probe(&host.id, TUNNEL_TIMEOUT);
+    let tunnel = tunnel.map(|probed| Outcome { check: "wireguard", result: probed.map(|()| "host responded".into()) });
+    let is_covered = tunnel.is_some() && ports.is_empty();
+    let direct = if is_covered { Vec::new() } else { check_direct(engine, membership, local, mtu, ports, host) };
     let view = |outcome: Outcome| {
         let (code, detail, hint) = match outcome.result {
             Ok(detail) => (None, detail, None),
@@ -66,7 +72,19 @@ fn check_host(
         };
         PeerCheck { host: host.name.clone(), check: outcome.check.into(), ok: code.is_none(), code, detail, hint }
     };
-    let failure = |check, code, message: &str| vec![view(Outcome { check, result: Err(Problem::new(code, message)) })];
+    direct.into_iter().chain(tunnel).map(view).collect()
+}
+
+/// Runs all checks against one host on the first VXLAN port, and only a reachability check on the remaining ports.
+fn check_direct(
+    engine: &Engine,
+    membership: &Membership,
+    local: IpAddr,
+    mtu: u32,
+    ports: &[u16],
+    host: &HostView,
+) -> Vec<Outcome> {
+    let failure = |check, code, message: &str| vec![Outcome { check, result: Err(Problem::new(code, message)) }];
     let (Some(vtep), Some(gossip)) = (host.vtep, host.gossip) else {
         let message = "host has not registered an address; hint: check its daemon log";
         return failure("gossip-tcp", FindingCode::PeerAddressMissing, message);
@@ -79,17 +97,19 @@ fn check_host(
         return failure("vxlan", FindingCode::PeerAddressFamilyMismatch, &message);
     }
     let mtu = host.underlay_mtu.unwrap_or(DEFAULT_MTU).min(mtu);
-    let Some((port, extra_ports)) = ports.split_first() else { return Vec::new() };
-    let peer = Peer { vtep, gossip, mtu, port: *port };
     let query = |payload: &[u8]| {
         let once = |_| membership.query_member(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT);
         (0..QUERY_ATTEMPTS).find_map(once)
     };
+    let Some((port, extra_ports)) = ports.split_first() else {
+        return underlay_check::check_gossip(&Peer { vtep, gossip, mtu, port: 0 }, query);
+    };
+    let peer = Peer { vtep, gossip, mtu, port: *port };
     let mut outcomes = underlay_check::check_peer(local, &peer, query, &tunnel_opener(engine));
     // Skip the remaining ports if the host does not respond to gossip, because that failure is already reported.
     if outcomes.iter().any(|outcome| outcome.check == "gossip-udp" && outcome.result.is_ok()) {
         let others = extra_ports.iter().map(|port| Peer { port: *port, ..peer.clone() });
         outcomes.extend(others.map(|peer| underlay_check::check_port(local, &peer, query)));
     }
-    outcomes.into_iter().map(view).collect()
+    outcomes
 }

@@ -242,6 +242,7 @@ impl Redact for Status {
             networks: self.networks,
             endpoints: self.endpoints,
             sandboxes_running: self.sandboxes_running,
+            encryption: model::encryption::EncryptionView { default: self.encryption.default, tunnel: None },
             modules: self.modules.into_iter().map(|(name, health)| (name, health.redact())).collect(),
             degraded: self.degraded.redact(),
         }

@@ -101,6 +101,7 @@ fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: 
     settings.store_name = config.store.address.to_string();
     settings.host_access.clone_from(&config.host_access);
     settings.egress_pool = config.egress_pool;
+    settings.wireguard.clone_from(&config.wireguard);
     settings.store_servers = vtep::resolve_servers(&config.store.servers()).collect();
     settings.host = HostConfig { name: config.host_name.clone(), vtep: resources.vtep, gossip: resources.gossip };
     settings.services = host_dns_servers();

@@ -6,11 +6,13 @@
 
 use crate::{
     Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, describe,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe,
 };
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
-use plan::{Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
+use plan::{
+    Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules, wireguard,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
@@ -282,6 +284,24 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.probe(address, timeout)
     }
 
+    fn wireguard(&self, link: &WireguardLink) -> Result<wireguard::Device, Error> {
+        self.alive()?;
+        self.inner.wireguard(link)
+    }
+
+    fn configure_wireguard(&self, link: &WireguardLink, changes: &[wireguard::Change]) -> Result<(), Error> {
+        self.step(&format!("configure {}", link.name), || self.inner.configure_wireguard(link, changes))
+    }
+
+    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.probe_wireguard(link, address, timeout)
+    }
+
+    fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error> {
+        self.step(&format!("stop wireguard-go for {name}"), || self.inner.stop_wireguard_go(name))
+    }
+
     fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
         self.alive()?;
         self.inner.probe_lan(place)
@@ -354,6 +374,7 @@ mod tests {
             mac: None,
             mtu: None,
             broadcast_queue: None,
+            origin: None,
             tag: LinkTag(3),
             alias: "test".into(),
         };

@@ -33,7 +33,7 @@ pub use rtnl::fuzzing;
 pub use stream::{CloseGuard, Events};
 pub use traits::{
     AddressOwner, Announcement, EgressStatus, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, RouteTo,
+    LanProber, LanSocket, LinkRef, RouteTo, WireguardLink,
 };
 
 /// Low-level rtnetlink access, for test networks and for baseline benchmarks.

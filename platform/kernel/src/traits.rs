@@ -3,7 +3,9 @@
 use crate::{Error, Events, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
-use plan::{Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules};
+use plan::{
+    Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules, wireguard,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
@@ -153,6 +155,17 @@ pub struct EgressStatus {
     pub blocked: Vec<String>,
 }
 
+/// A WireGuard interface in a namespace that [`Kernel::create_namespace`] created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WireguardLink {
+    /// The interface's namespace.
+    pub namespace: SandboxPath,
+    /// The interface's name.
+    pub name: LinkName,
+    /// Whether wireguard-go serves the interface.
+    pub userspace: bool,
+}
+
 /// A packet filter that protects overlays.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filter {
@@ -276,6 +289,18 @@ pub trait Kernel: Send + Sync {
 
     /// Returns whether `address` replies to any of several ICMP echo requests within `timeout`.
     fn probe(&self, address: IpAddr, timeout: Duration) -> Result<bool, Error>;
+
+    /// Reads the configuration and peers of a WireGuard interface.
+    fn wireguard(&self, link: &WireguardLink) -> Result<wireguard::Device, Error>;
+
+    /// Applies `changes` in order to a WireGuard interface that is up. Stops at the first error.
+    fn configure_wireguard(&self, link: &WireguardLink, changes: &[wireguard::Change]) -> Result<(), Error>;
+
+    /// Works like [`Kernel::probe`], but sends the requests through a WireGuard interface.
+    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, timeout: Duration) -> Result<bool, Error>;
+
+    /// Ends the wireguard-go process that serves the interface `name`, if there is one. This deletes the interface.
+    fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error>;
 
     /// Opens a prober that detects addresses in use on a LAN.
     fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error>;

@@ -63,15 +63,11 @@ pub fn check_peer(
     mut query: impl FnMut(&[u8]) -> Option<Vec<u8>>,
     open: OpenTunnel<'_>,
 ) -> Vec<Outcome> {
-    let mut outcomes = vec![Outcome { check: "gossip-tcp", result: check_gossip_tcp(peer) }];
-    let started = Instant::now();
-    let Some(challenge) = challenge(&mut query) else {
-        outcomes.push(Outcome { check: "gossip-udp", result: Err(no_gossip_response(peer)) });
+    let (mut outcomes, challenge) = gossip_checks(peer, &mut query);
+    let Some(challenge) = challenge else {
         let reason = skipped("the remote daemon is unreachable");
         return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], &reason)].concat();
     };
-    let elapsed = started.elapsed().as_millis();
-    outcomes.push(Outcome { check: "gossip-udp", result: Ok(format!("{} responded in {elapsed} ms", peer.gossip)) });
     let nonce = match start_session(local_vtep, peer, challenge, &mut query) {
         Ok(nonce) => nonce,
         Err(reason) => return [outcomes, untested(&["vxlan", "path-mtu", "transfer"], &reason)].concat(),
@@ -86,6 +82,21 @@ pub fn check_peer(
         None => outcomes.extend(untested(&["transfer"], &skipped("the VXLAN test failed"))),
     }
     outcomes
+}
+
+/// Runs only the gossip checks of [`check_peer`].
+pub fn check_gossip(peer: &Peer, mut query: impl FnMut(&[u8]) -> Option<Vec<u8>>) -> Vec<Outcome> {
+    gossip_checks(peer, &mut query).0
+}
+
+/// Returns the outcomes of the gossip checks, and the responder's challenge if it answered.
+fn gossip_checks(peer: &Peer, query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>) -> (Vec<Outcome>, Option<u64>) {
+    let tcp = Outcome { check: "gossip-tcp", result: check_gossip_tcp(peer) };
+    let started = Instant::now();
+    let challenge = challenge(query);
+    let responded = |_| format!("{} responded in {} ms", peer.gossip, started.elapsed().as_millis());
+    let result = challenge.map(responded).ok_or_else(|| no_gossip_response(peer));
+    (vec![tcp, Outcome { check: "gossip-udp", result }], challenge)
 }
 
 /// Checks only whether VXLAN packets reach `peer.port`. Use it for additional ports after [`check_peer`] succeeds.

@@ -14,7 +14,7 @@ mod protocol;
 mod responder;
 mod tunnel;
 
-pub use client::{Outcome, Peer, check_peer, check_port};
+pub use client::{Outcome, Peer, check_gossip, check_peer, check_port};
 pub use plan::TestEnd;
 pub use protocol::{ReceivedProbe, Request, Start, parse_request, parse_results};
 pub use responder::Responder;

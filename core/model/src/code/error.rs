@@ -79,7 +79,7 @@ codes! {
             "The MAC address is already in use.",
             "Choose another MAC address, or let Trunkline generate one.";
         PortInUse = "port_in_use",
-            "A published port or the VXLAN port is already in use on the host.",
+            "A published port, the VXLAN port or the WireGuard port is already in use on the host.",
             "Choose another port, or stop the process that uses it.";
         PoolExhausted = "pool_exhausted",
             "No free IP address or subnet is left in the pool.",
@@ -126,6 +126,9 @@ codes! {
         HostConflict = "host_conflict",
             "Another host has the same host ID, usually because it was cloned.",
             "Stop the daemon on the clone and delete its state directory.";
+        RotationRejected = "rotation_rejected",
+            "The WireGuard key was not replaced, because the host has no tunnel or a peer could not learn the new key.",
+            "Start the daemons that the message names, then try again.";
         StoreUnreachable = "store_unreachable",
             "The store is unreachable or could not complete the request.",
             "Check `trunkline status` and the store's servers or disk, then try again.";

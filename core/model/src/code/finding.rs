@@ -98,6 +98,15 @@ codes! {
         MtuMismatch = "mtu_mismatch",
             "An overlay's packets are larger than another host's underlay MTU.",
             "Raise the MTU on that host, or lower the overlay's with `trunkline network update -o mtu=BYTES`.";
+        WireguardDrift = "wireguard_drift",
+            "The WireGuard interface, its address, its key or one of its peers is missing or was modified.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        WireguardKeyMissing = "wireguard_key_missing",
+            "A host's current public key is not in the store, so it cannot exchange encrypted traffic.",
+            "Check that the daemon on that host is running and can reach the store.";
+        WireguardPeerUnreachable = "wireguard_peer_unreachable",
+            "A host that shares an encrypted overlay does not respond through WireGuard.",
+            "Open the UDP port (4799 by default) on both hosts. At most one of the two can be behind NAT.";
         EgressRuleMissing = "egress_rule_missing",
             "A firewall rule for overlay egress is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

@@ -1,6 +1,6 @@
 //! The option tables, from which the help, man pages, completions and reference are generated.
 
-use super::{DNS, DriverOption, LEGACY_DNS, RuntimeOption};
+use super::{DNS, DriverOption, ENCRYPTED, LEGACY_DNS, RuntimeOption};
 
 const LAN: &[&str] = &["macvlan", "ipvlan"];
 const MACVLAN: &[&str] = &["macvlan"];
@@ -111,7 +111,7 @@ pub const TABLE: &[DriverOption] = &[
         alias: Some("com.docker.network.driver.mtu"),
         drivers: ALL,
         values: "68-65535",
-        default: Some("the parent's MTU; for overlays, the underlay MTU minus the VXLAN overhead"),
+        default: Some("the parent's MTU; for overlays, the underlay MTU minus the VXLAN and WireGuard overhead"),
         help: "MTU of container interfaces, in bytes. IPv6 requires at least 1280. `0` selects the default",
     },
     DriverOption {
@@ -204,6 +204,15 @@ pub const TABLE: &[DriverOption] = &[
         values: "true|false",
         default: Some("false"),
         help: "Run IPv6 duplicate address detection before a container uses an address",
+    },
+    DriverOption {
+        key: ENCRYPTED,
+        alias: Some("secure"),
+        drivers: OVERLAY,
+        values: "true|false",
+        default: Some("false"),
+        help: "Encrypt the traffic between hosts with WireGuard. Any value other than `false`, `no`, `off` or `0` \
+               enables it. If omitted, the cluster's default applies. Cannot be combined with `remote` or `group`",
     },
     DriverOption {
         key: "vxlanid_list",

@@ -99,6 +99,13 @@ pub(super) fn check(settings: &Settings, parent: &Parent, vni: Option<Vni>) -> R
             ));
         }
     }
+    if resolution != Resolution::Store && settings.encrypted {
+        return Err(Error::Options(
+            "option encrypted cannot be combined with remote or group, because hosts exchange their keys through the \
+             shared store; hint: form a cluster, and omit remote and group"
+                .into(),
+        ));
+    }
     if resolution != Resolution::Store && vni.is_none() {
         return Err(Error::Options(
             "an overlay with option remote or group requires an explicit VNI; hint: add -o vxlanid_list=VNI, with \

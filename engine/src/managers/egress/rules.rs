@@ -50,13 +50,14 @@ fn users(registry: &Registry) -> impl Iterator<Item = &Endpoint> {
     registry.endpoints.values().filter(|endpoint| !endpoint.egress.is_empty())
 }
 
-/// Returns the gossip port and the VXLAN port of every overlay, so that containers cannot inject frames into other
-/// hosts. All hosts are assumed to use the same gossip port.
+/// Returns the gossip port and the VXLAN or WireGuard port of every overlay, so that containers cannot inject frames
+/// into other hosts or take over a tunnel's flows. All hosts are assumed to use the same ports.
 fn closed_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
     // Block a port below 1024 only if its overlay is in use locally. Otherwise a forged record could block a well-known
     // service.
     let is_closed = |network: &Network, port: u16| port >= 1024 || !registry.endpoints.on(&network.id).is_empty();
     let overlay = |network: &Network| match network.settings.driver {
+        _ if network.settings.encrypted => Some(cx.this_host.wireguard.port),
         Driver::Overlay { port, .. } => Some(port).filter(|port| is_closed(network, *port)),
         _ => None,
     };

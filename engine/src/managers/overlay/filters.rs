@@ -74,6 +74,7 @@ fn ports_in_use(manager: &OverlayManager, cx: &Context) -> BTreeSet<u16> {
     let is_used =
         |network: &Network| namespaces.contains_key(&network.id) || !registry.endpoints.on(&network.id).is_empty();
     let port = |network: &Network| match network.settings.driver {
+        _ if network.settings.encrypted => is_used(network).then_some(cx.this_host.wireguard.port),
         Driver::Overlay { port, .. } if is_used(network) => Some(port),
         _ => None,
     };

@@ -43,6 +43,12 @@ fn accept_event(tables: &mut PeerTables, registry: &Registry, hint: &PeerEvent) 
     true
 }
 
+/// Returns the host that advertises `vtep`, or `None` if several do, as hosts behind different NATs can.
+fn host_at(registry: &Registry, vtep: IpAddr) -> Option<&HostId> {
+    let mut hosts = registry.hosts().values().filter(|h| h.host.vtep == vtep).map(|h| &h.host.id);
+    hosts.next().filter(|_| hosts.next().is_none())
+}
+
 /// Broadcasts an endpoint's addresses to the other hosts. `action` is `join` or `leave`.
 pub(super) fn broadcast_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, action: &str) {
     let (Some(gossip), true) = (cx.gossip.get(), network.settings.driver.has_stored_peers()) else { return };
@@ -67,7 +73,8 @@ pub(crate) fn handle_gossip_event(manager: &OverlayManager, cx: &Context, name: 
     cx.records.report_failure(&store::Error::Unavailable { operation, object: "the store".into(), reason });
     update_peers(manager, cx, |tables, registry| {
         let network = registry.networks.get(&hint.network).filter(|n| n.settings.driver.has_stored_peers());
-        let Some(vtep) = network.and_then(|network| manager.underlay.peer_address(network, hint.vtep)) else { return };
+        let host = host_at(registry, hint.vtep);
+        let Some(vtep) = network.and_then(|n| manager.underlay.peer_address(n, host, hint.vtep)) else { return };
         if !accept_event(tables, registry, &hint) {
             let endpoint = hint.endpoint.short();
             return tracing::debug!(endpoint, ?hint, "ignoring a gossip update that is stale or from the wrong host");
@@ -111,9 +118,10 @@ pub(super) fn lookup_peer(
     else {
         return Vec::new();
     };
+    let destination = |vtep| manager.underlay.peer_address(network, host_at(&cx.registry.lock(), vtep), vtep);
     parse_lookup_response(&response)
         .filter(|(_, vtep)| cx.registry.lock().hosts().values().any(|h| h.host.vtep == *vtep))
-        .and_then(|(mac, vtep)| Some((mac, manager.underlay.peer_address(network, vtep)?)))
+        .and_then(|(mac, vtep)| Some((mac, destination(vtep)?)))
         .map(|(mac, vtep)| {
             vec![PeerEntry::Neighbour { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
         })

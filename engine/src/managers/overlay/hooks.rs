@@ -159,7 +159,7 @@ mod tests {
             1370
         }
 
-        fn peer_address(&self, _: &Network, _: IpAddr) -> Option<IpAddr> {
+        fn peer_address(&self, _: &Network, _: Option<&model::HostId>, _: IpAddr) -> Option<IpAddr> {
             Some([100, 64, 0, 2].into())
         }
     }

@@ -15,7 +15,7 @@ pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &N
     let Some(local) = registry.hosts().get(local_host).filter(|_| network.settings.driver.has_stored_peers()) else {
         return Vec::new();
     };
-    let overhead = plan::overlay::overhead(local.host.vtep.is_ipv6());
+    let overhead = plan::overlay::network_overhead(network, local.host.vtep.is_ipv6());
     let sent = network.settings.mtu.map_or(local.host.underlay_mtu, |mtu| mtu + overhead);
     let others = || registry.hosts().values().map(|h| &h.host).filter(|h| h.id != *local_host && h.underlay_mtu < sent);
     let Some(min_mtu) = others().map(|h| h.underlay_mtu).min() else { return Vec::new() };
@@ -73,14 +73,14 @@ pub(super) fn neighbor_findings(manager: &OverlayManager, cx: &Context) -> Vec<F
     vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &cx.this_host.name, problem)]
 }
 
-/// Returns the sorted UDP ports of all store-backed overlays, or the default VXLAN port if there are none.
+/// Returns the sorted UDP ports of the unencrypted store-backed overlays, or the default port if there is no overlay.
 pub(crate) fn vxlan_ports(cx: &Context) -> Vec<u16> {
     let registry = cx.registry.lock();
-    let shared = registry.networks.values().filter(|n| n.settings.driver.has_stored_peers());
+    let shared = || registry.networks.values().filter(|n| n.settings.driver.has_stored_peers());
     let port = |n: &Network| match n.settings.driver {
-        Driver::Overlay { port, .. } => Some(port),
+        Driver::Overlay { port, .. } if !n.settings.encrypted => Some(port),
         _ => None,
     };
-    let ports: BTreeSet<u16> = shared.filter_map(port).collect();
-    if ports.is_empty() { vec![VXLAN_PORT] } else { ports.into_iter().collect() }
+    let ports: BTreeSet<u16> = shared().filter_map(port).collect();
+    if shared().next().is_none() { vec![VXLAN_PORT] } else { ports.into_iter().collect() }
 }

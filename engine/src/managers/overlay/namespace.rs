@@ -26,11 +26,11 @@ pub(super) fn segment_plans(
     network: &Network,
     mtu: u32,
 ) -> Result<[LinkPlan; 2], Error> {
-    let source = manager.underlay.local_address(cx, network);
+    let (source, origin) = (manager.underlay.local_address(cx, network), manager.underlay.origin(cx, network));
     let registry = cx.registry.lock();
     // The caller's copy may predate an update.
     let network = registry.networks.get(&network.id).unwrap_or(network);
-    plan::overlay::segment(network, source, mtu, &registry.endpoints.on(&network.id))
+    plan::overlay::segment(network, source, origin, mtu, &registry.endpoints.on(&network.id))
         .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))
 }
 

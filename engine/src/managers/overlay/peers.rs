@@ -199,7 +199,8 @@ fn submit_stored_peer(
     if registry.hosts().get(&endpoint.host).is_some_and(|host| host.failed) {
         return tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
     }
-    let vtep = registry.vtep_of(endpoint).and_then(|vtep| manager.underlay.peer_address(network, vtep));
+    let vtep =
+        registry.vtep_of(endpoint).and_then(|vtep| manager.underlay.peer_address(network, Some(&endpoint.host), vtep));
     let Some((mac, vtep)) = endpoint.ep_iface.mac.zip(vtep) else { return };
     let addresses =
         endpoint.ep_iface.addresses().map(|a| a.addr()).filter(|a| network.subnet_of(*a).is_some()).collect();

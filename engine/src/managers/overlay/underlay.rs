@@ -3,7 +3,8 @@
 use crate::context::Context;
 use crate::host::addresses::{DEFAULT_MTU, underlay_mtu};
 use crate::schema::validate;
-use model::{Driver, Network, Resolution};
+use model::{Driver, HostId, Network, Resolution};
+use plan::overlay::NetnsRef;
 use std::net::IpAddr;
 
 /// Provides the addresses and the MTU of an overlay's tunnels.
@@ -11,11 +12,16 @@ pub(crate) trait Underlay: Send + Sync {
     /// Returns the source address of the network's tunnels, or `None` to let the kernel choose.
     fn local_address(&self, cx: &Context, network: &Network) -> Option<IpAddr>;
 
+    /// Returns the namespace in which the network's VXLAN packets are sent and received, or `None` for the host's.
+    fn origin(&self, _cx: &Context, _network: &Network) -> Option<NetnsRef> {
+        None
+    }
+
     /// Returns the MTU in bytes that is left for the network's endpoints after encapsulation.
     fn payload_mtu(&self, cx: &Context, network: &Network) -> u32;
 
-    /// Returns the tunnel destination for the host that advertises `vtep`, or `None` if there is no usable one.
-    fn peer_address(&self, network: &Network, vtep: IpAddr) -> Option<IpAddr>;
+    /// Returns the tunnel destination for the `host` that advertises `vtep`, or `None` if there is no usable one.
+    fn peer_address(&self, network: &Network, host: Option<&HostId>, vtep: IpAddr) -> Option<IpAddr>;
 }
 
 /// Sends unencrypted VXLAN packets directly between the hosts' advertised addresses.
@@ -35,7 +41,7 @@ impl Underlay for PlainUnderlay {
         mtu.saturating_sub(plan::overlay::overhead(remote.is_some_and(|address| address.is_ipv6())))
     }
 
-    fn peer_address(&self, _network: &Network, vtep: IpAddr) -> Option<IpAddr> {
+    fn peer_address(&self, _network: &Network, _host: Option<&HostId>, vtep: IpAddr) -> Option<IpAddr> {
         validate::is_host_address(vtep).then_some(vtep)
     }
 }

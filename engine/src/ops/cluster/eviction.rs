@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::managers::host_access::addresses::release_host_access_for_host;
 use crate::managers::set::Managers;
+use crate::managers::wireguard;
 use crate::ops::cluster::liveness::answers_probe;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::evicted::record_evicted;
@@ -92,6 +93,7 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
         }
     }
     let txn = Txn::new().absent(schema::host_key(&view.id)).delete(schema::known_key(&view.id));
+    let txn = txn.delete(wireguard::record::host_key(&view.id));
     // The removed host knows the gossip key, so the same transaction replaces it.
     commit_release(cx, &view, put_new_gossip_key(txn.put(tombstone_key, schema::json(&removal)))?)?;
     cx.registry.lock().remove_host(&view.id);

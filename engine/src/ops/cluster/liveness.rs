@@ -9,6 +9,7 @@ use crate::events::EventKind;
 use crate::managers::egress::bridge::refresh_egress_rules;
 use crate::managers::overlay::limits::mtu_findings;
 use crate::managers::set::Managers;
+use crate::managers::wireguard::check::probe_peer;
 use crate::ops::view::hosts::is_alive_in_gossip;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::reachability::ConnectionState;
@@ -61,7 +62,7 @@ fn check_liveness(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
         others.filter(overdue).map(|h| h.host.clone()).collect()
     };
     for host in suspects {
-        if is_alive_in_gossip(cx, &host.name) || answers_probe(cx, host.vtep) {
+        if is_alive_in_gossip(cx, &host.name) || is_reachable(cx, managers, &host) {
             continue;
         }
         mark_host_failed(cx, managers, &host);
@@ -81,9 +82,14 @@ fn probe_failed_host(cx: &Context, managers: &Managers) {
         registry.hosts().values().filter(|h| h.failed && h.missing_since.is_some()).map(|h| h.host.clone()).collect()
     };
     let next = failed.get(seconds / RECOVERY_PROBE_INTERVAL_SECS % failed.len().max(1));
-    if let Some(host) = next.filter(|host| answers_probe(cx, host.vtep)) {
+    if let Some(host) = next.filter(|host| is_reachable(cx, managers, host)) {
         restore_host(cx, managers, &host.id);
     }
+}
+
+/// Returns whether `host` responds at its VTEP or, as a host behind NAT can only do, through the WireGuard tunnel.
+fn is_reachable(cx: &Context, managers: &Managers, host: &Host) -> bool {
+    answers_probe(cx, host.vtep) || probe_peer(&managers.wireguard, cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
 }
 
 /// Returns whether `vtep` responds to a probe. Returns `true` if the probe cannot be sent.

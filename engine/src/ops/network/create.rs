@@ -11,6 +11,7 @@ use crate::managers::overlay::limits::current_mtu_warnings;
 use crate::managers::overlay::links::dry_run_commands;
 use crate::managers::probe::addresses::{reprobe_next, schedule_probes};
 use crate::managers::set::Managers;
+use crate::managers::wireguard::default::resolve_encryption;
 use crate::ops::network::default_subnet::resolve_on_host;
 use crate::ops::network::draft::{Draft, build_draft};
 use crate::ops::network::inspect::inspect_host;
@@ -67,7 +68,8 @@ fn lost_network_race(cx: &Context, error: &Error) -> bool {
 }
 
 fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
-    let (spec, mut resolved) = resolve_on_host(cx, spec)?;
+    let (mut spec, mut resolved) = resolve_on_host(cx, spec)?;
+    resolve_encryption(&managers.wireguard, cx, &mut spec, &mut resolved)?;
     let spec = &spec;
     if let Some(reason) = cx.records.outage() {
         return Err(Error::StoreUnreachable { network: spec.name.clone(), reason });
@@ -108,7 +110,8 @@ fn map_name_conflict(network: &Network, error: Error) -> Error {
 
 /// Returns the commands, subnets and warnings that [`create_network`] would produce, without creating anything.
 pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<DryRun, Error> {
-    let (spec, mut resolved) = resolve_on_host(cx, spec)?;
+    let (mut spec, mut resolved) = resolve_on_host(cx, spec)?;
+    resolve_encryption(&managers.wireguard, cx, &mut spec, &mut resolved)?;
     let spec = &spec;
     let offer = discover_offer(cx, &resolved)?;
     if let Some(offer) = offer.as_ref().filter(|_| resolved.learns_ipv4()) {

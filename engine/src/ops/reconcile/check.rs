@@ -6,6 +6,7 @@ use crate::findings::{container_drift_problem, host_drift_problem, with_gc_hint}
 use crate::host::drift::host_drift;
 use crate::managers::dns::check::check_names;
 use crate::managers::set::Managers;
+use crate::managers::wireguard::check::hosts_behind_nat;
 use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::network::check_plugin;
 use crate::ops::endpoint::evicted::check_evicted;
@@ -87,7 +88,9 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(check_updates(cx));
     found.extend(check_evicted(cx)?);
     found.extend(check_plugin(cx));
-    found.extend(check_hosts(cx));
+    let behind_nat = hosts_behind_nat(&managers.wireguard, cx);
+    let is_expected = |f: &Finding| f.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&f.name);
+    found.extend(check_hosts(cx).into_iter().filter(|finding| !is_expected(finding)));
     found.extend(managers.findings(|manager| manager.check(cx))?);
     found.extend(check_claims(cx, managers, claims)?);
     found.extend(unknown_links(cx)?);

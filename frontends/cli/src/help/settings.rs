@@ -68,6 +68,8 @@ fn daemon_setting(arg: &Arg) -> Entry {
     let (key, value) = (arg.get_id(), value_name(arg));
     let term = match arg.get_value_delimiter() {
         Some(_) => format!("{key} = [\"{value}\", ...]"),
+        None if value == "BOOL" => format!("{key} = true|false"),
+        None if value == "PORT" => format!("{key} = {value}"),
         None => format!("{key} = \"{value}\""),
     };
     Entry::from_arg(term, arg).detail("Flag", arg.get_long().map(|long| format!("`--{long}`")))

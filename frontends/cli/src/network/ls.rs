@@ -38,7 +38,7 @@ impl Row for NetworkView {
         vec![
             self.id.short().into(),
             self.name.clone(),
-            self.driver.to_string(),
+            format!("{}{}", self.driver, if self.settings.encrypted { " (encrypted)" } else { "" }),
             self.scope.clone(),
             or_none(self.parent.clone()),
             or_none(subnets.join(",")),

@@ -34,6 +34,18 @@ pub struct Flags {
     /// TRUNKLINE_HOST_ACCESS]
     #[arg(long, value_name = "CIDR", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub host_access: Option<Vec<String>>,
+    /// UDP port for the WireGuard tunnel of encrypted overlays [env: TRUNKLINE_WIREGUARD_PORT] [default: 4799]
+    #[arg(long, value_name = "PORT", help_heading = "Cluster options")]
+    pub wireguard_port: Option<String>,
+    /// Public address to which other hosts send WireGuard packets, if this host is behind one-to-one NAT or a forwarded
+    /// port [env: TRUNKLINE_WIREGUARD_ENDPOINT] [default: the advertised address and the WireGuard port]
+    #[arg(long, value_name = "IP[:PORT]", help_heading = "Cluster options")]
+    pub wireguard_endpoint: Option<String>,
+    /// Run wireguard-go for encrypted overlays if the kernel lacks the WireGuard module. It is much slower [env:
+    /// TRUNKLINE_WIREGUARD_GO] [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Cluster options")]
+    pub wireguard_go: Option<String>,
     /// IPv4 address pool for the overlay egress (NAT) bridge, /28 or larger [env: TRUNKLINE_EGRESS_POOL] [default: the
     /// last free subnet in Docker's default address pools]
     #[arg(long, value_name = "CIDR")]
@@ -140,6 +152,11 @@ pub(super) struct Layer {
     pub(super) host_name: Option<String>,
     #[serde(deserialize_with = "list")]
     pub(super) host_access: Option<Vec<String>>,
+    #[serde(deserialize_with = "scalar")]
+    pub(super) wireguard_port: Option<String>,
+    pub(super) wireguard_endpoint: Option<String>,
+    #[serde(deserialize_with = "scalar")]
+    pub(super) wireguard_go: Option<String>,
     pub(super) egress_pool: Option<String>,
     pub(super) metrics: Option<String>,
     #[serde(deserialize_with = "list")]
@@ -167,6 +184,14 @@ fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>
     }))
 }
 
+/// Deserializes a string, number or boolean as text, so that all sources share one parser.
+fn scalar<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    }))
+}
+
 fn split(text: &str) -> Vec<String> {
     text.split([',', ' ']).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
@@ -190,6 +215,9 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         keyring: flags.keyring.clone(),
         host_name: flags.host_name.clone(),
         host_access: flags.host_access.clone(),
+        wireguard_port: flags.wireguard_port.clone(),
+        wireguard_endpoint: flags.wireguard_endpoint.clone(),
+        wireguard_go: flags.wireguard_go.clone(),
         egress_pool: flags.egress_pool.clone(),
         metrics: flags.metrics.clone(),
         dns_listen: flags.dns_listen.clone(),
@@ -224,6 +252,9 @@ pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
         keyring: path("KEYRING"),
         host_name: get("HOST_NAME"),
         host_access: get("HOST_ACCESS").map(|text| split(&text)),
+        wireguard_port: get("WIREGUARD_PORT"),
+        wireguard_endpoint: get("WIREGUARD_ENDPOINT"),
+        wireguard_go: get("WIREGUARD_GO"),
         egress_pool: get("EGRESS_POOL"),
         metrics: get("METRICS"),
         dns_listen: get("DNS_LISTEN").map(|text| split(&text)),

@@ -2,6 +2,7 @@
 
 use super::Builder;
 use api::path;
+use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
@@ -23,6 +24,7 @@ pub(super) fn describe(api: &mut Builder) {
     endpoints(api);
     sandboxes(api);
     hosts(api);
+    encryption(api);
     maintenance(api);
 }
 
@@ -157,6 +159,18 @@ fn hosts(api: &mut Builder) {
         .error(409, "The host is, or may be, still running.");
     api.operation("get", path::PARENTS, "listParents", "List parent interfaces")
         .response::<Vec<ParentView>>(200, "The interfaces on this host that can be used as a parent.");
+}
+
+fn encryption(api: &mut Builder) {
+    api.operation("get", path::ENCRYPTION, "getEncryption", "Get the encryption settings and this host's tunnel")
+        .response::<EncryptionView>(200, "The settings and the tunnel.");
+    api.operation("put", path::ENCRYPTION, "setEncryption", "Set whether new overlays are encrypted by default")
+        .body::<EncryptionSettings>()
+        .response::<EncryptionView>(200, "The new settings.");
+    api.operation("post", path::ROTATE_KEY, "rotateWireguardKey", "Replace this host's WireGuard key")
+        .query::<bool>("force", "Replace the key even if this cuts off a peer whose daemon is unreachable.")
+        .response::<EncryptionView>(200, "The tunnel with its new public key.")
+        .error(409, "The host has no tunnel, or the store or a peer's daemon is unreachable.");
 }
 
 fn maintenance(api: &mut Builder) {

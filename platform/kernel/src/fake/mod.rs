@@ -8,10 +8,12 @@ mod overlay;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod wireguard;
 
 use crate::{
     Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, stream::Publisher,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
+    stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
@@ -349,6 +351,27 @@ impl Kernel for FakeKernel {
 
     fn probe(&self, address: IpAddr, _timeout: Duration) -> Result<bool, Error> {
         Ok(self.state().answering.contains(&address))
+    }
+
+    fn wireguard(&self, link: &WireguardLink) -> Result<plan::wireguard::Device, Error> {
+        self.state().wireguard(link).cloned()
+    }
+
+    fn configure_wireguard(&self, link: &WireguardLink, changes: &[plan::wireguard::Change]) -> Result<(), Error> {
+        let mut state = self.state();
+        let device = state.wireguard(link)?;
+        changes.iter().for_each(|change| wireguard::apply(device, change));
+        Ok(())
+    }
+
+    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, _timeout: Duration) -> Result<bool, Error> {
+        let mut state = self.state();
+        Ok(state.wireguard(link)?.by_address().contains_key(&address) && state.answering.contains(&address))
+    }
+
+    fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error> {
+        self.state().stop_wireguard_go(name);
+        Ok(())
     }
 
     fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {

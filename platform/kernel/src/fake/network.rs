@@ -28,6 +28,8 @@ pub(super) struct FakeLink {
     /// The link's permanent neighbor entries.
     pub(super) neighbours: Vec<Neighbour>,
     pub(super) advertised: Advertised,
+    /// The configuration, if the link is a WireGuard interface.
+    pub(super) wireguard: plan::wireguard::Device,
 }
 
 impl FakeLink {
@@ -44,6 +46,7 @@ impl FakeLink {
             port: None,
             neighbours: Vec::new(),
             advertised: Advertised::default(),
+            wireguard: plan::wireguard::Device::default(),
         }
     }
 

@@ -85,6 +85,9 @@ impl State {
             errno,
             extack: extack.map(str::to_owned),
         };
+        if let Some((path, id)) = link.origin.clone() {
+            self.sandbox(&crate::SandboxPath { path, id })?;
+        }
         let lower = match (&link.lower, self.networks.get(&HOST)) {
             (Some(name), Some(host)) => {
                 let found = host.named(name.as_str()).ok_or_else(|| refused(bare(libc::ENODEV)))?;
@@ -201,7 +204,10 @@ fn check_lower(
     mtu: Option<u32>,
 ) -> Result<(), Rejection> {
     let Some(lower) = lower else {
-        let alone = matches!(kind, LinkKind::Dummy | LinkKind::Bridge | LinkKind::Vxlan(_) | LinkKind::Veth(_));
+        let alone = matches!(
+            kind,
+            LinkKind::Dummy | LinkKind::Bridge | LinkKind::Vxlan(_) | LinkKind::Veth(_) | LinkKind::Wireguard { .. }
+        );
         return if alone { Ok(()) } else { Err(bare(libc::EINVAL)) };
     };
     let is_macvlan = |link: &FakeLink| matches!(link.info.kind, ObservedKind::Macvlan(_));
@@ -240,6 +246,7 @@ fn new_info(
         LinkKind::Bridge => ObservedKind::Bridge,
         &LinkKind::Vxlan(vxlan) => ObservedKind::Vxlan(vxlan),
         LinkKind::Veth(_) => ObservedKind::Veth,
+        LinkKind::Wireguard { .. } => ObservedKind::Other(link.kind.as_str().into()),
     };
     let lowers_mac = lower.and_then(|lower| lower.mac);
     let mac = match link.kind {

@@ -15,6 +15,7 @@ fn link(tag: u32, kind: LinkKind, lower: Option<&str>) -> Link {
         mac: None,
         mtu: None,
         broadcast_queue: None,
+        origin: None,
         tag: LinkTag(tag),
         alias: "test".into(),
     }

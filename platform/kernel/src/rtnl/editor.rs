@@ -2,7 +2,7 @@
 
 use super::{
     OpContext, addresses, anti_spoof, delete, host, links, neighbors::Change, observe, peers, ports, routes,
-    socket::NetlinkError, socket::Socket,
+    socket::NetlinkError, socket::Socket, wireguard_go,
 };
 use crate::{
     Error, LinkRef, SandboxPath, describe,
@@ -34,7 +34,9 @@ pub(super) struct IndexSupport {
 
 fn is_managed(link: &LinkInfo) -> bool {
     use ObservedKind::{Bridge, Dummy, Ipvlan, Macvlan, Veth, Vlan, Vxlan};
+    let is_tunnel = matches!(&link.kind, ObservedKind::Other(kind) if kind == "wireguard" || kind == "tun");
     matches!(link.kind, Macvlan(_) | Ipvlan(..) | Vlan(_) | Dummy | Bridge | Vxlan(_) | Veth)
+        || is_tunnel && link.has_tag(plan::wireguard::TAG)
 }
 
 /// The link that the operations target.
@@ -90,6 +92,9 @@ impl<'a> LinkEditor<'a> {
 
     pub(super) fn apply_op(&mut self, op: &Op) -> Result<(), Error> {
         match op {
+            Op::AddLink(link) if link.kind == (LinkKind::Wireguard { userspace: true }) => {
+                wireguard_go::create(self.context, link, self.namespace)
+            }
             Op::AddLink(link) => self.add_link(link, op),
             Op::SetSysctl(setting) => {
                 let link = self.link(op)?;
@@ -288,7 +293,7 @@ impl<'a> LinkEditor<'a> {
         Ok(Target { created: LinkRef { index: FIRST_INDEX, name, mac, mtu }, foreign: None })
     }
 
-    /// Creates the link directly in its target namespace, using a host socket because the lower link is on the host.
+    /// Creates the link directly in its target namespace, using a socket in the host's namespace or [`Link::origin`].
     /// Moving the link afterward would cost 20 ms of RCU grace periods.
     fn create(&self, link: &Link, name: &str, index: Option<u32>) -> Result<Result<(), NetlinkError>, Error> {
         let peer = match &link.kind {
@@ -297,7 +302,7 @@ impl<'a> LinkEditor<'a> {
             }
             _ => None,
         };
-        self.context.sockets.with(|socket| {
+        let request = |socket: &mut Socket| {
             let mut attempt = || {
                 // The index is not cached, because it may be reassigned to another link.
                 let lower = link.lower.as_ref().map(|lower| observe::index(socket, lower.as_str())).transpose()?;
@@ -311,7 +316,11 @@ impl<'a> LinkEditor<'a> {
                 Err(error) if error.errno == libc::ENODEV => attempt(),
                 result => result,
             })
-        })
+        };
+        let Some((path, id)) = link.origin.clone() else { return self.context.sockets.with(request) };
+        let origin = self.context.sandbox(&SandboxPath { path, id })?;
+        let _guard = origin.enter()?;
+        request(&mut host::open_socket()?)
     }
 
     /// Returns whether an exact name rejected with EEXIST is free in the target namespace. Kernels before about 6.15

@@ -157,6 +157,7 @@ fn kind_and_data(kind: &LinkKind, queue: BroadcastQueue) -> (InfoKind, Option<In
         }
         LinkKind::Dummy => (InfoKind::Dummy, None),
         LinkKind::Bridge => (InfoKind::Bridge, None),
+        LinkKind::Wireguard { .. } => (InfoKind::Wireguard, None),
         // `create_pair` builds the data for these kinds.
         LinkKind::Vxlan(_) => (InfoKind::Vxlan, None),
         LinkKind::Veth(_) => (InfoKind::Veth, None),
@@ -184,6 +185,14 @@ pub(crate) fn set_mtu(index: u32, mtu: u32) -> RouteNetlinkMessage {
 /// Builds a request to add a link to the bridge with index `master`.
 pub(crate) fn set_master(index: u32, master: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::Controller(master)]))
+}
+
+/// Builds a request to move a link into `namespace`, and then give it the tag and MTU of `link`.
+pub(crate) fn adopt(index: u32, link: &Link, namespace: Option<BorrowedFd<'_>>) -> RouteNetlinkMessage {
+    let mut attributes = vec![LinkAttribute::Group(link.tag.0)];
+    attributes.extend(namespace.map(|fd| LinkAttribute::NetNsFd(fd.as_raw_fd())));
+    attributes.extend(link.mtu.map(LinkAttribute::Mtu));
+    RouteNetlinkMessage::SetLink(message(index, attributes))
 }
 
 pub(crate) fn rename(index: u32, name: &str) -> RouteNetlinkMessage {

@@ -41,10 +41,12 @@ mod watch;
 mod watch_overlay;
 mod watch_rules;
 mod watched;
+mod wireguard;
+mod wireguard_go;
 
 use crate::{
     Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, hardware,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, hardware,
     namespace::{self, Namespace},
     nat,
     workers::Workers,
@@ -145,6 +147,12 @@ impl Rtnl {
     fn nat_links(&self) -> Result<nat::HostLinks, Error> {
         let (links, addresses) = (self.host_links()?, self.host_addresses(None)?);
         Ok(nat::HostLinks { links, addresses, routes: self.host_routes(None)? })
+    }
+
+    fn in_namespace_of<T>(&self, link: &WireguardLink, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        let namespace = self.context.sandbox(&link.namespace)?;
+        let _guard = namespace.enter()?;
+        work()
     }
 
     fn unwatch(&self, overlay: &NamespaceId) {
@@ -311,6 +319,29 @@ impl Kernel for Rtnl {
             reach::open(address)?
         };
         reach::probe(&socket, address, timeout)
+    }
+
+    fn wireguard(&self, link: &WireguardLink) -> Result<plan::wireguard::Device, Error> {
+        if link.userspace {
+            wireguard_go::get(&link.name)
+        } else {
+            self.in_namespace_of(link, || wireguard::get(&link.name))
+        }
+    }
+
+    fn configure_wireguard(&self, link: &WireguardLink, changes: &[plan::wireguard::Change]) -> Result<(), Error> {
+        match link.userspace {
+            true => wireguard_go::set(&link.name, changes),
+            false => self.in_namespace_of(link, || wireguard::set(&link.name, changes)),
+        }
+    }
+
+    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
+        reach::probe(&self.in_namespace_of(link, || reach::open(address))?, address, timeout)
+    }
+
+    fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error> {
+        wireguard_go::stop(name)
     }
 
     fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {

@@ -1,4 +1,4 @@
-//! A blocking rtnetlink socket for requests and dumps.
+//! A blocking netlink socket for requests and dumps.
 
 mod batch;
 
@@ -7,8 +7,10 @@ use netlink_packet_core::{
     Emitable, NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE,
     NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkSerializable, NlasIterator,
 };
-use netlink_packet_route::RouteNetlinkMessage;
-use netlink_sys::{SocketAddr, protocols::NETLINK_ROUTE};
+use netlink_sys::{
+    SocketAddr,
+    protocols::{NETLINK_GENERIC, NETLINK_ROUTE},
+};
 use std::{io, os::fd::AsFd};
 
 /// The maximum size of a dump datagram (net/netlink/af_netlink.c, `netlink_dump`).
@@ -48,7 +50,7 @@ impl From<io::Error> for NetlinkError {
     }
 }
 
-/// An rtnetlink socket, tied to the namespace in which it was opened.
+/// A netlink socket, tied to the namespace in which it was opened.
 pub struct Socket {
     inner: netlink_sys::Socket,
     sequence: u32,
@@ -59,9 +61,18 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Opens a socket with extended acknowledgments and strict request checking.
+    /// Opens an rtnetlink socket with extended acknowledgments and strict request checking.
     pub fn open() -> Result<Self, NetlinkError> {
-        let inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
+        Self::with_protocol(NETLINK_ROUTE)
+    }
+
+    /// Opens a generic netlink socket.
+    pub(super) fn open_generic() -> Result<Self, NetlinkError> {
+        Self::with_protocol(NETLINK_GENERIC)
+    }
+
+    fn with_protocol(protocol: isize) -> Result<Self, NetlinkError> {
+        let inner = netlink_sys::Socket::new(protocol)?;
         inner.set_ext_ack(true)?;
         inner.set_cap_ack(true)?;
         inner.set_netlink_get_strict_chk(true)?;
@@ -82,11 +93,11 @@ impl Socket {
         self.broken
     }
 
-    fn write(&mut self, message: &RouteNetlinkMessage, flags: u16) {
+    fn write(&mut self, message: &impl NetlinkSerializable, flags: u16) {
         self.sequence = self.sequence.wrapping_add(1);
         let mut header = NetlinkHeader::default();
         let begin = header.buffer_len();
-        let length = begin + Emitable::buffer_len(message);
+        let length = begin + message.buffer_len();
         header.length = length as u32;
         header.message_type = message.message_type();
         header.flags = NLM_F_REQUEST | flags;
@@ -133,7 +144,7 @@ impl Socket {
     ///
     /// Requests are not batched, because the kernel continues a batch after a failure, and the saved system call is
     /// only 1% of the cost of a change.
-    pub fn request(&mut self, message: RouteNetlinkMessage, flags: u16) -> Result<(), NetlinkError> {
+    pub fn request(&mut self, message: impl NetlinkSerializable, flags: u16) -> Result<(), NetlinkError> {
         self.incoming.clear();
         self.incoming.reserve(MAX_ACK_BYTES);
         self.collect(&message, flags | NLM_F_ACK, &|_, _| None::<()>).map(|_| ())
@@ -142,7 +153,7 @@ impl Socket {
     /// Requests a single object and parses it with `read`.
     pub fn get<T>(
         &mut self,
-        message: RouteNetlinkMessage,
+        message: impl NetlinkSerializable,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Option<T>, NetlinkError> {
         self.reserve_buffer();
@@ -153,7 +164,7 @@ impl Socket {
     /// Runs a dump and returns the objects that `read` accepts. Restarts the dump if the table changes during it.
     pub fn dump<T>(
         &mut self,
-        message: RouteNetlinkMessage,
+        message: impl NetlinkSerializable,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Vec<T>, NetlinkError> {
         self.reserve_buffer();
@@ -171,7 +182,7 @@ impl Socket {
 
     fn collect<T>(
         &mut self,
-        message: &RouteNetlinkMessage,
+        message: &impl NetlinkSerializable,
         flags: u16,
         read: &impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<(Vec<T>, bool), NetlinkError> {

@@ -53,6 +53,7 @@ fn probe_in_current_namespace(kind: &str, op: &str) -> Result<(), Error> {
         mac: None,
         mtu: None,
         broadcast_queue: None,
+        origin: None,
         tag: LinkTag(1),
         alias: String::new(),
     };

@@ -104,6 +104,7 @@ impl TempLink {
             mac: Some(mac),
             mtu: None,
             broadcast_queue: None,
+            origin: None,
             tag: LinkTag(1),
             alias: String::new(),
         };

@@ -125,6 +125,7 @@ fn new(kind: plan::LinkKind) -> plan::Link {
         mac: None,
         mtu: Some(1450),
         broadcast_queue: None,
+        origin: None,
         tag: plan::LinkTag(3),
         alias: String::new(),
     }

@@ -28,6 +28,10 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
     if actual.internal != requested.internal {
         return Some(format!("it is {}internal", if actual.internal { "" } else { "not " }));
     }
+    // Without the option, a definition leaves the choice to the cluster's default, which may have changed since.
+    if definition.encrypted.is_some_and(|encrypted| encrypted != actual.encrypted) {
+        return Some(format!("it is {}encrypted", if actual.encrypted { "" } else { "not " }));
+    }
     if actual.dhcp != requested.dhcp {
         return Some(format!("its dhcp option is {}, not {}", actual.dhcp, requested.dhcp));
     }

@@ -89,7 +89,7 @@ fn exceeds_underlay(cx: &Context, old: &Network, new: &Network, endpoint: &Endpo
     // An overlay on a standalone host has no underlay.
     host.is_some_and(|host| {
         let limit = if is_local { underlay_mtu(cx) } else { host.underlay_mtu };
-        mtu + plan::overlay::overhead(host.vtep.is_ipv6()) > limit
+        mtu + plan::overlay::network_overhead(new, host.vtep.is_ipv6()) > limit
     })
 }
 

@@ -1,0 +1,70 @@
+//! The public interface to encryption.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::wireguard::WireguardManager;
+use crate::managers::wireguard::check::probe_peer;
+use crate::managers::wireguard::default::set_default;
+use crate::managers::wireguard::publish::advertised_endpoint;
+use crate::managers::wireguard::record::encode_key;
+use crate::managers::wireguard::rotation::{check_peers_can_follow, rotate};
+use model::encryption::{EncryptionView, TunnelView};
+use model::{HostId, Problem};
+use std::time::Duration;
+
+/// Reads and changes the cluster's encryption settings and this host's WireGuard key.
+pub struct Encryption<'a> {
+    manager: &'a WireguardManager,
+    cx: &'a Context,
+}
+
+impl<'a> Encryption<'a> {
+    pub(crate) fn new(manager: &'a WireguardManager, cx: &'a Context) -> Self {
+        Self { manager, cx }
+    }
+
+    /// Returns the cluster's default and this host's tunnel.
+    pub fn view(&self) -> EncryptionView {
+        let public_key = self.manager.tunnel.lock().key.as_ref().map(|key| encode_key(key.public.0));
+        let default = self.manager.default.lock().encrypted;
+        let members = self.manager.members.lock();
+        let tunnel = members.link.as_ref().zip(public_key).map(|(link, public_key)| TunnelView {
+            interface: link.name.to_string(),
+            netns: link.namespace.path.clone(),
+            userspace: link.userspace,
+            address: plan::wireguard::address(&self.cx.this_host.id).into(),
+            endpoint: advertised_endpoint(self.cx),
+            public_key,
+            peers: members.peers().len(),
+        });
+        EncryptionView { default, tunnel }
+    }
+
+    /// Sets whether overlays are encrypted if they are created without the `encrypted` option, on any host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be written.
+    pub fn set_default(&self, encrypted: bool) -> Result<EncryptionView, Error> {
+        set_default(self.manager, self.cx, encrypted).map(|()| self.view())
+    }
+
+    /// Replaces this host's key. Encrypted traffic pauses until the peers have read the new key from the store.
+    ///
+    /// # Errors
+    ///
+    /// Fails and keeps the key if this host has no tunnel, if the store is unreachable, or if a peer's daemon is
+    /// unreachable and `force` is not set.
+    pub fn rotate_key(&self, force: bool) -> Result<EncryptionView, Error> {
+        if !force && self.cx.records.outage().is_none() {
+            check_peers_can_follow(self.manager, self.cx)?;
+        }
+        rotate(self.manager, self.cx, &mut self.manager.tunnel.lock())?;
+        Ok(self.view())
+    }
+
+    /// Tests whether `host` responds through the tunnel within `timeout`. Returns `None` if it is not a peer.
+    pub fn probe(&self, host: &HostId, timeout: Duration) -> Option<Result<(), Problem>> {
+        probe_peer(self.manager, self.cx, host, timeout)
+    }
+}

@@ -1,0 +1,112 @@
+//! Implements [`Manager`] for encryption.
+
+use crate::context::Context;
+use crate::findings::with_gc_hint;
+use crate::host::namespaces::transit_path;
+use crate::managers::wireguard::WireguardManager;
+use crate::managers::wireguard::check::check_tunnel;
+use crate::managers::wireguard::default::{read_default, restore_default, track_default};
+use crate::managers::wireguard::peers::{apply_change, sync_peers};
+use crate::managers::wireguard::publish::republish;
+use crate::managers::wireguard::tunnel::{clean_up, ensure_tunnel, is_unused, release_tunnel};
+use crate::managers::{Manager, Repair};
+use crate::registry::change::Change;
+use crate::registry::watch_scope::Subscription;
+use crate::{Error, schema};
+use kernel::KernelEvent;
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+
+impl Manager for WireguardManager {
+    fn subscription(&self) -> Option<Subscription> {
+        Some(|_, network| network.is_none().then(|| schema::ENCRYPTION.to_owned()))
+    }
+
+    fn load(&self, cx: &Context) -> Result<(), Error> {
+        // In a cluster, the watch delivers the default. An invalid record fails the creation of overlays instead.
+        if cx.records.origin().is_none() {
+            let encrypted = read_default(self, cx).unwrap_or_default();
+            self.default.lock().encrypted = encrypted;
+        }
+        Ok(())
+    }
+
+    fn setup(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.encrypted { ensure_tunnel(self, cx, network) } else { Ok(()) }
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.encrypted { release_tunnel(self, cx, network) } else { Ok(()) }
+    }
+
+    fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if network.settings.encrypted {
+            log_cleanup(clean_up(self, cx, Some(&network.id)));
+        }
+        Ok(())
+    }
+
+    fn on_changes(&self, cx: &Context, changes: &[Change]) {
+        if changes.iter().all(|change| matches!(change, Change::LocalEndpoint(_))) {
+            return;
+        }
+        let (mut members, mut is_outdated) = (self.members.lock(), false);
+        for change in changes {
+            track_default(self, change);
+            is_outdated |= apply_change(cx, &mut members, change);
+        }
+        if is_outdated && let Err(error) = sync_peers(cx, &mut members) {
+            tracing::warn!(%error, "failed to update the WireGuard peers; will retry");
+        }
+    }
+
+    fn after_sync(&self, cx: &Context) {
+        republish(self, cx);
+        restore_default(self, cx);
+    }
+
+    fn on_kernel_event(&self, _cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        let Some(namespace) = event.overlay() else { return Vec::new() };
+        let affected: Vec<Repair> = {
+            let members = self.members.lock();
+            let is_transit = members.link.as_ref().is_some_and(|link| link.namespace.id == *namespace);
+            if is_transit { members.active.iter().cloned().map(Repair::Network).collect() } else { Vec::new() }
+        };
+        if !affected.is_empty() {
+            self.tunnel.lock().is_ready = false;
+        }
+        affected
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        // The first network that needs the tunnel repairs it.
+        self.tunnel.lock().is_ready = false;
+        log_cleanup(clean_up(self, cx, None));
+    }
+
+    fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
+        if network.settings.encrypted { ensure_tunnel(self, cx, network) } else { Ok(()) }
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        if is_unused(cx) { Ok(vec![with_gc_hint(unused_tunnel(cx))]) } else { check_tunnel(self, cx) }
+    }
+
+    fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+        let findings = Vec::from_iter(is_unused(cx).then(|| unused_tunnel(cx)));
+        if !dry_run && !findings.is_empty() {
+            clean_up(self, cx, None)?;
+        }
+        Ok(findings)
+    }
+}
+
+fn unused_tunnel(cx: &Context) -> Finding {
+    Finding::new(FindingCode::UnusedNamespace, "namespace", transit_path(cx).display(), "unused WireGuard tunnel")
+}
+
+fn log_cleanup(result: Result<(), Error>) {
+    if let Err(error) = result {
+        tracing::warn!(%error, "failed to clean up after the last encrypted overlay; will retry");
+    }
+}

@@ -1,0 +1,90 @@
+//! This host's private key. It has a file of its own, so that no export or backup of a store contains it.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::wireguard::record::{decode_key, encode_key};
+use crate::schema;
+use crate::system::{entropy, now};
+use model::{HostId, Timestamp};
+use plan::wireguard::{PrivateKey, PublicKey};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// The age at which a key is replaced automatically: 30 days.
+const MAX_AGE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+
+#[derive(Debug, Clone)]
+pub(super) struct HostKey {
+    pub(super) private: PrivateKey,
+    pub(super) public: PublicKey,
+    created: Timestamp,
+    /// Whether an earlier interface used the key. Peers then hold state for it that may be wrong: a dead session, or a
+    /// handshake timestamp from before the clock was set back. The key may also have come with a copied disk.
+    pub(super) is_reused: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct KeyFile {
+    host: HostId,
+    private_key: String,
+    created: Timestamp,
+    reused: bool,
+}
+
+impl HostKey {
+    fn new(secret: [u8; 32], created: Timestamp, is_reused: bool) -> Self {
+        let public = PublicKey(x25519_dalek::x25519(secret, x25519_dalek::X25519_BASEPOINT_BYTES));
+        Self { private: PrivateKey::new(secret), public, created, is_reused }
+    }
+
+    pub(super) fn generate() -> Result<Self, Error> {
+        Ok(Self::new(entropy()?, now(), false))
+    }
+
+    /// Reads the saved key. Returns `None` if there is none, or if the file is damaged or belongs to another host.
+    pub(super) fn load(cx: &Context) -> Result<Option<Self>, Error> {
+        let path = &cx.this_host.wireguard.key_file;
+        let bytes = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes.map_err(failed("read", path))?,
+        };
+        let file = serde_json::from_slice::<KeyFile>(&bytes).ok().filter(|file| file.host == cx.this_host.id);
+        Ok(file.and_then(|file| Some(Self::new(decode_key(&file.private_key)?, file.created, file.reused))))
+    }
+
+    /// Replaces the saved key atomically.
+    pub(super) fn save(&self, cx: &Context) -> Result<(), Error> {
+        let path = &cx.this_host.wireguard.key_file;
+        let (host, private_key) = (cx.this_host.id.clone(), encode_key(self.private.expose()));
+        let contents = schema::json(&KeyFile { host, private_key, created: self.created, reused: self.is_reused });
+        let write = || {
+            let temporary = path.with_extension("new");
+            let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+            file.write_all(&contents)?;
+            file.sync_all()?;
+            fs::rename(&temporary, path)
+        };
+        write().map_err(failed("write", path))
+    }
+
+    pub(super) fn delete(cx: &Context) -> Result<(), Error> {
+        let path = &cx.this_host.wireguard.key_file;
+        match fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result.map_err(failed("remove", path)),
+        }
+    }
+
+    /// Returns whether the key should be replaced as soon as the peers can follow.
+    pub(super) fn is_due(&self) -> bool {
+        self.is_reused || now().0.abs_diff(self.created.0) > MAX_AGE_MS
+    }
+}
+
+fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = path.to_owned();
+    move |error| Error::Intents { operation, path, reason: error.to_string() }
+}

@@ -1,0 +1,65 @@
+//! Keeps the WireGuard interface's peers in line with the store. Gossip never adds or changes one.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::addresses::is_valid_peer_address;
+use crate::managers::wireguard::members::Members;
+use crate::managers::wireguard::record::{HostRecord, host_key, host_of};
+use crate::registry::change::Change;
+use crate::schema::keys::log_invalid_record;
+use crate::system::now;
+use model::HostId;
+use plan::wireguard::{Device, PeerConfig, address, peer_changes};
+use std::net::IpAddr;
+use std::time::Instant;
+use store::EventKind;
+
+/// Applies one registry change to `members`. Returns whether the peers must be configured again.
+pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change) -> bool {
+    match change {
+        Change::RemoteEndpoint { network, id, .. } => {
+            let registry = cx.registry.lock();
+            let is_encrypted = registry.networks.get(network).is_some_and(|network| network.settings.encrypted);
+            let endpoint = registry.remote.get(id).filter(|endpoint| is_encrypted && endpoint.network == *network);
+            members.set_endpoint(id, endpoint.map(|endpoint| (network.clone(), endpoint.host.clone())))
+        }
+        Change::Record(event) => host_of(&event.key).is_some_and(|host| {
+            let record = match &event.kind {
+                EventKind::Put(value) => HostRecord::parse(&event.key, value).inspect_err(log_invalid_record).ok(),
+                EventKind::Delete => None,
+            };
+            members.set_record(&host, record)
+        }),
+        Change::Resync(listing) => {
+            members.records.retain(|host, _| !listing.is_missing(&host_key(host)));
+            false
+        }
+        _ => false,
+    }
+}
+
+/// Returns the changes that would give `device` the desired peers.
+pub(super) fn peer_drift(cx: &Context, members: &Members, device: &Device) -> Vec<plan::wireguard::Change> {
+    let config = |host: &HostId| {
+        let HostRecord { key, endpoint } = *members.records.get(host)?;
+        // A host behind another NAT can have one of this host's addresses.
+        let endpoint = endpoint.filter(|endpoint| is_valid_peer_address(cx, endpoint.ip()));
+        Some(PeerConfig { key, endpoint, has_moved: members.moved.contains(host) })
+    };
+    let desired = members.peers().iter().map(|host| (IpAddr::from(address(host)), config(host))).collect();
+    peer_changes(&desired, device, now())
+}
+
+/// Adds, updates and removes the peers that differ from the desired ones. Does nothing if there is no tunnel.
+pub(super) fn sync_peers(cx: &Context, members: &mut Members) -> Result<(), Error> {
+    let Some(link) = &members.link else { return Ok(()) };
+    let failed = || Error::kernel("configure the peers of", &link.name);
+    let changes = peer_drift(cx, members, &cx.kernel.wireguard(link).map_err(failed())?);
+    if !changes.is_empty() {
+        cx.kernel.configure_wireguard(link, &changes).map_err(failed())?;
+    }
+    members.moved.clear();
+    let since = |host: &HostId| members.configured.get(host).copied().unwrap_or_else(Instant::now);
+    members.configured = members.peers().into_iter().map(|host| (host.clone(), since(&host))).collect();
+    Ok(())
+}

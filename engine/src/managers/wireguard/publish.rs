@@ -1,0 +1,74 @@
+//! Writes and deletes this host's record. It travels directly to the store, never through the tunnel.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::wireguard::WireguardManager;
+use crate::managers::wireguard::key::HostKey;
+use crate::managers::wireguard::record::{HostRecord, host_key};
+use crate::schema::validate::is_host_address;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use store::Txn;
+
+/// The minimum interval between rewrites, in case a clone with the same host ID keeps overwriting the record.
+const REPUBLISH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns the address and port at which peers should contact this host.
+pub(super) fn advertised_endpoint(cx: &Context) -> Option<SocketAddr> {
+    let config = &cx.this_host.wireguard;
+    let detected = || cx.this_host.vtep().map(|vtep| SocketAddr::new(vtep, config.port));
+    config.endpoint.or_else(detected).filter(|endpoint| is_host_address(endpoint.ip()))
+}
+
+fn own_record(cx: &Context, key: &HostKey) -> HostRecord {
+    HostRecord { key: key.public, endpoint: advertised_endpoint(cx) }
+}
+
+/// Returns whether other hosts can learn `key` from the store. A standalone host has nobody to tell.
+pub(super) fn is_published(manager: &WireguardManager, cx: &Context, key: &HostKey) -> bool {
+    cx.records.origin().is_none() || manager.members.lock().records.get(&cx.this_host.id) == Some(&own_record(cx, key))
+}
+
+/// Writes this host's record for `key`, unless the store already has it.
+pub(super) fn publish(manager: &WireguardManager, cx: &Context, key: &HostKey) -> Result<(), Error> {
+    if is_published(manager, cx, key) {
+        return Ok(());
+    }
+    let record = own_record(cx, key);
+    commit(cx, "publish", Txn::new().put(host_key(&cx.this_host.id), record.to_json()))?;
+    manager.members.lock().records.insert(cx.this_host.id.clone(), record);
+    Ok(())
+}
+
+/// Works like [`publish`], but logs a failure, and does nothing during an outage. [`republish`] catches up afterward.
+pub(super) fn try_publish(manager: &WireguardManager, cx: &Context, key: &HostKey) {
+    if cx.records.outage().is_none()
+        && let Err(error) = publish(manager, cx, key)
+    {
+        tracing::warn!(%error, "other hosts cannot reach this host's encrypted overlays yet; will retry");
+    }
+}
+
+/// Writes this host's record if an outage delayed it, or if the store has lost it or holds an older one.
+pub(super) fn republish(manager: &WireguardManager, cx: &Context) {
+    let mut state = manager.tunnel.lock();
+    let Some(key) = state.key.as_ref().filter(|key| !is_published(manager, cx, key)) else { return };
+    if state.republished.is_none_or(|at| at.elapsed() > REPUBLISH_INTERVAL) {
+        try_publish(manager, cx, key);
+        state.republished = is_published(manager, cx, key).then(Instant::now);
+    }
+}
+
+/// Deletes this host's record, if it has one and the store is reachable.
+pub(super) fn unpublish(manager: &WireguardManager, cx: &Context) -> Result<(), Error> {
+    if cx.records.outage().is_none() && manager.members.lock().records.contains_key(&cx.this_host.id) {
+        commit(cx, "delete", Txn::new().delete(host_key(&cx.this_host.id)))?;
+        manager.members.lock().records.remove(&cx.this_host.id);
+    }
+    Ok(())
+}
+
+fn commit(cx: &Context, operation: &'static str, txn: Txn) -> Result<(), Error> {
+    let committed = cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error));
+    committed.map(drop).map_err(Error::store(operation, "this host's WireGuard public key"))
+}

@@ -1,0 +1,79 @@
+//! The store records for encryption. Every host watches them.
+
+use crate::Error;
+use crate::schema;
+use crate::schema::keys::parts;
+use crate::schema::validate::is_host_address;
+use base64::prelude::*;
+use model::HostId;
+use plan::wireguard::PublicKey;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+
+/// The key of the [`DefaultRecord`].
+pub(super) const DEFAULT: &str = "encryption/default/";
+const HOSTS: &str = "encryption/host/";
+
+/// The cluster's default for overlays that are created without the `encrypted` option.
+#[derive(Serialize, Deserialize)]
+pub(super) struct DefaultRecord {
+    pub(super) encrypted: bool,
+}
+
+/// What other hosts need to add a host as a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct HostRecord {
+    pub(super) key: PublicKey,
+    pub(super) endpoint: Option<SocketAddr>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredHost {
+    public_key: String,
+    endpoint: Option<SocketAddr>,
+}
+
+impl HostRecord {
+    pub(super) fn parse(key: &str, value: &[u8]) -> Result<Self, Error> {
+        let StoredHost { public_key, endpoint } = schema::read(key, value)?;
+        let invalid = |reason| Error::record(key, reason);
+        let bytes = decode_key(&public_key).filter(|bytes| *bytes != [0; 32]);
+        let bytes = bytes.ok_or_else(|| invalid("the public key is not a WireGuard key"))?;
+        if endpoint.is_some_and(|endpoint| !is_host_address(endpoint.ip()) || endpoint.port() == 0) {
+            return Err(invalid("the endpoint is not the address of a host"));
+        }
+        Ok(Self { key: PublicKey(bytes), endpoint })
+    }
+
+    pub(super) fn to_json(self) -> Vec<u8> {
+        schema::json(&StoredHost { public_key: encode_key(self.key.0), endpoint: self.endpoint })
+    }
+}
+
+/// Returns the key of a host's [`HostRecord`].
+pub(crate) fn host_key(host: &HostId) -> String {
+    format!("{HOSTS}{host}/")
+}
+
+/// Returns the host that `key` is the [`host_key`] of.
+pub(super) fn host_of(key: &str) -> Option<HostId> {
+    parts(key, HOSTS).first()?.parse().ok().filter(|host| host_key(host) == key)
+}
+
+/// Validates an encryption record. Accepts other keys.
+pub(crate) fn validate_encryption_record(key: &str, value: &[u8]) -> Result<(), Error> {
+    match key {
+        DEFAULT => schema::read::<DefaultRecord>(key, value).map(drop),
+        _ if host_of(key).is_some() => HostRecord::parse(key, value).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Encodes a key in base64, as `wg` does.
+pub(super) fn encode_key(bytes: [u8; 32]) -> String {
+    BASE64_STANDARD.encode(bytes)
+}
+
+pub(super) fn decode_key(text: &str) -> Option<[u8; 32]> {
+    BASE64_STANDARD.decode(text).ok()?.try_into().ok()
+}

@@ -1,0 +1,206 @@
+//! Creates the tunnel for the first local endpoint on an encrypted overlay, repairs it, and removes it after the last.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::namespaces::transit_path;
+use crate::managers::wireguard::key::HostKey;
+use crate::managers::wireguard::peers::sync_peers;
+use crate::managers::wireguard::publish::{try_publish, unpublish};
+use crate::managers::wireguard::rotation::{check_peers_can_follow, rotate};
+use crate::managers::wireguard::{TunnelState, WireguardManager};
+use kernel::{Netns, SandboxPath, WireguardLink};
+use model::{ErrorCode, LinkName, Network, NetworkId};
+use plan::wireguard::{Change, Device, TAG};
+use plan::{ObservedKind, Op};
+
+/// Returns whether a new interface must use wireguard-go. Fails if the kernel lacks WireGuard and that is not allowed.
+pub(super) fn needs_userspace(cx: &Context) -> Result<bool, Error> {
+    match cx.kernel.supports("wireguard") {
+        Ok(()) => Ok(false),
+        Err(error) if !error.is_missing_module() => Err(Error::kernel("detect", "WireGuard support")(error)),
+        Err(_) if cx.this_host.wireguard.allows_userspace => Ok(true),
+        Err(_) => Err(Error::Conflict(
+            ErrorCode::KernelModuleMissing,
+            format!(
+                "encrypted overlays need WireGuard, which the kernel of {} does not support; hint: run `modprobe \
+                 wireguard`, or install the slower wireguard-go and set `wireguard_go = true` in trunkline.toml",
+                cx.this_host.name
+            ),
+        )),
+    }
+}
+
+fn link_name(cx: &Context) -> Result<LinkName, Error> {
+    plan::wireguard::link_name(&cx.this_host.id).ok_or_else(|| Error::Internal("invalid WireGuard link name".into()))
+}
+
+/// Returns the transit namespace, if it exists.
+pub(super) fn transit_namespace(cx: &Context) -> Option<SandboxPath> {
+    let path = transit_path(cx);
+    cx.kernel.namespace(&path).ok().map(|id| SandboxPath { path, id })
+}
+
+/// Returns the interface that `namespace` should have, and the operations that would create or repair it.
+pub(super) fn link_drift(cx: &Context, namespace: SandboxPath) -> Result<(WireguardLink, Vec<Op>), Error> {
+    let name = link_name(cx)?;
+    let observed = cx.kernel.observe(&Netns::Overlay(namespace.clone()), Some(&[TAG]));
+    let observed = observed.map_err(Error::kernel("inspect", &name))?.pop();
+    // Keep an existing interface even if the other implementation is now preferred, because it carries traffic.
+    let userspace = match &observed {
+        Some(link) => link.info.kind == ObservedKind::Other("tun".into()),
+        None => needs_userspace(cx)?,
+    };
+    let ops = plan::wireguard::link(&cx.this_host.id, userspace).map(|plan| plan::delta(&plan, observed.as_ref()));
+    Ok((WireguardLink { namespace, name, userspace }, ops.unwrap_or_default()))
+}
+
+/// Returns the changes that would give `device` this host's key and port.
+pub(super) fn device_drift(cx: &Context, device: &Device, key: &HostKey) -> Vec<Change> {
+    let (port, has_key) = (cx.this_host.wireguard.port, device.private_key.as_ref() == Some(&key.private));
+    let set_key = (!has_key).then(|| Change::SetPrivateKey(key.private.clone()));
+    set_key.into_iter().chain((device.port != port).then_some(Change::SetPort(port))).collect()
+}
+
+/// Makes the tunnel carry `network`, if it has local endpoints. Does no I/O if it already does.
+pub(super) fn ensure_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    let mut state = manager.tunnel.lock();
+    let mut members = manager.members.lock();
+    if state.is_ready && members.active.contains(&network.id) || !has_endpoints(cx, &network.id) {
+        return Ok(());
+    }
+    members.active.insert(network.id.clone());
+    if state.is_ready {
+        return sync_peers(cx, &mut members).inspect_err(|_| state.is_ready = false);
+    }
+    // Include the other networks, or the peers that only they need would be removed.
+    members.active = used_networks(cx).into_iter().collect();
+    drop(members);
+    converge(manager, cx, &mut state)
+}
+
+fn converge(manager: &WireguardManager, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
+    let link = converge_link(cx)?;
+    let failed = || Error::kernel("configure", &link.name);
+    let device = cx.kernel.wireguard(&link).map_err(failed())?;
+    let key = state.key.insert(choose_key(cx, state.key.clone(), &device)?).clone();
+    let changes = device_drift(cx, &device, &key);
+    if !changes.is_empty() {
+        cx.kernel.configure_wireguard(&link, &changes).map_err(|error| explain(cx, error, failed()))?;
+    }
+    {
+        let mut members = manager.members.lock();
+        members.link = Some(link);
+        sync_peers(cx, &mut members)?;
+    }
+    state.is_ready = true;
+    if key.is_due() && cx.records.outage().is_none() && check_peers_can_follow(manager, cx).is_ok() {
+        match rotate(manager, cx, state) {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::warn!(%error, "keeping the WireGuard key for now; will retry"),
+        }
+    }
+    try_publish(manager, cx, &key);
+    Ok(())
+}
+
+fn converge_link(cx: &Context) -> Result<WireguardLink, Error> {
+    let failed = || Error::kernel("create", "the WireGuard tunnel");
+    let path = transit_path(cx);
+    let namespace = SandboxPath { id: cx.kernel.create_namespace(&path, false).map_err(failed())?, path };
+    cx.kernel.watch_overlay(&namespace).map_err(failed())?;
+    let (link, ops) = link_drift(cx, namespace)?;
+    if !ops.is_empty() {
+        let applied = cx.kernel.apply(&Netns::Overlay(link.namespace.clone()), TAG, &ops);
+        applied.map_err(|error| explain(cx, error, failed()))?;
+    }
+    Ok(link)
+}
+
+/// Returns the key in use, or else the saved one, or else a new one.
+fn choose_key(cx: &Context, current: Option<HostKey>, device: &Device) -> Result<HostKey, Error> {
+    let key = match current.map_or_else(|| HostKey::load(cx), |key| Ok(Some(key)))? {
+        Some(key) if key.is_reused || device.private_key.is_some() => return Ok(key),
+        Some(mut key) => {
+            key.is_reused = true;
+            key
+        }
+        None => HostKey::generate()?,
+    };
+    key.save(cx).map(|()| key)
+}
+
+/// Replaces the kernel errors that the user can fix with ones that say how.
+fn explain(cx: &Context, error: kernel::Error, otherwise: impl FnOnce(kernel::Error) -> Error) -> Error {
+    let port = cx.this_host.wireguard.port;
+    match error.cause() {
+        kernel::Error::NoIpv6 { .. } => Error::Conflict(
+            ErrorCode::Unsupported,
+            "encrypted overlays use IPv6 inside their tunnel; hint: remove ipv6.disable=1 from the kernel command line"
+                .into(),
+        ),
+        cause if cause.is_address_in_use() => Error::Conflict(
+            ErrorCode::PortInUse,
+            format!("WireGuard port {port}/udp is already in use; hint: set `wireguard_port` in trunkline.toml"),
+        ),
+        _ => otherwise(error),
+    }
+}
+
+fn has_endpoints(cx: &Context, network: &NetworkId) -> bool {
+    !cx.registry.lock().endpoints.on(network).is_empty()
+}
+
+/// Returns the encrypted overlays that have local endpoints.
+fn used_networks(cx: &Context) -> Vec<NetworkId> {
+    let registry = cx.registry.lock();
+    let encrypted = registry.networks.values().filter(|network| network.settings.encrypted);
+    encrypted.map(|network| network.id.clone()).filter(|id| !registry.endpoints.on(id).is_empty()).collect()
+}
+
+/// Returns whether containers that are missing from the registry may be using the tunnel.
+fn may_have_unknown_users(cx: &Context) -> bool {
+    let registry = cx.registry.lock();
+    registry.sync.first_pending() || !registry.orphans.vnis().is_empty()
+}
+
+/// Returns whether the transit namespace exists although nothing needs it.
+pub(super) fn is_unused(cx: &Context) -> bool {
+    transit_namespace(cx).is_some() && used_networks(cx).is_empty() && !may_have_unknown_users(cx)
+}
+
+/// Removes the peers that only `network` needed if it has no local endpoints, or the tunnel if no network has any.
+pub(super) fn release_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    let mut state = manager.tunnel.lock();
+    if has_endpoints(cx, &network.id) || remove_if_unused(manager, cx, &mut state)? || may_have_unknown_users(cx) {
+        return Ok(());
+    }
+    let mut members = manager.members.lock();
+    if members.active.remove(&network.id) && state.is_ready { sync_peers(cx, &mut members) } else { Ok(()) }
+}
+
+/// Removes the tunnel if nothing needs it, and returns whether it did.
+fn remove_if_unused(manager: &WireguardManager, cx: &Context, state: &mut TunnelState) -> Result<bool, Error> {
+    if !is_unused(cx) {
+        return Ok(false);
+    }
+    (state.key, state.is_ready) = (None, false);
+    manager.members.lock().forget_tunnel();
+    let failed = || Error::kernel("remove", "the WireGuard tunnel");
+    cx.kernel.stop_wireguard_go(&link_name(cx)?).map_err(failed())?;
+    cx.kernel.remove_namespace(&transit_path(cx)).map_err(failed()).map(|()| true)
+}
+
+/// Removes an unused tunnel. If no encrypted overlay is left other than `removed`, also deletes the key and the record.
+///
+/// Until then they are kept, so that the host can rejoin its peers during a store outage.
+pub(super) fn clean_up(manager: &WireguardManager, cx: &Context, removed: Option<&NetworkId>) -> Result<(), Error> {
+    let mut state = manager.tunnel.lock();
+    remove_if_unused(manager, cx, &mut state)?;
+    let remains = |network: &Network| network.settings.encrypted && Some(&network.id) != removed;
+    let is_needed = cx.registry.lock().networks.values().any(remains);
+    if is_needed || may_have_unknown_users(cx) {
+        return Ok(());
+    }
+    HostKey::delete(cx)?;
+    unpublish(manager, cx)
+}

@@ -1,0 +1,153 @@
+//! Tests of encrypted overlays: peers, keys, the cluster's default, and store failures.
+
+use crate::assert_error;
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::spec;
+use kernel::{Kernel, SandboxPath, WireguardLink};
+use model::ErrorCode;
+use plan::PeerEntry;
+use plan::wireguard::Device;
+use testkit::until;
+
+const ENCRYPTED: &[(&str, &str)] = &[("encrypted", "")];
+
+fn link(host: &TestHost) -> WireguardLink {
+    let tunnel = host.engine().encryption().view().tunnel.unwrap();
+    let namespace = SandboxPath { id: host.kernel.namespace(&tunnel.netns).unwrap(), path: tunnel.netns };
+    WireguardLink { namespace, name: tunnel.interface.parse().unwrap(), userspace: false }
+}
+
+fn device(host: &TestHost) -> Device {
+    host.kernel.wireguard(&link(host)).unwrap()
+}
+
+/// Returns the last byte of each peer's underlay address: 11 for the first host, and so on.
+fn peers(host: &TestHost) -> Vec<String> {
+    let endpoints = device(host).peers.into_values().map(|peer| peer.endpoint.unwrap().ip().to_string());
+    let mut peers: Vec<_> = endpoints.map(|address| address.replace("192.168.56.", "")).collect();
+    peers.sort();
+    peers
+}
+
+/// Creates two hosts that are peers on the encrypted overlay `n`.
+fn pair() -> Cluster {
+    let cluster = Cluster::new(2);
+    cluster.overlay("n", &["10.9.0.0/24"], ENCRYPTED);
+    for (host, name) in cluster.hosts.iter().zip(["c0", "c1"]) {
+        host.attach("n", name).unwrap();
+    }
+    until!(peers(&cluster.hosts[0]) == ["12"] && peers(&cluster.hosts[1]) == ["11"]);
+    cluster
+}
+
+#[test]
+fn only_hosts_that_share_an_encrypted_overlay_are_peers() {
+    let cluster = Cluster::new(3);
+    let [h0, h1, h2] = &cluster.hosts[..] else { panic!() };
+    cluster.overlay("a", &["10.1.0.0/24"], ENCRYPTED);
+    cluster.overlay("b", &["10.2.0.0/24"], &[("secure", "yes")]);
+    cluster.overlay("plain", &["10.3.0.0/24"], &[]);
+    let places = [(h1, "plain"), (h2, "plain"), (h0, "a"), (h0, "b"), (h1, "a"), (h2, "b")];
+    let name = |host: &TestHost, network| format!("{}-{network}", host.name);
+    for (host, network) in places {
+        host.attach(network, &name(host, network)).unwrap();
+    }
+    until!(peers(h0) == ["12", "13"] && peers(h1) == ["11"] && peers(h2) == ["11"]);
+    // The VXLAN device knows only tunnel addresses.
+    let remote = h1.engine().encryption().view().tunnel.unwrap().address.to_string();
+    let entries = || format!("{:?}", h0.peers("a").unwrap().into_iter().collect::<Vec<PeerEntry>>());
+    until!(entries().contains(&remote));
+    assert!(!entries().contains("192.168.56."), "{}", entries());
+
+    h0.detach("b", &name(h0, "b")).unwrap();
+    until!(peers(h0) == ["12"] && peers(h2).is_empty());
+    for (host, network) in places.into_iter().filter(|(host, network)| (&host.name, *network) != (&h0.name, "b")) {
+        host.detach(network, &name(host, network)).unwrap();
+    }
+    for network in ["a", "b", "plain"] {
+        until!(h0.engine().remove_network(network).is_ok());
+    }
+    cluster.assert_no_leaks();
+}
+
+#[test]
+fn default_applies_only_to_new_overlays_without_the_option() {
+    let cluster = Cluster::new(2);
+    let [first, second] = [0, 1].map(|n| cluster.hosts[n].engine());
+    let before = spec("overlay", "before", &["10.1.0.0/24"], &[]);
+    first.create_network(&before).unwrap();
+    first.encryption().set_default(true).unwrap();
+    let after = spec("overlay", "after", &["10.2.0.0/24"], &[]);
+    second.create_network(&after).unwrap();
+    second.create_network(&spec("overlay", "off", &["10.3.0.0/24"], &[("encrypted", "false")])).unwrap();
+    second.create_network(&spec("macvlan", "lan", &["10.4.0.0/24"], &[("parent", "eth0")])).unwrap();
+    cluster.await_sync();
+    let is_encrypted =
+        |name| serde_json::to_string(&second.network(name).unwrap()).unwrap().contains("encrypted\":true");
+    assert_eq!(["before", "after", "off", "lan"].map(is_encrypted), [false, true, false, false]);
+
+    // Joining without the option accepts the network as it is, whatever the default is now.
+    second.define_network("before", &before).unwrap();
+    first.encryption().set_default(false).unwrap();
+    second.define_network("after", &after).unwrap();
+    assert!(is_encrypted("after"));
+    let error = second.define_network("before", &spec("overlay", "before", &["10.1.0.0/24"], ENCRYPTED)).unwrap_err();
+    assert!(error.to_string().contains("it is not encrypted"), "{error}");
+}
+
+#[test]
+fn lost_records_are_restored_and_peers_stay() {
+    let cluster = pair();
+    cluster.hosts[0].engine().encryption().set_default(true).unwrap();
+    cluster.await_sync();
+    let records = || cluster.server.keys().into_iter().filter(|key| key.starts_with("encryption/")).count();
+    let before = device(&cluster.hosts[0]);
+    cluster.server.delete(&["encryption/"]);
+    until!(records() == 3);
+    assert_eq!(device(&cluster.hosts[0]), before);
+}
+
+#[test]
+fn tunnel_is_rebuilt_from_the_cache_during_an_outage() {
+    let cluster = pair();
+    let host = &cluster.hosts[0];
+    let (link, before) = (link(host), device(host));
+    host.disconnect_store();
+    assert_error(&host.engine().encryption().rotate_key(false).unwrap_err(), ErrorCode::StoreUnreachable, &[]);
+    host.stop();
+    host.kernel.remove_link(&link.namespace.id, link.name.as_str());
+    host.start();
+    until!(host.kernel.wireguard(&link).is_ok_and(|device| device == before));
+}
+
+#[test]
+fn rotation_is_rejected_while_a_peer_cannot_follow() {
+    let cluster = pair();
+    let [h0, h1] = &cluster.hosts[..] else { panic!() };
+    let old = device(h1).peers;
+    // The host still responds, so its containers are running.
+    h0.kernel.set_answering(h1.vtep, true);
+    h1.stop();
+    until!(h0.engine().hosts().iter().any(|host| host.status != model::view::HostState::Alive));
+    let error = h0.engine().encryption().rotate_key(false).unwrap_err();
+    assert_error(&error, ErrorCode::RotationRejected, &["host2", "--force"]);
+    h0.engine().encryption().rotate_key(true).unwrap();
+    h1.start();
+    until!(h1.engine().encryption().view().tunnel.is_some());
+    until!(device(h1).peers.keys().ne(old.keys()) && peers(h1) == ["11"]);
+}
+
+#[test]
+fn missing_kernel_module_is_explained_and_changes_nothing() {
+    let cluster = Cluster::new(2);
+    let host = &cluster.hosts[1];
+    host.kernel.set_unsupported("wireguard");
+    let hints = ["host2", "modprobe wireguard", "wireguard_go"];
+    let error = host.engine().create_network(&spec("overlay", "n", &["10.9.0.0/24"], ENCRYPTED)).unwrap_err();
+    assert_error(&error, ErrorCode::KernelModuleMissing, &hints);
+    cluster.overlay("n", &["10.9.0.0/24"], ENCRYPTED);
+    assert_error(&host.attach("n", "c").unwrap_err(), ErrorCode::KernelModuleMissing, &hints);
+    assert_eq!(host.namespaces(), 0);
+    until!(cluster.hosts[0].engine().remove_network("n").is_ok());
+    cluster.assert_no_leaks();
+}

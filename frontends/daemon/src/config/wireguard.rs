@@ -1,0 +1,40 @@
+//! The settings for encrypted overlays.
+
+use super::{Layers, address};
+use crate::Error;
+use engine::WireguardConfig;
+use std::net::SocketAddr;
+use std::path::Path;
+
+pub(super) fn load(layers: &Layers, state_dir: &Path) -> Result<WireguardConfig, Error> {
+    let mut config = WireguardConfig::new(state_dir);
+    if let Some(given) = layers.get(|l| &l.wireguard_port) {
+        config.port = given.parse("wireguard_port", port)?.value;
+    }
+    if let Some(given) = layers.get(|l| &l.wireguard_endpoint) {
+        config.endpoint = Some(given.parse("wireguard_endpoint", |text| endpoint(text, config.port))?.value);
+    }
+    if let Some(given) = layers.get(|l| &l.wireguard_go) {
+        config.allows_userspace = given.parse("wireguard_go", boolean)?.value;
+    }
+    Ok(config)
+}
+
+fn port(text: &str) -> Result<u16, String> {
+    text.parse().ok().filter(|port| *port != 0).ok_or_else(|| format!("{text:?} is not a port from 1 to 65535"))
+}
+
+fn endpoint(text: &str, default_port: u16) -> Result<SocketAddr, String> {
+    let parsed = address::bind(text).ok().map(|at| SocketAddr::new(at.address, at.port.unwrap_or(default_port)));
+    let is_unicast = |at: &SocketAddr| !(at.ip().is_unspecified() || at.ip().is_loopback() || at.ip().is_multicast());
+    let invalid = || format!("{text:?} is not an address that other hosts can reach; hint: use IP or IP:PORT");
+    parsed.filter(|at| is_unicast(at) && at.port() != 0).ok_or_else(invalid)
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    match text {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(format!("{text:?} is not a boolean; hint: use true or false")),
+    }
+}

@@ -1,0 +1,39 @@
+//! WireGuard interfaces in the fake kernel.
+
+use super::State;
+use crate::{Error, WireguardLink};
+use ipnet::IpNet;
+use model::LinkName;
+use plan::ObservedKind;
+use plan::wireguard::{Change, Device};
+
+impl State {
+    pub(super) fn wireguard(&mut self, link: &WireguardLink) -> Result<&mut Device, Error> {
+        let key = self.sandbox(&link.namespace)?;
+        let found = self.networks.get_mut(&key).and_then(|network| network.named_mut(link.name.as_str()));
+        found.map(|found| &mut found.wireguard).ok_or_else(|| Error::refused(format!("wg {}", link.name), libc::ENODEV))
+    }
+
+    pub(super) fn stop_wireguard_go(&mut self, name: &LinkName) {
+        let tun = ObservedKind::Other("tun".into());
+        let mut links = self.networks.iter().filter_map(|(key, network)| Some((*key, network.named(name.as_str())?)));
+        let found = links.find(|(_, link)| link.info.kind == tun).map(|(key, link)| (key, link.info.index));
+        found.into_iter().for_each(|(key, index)| self.remove(key, index));
+    }
+}
+
+pub(super) fn apply(device: &mut Device, change: &Change) {
+    match *change {
+        Change::SetPrivateKey(ref key) => device.private_key = Some(key.clone()),
+        Change::SetPort(port) => device.port = port,
+        Change::PutPeer { key, address, endpoint, keepalive_secs } => {
+            let allowed = address.map(IpNet::from);
+            // An address belongs to at most one peer.
+            device.peers.values_mut().for_each(|other| other.allowed_ips.retain(|taken| Some(*taken) != allowed));
+            let peer = device.peers.entry(key).or_default();
+            allowed.into_iter().for_each(|allowed| peer.allowed_ips = vec![allowed]);
+            (peer.endpoint, peer.keepalive_secs) = (endpoint.or(peer.endpoint), keepalive_secs);
+        }
+        Change::RemovePeer(key) => drop(device.peers.remove(&key)),
+    }
+}

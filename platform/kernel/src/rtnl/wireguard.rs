@@ -1,0 +1,123 @@
+//! Configures the kernel's WireGuard interfaces over generic netlink (include/uapi/linux/wireguard.h).
+//!
+//! The functions act on the calling thread's namespace.
+
+use super::socket::{NetlinkError, Socket};
+use crate::Error;
+use ipnet::IpNet;
+use model::{LinkName, Timestamp};
+use netlink_packet_core::ParseableParametrized;
+use netlink_packet_generic::GenlMessage;
+use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd, nlas::GenlCtrlAttrs};
+use netlink_packet_wireguard::{
+    WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr as IpAttribute, WireguardAttribute as Attribute,
+    WireguardCmd, WireguardMessage, WireguardPeer, WireguardPeerAttribute as PeerAttribute, WireguardPeerFlags,
+};
+use plan::wireguard::{Change, Device, PrivateKey, PublicKey};
+use std::net::IpAddr;
+
+/// Reads an interface's configuration.
+pub(super) fn get(name: &LinkName) -> Result<Device, Error> {
+    let failed = |error: NetlinkError| error.with_op(format!("wg show {name}"));
+    let (mut socket, family) = open().map_err(failed)?;
+    let parse = |kind, payload: &[u8]| GenlMessage::<WireguardMessage>::parse_with_param(payload, kind).ok();
+    let messages = socket.dump(request(family, WireguardCmd::GetDevice, name, None), parse).map_err(failed)?;
+    let mut device = Device::default();
+    for attribute in messages.into_iter().flat_map(|message| message.payload.attributes) {
+        match attribute {
+            Attribute::PrivateKey(key) => device.private_key = Some(PrivateKey::new(key)),
+            Attribute::ListenPort(port) => device.port = port,
+            Attribute::Peers(peers) => peers.into_iter().for_each(|peer| read_peer(&mut device, peer)),
+            _ => {}
+        }
+    }
+    Ok(device)
+}
+
+/// Applies `changes` with one request each.
+pub(super) fn set(name: &LinkName, changes: &[Change]) -> Result<(), Error> {
+    let failed = |error: NetlinkError| error.with_op(format!("wg set {name}"));
+    let (mut socket, family) = open().map_err(failed)?;
+    changes.iter().try_for_each(|change| {
+        socket.request(request(family, WireguardCmd::SetDevice, name, Some(attribute(change))), 0).map_err(failed)
+    })
+}
+
+/// Opens a socket, and looks up the ID of the `wireguard` family.
+fn open() -> Result<(Socket, u16), NetlinkError> {
+    let mut socket = Socket::open_generic()?;
+    let lookup = GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![GenlCtrlAttrs::FamilyName("wireguard".into())] };
+    let family = socket.get(GenlMessage::from_payload(lookup), |kind, payload| {
+        let response = GenlMessage::<GenlCtrl>::parse_with_param(payload, kind).ok()?;
+        response.payload.nlas.into_iter().find_map(|attribute| match attribute {
+            GenlCtrlAttrs::FamilyId(id) => Some(id),
+            _ => None,
+        })
+    })?;
+    Ok((socket, family.ok_or(NetlinkError::of(libc::ENOENT))?))
+}
+
+fn request(family: u16, cmd: WireguardCmd, name: &LinkName, extra: Option<Attribute>) -> GenlMessage<WireguardMessage> {
+    let attributes = [Attribute::IfName(name.to_string())].into_iter().chain(extra).collect();
+    let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
+    message.set_resolved_family_id(family);
+    message
+}
+
+fn attribute(change: &Change) -> Attribute {
+    let peer = match *change {
+        Change::SetPrivateKey(ref key) => return Attribute::PrivateKey(key.expose()),
+        Change::SetPort(port) => return Attribute::ListenPort(port),
+        Change::RemovePeer(key) => {
+            vec![PeerAttribute::PublicKey(key.0), PeerAttribute::Flags(WireguardPeerFlags::RemoveMe)]
+        }
+        Change::PutPeer { key, address, endpoint, keepalive_secs } => {
+            let mut peer = vec![PeerAttribute::PublicKey(key.0), PeerAttribute::PersistentKeepalive(keepalive_secs)];
+            peer.extend(endpoint.map(PeerAttribute::Endpoint));
+            if let Some(address) = address {
+                peer.push(PeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps));
+                peer.push(PeerAttribute::AllowedIps(vec![allowed_ip(address)]));
+            }
+            peer
+        }
+    };
+    Attribute::Peers(vec![WireguardPeer(peer)])
+}
+
+fn allowed_ip(address: IpAddr) -> WireguardAllowedIp {
+    let family = if address.is_ipv6() { WireguardAddressFamily::Ipv6 } else { WireguardAddressFamily::Ipv4 };
+    let length = IpNet::from(address).prefix_len();
+    WireguardAllowedIp(vec![IpAttribute::Family(family), IpAttribute::IpAddr(address), IpAttribute::Cidr(length)])
+}
+
+/// Merges a peer's attributes into `device`. A dump can split one peer across messages.
+fn read_peer(device: &mut Device, WireguardPeer(attributes): WireguardPeer) {
+    let key = attributes.iter().find_map(|attribute| match attribute {
+        PeerAttribute::PublicKey(key) => Some(PublicKey(*key)),
+        _ => None,
+    });
+    let Some(peer) = key.map(|key| device.peers.entry(key).or_default()) else { return };
+    for attribute in attributes {
+        match attribute {
+            PeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(endpoint),
+            PeerAttribute::PersistentKeepalive(seconds) => peer.keepalive_secs = seconds,
+            PeerAttribute::LastHandshake(at) if at.seconds > 0 => {
+                peer.last_handshake = Some(Timestamp(at.seconds.unsigned_abs().saturating_mul(1000)));
+            }
+            PeerAttribute::AllowedIps(all) => peer.allowed_ips.extend(all.iter().filter_map(read_allowed_ip)),
+            _ => {}
+        }
+    }
+}
+
+fn read_allowed_ip(WireguardAllowedIp(attributes): &WireguardAllowedIp) -> Option<IpNet> {
+    let (mut address, mut length) = (None, None);
+    for attribute in attributes {
+        match *attribute {
+            IpAttribute::IpAddr(value) => address = Some(value),
+            IpAttribute::Cidr(value) => length = Some(value),
+            _ => {}
+        }
+    }
+    IpNet::new(address?, length?).ok()
+}

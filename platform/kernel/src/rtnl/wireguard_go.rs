@@ -1,0 +1,199 @@
+//! Runs wireguard-go, and configures it through its socket (<https://www.wireguard.com/xplatform/>).
+//!
+//! The process starts in the host namespace, where its UDP socket stays, and its TUN device is then moved. It outlives
+//! the daemon, so that traffic does too, and it exits when the device is deleted.
+
+use super::{OpContext, links, observe};
+use crate::{Error, namespace::Namespace};
+use ipnet::IpNet;
+use model::{LinkName, Timestamp};
+use plan::Link;
+use plan::wireguard::{Change, Device, PrivateKey, PublicKey};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::AsFd;
+use std::os::unix::{net::UnixStream, process::CommandExt};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+const PROGRAM: &str = "wireguard-go";
+const TUN_DEVICE: &str = "/dev/net/tun";
+/// The time limit for the process to start, respond or exit.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+fn socket_path(name: &LinkName) -> PathBuf {
+    format!("/run/wireguard/{name}.sock").into()
+}
+
+fn failed(op: String, reason: impl ToString) -> Error {
+    Error::Program { op, program: PROGRAM.into(), reason: reason.to_string() }
+}
+
+/// Starts a process for `link`, and moves its device into `namespace`.
+pub(super) fn create(context: &OpContext, link: &Link, namespace: Option<&Namespace>) -> Result<(), Error> {
+    let name = link.title.exact().ok_or_else(|| Error::refused("link add", libc::EINVAL))?;
+    let op = || format!("link add {name}");
+    // A daemon that crashed before moving the device has left its process behind.
+    stop(name)?;
+    let _guard = context.host.enter()?;
+    let mut child = spawn(name).map_err(|reason| failed(op(), reason))?;
+    let moved = await_socket(&mut child, name).map_err(|reason| failed(op(), reason)).and_then(|()| {
+        context.sockets.with(|socket| {
+            let request = |index| links::adopt(index, link, namespace.map(AsFd::as_fd));
+            let result = observe::index(socket, name.as_str()).and_then(|index| socket.request(request(index), 0));
+            result.map_err(|error| error.with_op(op()))
+        })
+    });
+    if moved.is_err() {
+        let _ = child.kill();
+    }
+    // Reap the process when it exits. If no thread can be started, it only remains as a zombie.
+    let _ = std::thread::Builder::new().name(PROGRAM.into()).spawn(move || child.wait());
+    moved
+}
+
+fn spawn(name: &LinkName) -> Result<Child, String> {
+    // The output is discarded, because a pipe would break when the daemon exits. Check the usual cause of failure here.
+    std::fs::File::open(TUN_DEVICE).map_err(|error| format!("{TUN_DEVICE}: {error}; hint: run `modprobe tun`"))?;
+    let mut command = Command::new(PROGRAM);
+    command.args(["--foreground", name.as_str()]).current_dir("/").process_group(0);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    // These variables can hold the store's credentials.
+    for (key, _) in std::env::vars_os().filter(|(key, _)| key.as_encoded_bytes().starts_with(b"TRUNKLINE_")) {
+        command.env_remove(key);
+    }
+    command.spawn().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => format!("command not found; hint: install it with `apt install {PROGRAM}`"),
+        _ => error.to_string(),
+    })
+}
+
+fn await_socket(child: &mut Child, name: &LinkName) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
+    while let Err(error) = exchange(name, "get=1\n") {
+        if let Ok(Some(status)) = child.try_wait() {
+            return Err(format!("{status}; hint: run `{PROGRAM} --foreground {name}` to see why"));
+        }
+        if Instant::now() > deadline {
+            return Err(format!("no response on {}: {error}", socket_path(name).display()));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Kills the process that listens on the socket of `name`, waits for it to exit, and removes the socket.
+pub(super) fn stop(name: &LinkName) -> Result<(), Error> {
+    let kill = |stream: UnixStream| -> rustix::io::Result<()> {
+        let process = pidfd_open(rustix::net::sockopt::socket_peercred(&stream)?.pid, PidfdFlags::empty())?;
+        pidfd_send_signal(&process, Signal::KILL)?;
+        poll(&mut [PollFd::new(&process, PollFlags::IN)], Timespec::try_from(TIMEOUT).ok().as_ref()).map(drop)
+    };
+    let killed = match UnixStream::connect(socket_path(name)).map(kill) {
+        Ok(Err(errno)) if errno != rustix::io::Errno::SRCH => Err(errno.into()),
+        _ => std::fs::remove_file(socket_path(name)),
+    };
+    match killed {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(format!("link del {name}"), error)),
+        _ => Ok(()),
+    }
+}
+
+/// Sends one request, and returns the `key=value` pairs of the response.
+fn exchange(name: &LinkName, request: &str) -> io::Result<Vec<(String, String)>> {
+    let mut stream = UnixStream::connect(socket_path(name))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.write_all(format!("{request}\n").as_bytes())?;
+    let mut pairs = Vec::new();
+    for line in BufReader::new(stream).lines() {
+        match line?.split_once('=') {
+            Some(("errno", "0")) => return Ok(pairs),
+            Some(("errno", code)) => {
+                return Err(io::Error::from_raw_os_error(code.parse().map_or(libc::EIO, i32::saturating_abs)));
+            }
+            Some((key, value)) => pairs.push((key.to_owned(), value.to_owned())),
+            None => break,
+        }
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
+}
+
+/// Reads an interface's configuration.
+pub(super) fn get(name: &LinkName) -> Result<Device, Error> {
+    let pairs = exchange(name, "get=1\n").map_err(|error| failed(format!("wg show {name}"), error))?;
+    let (mut device, mut current) = (Device::default(), None);
+    for (key, value) in &pairs {
+        match (key.as_str(), current.map(|key| device.peers.entry(key).or_default())) {
+            ("private_key", _) => device.private_key = from_hex(value).map(PrivateKey::new),
+            ("listen_port", _) => device.port = value.parse().unwrap_or_default(),
+            ("public_key", _) => current = from_hex(value).map(PublicKey),
+            ("endpoint", Some(peer)) => peer.endpoint = value.parse().ok(),
+            ("allowed_ip", Some(peer)) => peer.allowed_ips.extend(value.parse::<IpNet>()),
+            ("persistent_keepalive_interval", Some(peer)) => peer.keepalive_secs = value.parse().unwrap_or_default(),
+            ("last_handshake_time_sec", Some(peer)) => {
+                let seconds = value.parse::<u64>().ok().filter(|seconds| *seconds > 0);
+                peer.last_handshake = seconds.map(|seconds| Timestamp(seconds.saturating_mul(1000)));
+            }
+            _ => {}
+        }
+    }
+    Ok(device)
+}
+
+/// Applies `changes` with one request each.
+pub(super) fn set(name: &LinkName, changes: &[Change]) -> Result<(), Error> {
+    let send = |change: &Change| {
+        let result = exchange(name, &format!("set=1\n{}", lines(change)));
+        result.map(drop).map_err(|error| Error::io(format!("wg set {name}"), &error))
+    };
+    changes.iter().try_for_each(|change| {
+        if !matches!(change, Change::SetPort(_)) {
+            return send(change);
+        }
+        await_up(name)?;
+        // A failure leaves the process without a socket, which the next attempt would mistake for being down.
+        send(change).inspect_err(|_| drop(send(&Change::SetPort(0))))
+    })
+}
+
+/// Waits until the process has bound a random port, which shows that it has noticed that its device is up.
+///
+/// It polls a device in another namespace once per second (`routineHackListener` in tun/tun_linux.go). Until then, it
+/// drops packets, and would not report that a port is in use.
+fn await_up(name: &LinkName) -> Result<(), Error> {
+    let deadline = Instant::now() + TIMEOUT;
+    while get(name)?.port == 0 {
+        if Instant::now() > deadline {
+            return Err(failed(format!("link set {name} up"), "timed out"));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn lines(change: &Change) -> String {
+    match change {
+        Change::SetPrivateKey(key) => format!("private_key={}\n", to_hex(key.expose())),
+        Change::SetPort(port) => format!("listen_port={port}\n"),
+        Change::RemovePeer(key) => format!("public_key={}\nremove=true\n", to_hex(key.0)),
+        Change::PutPeer { key, address, endpoint, keepalive_secs } => {
+            let mut text = format!("public_key={}\n", to_hex(key.0));
+            text.extend(endpoint.map(|endpoint| format!("endpoint={endpoint}\n")));
+            text.extend(address.map(|ip| format!("replace_allowed_ips=true\nallowed_ip={}\n", IpNet::from(ip))));
+            text + &format!("persistent_keepalive_interval={keepalive_secs}\n")
+        }
+    }
+}
+
+fn to_hex(key: [u8; 32]) -> String {
+    key.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn from_hex(text: &str) -> Option<[u8; 32]> {
+    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()
+}
