@@ -29,9 +29,9 @@ root=$dir/root groups=$dir/groups
 mount -t sysfs sysfs "$root/sys"
 mount -t tmpfs tmpfs "$root/run"
 mount -t tmpfs tmpfs "$root/dev"
-mkdir "$root/dev/shm" "$root/dev/pts"
+mkdir "$root/dev/shm" "$root/dev/pts" "$root/dev/net"
 ln -s pts/ptmx "$root/dev/ptmx"
-for device in null zero full random urandom tty; do
+for device in null zero full random urandom tty net/tun; do
     touch "$root/dev/$device"
     mount --bind "/dev/$device" "$root/dev/$device"
 done

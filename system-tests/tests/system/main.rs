@@ -19,6 +19,7 @@ mod docker_calls;
 mod docker_overlay;
 mod docs;
 mod egress;
+mod encryption;
 mod engine_faults;
 mod engine_lazy;
 mod fixtures;

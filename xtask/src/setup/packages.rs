@@ -41,6 +41,8 @@ pub(crate) const TESTS: List = &[
     ("openssl", "openssl"),
     ("radvd", "radvd"),
     ("sysctl", "procps"),
+    ("wg", "wireguard-tools"),
+    ("wireguard-go", "wireguard-go"),
     // Dependencies of firewalld, which is unpacked instead of installed.
     ("dbus-daemon", "dbus-daemon"),
     ("/usr/lib/python3/dist-packages/dbus", "python3-dbus"),

@@ -141,7 +141,7 @@ pub(crate) fn run_on_suitable_kernel(
     if !needs_full_kernel || probe::full_kernel()? {
         return process::status(process::command(&command[0]).args(&command[1..]).envs(env)).map(process::exit_code);
     }
-    eprintln!("This kernel lacks ipvlan, VLAN or dummy interfaces. Using a virtual machine with Linux {}.", KERNELS[0]);
+    eprintln!("This kernel lacks modules that the tests need. Using a virtual machine with Linux {}.", KERNELS[0]);
     let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
     run_here(&Job { env: env.collect(), ..Job::new(KERNELS[0], &directory, command) })
 }

@@ -92,6 +92,7 @@ const FEATURES: &[Feature] = &[
         "vxlanid_list",
         "vxlan_port",
     ]),
+    feature("Encrypted overlay", overlay::encrypted).options(&["encrypted"]),
     feature("Routers on an overlay", overlay::routers).options(&["routers"]),
     feature("Published ports on an overlay", overlay::published_ports),
     feature("Join an existing network", options::existing_network),

@@ -17,6 +17,17 @@ pub(super) fn egress(scene: &Scene<'_>) -> Outcome {
     Ok(())
 }
 
+pub(super) fn encrypted(scene: &Scene<'_>) -> Outcome {
+    scene.network("app", "overlay", &format!("{SUBNET} --opt=encrypted="))?;
+    let (web, db) = (scene.start("web", "app", "")?, scene.start("db", "app", "")?);
+    web.assert_reaches(db.address());
+    web.assert_reaches(INTERNET[0]);
+    let netns = scene.trunkline("network inspect -f {{.netns}} app")?;
+    let link = scene.host.run("nsenter", [&format!("--net={netns}"), "ip", "-d", "link", "show", "vxlan0"]).unwrap();
+    ensure!(link.stdout.contains("local fd74:726b:7767:"), "VXLAN does not use the tunnel: {link}");
+    Ok(())
+}
+
 /// The router stands in for the other host, and receives the container's ARP request in a VXLAN packet.
 pub(super) fn static_peers(scene: &Scene<'_>) -> Outcome {
     for (peers, port) in [("--opt=remote=192.168.1.1", 4790), ("--opt=group=239.1.1.1 --opt=parent=eth0", 4791)] {

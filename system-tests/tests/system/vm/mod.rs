@@ -1,9 +1,10 @@
-//! Tests that need ipvlan, 802.1Q or dummy interfaces. `cargo xtask test` runs them in virtual machines with
-//! Debian kernels unless the host kernel supports all three.
+//! Tests that need ipvlan, 802.1Q, dummy or WireGuard interfaces. `cargo xtask test` runs them in virtual machines
+//! with Debian kernels unless the host kernel supports all four.
 
 mod crash;
 mod demo;
 mod docker;
+mod encryption;
 mod engine_faults;
 mod examples;
 mod host_access;
