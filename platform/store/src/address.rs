@@ -3,6 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::Error;
 
@@ -39,6 +42,22 @@ pub struct Endpoint {
     pub host: String,
     /// The TCP port.
     pub port: u16,
+}
+
+/// A list of servers that can change while the store is open. Clones share the same list.
+#[derive(Debug, Clone, Default)]
+pub struct ServerList(Arc<Mutex<Vec<Endpoint>>>);
+
+impl ServerList {
+    /// Replaces the list. The store closes its connection to a server that is no longer listed.
+    pub fn set(&self, endpoints: Vec<Endpoint>) {
+        *self.0.lock() = endpoints;
+    }
+
+    /// Returns the current list.
+    pub fn get(&self) -> Vec<Endpoint> {
+        self.0.lock().clone()
+    }
 }
 
 impl FromStr for Address {

@@ -55,9 +55,11 @@ pub mod transfer;
 mod txn;
 mod watch;
 
-pub use crate::address::{Address, Endpoint, Servers};
+pub use crate::address::{Address, Endpoint, ServerList, Servers};
 pub use crate::backoff::jitter;
 pub use crate::error::Error;
+pub use crate::etcd::admin::{EtcdAdmin, EtcdMember, EtcdStatus};
+pub use crate::etcd::database::read_etcd_database;
 pub use crate::health::Health;
 pub use crate::lease::LeaseId;
 pub use crate::open::{DEFAULT_PREFIX, DEFAULT_TIMEOUT, Options, open};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Address, Error, Redb, Store, consul, etcd};
+use crate::{Address, Error, Redb, ServerList, Store, consul, etcd};
 
 /// The default key prefix in a shared store.
 pub const DEFAULT_PREFIX: &str = "trunkline/v1";
@@ -31,6 +31,8 @@ pub struct Options {
     pub secret_file: Option<PathBuf>,
     /// Total timeout for an operation. The client fails over if a server does not respond within 40% of this.
     pub timeout: Duration,
+    /// Replaces the servers in an etcd address with a list that can change at run time.
+    pub servers: Option<ServerList>,
 }
 
 impl Default for Options {
@@ -44,6 +46,7 @@ impl Default for Options {
             token: None,
             secret_file: None,
             timeout: DEFAULT_TIMEOUT,
+            servers: None,
         }
     }
 }

@@ -19,6 +19,9 @@ pub(super) struct KeyValue {
     pub(super) mod_revision: u64,
     #[prost(bytes = "vec", tag = "5")]
     pub(super) value: Vec<u8>,
+    /// The ID of the key's lease, or 0 if it has none.
+    #[prost(uint64, tag = "6")]
+    pub(super) lease: u64,
 }
 
 impl KeyValue {
@@ -261,7 +264,7 @@ mod tests {
         let bytes = b"\x0a\x02\x18\x09\x18\x01\x5a\x0c\x08\x01\x12\x08\x0a\x01k\x18\x07\x2a\x01v";
         let response = WatchResponse::decode(&bytes[..]).unwrap();
         assert!(response.created && !response.canceled);
-        let kv = KeyValue { key: "k".into(), value: b"v".into(), mod_revision: 7 };
+        let kv = KeyValue { key: "k".into(), value: b"v".into(), mod_revision: 7, lease: 0 };
         assert_eq!(response.events, [Event { kind: EventType::Delete.into(), kv }]);
     }
 

@@ -1,5 +1,7 @@
 //! The etcd backend, using the v3 gRPC API. All reads are linearizable.
 
+pub(crate) mod admin;
+pub(crate) mod database;
 mod grpc;
 mod messages;
 mod txn;
@@ -33,6 +35,7 @@ const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(crate) struct Etcd {
     prefix: Prefix,
     tls: Tls,
+    servers: Option<crate::ServerList>,
     login: Option<(String, Credential)>,
     revisions: RevisionTracker,
 }
@@ -46,6 +49,7 @@ pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store
     let protocol = Etcd {
         prefix: Prefix::new(&options.prefix)?,
         tls: Tls::new(servers.tls, options, b"h2")?,
+        servers: options.servers.clone(),
         login: login(servers, options),
         revisions: RevisionTracker::new(),
     };
@@ -123,6 +127,10 @@ impl Protocol for Etcd {
         }
         self.quorum_read(&channel).await.map_err(|error| self.tls.hint(error))?;
         Ok(channel)
+    }
+
+    fn servers(&self) -> Option<Vec<Endpoint>> {
+        self.servers.as_ref().map(crate::ServerList::get)
     }
 
     fn is_open(&self, channel: &Channel) -> bool {

@@ -72,6 +72,10 @@ pub(crate) trait Protocol: Send + Sync + Sized + 'static {
     const CAPABILITIES: Capabilities;
 
     fn connect(&self, endpoint: &crate::Endpoint) -> impl Future<Output = Result<Self::Conn, RequestError>> + Send;
+    /// Returns the current servers, if they can differ from those that the store was opened with.
+    fn servers(&self) -> Option<Vec<crate::Endpoint>> {
+        None
+    }
     /// Returns whether the connection appears usable, without performing I/O.
     fn is_open(&self, conn: &Self::Conn) -> bool;
     /// Checks the server's health with a read that requires a quorum.

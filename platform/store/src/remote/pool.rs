@@ -79,6 +79,7 @@ impl<P: Protocol> Pool<P> {
         if let Some(member) = &*current
             && !member.is_failed()
             && self.protocol.is_open(&member.conn)
+            && self.protocol.servers().is_none_or(|servers| servers.contains(&member.endpoint))
         {
             return Ok(Arc::clone(member));
         }
@@ -95,7 +96,7 @@ impl<P: Protocol> Pool<P> {
     /// Connects to all servers concurrently and returns the first that responds.
     async fn race(&self) -> Result<Member<P::Conn>, RequestError> {
         let mut attempts = JoinSet::new();
-        for endpoint in self.endpoints.clone() {
+        for endpoint in self.endpoints() {
             let (protocol, limit) = (Arc::clone(&self.protocol), self.server_timeout());
             attempts.spawn(async move {
                 let timed_out = || RequestError::Retryable(format!("no response within {limit:?}"));
@@ -114,7 +115,7 @@ impl<P: Protocol> Pool<P> {
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        let reasons = reasons.join("; ");
+        let reasons = if reasons.is_empty() { "no server is available".to_owned() } else { reasons.join("; ") };
         Err(if denied { RequestError::Denied(reasons) } else { RequestError::Retryable(reasons) })
     }
 
@@ -149,6 +150,10 @@ impl<P: Protocol> Pool<P> {
         }
     }
 
+    fn endpoints(&self) -> Vec<Endpoint> {
+        self.protocol.servers().unwrap_or_else(|| self.endpoints.clone())
+    }
+
     /// Returns the timeout for connecting to or probing a single server.
     fn server_timeout(&self) -> Duration {
         self.timeout * 2 / 5
@@ -167,7 +172,7 @@ impl<P: Protocol> Pool<P> {
                 health.endpoint = member.endpoint.to_string();
             }
             Err(error) => {
-                let names: Vec<String> = self.endpoints.iter().map(ToString::to_string).collect();
+                let names: Vec<String> = self.endpoints().iter().map(ToString::to_string).collect();
                 (health.reachable, health.error) = (false, Some(error.reason().to_owned()));
                 health.endpoint = names.join(",");
             }

@@ -1,0 +1,180 @@
+//! Reads the keys of a stopped etcd from its database file, `member/snap/db`.
+//!
+//! An etcd that starts without a quorum serves no requests, and a learner cannot be forced to form a new cluster. The
+//! file is a B+tree in bbolt's format version 2 (`internal/common` in etcd-io/bbolt), which every etcd 3 release uses.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+
+use super::messages::KeyValue;
+use crate::prefix::Prefix;
+use crate::{Entry, Error};
+
+const MAGIC: u32 = 0xED0C_DAED;
+const VERSION: u32 = 2;
+/// Size of a page header, of an element header and of a bucket header, in bytes.
+const HEADER: usize = 16;
+const BRANCH_PAGE: u16 = 1;
+const LEAF_PAGE: u16 = 2;
+/// Length of a key in etcd's `key` bucket, which is a revision. The revision of a deletion has an extra byte.
+const REVISION_BYTES: usize = 17;
+
+/// Returns the entries under `prefix` that have no lease, from the contents of an etcd database file.
+///
+/// Fails with [`Error::Invalid`] if the file is corrupt.
+pub fn read_etcd_database(file: &[u8], prefix: &str) -> Result<Vec<Entry>, Error> {
+    let prefix = Prefix::new(prefix)?;
+    let corrupt = || Error::Invalid { object: "etcd database".to_owned(), reason: "the file is corrupt".to_owned() };
+    let latest = latest_versions(file).ok_or_else(corrupt)?;
+    Ok(latest.into_values().filter_map(|kv| persistent(&prefix, kv)).collect())
+}
+
+/// Converts a key under `prefix` to an entry, unless it has a lease.
+pub(super) fn persistent(prefix: &Prefix, kv: KeyValue) -> Option<Entry> {
+    let key = prefix.strip(kv.key_str()).filter(|_| kv.lease == 0)?;
+    Some(Entry { key, value: kv.value, revision: kv.mod_revision })
+}
+
+fn latest_versions(file: &[u8]) -> Option<BTreeMap<Vec<u8>, KeyValue>> {
+    let tree = Tree::open(file)?;
+    let (_, bucket) = tree.leaves(tree.page(tree.root)?)?.into_iter().find(|(name, _)| *name == b"key")?;
+    let root = match u64::from_ne_bytes(bytes(bucket, 0)?) {
+        // A small bucket is stored inline, after its header.
+        0 => bucket.get(HEADER..)?,
+        id => tree.page(id)?,
+    };
+    let mut latest = BTreeMap::new();
+    for (revision, value) in tree.leaves(root)? {
+        let kv = KeyValue::decode(value).ok()?;
+        match revision.len() {
+            REVISION_BYTES => latest.insert(kv.key.clone(), kv),
+            _ => latest.remove(&kv.key),
+        };
+    }
+    Some(latest)
+}
+
+struct Tree<'f> {
+    file: &'f [u8],
+    page_size: usize,
+    root: u64,
+}
+
+impl<'f> Tree<'f> {
+    /// Selects the newer of the two meta pages. Only one is valid after an interrupted commit.
+    fn open(file: &'f [u8]) -> Option<Self> {
+        // The second page is at the page size of the machine that created the file.
+        let offsets = [0, 4 << 10, 8 << 10, 16 << 10, 64 << 10];
+        let metas = offsets.into_iter().filter_map(|offset| {
+            let (transaction, tree) = Self::from_meta(file, bytes(file, offset + HEADER)?)?;
+            (offset == 0 || offset == tree.page_size).then_some((transaction, tree))
+        });
+        metas.max_by_key(|(transaction, _)| *transaction).map(|(_, tree)| tree)
+    }
+
+    fn from_meta(file: &'f [u8], meta: [u8; 64]) -> Option<(u64, Self)> {
+        let word = |at| bytes(&meta, at).map(u32::from_ne_bytes);
+        let long = |at| bytes(&meta, at).map(u64::from_ne_bytes);
+        let fnv1a = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        let checksum = meta[..56].iter().fold(0xcbf2_9ce4_8422_2325, fnv1a);
+        let is_valid = word(0)? == MAGIC && word(4)? == VERSION && long(56)? == checksum && word(8)? > 0;
+        is_valid.then_some((long(48)?, Self { file, page_size: word(8)? as usize, root: long(16)? }))
+    }
+
+    /// Returns the file from the start of a page, because a page can overflow into the following ones.
+    fn page(&self, id: u64) -> Option<&'f [u8]> {
+        self.file.get(usize::try_from(id).ok()?.checked_mul(self.page_size)?..)
+    }
+
+    /// Returns the keys and values below `root`, in key order.
+    fn leaves(&self, root: &'f [u8]) -> Option<Vec<(&'f [u8], &'f [u8])>> {
+        let (mut found, mut pending) = (Vec::new(), vec![root]);
+        // A valid tree has fewer elements than fit in the file, so this limit ends any cycle.
+        let mut budget = self.file.len() / HEADER;
+        while let Some(page) = pending.pop() {
+            let (kind, count) = (u16::from_ne_bytes(bytes(page, 8)?), u16::from_ne_bytes(bytes(page, 10)?));
+            budget = budget.checked_sub(count.into())?;
+            let elements = (1..=usize::from(count)).map(|index| page.get(index * HEADER..));
+            match kind {
+                BRANCH_PAGE => {
+                    for element in elements.rev() {
+                        pending.push(self.page(u64::from_ne_bytes(bytes(element?, 8)?))?);
+                    }
+                }
+                LEAF_PAGE => {
+                    for element in elements {
+                        found.push(leaf(element?)?);
+                    }
+                }
+                _ => return None,
+            }
+        }
+        Some(found)
+    }
+}
+
+/// Returns the key and value of a leaf element, whose header has their offset and sizes.
+fn leaf(element: &[u8]) -> Option<(&[u8], &[u8])> {
+    let field = |at| bytes(element, at).map(|field| u32::from_ne_bytes(field) as usize);
+    let (key, rest) = element.get(field(4)?..)?.split_at_checked(field(8)?)?;
+    Some((key, rest.get(..field(12)?)?))
+}
+
+fn bytes<const N: usize>(from: &[u8], at: usize) -> Option<[u8; N]> {
+    from.get(at..)?.first_chunk().copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: usize = 4096;
+
+    fn leaf_page(items: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
+        let mut page = [&[0; 8][..], &LEAF_PAGE.to_ne_bytes(), &(items.len() as u16).to_ne_bytes(), &[0; 4]].concat();
+        let mut data = Vec::new();
+        for (index, (key, value)) in items.iter().enumerate() {
+            let offset = (items.len() - index) * HEADER + data.len();
+            page.extend([0, offset, key.len(), value.len()].into_iter().flat_map(|n| (n as u32).to_ne_bytes()));
+            data.extend([&key[..], value].concat());
+        }
+        [page, data].concat()
+    }
+
+    /// Builds a file whose `key` bucket has one revision for each key, value and lease. No value means a deletion.
+    fn database(history: &[(&str, Option<&str>, u64)]) -> Vec<u8> {
+        let revision = |(key, value, lease): &(&str, Option<&str>, u64)| {
+            let (key, bytes) = (format!("p/{key}").into(), value.unwrap_or_default().into());
+            let kv = KeyValue { key, value: bytes, lease: *lease, mod_revision: 1 };
+            (vec![0; REVISION_BYTES + usize::from(value.is_none())], kv.encode_to_vec())
+        };
+        let bucket = [vec![0; HEADER], leaf_page(&history.iter().map(revision).collect::<Vec<_>>())].concat();
+        let mut meta: Vec<u8> = [MAGIC, VERSION, PAGE as u32, 0].into_iter().flat_map(u32::to_ne_bytes).collect();
+        meta.extend([2u64, 0, 0, 3, 1].into_iter().flat_map(u64::to_ne_bytes));
+        let fnv1a = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(1_099_511_628_211);
+        meta.extend(meta.iter().fold(14_695_981_039_346_656_037, fnv1a).to_ne_bytes());
+        let mut file = [vec![0; HEADER], meta].concat();
+        file.resize(2 * PAGE, 0);
+        [file, leaf_page(&[(b"key".to_vec(), bucket)])].concat()
+    }
+
+    #[test]
+    fn returns_latest_values_without_deleted_or_leased_keys() {
+        let history =
+            [("a", Some("1"), 0), ("b", Some("2"), 0), ("a", Some("3"), 0), ("b", None, 0), ("c", Some(""), 7)];
+        let entries = read_etcd_database(&database(&history), "p").unwrap();
+        assert_eq!(entries, [Entry { key: "a".into(), value: b"3".into(), revision: 1 }]);
+    }
+
+    #[test]
+    fn damaged_file_never_panics() {
+        let file = database(&[("a", Some("1"), 0)]);
+        for at in (0..100).chain(2 * PAGE..file.len()) {
+            assert!(read_etcd_database(&file[..at], "p").is_err());
+            let mut damaged = file.clone();
+            damaged[at] ^= 0xff;
+            let _ = read_etcd_database(&damaged, "p");
+        }
+    }
+}
