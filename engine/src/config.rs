@@ -16,6 +16,8 @@ pub struct EngineConfig {
     pub store_name: String,
     /// Addresses of the shared store's servers. Containers are blocked from reaching them through the egress bridge.
     pub store_servers: Vec<SocketAddr>,
+    /// Ports that containers cannot reach on any host through the egress bridge, besides those of gossip and VXLAN.
+    pub closed_ports: Vec<u16>,
     /// The pool from which the egress bridge's subnet is allocated. If `None`, the default pools are used.
     pub egress_pool: Option<IpNet>,
     /// Subnets in which networks created by other hosts may enable `host_access`, even though this host has no address
@@ -54,6 +56,7 @@ impl EngineConfig {
             run_dir,
             store_name: "redb".into(),
             store_servers: Vec::new(),
+            closed_ports: Vec::new(),
             egress_pool: None,
             host_access: Vec::new(),
             shared: None,

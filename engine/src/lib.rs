@@ -46,6 +46,7 @@ pub use host::test_link::TestLink;
 pub use managers::dns::subscriber::DnsSubscriber;
 pub use managers::overlay::Counters;
 pub use managers::wireguard::handle::Encryption;
+pub use ops::cluster::transfer;
 pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 pub use ops::docker::network::RuntimeNetwork;
 pub use ops::docker::pool::{Pool, PoolRequest};

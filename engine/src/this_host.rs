@@ -31,6 +31,7 @@ pub(crate) struct ThisHost {
     /// Human-readable name of the store.
     pub(crate) store_name: String,
     pub(crate) store_servers: Vec<SocketAddr>,
+    pub(crate) closed_ports: Vec<u16>,
     pub(crate) egress_pool: Option<IpNet>,
     pub(crate) host_access: Vec<IpNet>,
     pub(crate) wireguard: WireguardConfig,
@@ -51,6 +52,7 @@ impl ThisHost {
             address: Mutex::new(HostAddress { vtep, gossip }),
             store_name: config.store_name.clone(),
             store_servers: config.store_servers.clone(),
+            closed_ports: config.closed_ports.clone(),
             egress_pool: config.egress_pool,
             host_access: config.host_access.clone(),
             wireguard: config.wireguard.clone(),

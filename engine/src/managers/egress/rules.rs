@@ -35,7 +35,7 @@ pub(super) fn desired_egress(cx: &Context, prefixes: Vec<IpNet>, known: &BTreeSe
     };
     let rules = EgressRules {
         prefixes,
-        closed_ports: closed_ports(cx, &registry),
+        closed_ports: closed_ports(cx, &registry).into_iter().chain(cx.this_host.closed_ports.clone()).collect(),
         closed_servers: cx.this_host.store_servers.iter().flat_map(ports).collect(),
         published: publications(&registry),
         sources: sources(&registry),

@@ -6,3 +6,4 @@ pub(crate) mod migration;
 pub(crate) mod registration;
 mod resync;
 pub(crate) mod sync;
+pub mod transfer;

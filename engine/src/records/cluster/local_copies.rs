@@ -26,7 +26,7 @@ pub(super) fn is_local_host_access_key(key: &str, local_host: &HostId) -> bool {
 }
 
 /// Returns `endpoint` without its namespace, for the shared store. Older versions require a placeholder attachment.
-pub(super) fn stored_endpoint(endpoint: &Endpoint) -> Cow<'static, Endpoint> {
+pub(crate) fn stored_endpoint(endpoint: &Endpoint) -> Cow<'static, Endpoint> {
     Cow::Owned(Endpoint { attachment: Attachment::remote(), ..endpoint.clone() })
 }
 

@@ -1,0 +1,192 @@
+//! Moves a host's records between its embedded store and a cluster's store, while no engine is running.
+//!
+//! Both directions are idempotent and change nothing in the kernel. The next engine to start adopts the records.
+
+use crate::ops::docker::network;
+use crate::records::cluster::local_copies::{COMPLETE, stored_endpoint};
+use crate::records::cluster::outbox;
+use crate::registry::runtime_networks::Binding;
+use crate::schema::access::commit_to;
+use crate::schema::export::{describe_unique_key, is_shared_record, to_cluster_layout};
+use crate::schema::{SNAPSHOT, host_addresses, sticky};
+use crate::this_host::load_or_create_host_id;
+use crate::{Error, schema};
+use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
+use std::collections::{BTreeMap, BTreeSet};
+use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
+
+/// The key prefix of the records that [`check`] needs.
+pub const NETWORKS: &str = schema::NETWORKS;
+
+/// Maximum number of conflicts listed in an error message.
+const MAX_LISTED: usize = 10;
+
+/// Returns the ID of the host that owns the embedded store `local`.
+///
+/// # Errors
+/// Fails if the store cannot be read.
+pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
+    load_or_create_host_id(local)
+}
+
+/// Deletes a host's registration without waiting for its lease to expire, so that the host can be removed.
+///
+/// # Errors
+/// Fails if the store is unreachable.
+pub fn expire_host(shared: &dyn Store, host: &HostId) -> Result<(), Error> {
+    commit_to(shared, "unregister host", host.short(), Txn::new().delete(schema::host_key(host)))
+}
+
+/// Checks that the records of a standalone host can be added to a cluster that has the records `shared`.
+///
+/// # Errors
+/// Fails with a list of the conflicting names, VNIs, subnets and IP addresses.
+pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
+    check_records(&outgoing(local)?, shared)
+}
+
+/// Adds the records of a standalone host to a cluster's store.
+///
+/// # Errors
+/// Fails like [`check`] before it writes anything, or if a store fails.
+pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
+    let (ours, theirs) = (outgoing(local)?, list(shared)?);
+    check_records(&ours, &theirs)?;
+    let mut present: BTreeSet<String> = theirs.iter().map(|entry| entry.key.clone()).collect();
+    let mut space = theirs.iter().find(|entry| entry.key == schema::ADDRESS_SPACE).map(|entry| entry.revision);
+    // Other hosts are running, so each object is written in the same transaction as its name and claims.
+    let mut create = |key: &str, txn: Txn| -> Result<Option<u64>, Error> {
+        if present.contains(key) {
+            return Ok(None);
+        }
+        present.extend(txn.changes.iter().map(|change| change.key().to_owned()));
+        Ok(Some(shared.commit(txn).map_err(Error::store("write", key))?.revision))
+    };
+    let networks = networks(&ours);
+    for (network, entry) in networks.values() {
+        space = create(&entry.key, schema::put_network_record(network, entry.value.clone(), Some(space)))?.or(space);
+    }
+    for (endpoint, entry) in endpoints(&ours) {
+        let Some((network, _)) = networks.get(&endpoint.network) else { continue };
+        create(&entry.key, schema::put_endpoint(network, &stored_endpoint(&endpoint), None))?;
+    }
+    for prefix in [schema::HOST_ACCESS, schema::CLAIMS, sticky::PREVIOUS_ASSIGNMENTS] {
+        for Entry { key, value, .. } in ours.iter().filter(|entry| entry.key.starts_with(prefix)) {
+            create(key, Txn::new().absent(key.clone()).put(key.clone(), value.clone()))?;
+        }
+    }
+    // A tombstone from an earlier membership would make this host detach the endpoints that it just brought.
+    commit_to(shared, "clear", "the removal of this host", Txn::new().delete(schema::removed_key(&host_id(local)?)))
+}
+
+/// Rebuilds the records of a standalone host from its cached snapshot, so the cluster need not be reachable.
+///
+/// The host keeps its own endpoints and the networks that it uses or created, or all networks if `keep_all` is set.
+///
+/// # Errors
+/// Fails if the embedded store fails.
+pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
+    if local.get(COMPLETE).map_err(Error::store("read", COMPLETE))?.is_none() {
+        // No engine has run in the cluster, so the standalone records are still current.
+        return Ok(());
+    }
+    let (host, all) = (host_id(local)?, list(local)?);
+    let uncached = |entry: &Entry| Some(Entry { key: entry.key.strip_prefix(SNAPSHOT)?.to_owned(), ..entry.clone() });
+    let cached: Vec<Entry> = all.iter().filter_map(uncached).collect();
+    let own: Vec<_> = endpoints(&cached).filter(|(endpoint, _)| endpoint.host == host).collect();
+    let bindings = all.iter().filter(|entry| entry.key.starts_with(network::PREFIX));
+    let bound: BTreeSet<NetworkId> =
+        bindings.filter_map(|entry| Some(schema::read::<Binding>(&entry.key, &entry.value).ok()?.network)).collect();
+    let mut desired = BTreeMap::new();
+    for (id, (network, entry)) in networks(&cached) {
+        let own: Vec<_> = own.iter().filter(|(endpoint, _)| endpoint.network == id).collect();
+        let is_creator = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(&host));
+        if own.is_empty() && !is_creator && !keep_all && !bound.contains(&id) {
+            continue;
+        }
+        desired.extend(puts(schema::put_network_record(&network, entry.value.clone(), None)));
+        for (endpoint, entry) in own {
+            desired.extend(puts(schema::put_endpoint(&network, endpoint, None)));
+            desired.insert(entry.key.clone(), entry.value.clone());
+        }
+        let (host_access, previous) = (host_addresses::key(&id, &host), sticky::prefix(&id));
+        let related = cached.iter().filter(|entry| entry.key == host_access || entry.key.starts_with(&previous));
+        desired.extend(related.map(|entry| (entry.key.clone(), entry.value.clone())));
+    }
+    let is_obsolete =
+        |key: &str| (is_shared_record(key) || key.starts_with(outbox::PREFIX)) && !desired.contains_key(key);
+    let mut changes: Vec<Change> =
+        all.into_iter().map(|e| e.key).filter(|key| is_obsolete(key)).map(Change::Delete).collect();
+    changes.extend(desired.into_iter().map(|(key, value)| Change::Put { key, value, lease: None }));
+    changes.chunks(MAX_OPERATIONS / 2).try_for_each(|part| {
+        commit_to(local, "save", "the standalone records", Txn { conditions: Vec::new(), changes: part.to_vec() })
+    })
+}
+
+fn list(store: &dyn Store) -> Result<Vec<Entry>, Error> {
+    Ok(store.list("").map_err(Error::store("list", "the records"))?.0)
+}
+
+/// Returns a standalone host's records as a cluster stores them.
+fn outgoing(local: &dyn Store) -> Result<Vec<Entry>, Error> {
+    let mut entries = list(local)?;
+    entries.retain(|entry| is_shared_record(&entry.key));
+    to_cluster_layout(&mut entries, &host_id(local)?);
+    Ok(entries)
+}
+
+fn networks(entries: &[Entry]) -> BTreeMap<NetworkId, (Network, &Entry)> {
+    let records = entries.iter().filter(|entry| entry.key.starts_with(schema::NETWORKS));
+    let valid = records.filter_map(|entry| Some((schema::validate::network(&entry.key, &entry.value).ok()?, entry)));
+    valid.map(|(network, entry)| (network.id.clone(), (network, entry))).collect()
+}
+
+fn endpoints(entries: &[Entry]) -> impl Iterator<Item = (Endpoint, &Entry)> {
+    let records = entries.iter().filter(|entry| entry.key.starts_with(schema::ENDPOINTS));
+    records.filter_map(|entry| Some((schema::read(&entry.key, &entry.value).ok()?, entry)))
+}
+
+fn puts(txn: Txn) -> impl Iterator<Item = (String, Vec<u8>)> {
+    txn.changes.into_iter().filter_map(|change| match change {
+        Change::Put { key, value, .. } => Some((key, value)),
+        Change::Delete(_) => None,
+    })
+}
+
+fn check_records(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
+    let (local, shared) = (networks(ours), networks(theirs));
+    let new = local.values().filter(|(network, _)| !shared.contains_key(&network.id));
+    // Networks that already coexist on this host may share a subnet.
+    let others = || shared.values().filter(|(network, _)| !local.contains_key(&network.id));
+    let mut conflicts: Vec<String> =
+        new.flat_map(|(network, _)| others().filter_map(move |(other, _)| conflict(network, other))).collect();
+    if conflicts.is_empty() {
+        let values: BTreeMap<&str, &[u8]> = theirs.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
+        let taken = ours.iter().filter(|entry| values.get(&entry.key[..]).is_some_and(|value| **value != entry.value));
+        let described = taken.filter_map(|entry| describe_unique_key(&entry.key));
+        conflicts.extend(described.map(|object| format!("{object} is in use in the cluster")));
+    }
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+    conflicts.truncate(MAX_LISTED);
+    let list = conflicts.join(", ");
+    let hint = "remove them on this host or in the cluster, then try again";
+    Err(Error::Conflict(
+        ErrorCode::StoreConflict,
+        format!("this host's networks conflict with the cluster's: {list}; hint: {hint}"),
+    ))
+}
+
+fn conflict(network: &Network, other: &Network) -> Option<String> {
+    let (name, other_name) = (&network.name, &other.name);
+    if name == other_name {
+        return Some(format!("both have a network named {name}"));
+    }
+    let mut pairs = network.subnets.iter().flat_map(|a| other.subnets.iter().map(move |b| (a.prefix, b.prefix)));
+    if let Some((ours, theirs)) = pairs.find(|(a, b)| a.contains(b) || b.contains(a)) {
+        return Some(format!("subnet {ours} of {name} overlaps {theirs} of {other_name}"));
+    }
+    let vni = network.vni.filter(|_| network.vni == other.vni)?;
+    Some(format!("{name} and {other_name} both use VNI {vni}"))
+}
