@@ -18,6 +18,8 @@ enum Layer {
     /// Access to the kernel, the network and the stores.
     Platform,
     Engine,
+    /// Membership, certificates and the managed etcd.
+    Cluster,
     /// The API types and client.
     Api,
     /// The Docker and CNI protocol handlers that run inside the daemon.
@@ -37,7 +39,7 @@ enum Layer {
     Xtask,
 }
 
-use Layer::{Api, Bench, Binary, Core, Engine, Frontend, Platform, Plugin, Protocol, Shim, Testkit, Xtask};
+use Layer::{Api, Bench, Binary, Cluster, Core, Engine, Frontend, Platform, Plugin, Protocol, Shim, Testkit, Xtask};
 
 impl Layer {
     /// Returns the layer for a directory relative to the workspace root, or `None` if it has none.
@@ -46,6 +48,7 @@ impl Layer {
             ("core", _) => Core,
             ("platform", _) => Platform,
             ("engine", _) => Engine,
+            ("cluster", _) => Cluster,
             ("frontends", "api") => Api,
             ("frontends", "docker" | "cni") => Protocol,
             ("frontends", "netavark") => Plugin,
@@ -64,9 +67,10 @@ impl Layer {
             Core | Api => &[Core],
             Platform => &[Core],
             Engine => &[Core, Platform],
+            Cluster => &[Core, Platform, Engine],
             Testkit => &[Core, Platform],
             Protocol => &[Core, Engine],
-            Frontend => &[Core, Platform, Engine, Api, Protocol],
+            Frontend => &[Core, Platform, Engine, Cluster, Api, Protocol],
             // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
             Binary => &[Core, Platform, Engine, Api, Frontend],

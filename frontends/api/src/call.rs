@@ -1,6 +1,9 @@
 //! Typed constructors for the API's requests.
 
 use crate::path;
+use model::cluster::{
+    ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest,
+};
 use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
 use model::update::{NetworkUpdate, NetworkUpdated};
@@ -196,6 +199,46 @@ pub fn check_peers() -> Call<Vec<PeerCheck>> {
 /// Exports the shared records for `trunkline store import`. Send this request with [`crate::Client::lines`].
 pub fn export() -> Call<Box<serde_json::value::RawValue>> {
     call(Method::GET, path::EXPORT)
+}
+
+/// Gets the cluster's hosts, their roles and the failures that it survives.
+pub fn cluster() -> Call<ClusterView> {
+    call(Method::GET, path::CLUSTER)
+}
+
+/// Starts creating a cluster. [`cluster`] reports the result.
+pub fn init_cluster(request: &InitRequest) -> Call<Outcome> {
+    post(path::CLUSTER_INIT, request)
+}
+
+/// Starts joining a cluster. [`cluster`] reports the result.
+pub fn join_cluster(request: &JoinRequest) -> Call<Outcome> {
+    post(path::CLUSTER_JOIN, request)
+}
+
+/// Starts leaving the cluster. [`cluster`] reports the result.
+pub fn leave_cluster(request: &LeaveRequest) -> Call<Outcome> {
+    post(path::CLUSTER_LEAVE, request)
+}
+
+/// Starts rebuilding the cluster's store on this host. [`cluster`] reports the result.
+pub fn recover_cluster(request: &RecoverRequest) -> Call<Outcome> {
+    post(path::CLUSTER_RECOVER, request)
+}
+
+/// Creates a single-use join token.
+pub fn create_token(request: &TokenRequest) -> Call<JoinToken> {
+    post(path::CLUSTER_TOKENS, request)
+}
+
+/// Gets a backup of the cluster's store and keys.
+pub fn backup_cluster() -> Call<Box<serde_json::value::RawValue>> {
+    call(Method::GET, path::CLUSTER_BACKUP)
+}
+
+/// Revokes a host's access to the cluster and releases its resources.
+pub fn remove_cluster_host(reference: &str, force: bool) -> Call<Outcome> {
+    call(Method::DELETE, format!("{}?force={force}", path::fill(path::CLUSTER_HOST, reference)))
 }
 
 /// Removes orphaned resources and lists them. With `dry_run`, only lists them.

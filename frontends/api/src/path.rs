@@ -38,6 +38,22 @@ pub const HOST: &str = "/v1/hosts/{reference}";
 pub const ENCRYPTION: &str = "/v1/encryption";
 /// POST replaces this host's WireGuard key, with `?force=true` even if a peer's daemon is unreachable.
 pub const ROTATE_KEY: &str = "/v1/encryption/rotate";
+/// GET returns a [`model::cluster::ClusterView`]. This route and those below it require root.
+pub const CLUSTER: &str = "/v1/cluster";
+/// POST takes a [`model::cluster::InitRequest`] and starts creating a cluster.
+pub const CLUSTER_INIT: &str = "/v1/cluster/init";
+/// POST takes a [`model::cluster::JoinRequest`] and starts joining a cluster.
+pub const CLUSTER_JOIN: &str = "/v1/cluster/join";
+/// POST takes a [`model::cluster::LeaveRequest`] and starts returning to standalone mode.
+pub const CLUSTER_LEAVE: &str = "/v1/cluster/leave";
+/// POST takes a [`model::cluster::RecoverRequest`] and starts rebuilding the store on this host.
+pub const CLUSTER_RECOVER: &str = "/v1/cluster/recover";
+/// POST takes a [`model::cluster::TokenRequest`] and returns a [`model::cluster::JoinToken`].
+pub const CLUSTER_TOKENS: &str = "/v1/cluster/tokens";
+/// GET returns a backup of the store and the cluster's keys.
+pub const CLUSTER_BACKUP: &str = "/v1/cluster/backup";
+/// DELETE revokes a host's access and releases its resources. Use `?force=true` if its containers may be running.
+pub const CLUSTER_HOST: &str = "/v1/cluster/hosts/{reference}";
 /// GET lists the endpoints of all networks.
 pub const ENDPOINTS: &str = "/v1/endpoints";
 /// GET lists the DNS names and addresses of all endpoints as [`model::view::NameView`]s.

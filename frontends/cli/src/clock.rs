@@ -40,6 +40,16 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Error> {
     })
 }
 
+/// Parses a duration such as `90s`, `1h30m` or `2d` into whole seconds.
+pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
+    millis(text).map(|millis| millis / 1000).ok_or("expected a duration such as 30m, 24h or 90d")
+}
+
+fn millis(text: &str) -> Option<u64> {
+    let span = text.parse::<jiff::Span>().ok().filter(|span| !span.is_negative())?;
+    Some(span.total((jiff::Unit::Millisecond, jiff::SpanRelativeTo::days_are_24_hours())).ok()? as u64)
+}
+
 fn unix(text: &str) -> Option<Timestamp> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |t: &str| t.bytes().all(|b| b.is_ascii_digit());
@@ -52,10 +62,8 @@ fn unix(text: &str) -> Option<Timestamp> {
 
 /// Parses a duration and subtracts it from `now`.
 fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
-    let age = text.parse::<jiff::Span>().ok().filter(|age| !age.is_negative())?;
-    let millis = age.total((jiff::Unit::Millisecond, jiff::SpanRelativeTo::days_are_24_hours())).ok()?;
     // Clamp to the Unix epoch.
-    Some(Timestamp(now.0.saturating_sub(millis as u64)))
+    Some(Timestamp(now.0.saturating_sub(millis(text)?)))
 }
 
 fn rfc3339(text: &str) -> Option<Timestamp> {

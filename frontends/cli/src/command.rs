@@ -3,8 +3,8 @@
 use crate::error::Error;
 use crate::session::Session;
 use crate::{
-    check, daemon, dns, document, endpoint, events, exec, gc, host, install, logs, network, parent, peers, ps, rm, run,
-    status, stop, store, version,
+    check, cluster, daemon, dns, document, endpoint, events, exec, gc, host, install, logs, network, parent, peers, ps,
+    rm, run, status, stop, store, version,
 };
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
@@ -77,6 +77,12 @@ enum Command {
     /// Each endpoint in the store is compared with the kernel's neighbor table and forwarding database (FDB). The DRIFT
     /// column shows any difference.
     Peers(peers::Args),
+    /// Create and manage a cluster of hosts
+    ///
+    /// Hosts in a cluster share their networks, IP address allocations and DNS names. Trunkline runs the store for you,
+    /// as etcd with mutual TLS on up to three of the hosts. These commands require root.
+    #[command(subcommand, arg_required_else_help = true)]
+    Cluster(cluster::Command),
     /// Manage the hosts in a cluster
     #[command(subcommand, arg_required_else_help = true)]
     Host(host::Command),
@@ -144,6 +150,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Parent(command) => parent::dispatch(&command, &session),
         Command::Endpoint(command) => endpoint::dispatch(&command, &session),
         Command::Peers(args) => peers::run(&args, &session),
+        Command::Cluster(command) => cluster::dispatch(&command, &session),
         Command::Host(command) => host::dispatch(&command, &session),
         Command::Store(command) => store::dispatch(&command, &session),
         Command::Events(args) => events::run(&args, &session),

@@ -86,6 +86,12 @@ pub(crate) enum Error {
         /// The directories that were searched.
         directories: String,
     },
+    /// The daemon accepted a cluster command, but could not complete it.
+    #[error("{}", .0.message)]
+    Switch(model::cluster::SwitchError),
+    /// The user did not confirm `cluster recover`.
+    #[error("recovery was not confirmed; hint: power off the old voters, then answer yes or pass --yes")]
+    NotConfirmed,
     /// `check` found this number of problems.
     #[error("check found {0} problem{plural}", plural = if *.0 == 1 { "" } else { "s" })]
     Problems(usize),
@@ -99,7 +105,8 @@ impl Error {
             Self::Daemon(error) => error.code(),
             Self::Store(error) => engine::store_error_code(error),
             Self::NeedsRoot { .. } => ErrorCode::PermissionDenied,
-            Self::Value { .. } | Self::NoLog { .. } => ErrorCode::InvalidArgument,
+            Self::Switch(error) => error.code,
+            Self::Value { .. } | Self::NoLog { .. } | Self::NotConfirmed => ErrorCode::InvalidArgument,
             Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {
                 ErrorCode::IoError
             }

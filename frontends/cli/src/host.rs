@@ -18,6 +18,8 @@ pub(crate) enum Command {
     #[command(visible_alias = "list")]
     Ls(ListArgs),
     /// Remove failed hosts and release their IP addresses
+    ///
+    /// A removed host can still reconnect. To revoke its access to a managed cluster, use `trunkline cluster remove`.
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
 }
@@ -69,7 +71,7 @@ impl Row for HostView {
     }
 }
 
-fn state_name(state: HostState) -> &'static str {
+pub(crate) fn state_name(state: HostState) -> &'static str {
     match state {
         HostState::Alive => "alive",
         HostState::Unknown => "unknown",

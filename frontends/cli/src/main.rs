@@ -5,6 +5,7 @@
 
 mod check;
 mod clock;
+mod cluster;
 mod command;
 mod complete;
 mod daemon;

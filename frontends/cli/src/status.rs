@@ -15,7 +15,7 @@ pub(crate) struct Args {
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Style {
+pub(crate) enum Style {
     Table,
     Json,
 }

@@ -7,7 +7,7 @@ use ::daemon::{StoreConfig, StoreFlags};
 use ::store::transfer::{self, ImportMode};
 use api::call;
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io::{self, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -82,20 +82,21 @@ fn export(args: &ExportArgs, session: &Session) -> Result<u8, Error> {
     }
     match args.file.as_deref().filter(|file| *file != Path::new("-")) {
         None => output::text(&String::from_utf8_lossy(&lines))?,
-        Some(path) => {
-            let failed = |source| Error::File { operation: "write", path: path.into(), source };
-            // Restrict access to the file, because it reveals address assignments.
-            let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-            let file = created.map_err(|error| match error.kind() {
-                io::ErrorKind::AlreadyExists => Error::Exists { path: path.into() },
-                _ => failed(error),
-            })?;
-            let mut file = BufWriter::new(file);
-            file.write_all(&lines).and_then(|()| file.flush()).map_err(failed)?;
-            file.get_ref().sync_all().map_err(failed)?;
-        }
+        // Restrict access to the file, because it reveals address assignments.
+        Some(path) => save_private(path, &lines)?,
     }
     Ok(0)
+}
+
+/// Durably writes a new file that only its owner can read.
+pub(crate) fn save_private(path: &Path, contents: &[u8]) -> Result<(), Error> {
+    let failed = |source| Error::File { operation: "write", path: path.into(), source };
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let mut file = created.map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => Error::Exists { path: path.into() },
+        _ => failed(error),
+    })?;
+    file.write_all(contents).and_then(|()| file.sync_all()).map_err(failed)
 }
 
 fn import(args: &ImportArgs) -> Result<u8, Error> {

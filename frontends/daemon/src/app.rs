@@ -4,7 +4,7 @@ use crate::gossip::Membership;
 use crate::metrics::{Latency, Metrics};
 use crate::public::{self, Redact, StatusCache};
 use crate::response::{ApiError, json};
-use crate::{body, cni, events, export, peer_checks};
+use crate::{body, cluster, cni, events, export, peer_checks};
 use api::{MAX_BODY, path};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
@@ -31,6 +31,8 @@ pub(crate) struct App {
     pub(crate) engine: Arc<Engine>,
     /// The gossip membership, or `None` if the store is not shared.
     pub(crate) membership: Option<Arc<Membership>>,
+    /// The managed cluster, or `None` if the router is used without the daemon.
+    pub(crate) managed: Option<Arc<cluster::Managed>>,
     pub(crate) metrics: Arc<Metrics>,
     /// The status cache, which is set only on the public socket. When it is set, responses are redacted.
     pub(crate) public: Option<Arc<StatusCache>>,
@@ -45,12 +47,12 @@ pub(crate) type Payload = Result<Bytes, BytesRejection>;
 /// Returns the API router for `engine`. Its handlers block, so serve it with [`crate::Server`]. Event streams end when
 /// `stopping` becomes true.
 pub fn router(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Router {
-    routes(App { engine, membership: None, metrics: Arc::default(), public: None, stopping })
+    routes(App { engine, membership: None, managed: None, metrics: Arc::default(), public: None, stopping })
 }
 
 /// Returns every path of the API with its handlers. A test compares this list with the OpenAPI document.
 pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
-    vec![
+    let mut handlers = vec![
         (path::OPENAPI, get(openapi)),
         (path::VERSION, get(version)),
         (path::STATUS, get(status)),
@@ -78,7 +80,9 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::EXPORT, get(records)),
         (path::METRICS, get(metrics)),
         (path::CNI, post(cni::call)),
-    ]
+    ];
+    handlers.extend(cluster::handlers());
+    handlers
 }
 
 pub(crate) fn routes(app: App) -> Router {

@@ -171,7 +171,13 @@ impl Config {
             ("join", join.as_ref().map(|s| &s.place)),
             ("keyring", keyring.as_ref().map(|s| &s.place)),
         ];
-        if let ((name, Some(place)), true) = (first_defined(&gossip), store.path().is_some()) {
+        let is_managed = ::cluster::is_configured(&state_dir);
+        if let Some(given) = layers.get(|l| &l.store).filter(|_| is_managed && store.path().is_none()) {
+            let reason =
+                "this host is in a managed cluster; hint: remove the setting and run `trunkline cluster leave`";
+            return Err(setting("store", &given.place, reason.into()));
+        }
+        if let ((name, Some(place)), true) = (first_defined(&gossip), store.path().is_some() && !is_managed) {
             let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
             return Err(setting(name, place, reason.into()));
         }

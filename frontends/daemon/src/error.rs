@@ -76,6 +76,9 @@ pub enum Error {
     /// Gossip could not be started, for example because its address is in use.
     #[error(transparent)]
     Gossip(#[from] serf_net::Error),
+    /// The files of the managed cluster are unusable.
+    #[error(transparent)]
+    Cluster(#[from] ::cluster::Error),
     /// The engine failed to load or recover its state.
     #[error(transparent)]
     Engine(Box<engine::Error>),
@@ -89,6 +92,7 @@ impl Error {
             Self::Io { .. } => ErrorCode::IoError,
             Self::Kernel(_) => ErrorCode::KernelError,
             Self::Store(error) => engine::store_error_code(error),
+            Self::Cluster(error) => error.code,
             Self::Engine(error) => error.code(),
             _ => ErrorCode::DaemonFailed,
         }

@@ -35,6 +35,14 @@ const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Name of the Serf tag that contains the daemon's version.
 const VERSION_TAG: &str = "trunkline";
 
+/// The file in the state directory that lists the members to contact after a restart.
+const SNAPSHOT_FILE: &str = "gossip.snapshot";
+
+/// Forgets the members of a cluster that this host has left, so that it cannot connect them to its next cluster.
+pub(crate) fn forget_members(config: &Config) {
+    let _ = std::fs::remove_file(config.state_dir.join(SNAPSHOT_FILE));
+}
+
 /// Verifies that the gossip address can be bound, so that startup can fail early. Returns the advertised address.
 pub(crate) fn check_bind_address(config: &Config, vtep: IpAddr) -> Result<SocketAddr, Error> {
     let (address, advertised) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
@@ -54,7 +62,7 @@ fn transport(config: &Config, vtep: IpAddr, key: Option<GossipKey>) -> Result<(T
         tags: tags.map(|(key, value)| (key.to_owned(), value)).into_iter().collect(),
         secret: key.map(serf_net::Secret::new),
         keyring_file: config.keyring.clone(),
-        snapshot: Some(config.state_dir.join("gossip.snapshot")),
+        snapshot: Some(config.state_dir.join(SNAPSHOT_FILE)),
         ..serf_net::Config::new(&config.host_name)
     };
     Ok(Transport::start(settings)?)

@@ -4,12 +4,14 @@
 //! - `serve` accepts connections and enforces their limits.
 //! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
 //! - `docker` and `cni` handle requests from container runtimes.
+//! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
 
 #![forbid(unsafe_code)]
 
 mod app;
 mod body;
+mod cluster;
 mod cni;
 pub mod config;
 mod dns_feed;

@@ -277,7 +277,7 @@ mod tests {
         kernel.add_namespace("/proc/thread-self/ns/net".as_ref());
         let engine = Engine::open(settings, Arc::new(kernel), Arc::new(store)).unwrap();
         let (_stop, stopping) = tokio::sync::watch::channel(false);
-        let app = App { engine, membership: None, metrics: Arc::default(), public: None, stopping };
+        let app = App { engine, membership: None, managed: None, metrics: Arc::default(), public: None, stopping };
         let lock = RequestLock::default();
         let routes = TowerToHyperService::new(routes_with_lock(app, Arc::clone(&lock)));
         let mut context = Context::from_waker(Waker::noop());

@@ -1,6 +1,7 @@
 //! Daemon startup and shutdown.
 
 use crate::app::{self, App};
+use crate::cluster::Managed;
 use crate::config::Config;
 use crate::gossip;
 use crate::listen::{self, Socket, SocketFile};
@@ -19,8 +20,9 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 use store::{Redb, Store};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// Runs the daemon until SIGTERM or SIGINT, then finishes the requests in progress and removes the sockets that it
 /// created. Networks, endpoints and sandboxes are left intact.
@@ -38,8 +40,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
     if inherited.api.is_none() {
         listen::ensure_not_in_use(&config.socket)?;
     }
-    let gossip =
-        vtep.filter(|_| config.is_shared()).map(|vtep| gossip::check_bind_address(config, vtep)).transpose()?;
+    gossip_address(config, vtep)?;
     ensure_directory(&config.state_dir, 0o700)?;
     // Other users can reach the sockets but cannot list the directory.
     ensure_directory(&config.run_dir, 0o711)?;
@@ -61,10 +62,87 @@ pub fn run(config: &Config) -> Result<(), Error> {
     let (public, file) = public.map(|Socket { listener, file }| (listener, file)).unzip();
     let files = api.file.into_iter().chain(file.flatten()).chain(dns_feed.file).chain(plugins);
     let listeners = Listeners { api: api.listener, public, docker, metrics };
-    let resources = Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, vtep, gossip };
-    let outcome = serve(config, resources, listeners, dns_feed.listener);
+    let resources = Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, vtep, gossip: None };
+    let outcome = serve_all_modes(config, resources, &listeners, &dns_feed.listener);
     files.for_each(SocketFile::remove);
     outcome
+}
+
+/// Returns the gossip address to advertise if the store is shared. Fails if it cannot be bound.
+fn gossip_address(config: &Config, vtep: Option<IpAddr>) -> Result<Option<SocketAddr>, Error> {
+    vtep.filter(|_| config.is_shared()).map(|vtep| gossip::check_bind_address(config, vtep)).transpose()
+}
+
+/// Runs one engine after another until a signal arrives, because joining or leaving a cluster needs a new engine.
+///
+/// The sockets stay open in between, so clients wait instead of failing.
+fn serve_all_modes(
+    config: &Config,
+    resources: Resources,
+    listeners: &Listeners,
+    dns_feed: &UnixListener,
+) -> Result<(), Error> {
+    let server = |operation| move |source| Error::Server { operation, source };
+    let mut process = Process::new(config, &resources)?;
+    loop {
+        let (config, shared) = match process.managed.cluster.resume()? {
+            Some(managed) => (process.managed.configure(&managed), Some(managed.store)),
+            None => (config.clone(), resources.shared.clone()),
+        };
+        if !config.is_shared() {
+            gossip::forget_members(&config);
+        }
+        let vtep = vtep::vtep(&config, &*resources.kernel)?;
+        let resources = Resources { shared, vtep, gossip: gossip_address(&config, vtep)?, ..resources.clone() };
+        let sockets = listeners.try_clone().and_then(|listeners| Ok((listeners, dns_feed.try_clone()?)));
+        let (listeners, dns_feed) = sockets.map_err(server("duplicate the sockets"))?;
+        if serve(&config, resources, listeners, dns_feed, &mut process)? == Exit::Signal {
+            tracing::info!("stopped");
+            return Ok(());
+        }
+    }
+}
+
+/// The reason that an engine stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Exit {
+    Signal,
+    /// A cluster command needs a new engine.
+    Switch,
+}
+
+/// The parts of the daemon that outlive an engine.
+struct Process {
+    runtime: Runtime,
+    signals: Signals,
+    managed: Arc<Managed>,
+    switch: Arc<Notify>,
+}
+
+impl Process {
+    fn new(config: &Config, resources: &Resources) -> Result<Self, Error> {
+        let server = |operation| move |source| Error::Server { operation, source };
+        let runtime = Server::runtime().map_err(server("start the async runtime"))?;
+        // Install the handlers before the engine's recovery, so that a signal during recovery is not lost.
+        let signals = {
+            let _guard = runtime.enter();
+            Signals::new().map_err(server("install signal handlers"))?
+        };
+        raise_fd_limit();
+        // This task is canceled when the runtime is dropped.
+        runtime.spawn(sandbox_logs::trim_periodically(config.run_dir.join("log")));
+        let settings = cluster::Settings {
+            state_dir: config.state_dir.clone(),
+            run_dir: config.run_dir.clone(),
+            host_name: config.host_name.clone(),
+            has_external_store: config.is_shared(),
+        };
+        let switch = Arc::new(Notify::new());
+        let requested = Arc::clone(&switch);
+        let cluster = cluster::Cluster::new(settings, resources.local.clone(), move || requested.notify_one());
+        let managed = Arc::new(Managed { cluster, config: config.clone(), kernel: resources.kernel.clone() });
+        Ok(Self { runtime, signals, managed, switch })
+    }
 }
 
 /// Returns the addresses of the host's non-loopback DNS servers, each with a description for error messages.
@@ -79,6 +157,7 @@ fn host_dns_servers() -> Vec<(IpAddr, String)> {
 }
 
 /// The kernel handle, stores and addresses that the engine is started with.
+#[derive(Clone)]
 struct Resources {
     kernel: Arc<Rtnl>,
     local: Arc<Redb>,
@@ -88,21 +167,25 @@ struct Resources {
     gossip: Option<SocketAddr>,
 }
 
-fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: UnixListener) -> Result<(), Error> {
+fn serve(
+    config: &Config,
+    resources: Resources,
+    listeners: Listeners,
+    dns_feed: UnixListener,
+    process: &mut Process,
+) -> Result<Exit, Error> {
     let server = |operation| move |source| Error::Server { operation, source };
-    let runtime = Server::runtime().map_err(server("start the async runtime"))?;
-    // Install the handlers before the engine's recovery, so that a signal during recovery is not lost.
-    let signals = {
-        let _guard = runtime.enter();
-        Signals::new().map_err(server("install signal handlers"))?
-    };
-    raise_fd_limit();
+    let Process { runtime, signals, managed, switch } = process;
     let mut settings = EngineConfig::new(&config.run_dir);
     settings.store_name = config.store.address.to_string();
     settings.host_access.clone_from(&config.host_access);
     settings.egress_pool = config.egress_pool;
     settings.wireguard.clone_from(&config.wireguard);
     settings.store_servers = vtep::resolve_servers(&config.store.servers()).collect();
+    if config.is_shared() && !managed.config.is_shared() {
+        // Any host can become a member of the store.
+        settings.closed_ports = vec![cluster::CLUSTER_PORT, cluster::STORE_PORT, cluster::PEER_PORT];
+    }
     settings.host = HostConfig { name: config.host_name.clone(), vtep: resources.vtep, gossip: resources.gossip };
     settings.services = host_dns_servers();
     settings.serves_docker = !listeners.docker.is_empty();
@@ -125,7 +208,7 @@ fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: 
         host_addresses: config.dns_listen.clone(),
     };
     let dns_feed =
-        dns_feed::start(&runtime, dns_feed, source, stopping.clone()).map_err(server("start the DNS update thread"));
+        dns_feed::start(runtime, dns_feed, source, stopping.clone()).map_err(server("start the DNS update thread"));
     let dns_feed = dns_feed.inspect_err(|_| engine.stop())?;
     let docker_socket = config.docker_socket.clone().filter(|_| !listeners.docker.is_empty());
     let docker = docker_socket.map(|socket| docker::start_names(Arc::clone(&engine), socket));
@@ -133,8 +216,20 @@ fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: 
     let gossip = resources.vtep.filter(|_| config.is_shared()).map(|vtep| gossip::start(config, vtep, &engine, kernel));
     let gossip = gossip.transpose().inspect_err(|_| engine.stop())?;
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
-    let app = App { engine: Arc::clone(&engine), membership, metrics, public: None, stopping };
-    let outcome = runtime.block_on(serve_until_signal(app, docker_names, stop, listeners, signals, config));
+    let members = membership.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let forget = move |host: &str| members.upgrade().into_iter().for_each(|members| members.force_leave(host));
+    managed.cluster.start(&engine, forget).inspect_err(|_| engine.stop())?;
+    let app = App {
+        engine: Arc::clone(&engine),
+        membership,
+        managed: Some(Arc::clone(managed)),
+        metrics,
+        public: None,
+        stopping,
+    };
+    let exit = next_exit(signals, switch);
+    let outcome = runtime.block_on(serve_until(exit, app, docker_names, stop, listeners, config));
+    managed.cluster.stop();
     if let Some(gossip) = gossip {
         gossip.stop();
     }
@@ -146,7 +241,6 @@ fn serve(config: &Config, resources: Resources, listeners: Listeners, dns_feed: 
             tracing::error!("DNS update thread panicked");
         }
     }
-    tracing::info!("stopped");
     outcome
 }
 
@@ -158,14 +252,40 @@ struct Listeners {
     metrics: Option<TcpListener>,
 }
 
-async fn serve_until_signal(
+impl Listeners {
+    fn try_clone(&self) -> std::io::Result<Self> {
+        let docker = self.docker.iter().map(|(plugin, listener)| Ok((*plugin, listener.try_clone()?)));
+        Ok(Self {
+            api: self.api.try_clone()?,
+            public: self.public.as_ref().map(UnixListener::try_clone).transpose()?,
+            docker: docker.collect::<std::io::Result<_>>()?,
+            metrics: self.metrics.as_ref().map(TcpListener::try_clone).transpose()?,
+        })
+    }
+}
+
+async fn next_exit(signals: &mut Signals, switch: &Notify) -> Exit {
+    tokio::select! {
+        name = signals.next() => {
+            tracing::info!(signal = name, "stopping");
+            notify(NotifyState::Stopping);
+            Exit::Signal
+        }
+        () = switch.notified() => {
+            tracing::info!("restarting the engine for a cluster command");
+            Exit::Switch
+        }
+    }
+}
+
+async fn serve_until(
+    exit: impl Future<Output = Exit>,
     app: App,
     docker_names: Option<Arc<docker::names::DockerNames>>,
     stop: watch::Sender<bool>,
     listeners: Listeners,
-    mut signals: Signals,
     config: &Config,
-) -> Result<(), Error> {
+) -> Result<Exit, Error> {
     let server = |operation| move |source| Error::Server { operation, source };
     let router = |plugin| docker::router(app.clone(), docker_names.clone(), plugin);
     let plugins = listeners.docker.into_iter().map(|(plugin, listener)| (listener, router(plugin), Limits::DOCKER));
@@ -186,14 +306,10 @@ async fn serve_until_signal(
         "ready"
     );
     notify(NotifyState::Ready);
-    // This task is canceled when the runtime is dropped.
-    tokio::spawn(sandbox_logs::trim_periodically(config.run_dir.join("log")));
-    let name = signals.next().await;
-    tracing::info!(signal = name, "stopping");
-    notify(NotifyState::Stopping);
+    let exit = exit.await;
     stop.send_replace(true);
     connections.join().await;
-    Ok(())
+    Ok(exit)
 }
 
 pub(crate) struct Signals {

@@ -25,7 +25,7 @@ pub(crate) fn vtep(config: &Config, kernel: &dyn Kernel) -> Result<Option<IpAddr
     }
 }
 
-fn resolve_advertise(advertise: &Setting<Advertise>, kernel: &dyn Kernel) -> Result<IpAddr, Error> {
+pub(crate) fn resolve_advertise(advertise: &Setting<Advertise>, kernel: &dyn Kernel) -> Result<IpAddr, Error> {
     let invalid = |reason: String| setting("advertise", &advertise.place, reason);
     match &advertise.value {
         // Bind a socket to let the kernel verify that the address is local.
@@ -53,10 +53,31 @@ fn resolve_advertise(advertise: &Setting<Advertise>, kernel: &dyn Kernel) -> Res
 }
 
 /// Returns the source address of the route to the first routable server, falling back to the default route.
-fn detect(servers: &[(String, u16)]) -> Option<IpAddr> {
+pub(crate) fn detect(servers: &[(String, u16)]) -> Option<IpAddr> {
     let servers = resolve_servers(servers);
     let probes = DEFAULT_ROUTE_PROBES.into_iter().map(|address| SocketAddr::new(address, 9));
     servers.chain(probes).find_map(source).filter(|address| is_routable(*address))
+}
+
+/// Returns the host's address if there is no doubt about it, for a host without a default route. Prefers IPv4, and
+/// ignores the bridges of container runtimes and Trunkline's own interfaces.
+pub(crate) fn only_address(kernel: &dyn Kernel) -> Result<IpAddr, Error> {
+    const BRIDGES: [&str; 5] = ["docker", "br-", "podman", "cni", "virbr"];
+    let mut links = kernel.host_links()?;
+    links.retain(|link| link.up && !BRIDGES.iter().any(|prefix| link.name.starts_with(prefix)));
+    links.retain(|link| !link.alias.as_ref().is_some_and(|alias| alias.starts_with("trunkline ")));
+    let found =
+        kernel.host_addresses(None)?.into_iter().filter(|found| links.iter().any(|link| link.index == found.link));
+    let (v4, v6): (Vec<IpAddr>, _) =
+        found.map(|found| found.address.addr()).filter(|a| is_routable(*a)).partition(IpAddr::is_ipv4);
+    match (&v4[..], &v6[..]) {
+        ([address], _) | ([], [address]) => Ok(*address),
+        _ => {
+            let reason = "this host has no default route, and several addresses or none; hint: pass --advertise with \
+                          an interface or IP address";
+            Err(setting("advertise", "the defaults", reason.into()))
+        }
+    }
 }
 
 /// Resolves the servers' host names, skipping any that fail to resolve.

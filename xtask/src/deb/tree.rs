@@ -109,8 +109,8 @@ impl Tree {
         let control = format!(
             "Package: trunkline\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: {MAINTAINER}\n\
              Installed-Size: {kibibytes}\nPre-Depends: init-system-helpers (>= 1.54~)\n\
-             Depends: nftables\nSuggests: docker.io, podman, containerd, iptables\nSection: \
-             net\nPriority: optional\n\
+             Depends: nftables\nRecommends: etcd-server (>= 3.4)\n\
+             Suggests: docker.io, podman, containerd, iptables\nSection: net\nPriority: optional\n\
              {DESCRIPTION}"
         );
         self.write("DEBIAN/control", &control, 0o644)?;

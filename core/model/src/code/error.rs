@@ -129,6 +129,27 @@ codes! {
         RotationRejected = "rotation_rejected",
             "The WireGuard key was not replaced, because the host has no tunnel or a peer could not learn the new key.",
             "Start the daemons that the message names, then try again.";
+        HostExists = "host_exists",
+            "The cluster already has a host with this name or ID.",
+            "Set a unique `host_name`, or remove the other host with `trunkline cluster remove`.";
+        HostRemoved = "host_removed",
+            "This host was removed from the cluster, and its certificate is revoked.",
+            "Run `trunkline cluster leave`, then join again with a new token.";
+        InvalidToken = "invalid_token",
+            "The join token is malformed, unknown, used or expired.",
+            "Create a new one with `trunkline cluster token`.";
+        ClusterUnreachable = "cluster_unreachable",
+            "Another host of the cluster did not respond.",
+            "Check that its daemon is running, and that TCP ports 7947 to 7949 are open.";
+        ClusterState = "cluster_state",
+            "The command does not apply to this host's role, or to the current state of the cluster.",
+            "Check `trunkline cluster status`, and follow the hint in the message.";
+        ClockSkew = "clock_skew",
+            "The clocks of two hosts differ too much for certificates to be verified.",
+            "Synchronize both clocks with NTP.";
+        EtcdFailed = "etcd_failed",
+            "etcd is not installed, is too old or failed to start.",
+            "Install etcd 3.4 or later, and check `journalctl -u trunkline-store`.";
         StoreUnreachable = "store_unreachable",
             "The store is unreachable or could not complete the request.",
             "Check `trunkline status` and the store's servers or disk, then try again.";

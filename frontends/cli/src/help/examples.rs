@@ -33,6 +33,66 @@ trunkline dns --domain containers.home.arpa
 trunkline dns --server corp.example=10.0.0.53 --server 192.168.1.1",
     ),
     (
+        "cluster init",
+        r"
+# Create a cluster and print the command that adds a host
+trunkline cluster init
+
+# Use a specific interface for traffic between hosts
+trunkline cluster init --advertise eth1",
+    ),
+    (
+        "cluster join",
+        r"
+# Join a cluster
+trunkline cluster join tl1-TOKEN
+
+# Read the token from standard input, so that `ps` does not show it
+trunkline cluster join",
+    ),
+    (
+        "cluster status",
+        r"
+# Show the hosts and the failures that the cluster survives
+trunkline cluster status",
+    ),
+    (
+        "cluster token",
+        r"
+# Print the command that adds a host
+trunkline cluster token
+
+# Create a short-lived token for a host that must not run the store
+trunkline cluster token --quiet --ttl 10m --client-only",
+    ),
+    (
+        "cluster leave",
+        r"
+# Make this host standalone
+trunkline cluster leave",
+    ),
+    (
+        "cluster remove",
+        r"
+# Remove a host that has failed
+trunkline cluster remove host3",
+    ),
+    (
+        "cluster backup",
+        r"
+# Save the store and the keys
+trunkline cluster backup /var/backups/trunkline-cluster.json",
+    ),
+    (
+        "cluster recover",
+        r"
+# Rebuild the store from this host's copy
+trunkline cluster recover
+
+# Rebuild it on a new machine
+trunkline cluster recover --backup trunkline-cluster.json",
+    ),
+    (
         "network create",
         r"
 # Lease IP addresses from your LAN's DHCP server and enable DNS

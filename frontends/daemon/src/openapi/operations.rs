@@ -2,6 +2,9 @@
 
 use super::Builder;
 use api::path;
+use model::cluster::{
+    ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest,
+};
 use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
 use model::update::{NetworkUpdate, NetworkUpdated};
@@ -25,6 +28,7 @@ pub(super) fn describe(api: &mut Builder) {
     sandboxes(api);
     hosts(api);
     encryption(api);
+    cluster(api);
     maintenance(api);
 }
 
@@ -171,6 +175,43 @@ fn encryption(api: &mut Builder) {
         .query::<bool>("force", "Replace the key even if this cuts off a peer whose daemon is unreachable.")
         .response::<EncryptionView>(200, "The tunnel with its new public key.")
         .error(409, "The host has no tunnel, or the store or a peer's daemon is unreachable.");
+}
+
+fn cluster(api: &mut Builder) {
+    const ACCEPTED: &str = "The daemon is switching modes. Poll `/v1/cluster` until `switching` is false, then check \
+                            `switch_error`.";
+    const CONFLICT: &str = "The host's role or the state of the cluster does not allow this.";
+    api.operation("get", path::CLUSTER, "getCluster", "Get the cluster status")
+        .description("This operation and the others below its path require root.")
+        .response::<ClusterView>(200, "The hosts, their roles and the failures that the cluster survives.");
+    api.operation("post", path::CLUSTER_INIT, "initCluster", "Create a cluster")
+        .body::<InitRequest>()
+        .response::<Outcome>(202, ACCEPTED)
+        .error(409, CONFLICT);
+    api.operation("post", path::CLUSTER_JOIN, "joinCluster", "Join a cluster")
+        .body::<JoinRequest>()
+        .response::<Outcome>(202, ACCEPTED)
+        .error(409, "The host's name, clock or networks conflict with the cluster's.");
+    api.operation("post", path::CLUSTER_LEAVE, "leaveCluster", "Leave the cluster")
+        .body::<LeaveRequest>()
+        .response::<Outcome>(202, ACCEPTED)
+        .error(409, CONFLICT);
+    api.operation("post", path::CLUSTER_RECOVER, "recoverCluster", "Rebuild the store on this host")
+        .body::<RecoverRequest>()
+        .response::<Outcome>(202, ACCEPTED)
+        .error(409, CONFLICT);
+    api.operation("post", path::CLUSTER_TOKENS, "createJoinToken", "Create a join token")
+        .body::<TokenRequest>()
+        .response::<JoinToken>(201, "The token.")
+        .error(409, CONFLICT);
+    api.operation("get", path::CLUSTER_BACKUP, "backUpCluster", "Back up the store and the cluster's keys")
+        .response::<Object>(200, "The file that `trunkline cluster recover --backup` reads.")
+        .error(409, CONFLICT);
+    api.operation("delete", path::CLUSTER_HOST, "removeClusterHost", "Remove a host and revoke its access")
+        .reference("host")
+        .query::<bool>("force", "Remove the host even if its containers may be running.")
+        .response::<Outcome>(200, "The host was removed.")
+        .error(409, CONFLICT);
 }
 
 fn maintenance(api: &mut Builder) {

@@ -1,0 +1,189 @@
+//! Reconciles etcd's membership. One member at a time does this, under a lease.
+//!
+//! Each round observes etcd, publishes the result as the directory, and takes at most one step of the
+//! [plan](crate::plan). Any member can therefore continue where another one stopped.
+
+use crate::agent::scout::Scout;
+use crate::agent::{Reporter, Shared};
+use crate::control::Request;
+use crate::control::client::first_response;
+use crate::error::{Error, Result};
+use crate::plan::{Seat, Step, next_step};
+use crate::records::{self, Member};
+use crate::state::State;
+use crate::system::random;
+use crate::trust::authority::Authority;
+use crate::trust::signed::Signed;
+use model::ErrorCode;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use store::{Endpoint, EtcdMember, LeaseId, Txn};
+
+const TICK: Duration = Duration::from_millis(250);
+/// Interval between rounds while a change is in progress.
+const BUSY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between rounds otherwise. A change to the cluster's records also starts a round.
+const IDLE_INTERVAL: Duration = Duration::from_secs(4);
+const LEASE_TTL: Duration = Duration::from_secs(12);
+/// Time after which a learner that does not respond is given up.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const ENLIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn run(shared: &Shared) {
+    let mut coordinator = Coordinator { shared, lease: None, scout: Scout::default(), silent: BTreeMap::new() };
+    let (mut reporter, mut due) = (Reporter::default(), Instant::now());
+    while shared.pause(TICK) {
+        if shared.node.state().authority.is_none() {
+            coordinator.resign();
+        } else if shared.node.store.health().reachable && (shared.view.take_changed() || Instant::now() >= due) {
+            let step = coordinator.round();
+            due = Instant::now() + if step == Ok(Step::Done) { IDLE_INTERVAL } else { BUSY_INTERVAL };
+            reporter.check("change the store's members", step.map(drop));
+        }
+    }
+    coordinator.resign();
+}
+
+struct Coordinator<'s> {
+    shared: &'s Shared,
+    lease: Option<LeaseId>,
+    scout: Scout,
+    /// The time since which each learner has not responded, by its etcd ID.
+    silent: BTreeMap<u64, Instant>,
+}
+
+impl Coordinator<'_> {
+    /// Acquires or renews the lock, and returns whether this host holds it.
+    fn lead(&mut self) -> Result<bool> {
+        let (store, own) = (&self.shared.node.store, self.shared.node.state().host.serial.to_string());
+        let txn = match (self.shared.view.get(records::COORDINATOR), self.lease) {
+            (Some(lock), _) if lock.value != own.as_bytes() => {
+                self.resign();
+                return Ok(false);
+            }
+            (Some(_), Some(lease)) => {
+                store.keep_alive(lease).inspect_err(|_| self.lease = None)?;
+                return Ok(true);
+            }
+            // This host's previous daemon held the lock.
+            (Some(lock), None) => Txn::new().unchanged(lock.key, lock.revision),
+            (None, _) => Txn::new().absent(records::COORDINATOR),
+        };
+        let lease = store.grant(LEASE_TTL)?;
+        match store.commit(txn.put_leased(records::COORDINATOR, own, lease)) {
+            Ok(_) => self.lease = Some(lease),
+            Err(error) if error.is_conflict() => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
+    fn resign(&mut self) {
+        let store = &self.shared.node.store;
+        self.silent.clear();
+        // Otherwise the lease expires by itself.
+        let _ = self.lease.take().filter(|_| store.health().reachable).map(|lease| store.revoke(lease));
+    }
+
+    fn round(&mut self) -> Result<Step> {
+        if !self.lead()? {
+            return Ok(Step::Done);
+        }
+        let (shared, node) = (self.shared, &self.shared.node);
+        // A member that is missing from a stale directory would be removed.
+        node.absorb(&node.store.get(records::DIRECTORY)?)?;
+        let state = node.state();
+        let Some(authority) = &state.authority else { return Ok(Step::Done) };
+        let (server, listed) = self.list_members(&state)?;
+        let members = &state.directory.members;
+        let observe = |member: &Member| {
+            let found = listed.iter().find(|other| other.id == member.etcd_id)?;
+            Some(Member { voter: !found.is_learner, ..member.clone() })
+        };
+        let observed: Vec<Member> = members.iter().filter_map(observe).collect();
+        if observed != *members {
+            return self.publish(&state, authority, observed).map(|()| Step::Wait);
+        }
+        let seats: Vec<Seat> =
+            listed.iter().enumerate().map(|(n, etcd)| self.seat(&state, members.get(n), etcd)).collect();
+        let mut candidate = None;
+        let step = next_step(&seats, || {
+            candidate = self.scout.find_candidate(shared, &state);
+            candidate.is_some()
+        });
+        match (step, candidate) {
+            (Step::Add, Some((host, address))) => {
+                let etcd_id = node.admin.add_learner(&server, &records::peer_url(address))?;
+                let (incarnation, serial) = (u32::from_ne_bytes(random()?), host.serial);
+                let new = Member { serial, id: host.id, name: host.name, address, voter: false, etcd_id, incarnation };
+                self.publish(&state, authority, [observed, vec![new]].concat())?;
+            }
+            (Step::Promote(index), _) => node.admin.promote(&server, listed[index].id)?,
+            (Step::Remove(index), _) => node.admin.remove(&server, listed[index].id)?,
+            (Step::Wait, _) => {
+                members.iter().filter(|m| !m.voter).try_for_each(|m| self.enlist(&state, authority, m))?
+            }
+            _ => self.scout.announce_recovery(shared, &state),
+        }
+        Ok(step)
+    }
+
+    /// Returns a voter that responds and etcd's members, in the order of the directory. Unknown members come last.
+    fn list_members(&self, state: &State) -> Result<(Endpoint, Vec<EtcdMember>)> {
+        let mut members: Vec<&Member> = state.directory.members.iter().collect();
+        let connected = self.shared.node.store.health().endpoint;
+        members.sort_by_key(|member| (member.endpoint().to_string() != connected, !member.voter));
+        let (server, mut listed) = first_response(&members, |member| {
+            let listed = self.shared.node.admin.members(&member.endpoint());
+            Ok((
+                member.endpoint(),
+                listed.map_err(|error| Error::new(ErrorCode::ClusterUnreachable, error.to_string()))?,
+            ))
+        })?;
+        listed.sort_by_key(|etcd| state.directory.members.iter().take_while(|m| m.etcd_id != etcd.id).count());
+        Ok((server, listed))
+    }
+
+    fn seat(&mut self, state: &State, member: Option<&Member>, etcd: &EtcdMember) -> Seat {
+        let is_revoked = |member: &Member| state.roster.get(&member.serial).is_some_and(|host| host.revoked);
+        let member = member.filter(|member| !is_revoked(member) && !self.shared.view.is_departing(member.serial));
+        let member = match (member, etcd.is_learner) {
+            (Some(member), true) => member,
+            (Some(_), false) => return Seat::Voter,
+            (None, true) => return Seat::DepartingLearner,
+            (None, false) => return Seat::DepartingVoter,
+        };
+        let has_started = !etcd.name.is_empty();
+        if has_started && self.shared.node.admin.status(&member.endpoint()).is_ok_and(|status| status.has_leader) {
+            self.silent.remove(&etcd.id);
+            return Seat::Learner;
+        }
+        match self.silent.entry(etcd.id).or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT {
+            false => Seat::PendingLearner,
+            true if has_started => Seat::StalledLearner,
+            true => {
+                self.scout.reject(self.shared, member.serial);
+                Seat::DepartingLearner
+            }
+        }
+    }
+
+    /// Signs a directory with `members`. The follower writes it to the store if this write fails.
+    fn publish(&self, state: &State, authority: &Authority, members: Vec<Member>) -> Result<()> {
+        let role = |member: &Member| format!("{} ({})", member.name, if member.voter { "voter" } else { "learner" });
+        tracing::info!(
+            members = members.iter().map(role).collect::<Vec<_>>().join(", "),
+            "the store's members changed"
+        );
+        let directory = Signed::new(state.directory.with_members(members), authority)?;
+        let written = self.shared.node.store.commit(Txn::new().put(records::DIRECTORY, directory.to_bytes()));
+        self.shared.node.update(|state| state.merge_directory(directory))?;
+        Ok(written.map(drop)?)
+    }
+
+    /// Sends a learner the CA keys, with which it starts its etcd.
+    fn enlist(&self, state: &State, authority: &Authority, member: &Member) -> Result<()> {
+        let request = Request::Enlist { directory: state.directory.raw().clone(), authority: authority.clone() };
+        self.shared.node.remote(&member.id, member.address)?.call(&request, ENLIST_TIMEOUT)
+    }
+}

@@ -1,0 +1,93 @@
+//! The background work of a host in a managed cluster.
+
+mod coordinator;
+mod follower;
+mod requests;
+mod scout;
+pub(crate) mod upkeep;
+mod view;
+
+use crate::error::{Error, Result};
+use crate::node::Node;
+use parking_lot::{Condvar, Mutex};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use view::View;
+
+/// The data that the agent's threads share.
+struct Shared {
+    node: Arc<Node>,
+    /// This host's advertised address.
+    address: IpAddr,
+    view: View,
+    stopping: Mutex<bool>,
+    stopped: Condvar,
+}
+
+impl Shared {
+    /// Sleeps for `time`. Returns false as soon as the agent is stopping.
+    fn pause(&self, time: Duration) -> bool {
+        let mut stopping = self.stopping.lock();
+        self.stopped.wait_while_for(&mut stopping, |stopping| !*stopping, time);
+        !*stopping
+    }
+}
+
+/// The running threads. Dropping this stops them, but not etcd.
+pub(crate) struct Agent {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Agent {
+    pub(crate) fn start(node: Arc<Node>, address: IpAddr) -> Result<Self> {
+        let shared =
+            Shared { node, address, view: View::default(), stopping: Mutex::new(false), stopped: Condvar::new() };
+        let mut agent = Self { shared: Arc::new(shared), threads: Vec::new() };
+        // The port opens first, because the other hosts probe it as soon as the follower has announced this host.
+        let port = requests::Port::open(&agent.shared.node, address);
+        agent.spawn("cluster-upkeep", move |shared| upkeep::run(shared, port))?;
+        agent.spawn("cluster-follow", follower::run)?;
+        agent.spawn("cluster-members", coordinator::run)?;
+        Ok(agent)
+    }
+
+    fn spawn(&mut self, name: &str, work: impl FnOnce(&Shared) + Send + 'static) -> Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let thread = thread::Builder::new().name(name.into()).spawn(move || work(&shared));
+        self.threads.push(thread.map_err(Error::internal("start a thread"))?);
+        Ok(())
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        *self.shared.stopping.lock() = true;
+        self.shared.stopped.notify_all();
+        self.shared.node.close();
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                tracing::error!("cluster thread panicked");
+            }
+        }
+    }
+}
+
+/// Logs the failures of a repeated task, but not the same one twice in a row.
+#[derive(Default)]
+struct Reporter(Option<Error>);
+
+impl Reporter {
+    /// Returns whether the task succeeded.
+    fn check(&mut self, task: &str, outcome: Result<()>) -> bool {
+        let error = outcome.err();
+        let is_new = |error: &&Error| self.0.as_ref() != Some(*error) && error.code != model::ErrorCode::Busy;
+        if let Some(error) = error.as_ref().filter(is_new) {
+            tracing::warn!(%error, "failed to {task}; will retry");
+        }
+        self.0 = error;
+        self.0.is_none()
+    }
+}

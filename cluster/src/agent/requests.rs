@@ -1,0 +1,145 @@
+//! Authorizes and handles the requests of other hosts.
+//!
+//! A request that changes this host carries its own proof, which is a signature or the CA key. It therefore does not
+//! matter which host of the cluster delivers it.
+
+use crate::control::client::connect;
+use crate::control::server::{Handler, Server, listen};
+use crate::control::{News, Request};
+use crate::error::{Error, Result};
+use crate::etcd::Version;
+use crate::node::{Node, Restart};
+use crate::records::{Directory, Enrollment};
+use crate::trust::authority::Authority;
+use crate::trust::signed::{Signed, Unverified};
+use crate::trust::{Serial, tls};
+use crate::{PEER_PORT, STORE_PORT, admission, removal};
+use model::ErrorCode;
+use parking_lot::Mutex;
+use serde_json::{Value, to_value};
+use std::net::{IpAddr, TcpListener};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a host listens on etcd's ports after a probe.
+const PORT_TEST_TIME: Duration = Duration::from_secs(10);
+
+/// The cluster port.
+pub(super) struct Port {
+    requests: Arc<Requests>,
+    server: Option<Server>,
+}
+
+impl Port {
+    /// Tries to open the port. [`Port::maintain`] repeats the attempt and reports a failure.
+    pub(super) fn open(node: &Arc<Node>, address: IpAddr) -> Self {
+        let requests =
+            Requests { node: Arc::clone(node), address, port_test: Mutex::default(), admitting: Mutex::new(()) };
+        let mut port = Self { requests: Arc::new(requests), server: None };
+        let _ = port.maintain();
+        port
+    }
+
+    pub(super) fn maintain(&mut self) -> Result<()> {
+        self.requests.port_test.lock().take_if(|(since, _)| since.elapsed() > PORT_TEST_TIME);
+        if self.server.is_none() {
+            self.server = Some(Server::start(self.requests.address, self.requests.clone())?);
+        }
+        Ok(())
+    }
+}
+
+struct Requests {
+    node: Arc<Node>,
+    address: IpAddr,
+    /// The sockets that stand in for etcd during a probe.
+    port_test: Mutex<Option<(Instant, [TcpListener; 2])>>,
+    /// Queues admissions, which would otherwise conflict in the store.
+    admitting: Mutex<()>,
+}
+
+impl Handler for Requests {
+    fn tls(&self) -> Result<rustls::ServerConfig> {
+        tls::server(&self.node.state().ca, &self.node.server_identity())
+    }
+
+    fn handle(&self, caller: Option<Serial>, request: Request) -> Result<Value> {
+        let (node, state) = (&*self.node, self.node.state());
+        let revocation = caller.and_then(|serial| state.roster.get(&serial)).filter(|host| host.revoked);
+        Ok(match (request, caller, revocation) {
+            (Request::Preview(application), ..) => to_value(admission::preview(node, &application)?),
+            (Request::Join(application), ..) => {
+                let _turn = self.admitting.lock();
+                to_value(admission::admit(node, &application)?)
+            }
+            (_, None, _) => return Err(Error::new(ErrorCode::PermissionDenied, "a host certificate is required")),
+            (Request::Locate, _, Some(host)) => {
+                to_value(News { directory: None, revocation: Some(host.raw().clone()) })
+            }
+            (_, _, Some(_)) => {
+                return Err(Error::new(ErrorCode::HostRemoved, "this host was removed from the cluster"));
+            }
+            (Request::Locate, ..) => {
+                to_value(News { directory: Some(state.directory.raw().clone()), revocation: None })
+            }
+            (Request::Update(news), ..) => to_value(removal::apply(node, news)?),
+            (Request::Renew(request), Some(serial), _) => {
+                let (host, authority) = self.enrollment(serial)?;
+                to_value(authority.host_certificate(&state.directory.subject(&host), &request)?)
+            }
+            (Request::Leave, Some(serial), _) => to_value(removal::expel(node, &self.enrollment(serial)?.0)?),
+            (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
+            (Request::Enlist { directory, authority }, ..) => to_value(self.enlist(directory, authority)?),
+        }?)
+    }
+}
+
+impl Requests {
+    /// Returns the caller's enrollment and the CA keys. The errors make the caller try another member.
+    fn enrollment(&self, serial: Serial) -> Result<(Signed<Enrollment>, Authority)> {
+        let state = self.node.state();
+        let host = state.roster.get(&serial).filter(|host| !host.revoked).cloned();
+        let message = || format!("{} is not a member, or does not know this host yet", state.host.name);
+        host.zip(state.authority.clone()).ok_or_else(|| Error::new(ErrorCode::ClusterUnreachable, message()))
+    }
+
+    /// Checks that this host can run etcd and reach the members.
+    fn probe(&self, directory: Unverified, etcd: Version) -> Result<()> {
+        // A host that has just lost its membership must first stop its old etcd.
+        removal::apply(&self.node, News { directory: Some(directory), revocation: None })?;
+        let state = self.node.state();
+        if self.node.is_detached() || state.seat().is_some() {
+            return Err(Error::state("the host is leaving the cluster, or is already a member"));
+        }
+        let installed = Version::installed()?;
+        if !installed.can_join(etcd) {
+            return Err(Error::new(
+                ErrorCode::EtcdFailed,
+                format!("etcd {installed} cannot join members that run {etcd}"),
+            ));
+        }
+        state.directory.voters().try_for_each(|voter| connect(voter.address, PEER_PORT).map(drop))?;
+        let mut test = self.port_test.lock();
+        *test = None;
+        *test = Some((Instant::now(), [listen(self.address, STORE_PORT)?, listen(self.address, PEER_PORT)?]));
+        Ok(())
+    }
+
+    fn enlist(&self, directory: Unverified, authority: Authority) -> Result<()> {
+        let ca = &self.node.state().ca;
+        if !authority.belongs_to(ca) {
+            return Err(Error::new(ErrorCode::PermissionDenied, "the CA key is not that of this cluster"));
+        }
+        let directory = directory.verify::<Directory>(ca)?;
+        if self.node.state().authority.is_none() {
+            // etcd must know every revocation before it accepts its first client.
+            self.node.load_roster()?;
+        }
+        *self.port_test.lock() = None;
+        self.node.update(|state| {
+            state.merge_directory(directory);
+            state.authority = Some(authority);
+        })?;
+        self.node.sync_etcd(Restart::Staggered)
+    }
+}

@@ -1,0 +1,113 @@
+//! Contacts clients on behalf of the coordinator: to find one that can become a member, and to announce a recovery.
+
+use crate::agent::Shared;
+use crate::control::client::connect;
+use crate::control::{News, Request};
+use crate::error::{Error, Result};
+use crate::etcd::Version;
+use crate::records::{self, Enrollment, Presence};
+use crate::state::State;
+use crate::system::in_parallel;
+use crate::trust::Serial;
+use crate::{PEER_PORT, STORE_PORT};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+use store::Txn;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of hosts that are contacted at once.
+const BATCH: usize = 32;
+const FIRST_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Time before a host whose etcd failed to start gets another chance. Each attempt briefly leaves two voters.
+const STALL_BACKOFF: Duration = Duration::from_secs(600);
+
+/// Remembers which hosts failed to respond.
+#[derive(Default)]
+pub(super) struct Scout {
+    /// The time of each host's next attempt, and the last delay.
+    backoff: BTreeMap<Serial, (Instant, Duration)>,
+}
+
+impl Scout {
+    /// Returns the longest-serving client that can run etcd, with its current address.
+    pub(super) fn find_candidate(&mut self, shared: &Shared, state: &State) -> Option<(Enrollment, IpAddr)> {
+        let eligible = state.hosts().filter(|host| !host.client_only && state.directory.member(host.serial).is_none());
+        let present = eligible.filter(|host| !shared.view.is_departing(host.serial)).filter_map(|host| {
+            let (presence, _) = shared.view.presence(host.serial)?;
+            // A host clears its obstacle when its daemon starts.
+            let is_due = presence.obstacle.is_none() || self.is_due(host.serial);
+            (is_due && presence.generation == state.directory.generation)
+                .then(|| (Enrollment::clone(host), presence.address))
+        });
+        let mut hosts: Vec<_> = present.collect();
+        hosts.sort_by_key(|(host, _)| (self.backoff.get(&host.serial).copied(), host.joined));
+        hosts.truncate(BATCH);
+        let outcomes = in_parallel(&hosts, |(host, address)| probe(shared, state, host, *address));
+        let mut found = None;
+        for ((host, address), outcome) in hosts.into_iter().zip(outcomes) {
+            set_obstacle(shared, host.serial, outcome.as_ref().err().map(Error::cause));
+            match outcome {
+                Ok(()) => found = found.or(Some((host, address))),
+                Err(_) => self.postpone(host.serial),
+            }
+        }
+        found
+    }
+
+    /// Records that a host's etcd did not start, so that other candidates are tried first.
+    pub(super) fn reject(&mut self, shared: &Shared, serial: Serial) {
+        self.backoff.insert(serial, (Instant::now() + STALL_BACKOFF, MAX_BACKOFF));
+        set_obstacle(shared, serial, Some("its etcd failed to join the other members"));
+    }
+
+    /// Sends the directory to the hosts that do not follow the recovered store yet.
+    pub(super) fn announce_recovery(&mut self, shared: &Shared, state: &State) {
+        if state.directory.generation == 0 {
+            return;
+        }
+        let others = state.hosts().filter(|host| host.serial != state.host.serial && self.is_due(host.serial));
+        let behind = others.filter_map(|host| match shared.view.presence(host.serial) {
+            Some((presence, _)) => {
+                (presence.generation < state.directory.generation).then_some((host, presence.address))
+            }
+            None => Some((host, host.address)),
+        });
+        let hosts: Vec<_> = behind.take(BATCH).collect();
+        let update = Request::Update(News { directory: Some(state.directory.raw().clone()), revocation: None });
+        // A host confirms through its presence record.
+        in_parallel(&hosts, |(host, address)| {
+            shared.node.remote(&host.id, *address)?.call::<()>(&update, REQUEST_TIMEOUT)
+        });
+        hosts.iter().for_each(|(host, _)| self.postpone(host.serial));
+    }
+
+    fn is_due(&self, serial: Serial) -> bool {
+        self.backoff.get(&serial).is_none_or(|(next, _)| Instant::now() >= *next)
+    }
+
+    fn postpone(&mut self, serial: Serial) {
+        let delay = self.backoff.get(&serial).map_or(FIRST_BACKOFF, |(_, last)| MAX_BACKOFF.min(*last * 2));
+        self.backoff.insert(serial, (Instant::now() + delay, delay));
+    }
+}
+
+/// Checks that a host can run etcd, and that connections work in both directions. A host behind NAT fails this.
+fn probe(shared: &Shared, state: &State, host: &Enrollment, address: IpAddr) -> Result<()> {
+    let request = Request::Probe { directory: state.directory.raw().clone(), etcd: Version::installed()? };
+    shared.node.remote(&host.id, address)?.call::<()>(&request, REQUEST_TIMEOUT)?;
+    [STORE_PORT, PEER_PORT].into_iter().try_for_each(|port| connect(address, port).map(drop))
+}
+
+/// Publishes why a host is not a member, for `cluster status`. A failure only leaves that note out of date.
+fn set_obstacle(shared: &Shared, serial: Serial, obstacle: Option<&str>) {
+    let Some((presence, revision)) = shared.view.presence(serial).filter(|(p, _)| p.obstacle.as_deref() != obstacle)
+    else {
+        return;
+    };
+    let obstacle = obstacle.map(|text| text.chars().take(200).collect());
+    let (key, value) =
+        (records::key(records::PRESENCE, serial), serde_json::to_vec(&Presence { obstacle, ..presence }));
+    let _ = value.map(|value| shared.node.store.commit(Txn::new().unchanged(key.clone(), revision).put(key, value)));
+}

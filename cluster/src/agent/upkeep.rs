@@ -1,0 +1,105 @@
+//! Keeps etcd running and the certificate valid, and finds the store again when it has moved.
+
+use crate::agent::requests::Port;
+use crate::agent::{Reporter, Shared};
+use crate::control::client::first_response;
+use crate::control::{News, Request};
+use crate::error::Result;
+use crate::node::{Node, Restart};
+use crate::records::Member;
+use crate::system::{in_parallel, now};
+use crate::trust::authority::{Identity, SigningRequest, generate_key};
+use crate::{admission, backup};
+use model::HostId;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+const TICK: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of clients that a member asks for news, in addition to the other members.
+const CLIENTS_ASKED: usize = 4;
+
+/// A task that runs at most once per interval.
+struct Task {
+    name: &'static str,
+    interval: Duration,
+    due: Instant,
+    reporter: Reporter,
+}
+
+impl Task {
+    fn new(name: &'static str, seconds: u64) -> Self {
+        Self { name, interval: Duration::from_secs(seconds), due: Instant::now(), reporter: Reporter::default() }
+    }
+
+    fn run(&mut self, work: impl FnOnce() -> Result<()>) {
+        if Instant::now() >= self.due {
+            self.reporter.check(self.name, work());
+            self.due = Instant::now() + self.interval;
+        }
+    }
+}
+
+pub(super) fn run(shared: &Shared, mut port: Port) {
+    let node = &*shared.node;
+    let (mut listen, mut etcd) = (Task::new("open the cluster port", 1), Task::new("run etcd", 0));
+    let (mut renewal, mut search) = (Task::new("renew the certificate", 5), Task::new("find the store", 5));
+    let (mut snapshot, mut tokens) = (Task::new("take a snapshot", 60), Task::new("delete expired tokens", 86_400));
+    while shared.pause(TICK) {
+        listen.run(|| port.maintain());
+        etcd.run(|| node.sync_etcd(Restart::Staggered));
+        let (state, health) = (node.state(), node.store.health());
+        if state.host.revoked || node.is_detached() {
+            continue;
+        }
+        renewal.run(|| renew(node));
+        if !health.reachable {
+            search.run(|| {
+                locate(node);
+                Ok(())
+            });
+        } else if state.authority.is_some() {
+            snapshot.run(|| backup::snapshot_if_due(node));
+            tokens.run(|| admission::prune_tokens(node));
+        }
+    }
+}
+
+/// Replaces the host's key and certificate once half of the certificate's lifetime has passed.
+fn renew(node: &Node) -> Result<()> {
+    let state = node.state();
+    if !state.identity.needs_renewal(state.directory.cert_lifetime) {
+        return Ok(());
+    }
+    let key = generate_key()?;
+    let request = SigningRequest::new(&key)?;
+    let ask = |m: &Member| node.remote(&m.id, m.address)?.call(&Request::Renew(request.clone()), REQUEST_TIMEOUT);
+    let certificate = match &state.authority {
+        Some(authority) => authority.host_certificate(&state.directory.subject(&state.host), &request)?,
+        None => first_response(&state.other_members(), ask)?,
+    };
+    node.update(|state| state.identity = Identity { certificate, key })?;
+    tracing::info!("renewed this host's certificate");
+    Ok(())
+}
+
+/// Asks other hosts whether the store has moved or this host was removed. The responses are signed.
+pub(crate) fn locate(node: &Node) {
+    let state = node.state();
+    let mut hosts: Vec<_> = state.other_members().into_iter().map(|member| (member.id, member.address)).collect();
+    let clients = state.hosts().filter(|h| h.serial != state.host.serial && state.directory.member(h.serial).is_none());
+    let mut clients: Vec<_> = clients.map(|host| (host.id.clone(), host.address)).collect();
+    let first = now() as usize % clients.len().max(1);
+    clients.rotate_left(first);
+    hosts.extend(clients.into_iter().take(CLIENTS_ASKED));
+    let ask =
+        |(id, address): &(HostId, IpAddr)| node.remote(id, *address)?.call::<News>(&Request::Locate, REQUEST_TIMEOUT);
+    for news in in_parallel(&hosts, ask).into_iter().flatten() {
+        if let Err(error) = node.learn(news) {
+            tracing::debug!(%error, "ignoring a response from another host");
+        }
+    }
+    if let Err(error) = node.state().require_access() {
+        tracing::error!("{error}");
+    }
+}

@@ -1,0 +1,120 @@
+//! Backups and periodic snapshots.
+//!
+//! Both contain the store's records instead of etcd's files, so any version of etcd can restore them.
+
+use crate::control::client::first_response;
+use crate::error::{Error, Result};
+use crate::node::Node;
+use crate::records::{self, Member};
+use crate::state::State;
+use crate::system::{create_directory, now, timestamp, write_file};
+use crate::trust::authority::Authority;
+use crate::trust::signed::Unverified;
+use model::ErrorCode;
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use store::Entry;
+
+const FORMAT: u32 = 1;
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// The number of snapshots that each member keeps, which covers three days.
+const SNAPSHOTS_KEPT: usize = 12;
+
+/// The contents of a backup or snapshot file.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Backup {
+    /// The version of this format.
+    trunkline_cluster_backup: u32,
+    pub(crate) ca: String,
+    /// The CA keys. Snapshots omit them, because they stay on a host that is no longer a member.
+    pub(crate) authority: Option<Authority>,
+    pub(crate) directory: Unverified,
+    pub(crate) roster: Vec<Unverified>,
+    /// The store's records, in the format of [`store::transfer`].
+    pub(crate) records: String,
+}
+
+impl Backup {
+    /// Creates a backup without the CA keys.
+    pub(crate) fn new(state: &State, mut entries: Vec<Entry>) -> Result<Self> {
+        // Restoring tokens could make a used one valid again. The directory and the roster have fields of their own.
+        entries.retain(|entry| !entry.key.starts_with(records::PREFIX) || entry.key.starts_with(records::PRESENCE));
+        let mut records = Vec::new();
+        store::transfer::write(entries.into_iter(), &mut records)?;
+        Ok(Self {
+            trunkline_cluster_backup: FORMAT,
+            ca: state.ca.clone(),
+            authority: None,
+            directory: state.directory.raw().clone(),
+            roster: state.roster.values().map(|host| host.raw().clone()).collect(),
+            records: String::from_utf8(records).map_err(Error::internal("encode the records"))?,
+        })
+    }
+
+    /// Creates a backup of the live store, without the CA keys.
+    pub(crate) fn take(node: &Node) -> Result<Self> {
+        let state = node.load_roster()?;
+        let mut voters: Vec<&Member> = state.directory.voters().collect();
+        voters.sort_by_key(|voter| voter.serial != state.host.serial);
+        let unreachable = |error| Error::new(ErrorCode::ClusterUnreachable, format!("failed to {error}"));
+        Self::new(&state, first_response(&voters, |voter| node.admin.dump(&voter.endpoint()).map_err(unreachable))?)
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        let bytes = fs::read(path).map_err(Error::io("read", path))?;
+        let backup = serde_json::from_slice::<Self>(&bytes).ok().filter(|b| b.trunkline_cluster_backup == FORMAT);
+        backup.ok_or_else(|| {
+            let (path, hint) = (path.display(), "use a file from `trunkline cluster backup`");
+            Error::new(
+                ErrorCode::InvalidArgument,
+                format!("{path} is damaged or is not a cluster backup; hint: {hint}"),
+            )
+        })
+    }
+}
+
+/// Takes a snapshot if the last one is old, and deletes the oldest ones.
+pub(crate) fn snapshot_if_due(node: &Node) -> Result<()> {
+    let directory = node.paths.snapshots();
+    let age = |path: &PathBuf| fs::metadata(path).ok()?.modified().ok()?.elapsed().ok();
+    if snapshots(&directory).iter().filter_map(age).any(|age| age < SNAPSHOT_INTERVAL) {
+        return Ok(());
+    }
+    save_snapshot(&directory, &Backup::take(node)?)
+}
+
+pub(crate) fn save_snapshot(directory: &Path, backup: &Backup) -> Result<()> {
+    create_directory(directory, 0o700)?;
+    let time = timestamp(now()).to_string().replace([':', '-'], "").replace(".000", "");
+    write_file(&directory.join(format!("{time}.json")), &serde_json::to_vec(backup)?, None)?;
+    let mut obsolete = snapshots(directory).into_iter().rev().skip(SNAPSHOTS_KEPT);
+    obsolete.try_for_each(|path| fs::remove_file(&path).map_err(Error::io("remove", &path)))
+}
+
+/// Returns the snapshots, oldest first.
+fn snapshots(directory: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
+    let mut paths: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|e| e == "json")).collect();
+    paths.sort();
+    paths
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_snapshots_are_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let old = |day: usize| directory.path().join(format!("200001{day:02}T000000Z.json"));
+        (1..=SNAPSHOTS_KEPT).for_each(|day| fs::write(old(day), "").unwrap());
+        let backup = r#"{"trunkline_cluster_backup": 1, "ca": "", "roster": [], "records": "",
+            "directory": {"record": "", "signature": ""}}"#;
+        save_snapshot(directory.path(), &serde_json::from_str(backup).unwrap()).unwrap();
+        let kept = snapshots(directory.path());
+        assert_eq!((kept.len(), &kept[0]), (SNAPSHOTS_KEPT, &old(2)));
+        assert!(Backup::read(kept.last().unwrap()).is_ok() && Backup::read(&old(2)).is_err());
+    }
+}

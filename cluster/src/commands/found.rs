@@ -1,0 +1,180 @@
+//! Prepares `init` and `recover`, which both create a store with this host as its only voter.
+
+use crate::backup::{Backup, save_snapshot};
+use crate::commands::{Advertised, Cluster};
+use crate::control::server::listen;
+use crate::error::{Error, Result};
+use crate::etcd::Version;
+use crate::node::Node;
+use crate::records::{Directory, Enrollment, Member};
+use crate::state::{Phase, State};
+use crate::system::{create_directory, in_parallel, now, random, write_file};
+use crate::trust::Serial;
+use crate::trust::authority::{Authority, CA_LIFETIME, Identity, SigningRequest, generate_key};
+use crate::trust::signed::Signed;
+use crate::{CLUSTER_PORT, PEER_PORT, STORE_PORT};
+use model::ErrorCode;
+use model::cluster::RecoverRequest;
+use std::net::IpAddr;
+use store::transfer::{self, ImportMode};
+use store::{Redb, Store};
+
+const DEFAULT_CERT_LIFETIME: u64 = 365 * 86_400;
+const MIN_CERT_LIFETIME: u64 = 60;
+
+pub(super) fn init(cluster: &Cluster, advertised: Advertised, cert_lifetime: Option<u64>) -> Result<()> {
+    let cert_lifetime = cert_lifetime.unwrap_or(DEFAULT_CERT_LIFETIME);
+    if !(MIN_CERT_LIFETIME..=CA_LIFETIME).contains(&cert_lifetime) {
+        return Err(Error::new(
+            ErrorCode::InvalidArgument,
+            "a certificate's lifetime must be from 1 minute to 30 years",
+        ));
+    }
+    let directory = Directory { generation: 0, version: 0, cert_lifetime, members: Vec::new() };
+    new_state(cluster, Authority::generate()?, directory, advertised)?.save(&cluster.paths)
+}
+
+pub(super) fn recover(
+    cluster: &Cluster,
+    node: Option<&Node>,
+    request: &RecoverRequest,
+    advertised: Advertised,
+) -> Result<()> {
+    if !request.voters_are_off {
+        return Err(Error::new(
+            ErrorCode::InvalidRequest,
+            "recovery requires confirmation that the other voters are off",
+        ));
+    }
+    let backup = request.backup.as_deref().map(Backup::read).transpose()?;
+    match (node, backup) {
+        (Some(node), backup) => recover_in_place(node, backup, advertised),
+        (None, Some(backup)) => recover_on_new_host(cluster, &backup, advertised),
+        (None, None) => Err(Error::state("this host is not in a cluster; hint: pass a backup with --backup FILE")),
+    }
+}
+
+fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised) -> Result<()> {
+    let state = node.state();
+    state.require_access()?;
+    if backup.as_ref().is_some_and(|backup| backup.ca != state.ca) {
+        return Err(Error::state("the backup is from another cluster; hint: run `trunkline cluster leave` first"));
+    }
+    let authority = match backup.as_ref().and_then(|backup| backup.authority.clone()) {
+        Some(authority) => authority,
+        None => state.require_authority("recover")?.clone(),
+    };
+    Version::installed()?;
+    ensure_no_quorum(node, &state, backup.is_some())?;
+    let backup = match backup {
+        Some(backup) => Some(backup),
+        // An earlier attempt failed after it had set aside the old data.
+        None if matches!(state.phase, Phase::Founding { .. }) => None,
+        None => {
+            let backup = Backup::new(&state, node.with_etcd(|etcd| etcd.stop().and_then(|()| etcd.read_records()))?)?;
+            save_snapshot(&node.paths.snapshots(), &backup)?;
+            Some(backup)
+        }
+    };
+    let mut next = State::clone(&state);
+    if let Some(backup) = &backup {
+        restore(&mut next, backup, &authority)?;
+        write_file(&node.paths.seed(), backup.records.as_bytes(), None)?;
+    }
+    let directory = founding_directory(next_generation(&next.directory), &next.host, advertised.address)?;
+    next.identity = issue(&authority, &directory, &next.host, generate_key()?)?;
+    next.directory = Signed::new(directory, &authority)?;
+    next.advertise = advertised.choice.or(next.advertise);
+    (next.phase, next.authority) = (Phase::Founding { recovering: true, was_standalone: false }, Some(authority));
+    node.finish(|state| *state = next)
+}
+
+/// Fails if the store works, unless this host is its only voter and is being rolled back to a backup.
+fn ensure_no_quorum(node: &Node, state: &State, has_backup: bool) -> Result<()> {
+    let voters: Vec<&Member> =
+        state.directory.voters().filter(|v| !has_backup || v.serial != state.host.serial).collect();
+    let has_quorum = in_parallel(&voters, |voter| node.admin.members(&voter.endpoint()).is_ok());
+    let Some((Member { name, .. }, _)) = voters.iter().zip(has_quorum).find(|(_, works)| *works) else { return Ok(()) };
+    let hint = "remove lost hosts with `trunkline cluster remove` instead";
+    Err(Error::state(format!("the store on {name} has a quorum and needs no recovery; hint: {hint}")))
+}
+
+fn recover_on_new_host(cluster: &Cluster, backup: &Backup, advertised: Advertised) -> Result<()> {
+    let Some(authority) = backup.authority.clone() else {
+        let hint = "recover on a voter or learner, or use a file from `trunkline cluster backup`";
+        return Err(Error::state(format!("the file is a snapshot, which has no CA keys; hint: {hint}")));
+    };
+    let old = backup.directory.clone().verify::<Directory>(&backup.ca)?;
+    let mut state = new_state(cluster, authority.clone(), next_generation(&old), advertised)?;
+    state.phase = Phase::Founding { recovering: true, was_standalone: true };
+    engine::transfer::check(&*cluster.local, &restore(&mut state, backup, &authority)?)?;
+    // If this host is in the backup, its new enrollment replaces the old one.
+    let replaced = state.hosts().filter(|old| old.id == state.host.id && old.serial != state.host.serial);
+    for old in replaced.map(|old| Enrollment { revoked: true, ..Enrollment::clone(old) }).collect::<Vec<_>>() {
+        state.merge_host(Signed::new(old, &authority)?);
+    }
+    create_directory(&cluster.paths.root, 0o700)?;
+    write_file(&cluster.paths.seed(), backup.records.as_bytes(), None)?;
+    state.save(&cluster.paths)
+}
+
+/// Verifies a backup, adds its hosts to `state` and returns its records.
+fn restore(state: &mut State, backup: &Backup, authority: &Authority) -> Result<Vec<store::Entry>> {
+    if !authority.belongs_to(&backup.ca) {
+        return Err(Error::new(ErrorCode::InvalidArgument, "the backup's CA key does not match its certificate"));
+    }
+    for host in &backup.roster {
+        state.merge_host(host.clone().verify(&backup.ca)?);
+    }
+    let scratch = Redb::in_memory()?;
+    transfer::import(&scratch, ImportMode::Empty, backup.records.as_bytes())?;
+    Ok(scratch.list("")?.0)
+}
+
+/// Enrolls this standalone host as the only voter of `directory`.
+fn new_state(cluster: &Cluster, authority: Authority, directory: Directory, advertised: Advertised) -> Result<State> {
+    let Advertised { address, choice } = advertised;
+    Version::installed()?;
+    [CLUSTER_PORT, STORE_PORT, PEER_PORT].into_iter().try_for_each(|port| listen(address, port).map(drop))?;
+    let key = generate_key()?;
+    let host = Enrollment {
+        serial: Serial::from_secret(&random::<32>()?),
+        id: engine::transfer::host_id(&*cluster.local)?,
+        name: cluster.settings.host_name.clone(),
+        address,
+        key: SigningRequest::new(&key)?.fingerprint()?,
+        joined: now(),
+        client_only: false,
+        revoked: false,
+    };
+    let directory = founding_directory(directory, &host, address)?;
+    let identity = issue(&authority, &directory, &host, key)?;
+    let (host, directory) = (Signed::new(host, &authority)?, Signed::new(directory, &authority)?);
+    let phase = Phase::Founding { recovering: false, was_standalone: true };
+    let state = State::new(phase, authority.cluster.certificate.clone(), identity, host, directory);
+    Ok(State { advertise: choice, authority: Some(authority), ..state })
+}
+
+fn next_generation(old: &Directory) -> Directory {
+    Directory { generation: now().max(old.generation + 1), version: 0, ..old.clone() }
+}
+
+fn founding_directory(directory: Directory, host: &Enrollment, address: IpAddr) -> Result<Directory> {
+    let (id, name, incarnation) = (host.id.clone(), host.name.clone(), u32::from_ne_bytes(random()?));
+    Ok(directory.with_members(vec![Member {
+        serial: host.serial,
+        id,
+        name,
+        address,
+        voter: true,
+        etcd_id: 0,
+        incarnation,
+    }]))
+}
+
+fn issue(authority: &Authority, directory: &Directory, host: &Enrollment, key: String) -> Result<Identity> {
+    Ok(Identity {
+        certificate: authority.host_certificate(&directory.subject(host), &SigningRequest::new(&key)?)?,
+        key,
+    })
+}

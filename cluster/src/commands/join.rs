@@ -1,0 +1,73 @@
+//! Prepares `join`: checks everything that can fail, and only then uses the token.
+
+use crate::commands::{Advertised, Cluster, already_joined};
+use crate::control::client::{Remote, connect, first_response};
+use crate::control::server::listen;
+use crate::control::{Admission, Application, News, Preview, Request};
+use crate::error::{Error, Result};
+use crate::etcd::Version;
+use crate::node::Node;
+use crate::state::{Paths, Phase, State};
+use crate::system::{create_directory, now, write_file};
+use crate::trust::authority::{Identity, SigningRequest, fingerprint, generate_key};
+use crate::trust::token::Token;
+use crate::{CLUSTER_PORT, STORE_PORT};
+use std::time::Duration;
+use store::Entry;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> Result<()> {
+    let Advertised { address, choice } = advertised;
+    drop(listen(address, CLUSTER_PORT)?);
+    let key = join_key(&cluster.paths)?;
+    let (id, name) = (engine::transfer::host_id(&*cluster.local)?, cluster.settings.host_name.clone());
+    let application =
+        Application { secret: token.secret, id, name, address, time: now(), request: SigningRequest::new(&key)? };
+    let (member, preview) = first_response(&token.addresses, |address| {
+        let member = Remote::member(token.ca_hash, *address)?;
+        member.call(&Request::Preview(application.clone()), REQUEST_TIMEOUT).map(|preview| (member, preview))
+    })?;
+    check(cluster, preview)?;
+    let Admission { ca, certificate, host, directory } = member.call(&Request::Join(application), REQUEST_TIMEOUT)?;
+    if fingerprint(&ca)? != token.ca_hash {
+        return Err(Error::state("the cluster sent a CA certificate that does not match the token"));
+    }
+    let (host, directory) = (host.verify(&ca)?, directory.verify(&ca)?);
+    let state = State::new(Phase::Joining, ca, Identity { certificate, key }, host, directory);
+    State { advertise: choice, ..state }.save(&cluster.paths)
+}
+
+/// Returns the key for this host's first certificate. It is saved, so that an interrupted join can be repeated.
+fn join_key(paths: &Paths) -> Result<String> {
+    if let Ok(key) = std::fs::read_to_string(paths.join_key()) {
+        return Ok(key);
+    }
+    let key = generate_key()?;
+    create_directory(&paths.root, 0o700)?;
+    write_file(&paths.join_key(), key.as_bytes(), None).map(|()| key)
+}
+
+fn check(cluster: &Cluster, preview: Preview) -> Result<()> {
+    if preview.needs_etcd {
+        let alternative = "or join with a token from `trunkline cluster token --client-only`";
+        Version::installed().map_err(|error| Error::new(error.code, format!("{error}, {alternative}")))?;
+    }
+    first_response(&preview.voters, |voter| connect(*voter, STORE_PORT))?;
+    let networks = preview.networks.into_iter().map(|(key, value)| Entry { key, value: value.into(), revision: 0 });
+    Ok(engine::transfer::check(&*cluster.local, &networks.collect::<Vec<_>>())?)
+}
+
+/// Points a host at the new store of its own cluster, if it missed a recovery. The token's secret is not needed.
+pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Result<()> {
+    let state = node.state();
+    state.require_access()?;
+    if fingerprint(&state.ca)? != token.ca_hash {
+        return Err(already_joined());
+    }
+    let locate =
+        |address: &_| Remote::own_member(&state.ca, &state.identity, *address)?.call(&Request::Locate, REQUEST_TIMEOUT);
+    node.learn(first_response::<_, News>(&token.addresses, locate)?)?;
+    node.state().require_access()?;
+    node.finish(|state| state.advertise = advertised.choice.or(state.advertise.take()))
+}

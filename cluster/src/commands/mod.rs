@@ -1,0 +1,245 @@
+//! The cluster commands.
+//!
+//! `init`, `join`, `leave` and `recover` check what they can while the engine runs, save a new
+//! [phase](crate::state::Phase) and request a switch. The daemon then stops its engine, calls [`Cluster::resume`] to
+//! complete that phase, and starts a new engine. It does the same at startup, so a crash only delays the command.
+
+mod found;
+mod join;
+mod leave;
+mod status;
+mod switch;
+
+use crate::agent::Agent;
+use crate::backup::Backup;
+use crate::error::{Error, Result};
+use crate::etcd::Etcd;
+use crate::node::{Node, store_address, store_options};
+use crate::state::Paths;
+use crate::trust::token::Token;
+use crate::{admission, removal};
+use engine::Engine;
+use model::ErrorCode;
+use model::cluster::{ClusterView, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest};
+use parking_lot::Mutex;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use store::Store;
+
+/// The daemon's settings that the cluster depends on.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The daemon's directory for persistent state.
+    pub state_dir: PathBuf,
+    /// The daemon's directory for runtime state.
+    pub run_dir: PathBuf,
+    /// This host's name.
+    pub host_name: String,
+    /// Whether the daemon is configured with an etcd or Consul store that the operator runs.
+    pub has_external_store: bool,
+}
+
+/// The address at which other hosts reach this host.
+#[derive(Debug, Clone)]
+pub struct Advertised {
+    /// The current IP address.
+    pub address: IpAddr,
+    /// The interface or address that the operator chose, if any. It is saved for the daemon's next starts.
+    pub choice: Option<String>,
+}
+
+/// The store that the engine must use while this host is in a managed cluster.
+#[derive(Debug)]
+pub struct ManagedStore {
+    /// A client that follows the store's members as they change.
+    pub store: Arc<dyn Store>,
+    /// The store's current servers.
+    pub address: store::Address,
+    /// The saved [`Advertised::choice`].
+    pub advertise: Option<String>,
+}
+
+#[derive(Default)]
+struct Switch {
+    /// Whether a command is being checked.
+    is_preparing: bool,
+    is_requested: bool,
+    error: Option<Error>,
+}
+
+/// This host's relation to a managed cluster. It exists for as long as the daemon runs, in every mode.
+pub struct Cluster {
+    settings: Settings,
+    paths: Paths,
+    /// The embedded store.
+    local: Arc<dyn Store>,
+    node: Mutex<Option<Arc<Node>>>,
+    agent: Mutex<Option<Agent>>,
+    switch: Mutex<Switch>,
+    request_switch: Box<dyn Fn() + Send + Sync>,
+}
+
+impl std::fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cluster").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}
+
+impl Cluster {
+    /// Creates the handle. A command calls `request_switch` when the daemon must restart its engine.
+    pub fn new(settings: Settings, local: Arc<dyn Store>, request_switch: impl Fn() + Send + Sync + 'static) -> Self {
+        let (paths, request_switch) = (Paths::new(&settings.state_dir), Box::new(request_switch));
+        Self {
+            settings,
+            paths,
+            local,
+            node: Mutex::default(),
+            agent: Mutex::default(),
+            switch: Mutex::default(),
+            request_switch,
+        }
+    }
+
+    /// Completes any pending command and starts etcd if this host is a member. No engine may be running.
+    ///
+    /// Returns `None` unless the host is in a managed cluster. A command that fails is rolled back and reported by
+    /// [`Cluster::status`]. This fails only if the cluster's files are unusable.
+    pub fn resume(&self) -> Result<Option<ManagedStore>> {
+        let (node, error) = switch::resume(self)?;
+        *self.switch.lock() = Switch { error, ..Switch::default() };
+        let node = node.map(Arc::new);
+        self.node.lock().clone_from(&node);
+        Ok(node.map(|node| {
+            let state = node.state();
+            let address = store_address(state.directory.members.iter().map(|member| member.endpoint()).collect());
+            ManagedStore { store: Arc::clone(&node.store), address, advertise: state.advertise.clone() }
+        }))
+    }
+
+    /// Starts the background threads if the host is in a managed cluster. `on_removed` receives the name of each host
+    /// that this host removes.
+    pub fn start(&self, engine: &Arc<Engine>, on_removed: impl Fn(&str) + Send + Sync + 'static) -> Result<()> {
+        let (Some(node), Some(address)) = (self.node.lock().clone(), engine.vtep()) else { return Ok(()) };
+        node.attach((Arc::clone(engine), Arc::new(on_removed)));
+        *self.agent.lock() = Some(Agent::start(node, address)?);
+        Ok(())
+    }
+
+    /// Stops the background threads. etcd keeps running.
+    pub fn stop(&self) {
+        drop((self.agent.lock().take(), self.node.lock().take()));
+    }
+
+    /// Starts creating a cluster whose certificates last `cert_lifetime` seconds. Fails if etcd cannot run here.
+    pub fn init(&self, advertised: Advertised, cert_lifetime: Option<u64>) -> Result<Outcome> {
+        self.switch_after(|node| match node {
+            None => found::init(self, advertised, cert_lifetime).map(|()| Vec::new()),
+            Some(_) => Err(already_joined()),
+        })
+    }
+
+    /// Enrolls this host and starts joining. Fails without using the token if the host's networks conflict.
+    pub fn join(&self, token: &Token, advertised: Advertised) -> Result<Outcome> {
+        self.switch_after(|node| {
+            match node {
+                None => join::join(self, token, advertised),
+                Some(node) => join::rejoin(node, token, advertised),
+            }
+            .map(|()| Vec::new())
+        })
+    }
+
+    /// Has the cluster remove this host, and starts returning to standalone mode. With `force`, the host leaves even
+    /// if the cluster cannot be reached.
+    pub fn leave(&self, force: bool) -> Result<Outcome> {
+        self.switch_after(|node| leave::leave(self, node.ok_or_else(not_joined)?, force))
+    }
+
+    /// Starts rebuilding the store with this host as its only voter. Fails if the old store still has a quorum.
+    pub fn recover(&self, request: &RecoverRequest, advertised: Advertised) -> Result<Outcome> {
+        self.switch_after(|node| found::recover(self, node, request, advertised).map(|()| Vec::new()))
+    }
+
+    /// Creates a join token. Fails unless this host is a member and the store has a quorum.
+    pub fn token(&self, request: &TokenRequest) -> Result<JoinToken> {
+        admission::create_token(&*self.node()?, request)
+    }
+
+    /// Revokes a host's access and releases its resources. Fails unless this host is a member.
+    pub fn remove(&self, reference: &str, force: bool) -> Result<Outcome> {
+        Ok(Outcome { warnings: removal::remove(&*self.node()?, reference, force)? })
+    }
+
+    /// Returns a backup that includes the CA keys. Fails unless this host is a member and the store has a quorum.
+    pub fn backup(&self) -> Result<impl serde::Serialize + use<>> {
+        let node = self.node()?;
+        let authority = node.state().require_authority("backup")?.clone();
+        let mut backup = Backup::take(&node)?;
+        backup.authority = Some(authority);
+        Ok(backup)
+    }
+
+    /// Describes the cluster. This works in every mode, and without a quorum.
+    pub fn status(&self, engine: &Engine) -> ClusterView {
+        let (switching, error) = {
+            let switch = self.switch.lock();
+            (switch.is_requested, switch.error.clone())
+        };
+        let node = self.node.lock().clone();
+        let view = match node {
+            _ if switching => ClusterView::default(),
+            Some(node) => status::managed(&node, engine),
+            None => status::unmanaged(engine, self.settings.has_external_store),
+        };
+        ClusterView {
+            switching,
+            switch_error: error.map(|Error { code, message }| SwitchError { code, message }),
+            ..view
+        }
+    }
+
+    /// Runs `prepare`, which saves a new phase and returns warnings, and then requests a switch.
+    fn switch_after(&self, prepare: impl FnOnce(Option<&Node>) -> Result<Vec<String>>) -> Result<Outcome> {
+        self.ensure_not_external()?;
+        {
+            let mut switch = self.switch.lock();
+            if switch.is_preparing || switch.is_requested {
+                return Err(Error::new(ErrorCode::Busy, "another cluster command is in progress; hint: try again"));
+            }
+            *switch = Switch { is_preparing: true, ..Switch::default() };
+        }
+        let node = self.node.lock().clone();
+        let outcome = prepare(node.as_deref());
+        *self.switch.lock() = Switch { is_requested: outcome.is_ok(), ..Switch::default() };
+        outcome.map(|warnings| Outcome { warnings }).inspect(|_| (self.request_switch)())
+    }
+
+    fn node(&self) -> Result<Arc<Node>> {
+        self.ensure_not_external()?;
+        self.node.lock().clone().ok_or_else(not_joined)
+    }
+
+    fn ensure_not_external(&self) -> Result<()> {
+        let message = "this host uses an external store; hint: manage that store with its own tools and hosts with \
+                       `trunkline host`, or remove the `store` setting";
+        if self.settings.has_external_store { Err(Error::state(message)) } else { Ok(()) }
+    }
+
+    fn etcd(&self) -> Etcd {
+        Etcd::new(&self.settings.state_dir, &self.settings.run_dir)
+    }
+
+    /// Opens a client for the store at `address`.
+    fn connect(&self, address: IpAddr) -> Result<Arc<dyn Store>> {
+        Ok(store::open(&store_address(vec![crate::records::endpoint(address)]), &store_options(&self.paths))?)
+    }
+}
+
+fn already_joined() -> Error {
+    Error::state("this host is already in a cluster; hint: run `trunkline cluster leave` first")
+}
+
+fn not_joined() -> Error {
+    Error::state("this host is not in a cluster; hint: create one with `trunkline cluster init`")
+}

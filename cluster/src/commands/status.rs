@@ -1,0 +1,222 @@
+//! Describes the cluster and the failures that it survives.
+
+use crate::node::{Node, store_address};
+use crate::plan::VOTERS;
+use crate::records::{self, Enrollment, Member, Presence};
+use crate::state::State;
+use crate::system::{in_parallel, now, timestamp};
+use crate::trust::authority::{Details, fingerprint};
+use crate::trust::{Serial, hex};
+use engine::Engine;
+use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
+use model::view::{HostView, StoreState};
+use std::collections::BTreeMap;
+
+const TRAFFIC: &str = "Running containers stay connected";
+
+/// Describes a standalone host, or one that uses an external store.
+pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
+    let quorum = !matches!(engine.store_state(), StoreState::Unreachable { .. });
+    let summary = match (is_external, quorum) {
+        (false, _) => "This host is not in a cluster. Create one with `trunkline cluster init`, or join one with \
+                       `trunkline cluster join TOKEN`."
+            .to_owned(),
+        (true, true) => {
+            "The store is external, so its own servers determine which failures it survives. Any Trunkline \
+                         host can fail without affecting the others."
+                .to_owned()
+        }
+        (true, false) => format!("The external store is unreachable. {TRAFFIC}, but new ones cannot be attached."),
+    };
+    let host = |view: HostView| ClusterHost {
+        id: view.id,
+        name: view.name,
+        this: view.this,
+        address: view.vtep,
+        role: StoreRole::Client,
+        status: Some(view.status).filter(|_| quorum),
+        store_online: None,
+        note: None,
+    };
+    let mode = if is_external { ClusterMode::External } else { ClusterMode::Standalone };
+    let hosts = engine.cached_hosts().into_iter().filter(|_| is_external).map(host).collect();
+    ClusterView { mode, store: engine.status().store, quorum, summary, settled: true, hosts, ..ClusterView::default() }
+}
+
+pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
+    let listed = node.store.health().reachable.then(|| node.store.list(records::PREFIX).ok()).flatten();
+    let (quorum, entries) = (listed.is_some(), listed.unwrap_or_default().0);
+    // The status then describes the state as it was last saved.
+    let _ = node.absorb(&entries);
+    let state = node.state();
+    let presence = |entry: &store::Entry| {
+        Some((records::serial(records::PRESENCE, &entry.key)?, serde_json::from_slice(&entry.value).ok()?))
+    };
+    let presence: BTreeMap<Serial, Presence> = entries.iter().filter_map(presence).collect();
+    let views = engine.cached_hosts();
+    let mut hosts = hosts(node, &state, &presence);
+    for host in hosts.iter_mut().filter(|_| quorum) {
+        host.status = views.iter().find(|view| view.id == host.id).map(|view| view.status);
+    }
+    let (tolerated, summary) = match state.host.revoked {
+        true => {
+            (0, "This host was removed from the cluster. Run `trunkline cluster leave` to use it on its own.".into())
+        }
+        false => tolerance(&hosts, quorum),
+    };
+    let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
+    ClusterView {
+        mode: ClusterMode::Managed,
+        id: fingerprint(&state.ca).ok().map(|hash| hex(&hash[..6])),
+        store: store_address(state.directory.members.iter().map(Member::endpoint).collect()).to_string(),
+        quorum,
+        failures_tolerated: Some(tolerated),
+        summary,
+        settled: quorum && is_settled(&state, &presence, &hosts),
+        hosts,
+        certificate_expires: Some(timestamp(expiry)),
+        warnings: warnings(&state, engine, expiry),
+        ..ClusterView::default()
+    }
+}
+
+fn hosts(node: &Node, state: &State, presence: &BTreeMap<Serial, Presence>) -> Vec<ClusterHost> {
+    let members = &state.directory.members;
+    let online = in_parallel(members, |member| node.admin.status(&member.endpoint()).is_ok());
+    let member = |(member, online): (&Member, bool)| ClusterHost {
+        id: member.id.clone(),
+        name: member.name.clone(),
+        this: member.serial == state.host.serial,
+        address: Some(member.address),
+        role: if member.voter { StoreRole::Voter } else { StoreRole::Learner },
+        status: None,
+        store_online: Some(online),
+        note: None,
+    };
+    let client = |host: &Enrollment| ClusterHost {
+        id: host.id.clone(),
+        name: host.name.clone(),
+        this: host.serial == state.host.serial,
+        address: Some(presence.get(&host.serial).map_or(host.address, |presence| presence.address)),
+        role: StoreRole::Client,
+        status: None,
+        store_online: None,
+        note: match presence.get(&host.serial) {
+            _ if host.client_only => Some("joined with a client-only token".to_owned()),
+            presence => presence.filter(|_| members.len() < VOTERS).and_then(|presence| presence.obstacle.clone()),
+        },
+    };
+    let clients = state.hosts().filter(|host| state.directory.member(host.serial).is_none()).map(|host| client(host));
+    let mut hosts: Vec<ClusterHost> = members.iter().zip(online).map(member).chain(clients).collect();
+    hosts.sort_by(|a, b| a.name.cmp(&b.name));
+    hosts
+}
+
+/// Returns whether the coordinator has nothing left to do.
+fn is_settled(state: &State, presence: &BTreeMap<Serial, Presence>, hosts: &[ClusterHost]) -> bool {
+    let is_waiting = |host: &Enrollment| match presence.get(&host.serial) {
+        Some(found) if found.generation == state.directory.generation => found.obstacle.is_none(),
+        _ => host.serial == state.host.serial,
+    };
+    let mut clients = state.hosts().filter(|host| !host.client_only && state.directory.member(host.serial).is_none());
+    let is_starting = |host: &ClusterHost| host.role == StoreRole::Learner && host.store_online == Some(false);
+    match state.directory.voters().count() {
+        1 => !clients.any(|host| is_waiting(host)) && !hosts.iter().any(is_starting),
+        voters => voters == VOTERS,
+    }
+}
+
+/// Returns how many more voters can fail, and a description for the operator.
+fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
+    let names = |role, online: bool| -> Vec<&str> {
+        let matching = hosts.iter().filter(|host| host.role == role && host.store_online == Some(online));
+        matching.map(|host| host.name.as_str()).collect()
+    };
+    let (up, down, learners) =
+        (names(StoreRole::Voter, true), names(StoreRole::Voter, false), names(StoreRole::Learner, true));
+    let spare = up.len().checked_sub((up.len() + down.len()) / 2 + 1);
+    let (voters, lost) = (up.join(" or "), down.join(" and "));
+    let summary = match spare {
+        _ if !quorum => {
+            let copies = [&up[..], &learners].concat().join(" or ");
+            let place = if copies.is_empty() {
+                "on a voter or learner, or with a backup".into()
+            } else {
+                format!("on {copies}")
+            };
+            let remedy = match spare {
+                Some(_) => "Its voters respond, so check the network between them.".to_owned(),
+                None => format!("Bring back {lost}. If that is impossible, run `trunkline cluster recover` {place}."),
+            };
+            format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {remedy}")
+        }
+        Some(1..) => "The cluster survives the loss of any one host.".to_owned(),
+        _ if !down.is_empty() => format!(
+            "The store on {lost} is unreachable, so the cluster does not survive the loss of {voters}. If {lost} is \
+             gone for good, run `trunkline cluster remove {lost}`."
+        ),
+        _ => {
+            let recovery = match learners.first() {
+                Some(learner) => format!("you run `trunkline cluster recover` on {learner}"),
+                None => "you restore a backup".to_owned(),
+            };
+            format!(
+                "If {voters} fails, running containers stay connected, but new ones cannot be attached until it \
+                 returns or {recovery}. Three voters would survive the loss of any one host."
+            )
+        }
+    };
+    (spare.filter(|_| quorum).unwrap_or(0), summary)
+}
+
+fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if expiry <= now() {
+        warnings.push("this host's certificate has expired; hint: check its clock, or leave and join again".to_owned());
+    } else if expiry - now() < state.directory.cert_lifetime / 4 {
+        warnings.push("this host's certificate could not be renewed; hint: see the daemon's log".to_owned());
+    }
+    if let Some(Member { address, .. }) = state.seat().filter(|seat| Some(seat.address) != engine.vtep()) {
+        let hint = "restore that address, or leave and join again. On the only voter, run `trunkline cluster recover`";
+        warnings.push(format!("this host's etcd needs its former address {address}; hint: {hint}"));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses hosts such as `V`, an online voter, or `l`, an offline learner. They are named a, b and c.
+    fn hosts(text: &str) -> Vec<ClusterHost> {
+        let host = |(letter, name): (char, char)| ClusterHost {
+            id: model::HostId::from_entropy([0; 32]),
+            name: name.into(),
+            this: false,
+            address: None,
+            role: if letter.eq_ignore_ascii_case(&'v') { StoreRole::Voter } else { StoreRole::Learner },
+            status: None,
+            store_online: Some(letter.is_uppercase()),
+            note: None,
+        };
+        text.chars().zip('a'..).map(host).collect()
+    }
+
+    #[test]
+    fn tolerance_names_the_hosts_that_matter() {
+        for (members, quorum, tolerated, fragment) in [
+            ("V", true, 0, "you restore a backup"),
+            ("VL", true, 0, "recover` on b"),
+            ("Vl", true, 0, "you restore a backup"),
+            ("vL", false, 0, "Bring back a. If that is impossible, run `trunkline cluster recover` on b."),
+            ("VVV", true, 1, "survives the loss of any one host"),
+            ("VvV", true, 0, "the loss of a or c"),
+            ("vvV", false, 0, "Bring back a and b"),
+            ("vvv", false, 0, "with a backup"),
+            ("VVV", false, 0, "check the network"),
+        ] {
+            let (count, summary) = tolerance(&hosts(members), quorum);
+            assert!(count == tolerated && summary.contains(fragment), "{members}: {count}, {summary}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Completes the saved phase while no engine is running. Every step can be repeated after a crash.
+
+use crate::agent::upkeep::locate;
+use crate::commands::Cluster;
+use crate::error::{Error, Result};
+use crate::etcd::Etcd;
+use crate::node::{Node, Restart};
+use crate::records::{self, Member};
+use crate::state::{Phase, State};
+use crate::system::{ignore_missing, retry};
+use crate::trust::signed::Signed;
+use model::ErrorCode;
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+use store::transfer::{self, ImportMode};
+use store::{EtcdMember, Txn};
+
+/// Time for a new etcd to serve requests.
+const START_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The key with which the engines are told to start a new store epoch, so that they reject the old store for good.
+const PROMOTE_KEY: &str = "epoch/promote/";
+
+/// Returns the node if the host is in a cluster, and the error if the pending command failed.
+pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Node>, Option<Error>)> {
+    let mut failure = None;
+    while let Some(state) = State::load(&cluster.paths)? {
+        let phase = state.phase;
+        if let Phase::Leaving { was_last } = phase {
+            engine::transfer::to_standalone(&*cluster.local, was_last)?;
+            erase(cluster)?;
+            ignore_missing(fs::remove_dir_all(&cluster.paths.root))
+                .map_err(Error::io("remove", &cluster.paths.root))?;
+            tracing::info!("left the cluster");
+            break;
+        }
+        let node = Node::open(cluster.paths.clone(), state, cluster.etcd())?;
+        let outcome = match phase {
+            Phase::Founding { recovering, was_standalone } if failure.is_none() => {
+                found(cluster, &node, recovering, was_standalone)
+            }
+            Phase::Joining => carry_over(cluster, &node),
+            _ => {
+                start(&node);
+                return Ok((Some(node), failure));
+            }
+        };
+        if let Err(error) = outcome {
+            tracing::error!(%error, "failed to complete the cluster command");
+            failure = Some(error);
+            // A host that was in the cluster stays in it, and repeats the recovery when it next starts.
+            if !matches!(phase, Phase::Founding { was_standalone: false, .. }) {
+                erase(cluster)?;
+            }
+        }
+    }
+    Ok((None, failure))
+}
+
+/// Starts etcd if this host is a member. The agent retries and reports a failure.
+fn start(node: &Node) {
+    // After a reboot, a former voter must learn of a recovery before it brings the old store back.
+    if node.state().data_of.is_some() && !node.with_etcd(Etcd::is_running) {
+        locate(node);
+    }
+    let _ = node.sync_etcd(Restart::Staggered);
+}
+
+/// Creates a new store.
+fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool) -> Result<()> {
+    let state = node.state();
+    let (Some(member), Some(authority)) = (state.seat(), &state.authority) else {
+        return Err(Error::state("this host is not in the directory of the store that it should create"));
+    };
+    node.sync_etcd(Restart::Now)?;
+    let address = if recovering { Ipv4Addr::LOCALHOST.into() } else { member.address };
+    let etcd_id = await_etcd(node, address)?.first().map_or(0, |etcd| etcd.id);
+    if recovering {
+        let (store, path) = (cluster.connect(address)?, node.paths.seed());
+        let seed = BufReader::new(File::open(&path).map_err(Error::io("read", &path))?);
+        transfer::import(&*store, ImportMode::Replace { replaced: |_| true }, seed)?;
+        store.commit(Txn::new().put(PROMOTE_KEY, ""))?;
+        // The next start makes etcd listen on the advertised address.
+        node.with_etcd(Etcd::stop)?;
+    }
+    let directory = Signed::new(state.directory.with_members(vec![Member { etcd_id, ..member.clone() }]), authority)?;
+    let phase = if was_standalone { Phase::Joining } else { Phase::Joined };
+    node.update(|state| (state.phase, state.directory) = (phase, directory))?;
+    let _ = fs::remove_file(node.paths.seed());
+    node.sync_etcd(Restart::Now)?;
+    await_etcd(node, member.address).map(drop)
+}
+
+fn await_etcd(node: &Node, address: std::net::IpAddr) -> Result<Vec<EtcdMember>> {
+    retry(START_TIMEOUT, || Ok(node.admin.members(&records::endpoint(address))?)).map_err(|error| {
+        let hint = node.with_etcd(Etcd::log_hint);
+        Error::new(ErrorCode::EtcdFailed, format!("etcd did not start: {}; {hint}", error.cause()))
+    })
+}
+
+/// Copies this host's standalone records to the cluster.
+fn carry_over(cluster: &Cluster, node: &Node) -> Result<()> {
+    node.sync_etcd(Restart::Staggered)?;
+    // The transfer is idempotent, so it can be repeated after a leader election or a lost race for a subnet.
+    let mut attempts = 0..3;
+    while let Err(error) = engine::transfer::to_cluster(&*cluster.local, &*node.store) {
+        attempts.next().ok_or(error)?;
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    node.update(|state| state.phase = Phase::Joined)?;
+    let _ = fs::remove_file(node.paths.join_key());
+    tracing::info!("joined the cluster");
+    Ok(())
+}
+
+/// Deletes etcd's data and the cluster's keys, which makes the host standalone. The key for repeating a join stays.
+fn erase(cluster: &Cluster) -> Result<()> {
+    cluster.etcd().erase()?;
+    let paths = &cluster.paths;
+    let mut files = [paths.seed(), paths.identity(), paths.ca(), paths.state()].into_iter();
+    files.try_for_each(|path| ignore_missing(fs::remove_file(&path)).map_err(Error::io("remove", &path)))
+}

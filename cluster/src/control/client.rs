@@ -1,0 +1,102 @@
+//! Sends requests to another host's cluster port.
+
+use crate::CLUSTER_PORT;
+use crate::control::Request;
+use crate::control::stream::{Timed, receive, send};
+use crate::error::{Error, Result};
+use crate::trust::authority::{Identity, MEMBER_NAME, host_name};
+use crate::trust::tls;
+use model::{ErrorCode, HostId};
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig, ClientConnection, StreamOwned};
+use serde::de::DeserializeOwned;
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Large enough for the records of thousands of networks.
+const MAX_RESPONSE_BYTES: u32 = 32 << 20;
+
+/// A host to connect to, and the credentials for doing so.
+pub(crate) struct Remote {
+    address: IpAddr,
+    name: String,
+    config: Arc<ClientConfig>,
+}
+
+impl Remote {
+    /// Refers to the host `id`. Both sides authenticate with their certificates.
+    pub(crate) fn host(ca: &str, identity: &Identity, id: &HostId, address: IpAddr) -> Result<Self> {
+        Ok(Self { address, name: host_name(id), config: tls::client(ca, identity)?.into() })
+    }
+
+    /// Refers to any member of the cluster whose CA has the hash `ca_hash`. The caller stays anonymous.
+    pub(crate) fn member(ca_hash: [u8; 32], address: IpAddr) -> Result<Self> {
+        Ok(Self { address, name: MEMBER_NAME.to_owned(), config: tls::joining_client(ca_hash)?.into() })
+    }
+
+    /// Refers to any member of this host's cluster. Both sides authenticate with their certificates.
+    pub(crate) fn own_member(ca: &str, identity: &Identity, address: IpAddr) -> Result<Self> {
+        Ok(Self { address, name: MEMBER_NAME.to_owned(), config: tls::client(ca, identity)?.into() })
+    }
+
+    /// Sends a request and waits up to `limit` for the response. Nothing is sent before the host has been verified.
+    pub(crate) fn call<T: DeserializeOwned>(&self, request: &Request, limit: Duration) -> Result<T> {
+        let name = ServerName::try_from(self.name.clone()).map_err(Error::internal("configure TLS"))?;
+        let connection = ClientConnection::new(Arc::clone(&self.config), name)?;
+        let mut stream = StreamOwned::new(connection, Timed::new(connect(self.address, CLUSTER_PORT)?, limit));
+        let response = send(&mut stream, request).and_then(|()| receive(&mut stream, MAX_RESPONSE_BYTES));
+        serde_json::from_slice::<Result<T>>(&response.map_err(|error| self.explain(&error))?)?
+    }
+
+    fn explain(&self, error: &io::Error) -> Error {
+        use CertificateError::{ExpiredContext, NotValidYetContext, UnknownIssuer};
+
+        let address = self.address;
+        let (code, message) = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => (
+                ErrorCode::InvalidToken,
+                format!(
+                    "{address} belongs to another cluster; hint: create a token there with `trunkline cluster token`"
+                ),
+            ),
+            Some(rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })) => (
+                ErrorCode::ClockSkew,
+                format!("the certificate of {address} is not valid at this host's time; hint: check both clocks"),
+            ),
+            _ if error.kind() == io::ErrorKind::UnexpectedEof => {
+                (ErrorCode::ClusterUnreachable, format!("{address} closed the connection; hint: try again"))
+            }
+            _ => (ErrorCode::ClusterUnreachable, format!("request to {address} failed: {error}")),
+        };
+        Error::new(code, message)
+    }
+}
+
+/// Opens a TCP connection. The error names the port that must be open.
+pub(crate) fn connect(address: IpAddr, port: u16) -> Result<TcpStream> {
+    let address = SocketAddr::new(address, port);
+    TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(|error| {
+        let hint = format!("check that Trunkline is running there and that TCP port {port} is open");
+        Error::new(
+            ErrorCode::ClusterUnreachable,
+            format!("failed to connect to {address}: {}; hint: {hint}", error.kind()),
+        )
+    })
+}
+
+/// Calls `attempt` for each host until one responds, and returns that response even if it is an error.
+///
+/// If none responds, returns the first failure.
+pub(crate) fn first_response<H, T>(hosts: &[H], mut attempt: impl FnMut(&H) -> Result<T>) -> Result<T> {
+    let mut first = None;
+    for host in hosts {
+        match attempt(host) {
+            Err(error) if error.code == ErrorCode::ClusterUnreachable => first = first.or(Some(error)),
+            outcome => return outcome,
+        }
+    }
+    Err(first.unwrap_or_else(|| Error::new(ErrorCode::ClusterUnreachable, "no other host runs the cluster's store")))
+}

@@ -1,0 +1,79 @@
+//! The protocol on the cluster port.
+//!
+//! A TLS connection carries one request and one response. Each is a JSON value, preceded by its length as four
+//! big-endian bytes. The response is a `Result` whose error is an [`Error`](crate::Error).
+
+pub(crate) mod client;
+pub(crate) mod server;
+mod stream;
+
+use crate::etcd::Version;
+use crate::trust::authority::{Authority, SigningRequest};
+use crate::trust::signed::Unverified;
+use crate::trust::token::Secret;
+use model::HostId;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// A request to another host. All except the first two require a host certificate.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    /// Asks a member whether it would admit the host, without using the token. Returns a [`Preview`].
+    Preview(Application),
+    /// Uses the token. Returns an [`Admission`].
+    Join(Application),
+    /// Returns the newest [`News`] for the caller.
+    Locate,
+    /// Delivers [`News`], and returns once the host has applied it.
+    Update(News),
+    /// Asks a member for a new host certificate, which is returned in PEM format.
+    Renew(SigningRequest),
+    /// Asks a member to remove the caller from the cluster. Returns warnings.
+    Leave,
+    /// Asks whether the host can run etcd together with the members. If so, it listens on etcd's ports for a moment,
+    /// so that the caller can test them.
+    Probe { directory: Unverified, etcd: Version },
+    /// Makes the host a member.
+    Enlist { directory: Unverified, authority: Authority },
+}
+
+/// A host's request to join.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Application {
+    pub(crate) secret: Secret,
+    pub(crate) id: HostId,
+    pub(crate) name: String,
+    pub(crate) address: IpAddr,
+    /// The host's clock, as Unix time in seconds.
+    pub(crate) time: u64,
+    pub(crate) request: SigningRequest,
+}
+
+/// The facts that a host checks before it uses its token.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Preview {
+    /// The keys and values of the cluster's network records.
+    pub(crate) networks: Vec<(String, String)>,
+    /// The addresses of the voters.
+    pub(crate) voters: Vec<IpAddr>,
+    /// Whether the cluster would make the host a member.
+    pub(crate) needs_etcd: bool,
+}
+
+/// The credentials of a new host.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Admission {
+    pub(crate) ca: String,
+    pub(crate) certificate: String,
+    pub(crate) host: Unverified,
+    pub(crate) directory: Unverified,
+}
+
+/// Signed records for a host that may be unable to read them from the store.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct News {
+    pub(crate) directory: Option<Unverified>,
+    /// The enrollment of a host that was removed.
+    pub(crate) revocation: Option<Unverified>,
+}

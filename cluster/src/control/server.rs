@@ -1,0 +1,129 @@
+//! Accepts requests on the cluster port. Anyone can connect, so each client's size, time and concurrency are limited.
+
+use crate::CLUSTER_PORT;
+use crate::control::Request;
+use crate::control::stream::{Timed, receive, send};
+use crate::error::{Error, Result};
+use crate::trust::Serial;
+use crate::trust::authority::Details;
+use model::ErrorCode;
+use parking_lot::Mutex;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+const MAX_REQUEST_BYTES: u32 = 32 << 10;
+/// Time for the TLS handshake and the request together.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_CONNECTIONS: usize = 128;
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 8;
+
+/// Responds to requests.
+pub(crate) trait Handler: Send + Sync + 'static {
+    /// Returns the TLS configuration for a new connection.
+    fn tls(&self) -> Result<ServerConfig>;
+
+    /// Handles a request. `caller` is the serial number of the client's verified certificate, if it sent one.
+    fn handle(&self, caller: Option<Serial>, request: Request) -> Result<serde_json::Value>;
+}
+
+/// The listening cluster port. Dropping it closes the port, but does not wait for requests in progress.
+pub(crate) struct Server {
+    listener: Arc<TcpListener>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Server {
+    pub(crate) fn start(address: IpAddr, handler: Arc<dyn Handler>) -> Result<Self> {
+        let listener = Arc::new(listen(address, CLUSTER_PORT)?);
+        let accepting = Arc::clone(&listener);
+        let thread = thread::Builder::new().name("cluster-port".into()).spawn(move || accept(&accepting, &handler));
+        Ok(Self { listener, thread: Some(thread.map_err(Error::internal("start a thread"))?) })
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // This makes a blocked `accept` fail with EINVAL.
+        if rustix::net::shutdown(&*self.listener, rustix::net::Shutdown::Both).is_ok() {
+            let _ = self.thread.take().map(JoinHandle::join);
+        }
+    }
+}
+
+/// Opens a listening socket. The error names the port that must be free.
+pub(crate) fn listen(address: IpAddr, port: u16) -> Result<TcpListener> {
+    let address = SocketAddr::new(address, port);
+    TcpListener::bind(address).map_err(|error| match error.kind() {
+        ErrorKind::AddrInUse => {
+            let hint = format!("stop the process that `ss -tlnp sport = {port}` shows");
+            Error::new(ErrorCode::PortInUse, format!("TCP port {address} is already in use; hint: {hint}"))
+        }
+        _ => Error::new(ErrorCode::IoError, format!("failed to listen on {address}: {error}")),
+    })
+}
+
+/// One of the limited number of connections. It is released when dropped.
+struct Permit {
+    clients: Arc<Mutex<Vec<IpAddr>>>,
+    client: IpAddr,
+}
+
+impl Permit {
+    fn acquire(clients: &Arc<Mutex<Vec<IpAddr>>>, client: IpAddr) -> Option<Self> {
+        let mut open = clients.lock();
+        let from_client = open.iter().filter(|other| **other == client).count();
+        (open.len() < MAX_CONNECTIONS && from_client < MAX_CONNECTIONS_PER_ADDRESS).then(|| {
+            open.push(client);
+            Self { clients: Arc::clone(clients), client }
+        })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut open = self.clients.lock();
+        if let Some(index) = open.iter().position(|other| *other == self.client) {
+            open.swap_remove(index);
+        }
+    }
+}
+
+fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
+    let clients = Arc::default();
+    loop {
+        match listener.accept() {
+            Ok((socket, client)) => {
+                let Some(permit) = Permit::acquire(&clients, client.ip()) else { continue };
+                let handler = Arc::clone(handler);
+                // If the thread cannot start, the connection is closed.
+                let _ = thread::Builder::new().name("cluster-request".into()).spawn(move || {
+                    if let Err(error) = serve(socket, &*handler) {
+                        tracing::debug!(%client, %error, "request on the cluster port failed");
+                    }
+                    drop(permit);
+                });
+            }
+            Err(error) if error.kind() == ErrorKind::InvalidInput => return,
+            // The process is probably out of file descriptors.
+            Err(_) => thread::sleep(Duration::from_millis(100)),
+        }
+    }
+}
+
+fn serve(socket: TcpStream, handler: &dyn Handler) -> io::Result<()> {
+    let config = handler.tls().map_err(io::Error::other)?;
+    let connection = ServerConnection::new(config.into()).map_err(io::Error::other)?;
+    let mut stream = StreamOwned::new(connection, Timed::new(socket, REQUEST_TIMEOUT));
+    let request = receive(&mut stream, MAX_REQUEST_BYTES)?;
+    let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
+    let caller = certificate.and_then(|certificate| Details::from_der(certificate).ok()?.serial);
+    let response =
+        serde_json::from_slice(&request).map_err(Error::from).and_then(|request| handler.handle(caller, request));
+    stream.sock.reset(RESPONSE_TIMEOUT);
+    send(&mut stream, &response)
+}

@@ -1,0 +1,67 @@
+//! Message framing, and a socket with a deadline.
+
+use serde::Serialize;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+/// A socket whose reads and writes all share one deadline, so that a peer cannot hold it by sending slowly.
+pub(super) struct Timed {
+    socket: TcpStream,
+    deadline: Instant,
+}
+
+impl Timed {
+    pub(super) fn new(socket: TcpStream, limit: Duration) -> Self {
+        let _ = socket.set_nodelay(true);
+        Self { socket, deadline: Instant::now() + limit }
+    }
+
+    pub(super) fn reset(&mut self, limit: Duration) {
+        self.deadline = Instant::now() + limit;
+    }
+
+    fn run<T>(&mut self, operation: impl FnOnce(&mut TcpStream) -> io::Result<T>) -> io::Result<T> {
+        let remaining = self.deadline.checked_duration_since(Instant::now()).filter(|time| !time.is_zero());
+        let remaining = Some(remaining.ok_or(ErrorKind::TimedOut)?);
+        self.socket.set_read_timeout(remaining).and_then(|()| self.socket.set_write_timeout(remaining))?;
+        let timed_out =
+            |error: io::Error| if error.kind() == ErrorKind::WouldBlock { ErrorKind::TimedOut.into() } else { error };
+        operation(&mut self.socket).map_err(timed_out)
+    }
+}
+
+impl Read for Timed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.run(|socket| socket.read(buffer))
+    }
+}
+
+impl Write for Timed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.run(|socket| socket.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) fn send(stream: &mut impl Write, message: &impl Serialize) -> io::Result<()> {
+    let body = serde_json::to_vec(message)?;
+    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], &body].concat())?;
+    stream.flush()
+}
+
+/// Reads one message of at most `limit` bytes.
+pub(super) fn receive(stream: &mut impl Read, limit: u32) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let length = u32::from_be_bytes(length);
+    if length > limit {
+        return Err(io::Error::other(format!("message exceeds the limit of {limit} bytes")));
+    }
+    let mut body = vec![0; length as usize];
+    stream.read_exact(&mut body).map(|()| body)
+}

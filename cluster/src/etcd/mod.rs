@@ -1,0 +1,149 @@
+//! Runs the distribution's etcd as an unprivileged process that outlives the daemon.
+//!
+//! Its files are in `STATE_DIR/store`. etcd's user cannot enter the state directory, so etcd starts with the store
+//! directory as its working directory, and finds its files through `/proc/self/cwd`.
+
+mod process;
+pub(crate) mod settings;
+
+use crate::error::{Error, Result};
+use crate::system::{create_directory, ignore_missing, write_file};
+use model::ErrorCode;
+use process::{Account, Runner};
+use serde::{Deserialize, Serialize};
+use settings::Settings;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io, process::Command};
+
+/// The minor version of an etcd 3 release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Version(pub(crate) u32);
+
+impl Version {
+    /// The first version with learners.
+    const OLDEST: Self = Self(4);
+
+    /// Returns the version of the etcd on the `PATH`. Fails if there is none, or if it is too old.
+    pub(crate) fn installed() -> Result<Self> {
+        let hint = "hint: install etcd 3.4 or later, for example with `apt install etcd-server`";
+        let failed = |reason: String| Error::new(ErrorCode::EtcdFailed, format!("{reason}; {hint}"));
+        let output = Command::new("etcd").arg("--version").output().map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => failed("etcd is not installed".to_owned()),
+            _ => failed(format!("failed to run etcd: {error}")),
+        })?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let minor = text.strip_prefix("etcd Version: 3.").and_then(|rest| rest.split('.').next()?.parse().ok());
+        let unsupported = || failed(format!("{:?} is not supported", text.lines().next().unwrap_or("this etcd")));
+        minor.map(Self).filter(|version| *version >= Self::OLDEST).ok_or_else(unsupported)
+    }
+
+    /// Returns whether this version can join members that run `cluster`. etcd supports a skew of one minor version.
+    pub(crate) fn can_join(self, cluster: Self) -> bool {
+        matches!(self.0.checked_sub(cluster.0), Some(0 | 1))
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "3.{}", self.0)
+    }
+}
+
+/// This host's etcd: its files and its process.
+pub(crate) struct Etcd {
+    directory: PathBuf,
+    account: Account,
+    runner: Runner,
+}
+
+impl Etcd {
+    pub(crate) fn new(state_dir: &Path, run_dir: &Path) -> Self {
+        Self { directory: state_dir.join("store"), account: Account::find(), runner: Runner::detect(run_dir) }
+    }
+
+    /// Writes etcd's configuration. A running etcd rereads its certificates and revocation lists for each connection.
+    pub(crate) fn configure(&self, settings: &Settings) -> Result<()> {
+        let (tls, data) = (self.directory.join("tls"), self.directory.join("data"));
+        [&self.directory, &tls].into_iter().try_for_each(|directory| create_directory(directory, 0o755))?;
+        if !data.exists() {
+            create_directory(&data, 0o700)?;
+        }
+        // The account also changes if the package is installed after the cluster was created.
+        if !fs::metadata(&data).is_ok_and(|metadata| metadata.uid() == self.account.uid) {
+            self.stop()?;
+            chown_tree(&data, self.account).map_err(Error::io("change the owner of", &data))?;
+        }
+        for (name, contents) in &settings.tls_files {
+            write_file(&tls.join(name), contents, Some(self.account.gid))?;
+        }
+        write_file(&self.directory.join(process::ENVIRONMENT_FILE), settings.environment.as_bytes(), None)
+    }
+
+    /// Starts etcd unless it is running. Does not wait until it serves requests.
+    pub(crate) fn start(&self) -> Result<()> {
+        self.runner.start(&self.directory, self.account)
+    }
+
+    /// Restarts etcd if it has died and systemd does not manage it.
+    pub(crate) fn supervise(&self) -> Result<()> {
+        if self.runner == Runner::Detached { self.start() } else { Ok(()) }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.runner.is_running(&self.directory)
+    }
+
+    /// Stops etcd and waits for it to exit.
+    pub(crate) fn stop(&self) -> Result<()> {
+        self.runner.stop(&self.directory)
+    }
+
+    /// Stops etcd, deletes its keys and moves its data to `data.old`, which it replaces.
+    pub(crate) fn retire(&self) -> Result<()> {
+        self.stop()?;
+        let (data, old) = (self.directory.join("data"), self.directory.join("data.old"));
+        if data.exists() {
+            remove_tree(&old)?;
+            fs::rename(&data, old).map_err(Error::io("rename", &data))?;
+        }
+        remove_tree(&self.directory.join("tls"))
+    }
+
+    /// Stops etcd and deletes all of its files.
+    pub(crate) fn erase(&self) -> Result<()> {
+        if self.directory.exists() {
+            self.stop()?;
+        }
+        remove_tree(&self.directory)
+    }
+
+    /// Reads the records from the database of the stopped etcd.
+    pub(crate) fn read_records(&self) -> Result<Vec<store::Entry>> {
+        let path = self.directory.join("data/member/snap/db");
+        let file = fs::read(&path).map_err(Error::io("read", &path))?;
+        Ok(store::read_etcd_database(&file, store::DEFAULT_PREFIX)?)
+    }
+
+    /// Returns a hint that says where etcd's log is.
+    pub(crate) fn log_hint(&self) -> String {
+        match self.runner {
+            Runner::Systemd => "hint: see `journalctl -u trunkline-store`".to_owned(),
+            Runner::Detached => format!("hint: see {}", self.directory.join(process::LOG_FILE).display()),
+        }
+    }
+}
+
+/// Deletes a directory that may belong to etcd. The daemon has `CAP_CHOWN`, but not `CAP_DAC_OVERRIDE`.
+fn remove_tree(path: &Path) -> Result<()> {
+    let removed = chown_tree(path, Account::current()).and_then(|()| fs::remove_dir_all(path));
+    ignore_missing(removed).map_err(Error::io("remove", path))
+}
+
+/// Changes the owner of a tree that no process is using. The root changes last, which marks the change as complete.
+fn chown_tree(path: &Path, owner: Account) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| chown_tree(&entry?.path(), owner))?;
+    }
+    lchown(path, Some(owner.uid), Some(owner.gid))
+}

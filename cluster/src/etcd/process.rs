@@ -1,0 +1,156 @@
+//! Starts and stops the etcd process, through systemd or directly.
+
+use crate::error::{Error, Result};
+use crate::system::{ignore_missing, retry, write_file};
+use model::ErrorCode;
+use rustix::process::{Pid, Signal, getegid, geteuid, kill_process};
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+pub(super) const ENVIRONMENT_FILE: &str = "etcd.env";
+pub(super) const LOG_FILE: &str = "etcd.log";
+const PID_FILE: &str = "etcd.pid";
+/// Size at which the log of a detached etcd is emptied.
+const MAX_LOG_BYTES: u64 = 8 << 20;
+
+const UNIT: &str = "trunkline-store.service";
+/// The symbolic link through which the unit finds the store directory.
+const UNIT_LINK: &str = "/run/trunkline/store";
+
+const USER: &str = "trunkline-store";
+/// The user and group ID if [`USER`] does not exist. Debian and systemd never allocate it, and unlike `nobody`, it is
+/// not shared with other services.
+const FALLBACK_ID: u32 = 65_523;
+
+/// Time for etcd to hand over its leadership and exit. It would then wait for open watches, which never end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A user and group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+}
+
+impl Account {
+    pub(super) fn current() -> Self {
+        Self { uid: geteuid().as_raw(), gid: getegid().as_raw() }
+    }
+
+    /// Returns the account that etcd runs as.
+    pub(super) fn find() -> Self {
+        if !geteuid().is_root() {
+            return Self::current();
+        }
+        let parse = |line: &str| {
+            let mut fields = line.strip_prefix(USER)?.strip_prefix(':')?.split(':').skip(1);
+            Some(Self { uid: fields.next()?.parse().ok()?, gid: fields.next()?.parse().ok()? })
+        };
+        let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
+        passwd.lines().find_map(parse).unwrap_or(Self { uid: FALLBACK_ID, gid: FALLBACK_ID })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Runner {
+    /// `trunkline-store.service` runs etcd and restarts it.
+    Systemd,
+    /// The daemon spawns etcd, which holds a lock on the store directory for as long as it runs.
+    Detached,
+}
+
+impl Runner {
+    pub(super) fn detect(run_dir: &Path) -> Self {
+        let directories = ["/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"];
+        let has_unit = directories.iter().any(|directory| Path::new(directory).join(UNIT).exists());
+        // A second daemon on the same machine has another runtime directory, and must not share the unit.
+        let owns_unit = Path::new(UNIT_LINK).parent() == Some(run_dir);
+        if has_unit && owns_unit && Path::new("/run/systemd/system").is_dir() { Self::Systemd } else { Self::Detached }
+    }
+
+    pub(super) fn is_running(self, directory: &Path) -> bool {
+        match self {
+            Self::Systemd => systemctl("is-active").is_ok(),
+            Self::Detached => File::open(directory).is_ok_and(|handle| handle.try_lock().is_err()),
+        }
+    }
+
+    pub(super) fn start(self, directory: &Path, account: Account) -> Result<()> {
+        if self == Self::Detached {
+            return spawn(directory, account);
+        }
+        let link = Path::new(UNIT_LINK);
+        let target = std::path::absolute(directory).map_err(Error::io("resolve", directory))?;
+        let linked = ignore_missing(fs::remove_file(link)).and_then(|()| std::os::unix::fs::symlink(target, link));
+        linked.map_err(Error::io("create", link))?;
+        systemctl("start")
+    }
+
+    pub(super) fn stop(self, directory: &Path) -> Result<()> {
+        if self == Self::Systemd {
+            return systemctl("stop");
+        }
+        let exited = || if self.is_running(directory) { Err(failed("etcd did not exit".to_owned())) } else { Ok(()) };
+        let signal = |signal, limit| {
+            // The PID is current as long as the lock is held.
+            if exited().is_err() {
+                let pid = fs::read_to_string(directory.join(PID_FILE)).ok().and_then(|text| text.trim().parse().ok());
+                let _ = pid.filter(|pid| *pid > 1).and_then(Pid::from_raw).map(|pid| kill_process(pid, signal));
+            }
+            retry(limit, exited)
+        };
+        signal(Signal::TERM, STOP_TIMEOUT).or_else(|_| signal(Signal::KILL, KILL_TIMEOUT))
+    }
+}
+
+/// Spawns etcd unless it is running.
+fn spawn(directory: &Path, account: Account) -> Result<()> {
+    let (log, environment) = (directory.join(LOG_FILE), directory.join(ENVIRONMENT_FILE));
+    let open_log = || OpenOptions::new().create(true).append(true).open(&log).map_err(Error::io("open", &log));
+    if fs::metadata(&log).is_ok_and(|metadata| metadata.len() > MAX_LOG_BYTES) {
+        open_log()?.set_len(0).map_err(Error::io("truncate", &log))?;
+    }
+    let handle = File::open(directory).map_err(Error::io("open", directory))?;
+    if handle.try_lock().is_err() {
+        return Ok(());
+    }
+    let environment = fs::read_to_string(&environment).map_err(Error::io("read", &environment))?;
+    let mut command = Command::new("etcd");
+    for (name, _) in std::env::vars_os() {
+        let upper = name.to_string_lossy().to_uppercase();
+        if upper.ends_with("_PROXY") || ["ETCD_", "LISTEN_", "NOTIFY_"].iter().any(|prefix| upper.starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command.envs(environment.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('=')));
+    // etcd inherits the locked directory as its standard input, and enters it after it has dropped its privileges.
+    command.stdin(handle).current_dir("/proc/self/fd/0").stdout(open_log()?).stderr(open_log()?).process_group(0);
+    let spawned = command.uid(account.uid).gid(account.gid).spawn();
+    let mut child =
+        spawned.map_err(|error| failed(format!("failed to start etcd as user {}: {error}", account.uid)))?;
+    tracing::info!(pid = child.id(), "started etcd");
+    let recorded = write_file(&directory.join(PID_FILE), format!("{}\n", child.id()).as_bytes(), None);
+    if recorded.is_err() {
+        // Without its PID, this etcd could never be stopped.
+        let _ = child.kill();
+    }
+    let reaper = std::thread::Builder::new().name("etcd".into()).spawn(move || child.wait());
+    recorded.and(reaper.map(drop).map_err(Error::internal("start a thread")))
+}
+
+fn systemctl(verb: &str) -> Result<()> {
+    let output = Command::new("systemctl").args([verb, UNIT]).env_remove("NOTIFY_SOCKET").output();
+    let output = output.map_err(|error| failed(format!("failed to run systemctl: {error}")))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(failed(format!("failed to {verb} {UNIT}: {}", String::from_utf8_lossy(&output.stderr).trim())))
+}
+
+fn failed(message: String) -> Error {
+    Error::new(ErrorCode::EtcdFailed, message)
+}

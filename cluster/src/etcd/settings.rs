@@ -1,0 +1,88 @@
+//! Derives etcd's configuration.
+//!
+//! It is passed in environment variables, because etcd ignores those that it does not know but rejects unknown flags.
+
+use crate::STORE_PORT;
+use crate::error::Result;
+use crate::records::{Directory, Member, peer_url};
+use crate::trust::Serial;
+use crate::trust::authority::{Authority, Identity};
+use std::net::{IpAddr, SocketAddr};
+
+/// The settings that are the same for every member.
+const FIXED: &str = "\
+ETCD_DATA_DIR=/proc/self/cwd/data
+ETCD_CLIENT_CERT_AUTH=true
+ETCD_TRUSTED_CA_FILE=/proc/self/cwd/tls/ca.pem
+ETCD_CERT_FILE=/proc/self/cwd/tls/server.pem
+ETCD_KEY_FILE=/proc/self/cwd/tls/server.pem
+ETCD_CLIENT_CRL_FILE=/proc/self/cwd/tls/client.crl
+ETCD_PEER_CLIENT_CERT_AUTH=true
+ETCD_PEER_TRUSTED_CA_FILE=/proc/self/cwd/tls/peer-ca.pem
+ETCD_PEER_CERT_FILE=/proc/self/cwd/tls/peer.pem
+ETCD_PEER_KEY_FILE=/proc/self/cwd/tls/peer.pem
+ETCD_PEER_CRL_FILE=/proc/self/cwd/tls/peer.crl
+# A host with several addresses may connect from one that is not in its certificate.
+ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true
+ETCD_ENABLE_GRPC_GATEWAY=false
+ETCD_AUTO_COMPACTION_MODE=periodic
+ETCD_AUTO_COMPACTION_RETENTION=1h
+# The default before etcd 3.6 keeps 100,000 log entries in memory.
+ETCD_SNAPSHOT_COUNT=10000
+# A member that returns from a partition must not depose the leader. This is the default since etcd 3.5.
+ETCD_PRE_VOTE=true
+ETCD_LOGGER=zap
+ETCD_LOG_LEVEL=warn
+";
+
+/// The contents of etcd's configuration files.
+pub(crate) struct Settings {
+    /// Lines of `NAME=VALUE`, and comments.
+    pub(crate) environment: String,
+    /// The names and contents of the files in `tls/`.
+    pub(crate) tls_files: Vec<(&'static str, Vec<u8>)>,
+}
+
+/// Everything that etcd's configuration depends on.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Inputs {
+    pub(crate) member: Member,
+    pub(crate) directory: Directory,
+    pub(crate) authority: Authority,
+    pub(crate) server: Identity,
+    pub(crate) peer: Identity,
+    pub(crate) revoked: Vec<Serial>,
+    /// Whether etcd creates a new cluster if it has no data. Otherwise it joins the other members.
+    pub(crate) is_founder: bool,
+    /// The address on which etcd accepts clients.
+    pub(crate) listen: IpAddr,
+}
+
+impl Inputs {
+    pub(crate) fn settings(&self) -> Result<Settings> {
+        let client_url = |address| format!("https://{}", SocketAddr::new(address, STORE_PORT));
+        let peer = |member: &Member| format!("{}={}", member.etcd_name(), peer_url(member.address));
+        let variables = [
+            ("NAME", self.member.etcd_name()),
+            ("LISTEN_CLIENT_URLS", client_url(self.listen)),
+            ("ADVERTISE_CLIENT_URLS", client_url(self.member.address)),
+            ("LISTEN_PEER_URLS", peer_url(self.member.address)),
+            ("INITIAL_ADVERTISE_PEER_URLS", peer_url(self.member.address)),
+            ("INITIAL_CLUSTER", self.directory.members.iter().map(peer).collect::<Vec<_>>().join(",")),
+            ("INITIAL_CLUSTER_STATE", if self.is_founder { "new" } else { "existing" }.to_owned()),
+            // This gives a recovered store a new cluster ID, so that etcd rejects the members of the old one.
+            ("INITIAL_CLUSTER_TOKEN", self.member.etcd_name()),
+        ];
+        let variables: String = variables.iter().map(|(name, value)| format!("ETCD_{name}={value}\n")).collect();
+        let Authority { cluster, peer } = &self.authority;
+        let tls_files = vec![
+            ("ca.pem", cluster.certificate.clone().into()),
+            ("peer-ca.pem", peer.certificate.clone().into()),
+            ("server.pem", self.server.bundle().into()),
+            ("peer.pem", self.peer.bundle().into()),
+            ("client.crl", cluster.revocation_list(&self.revoked)?),
+            ("peer.crl", peer.revocation_list(&self.revoked)?),
+        ];
+        Ok(Settings { environment: format!("# Written by the Trunkline daemon.\n{variables}{FIXED}"), tls_files })
+    }
+}

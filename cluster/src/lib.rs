@@ -1,0 +1,45 @@
+//! Forms and maintains a cluster whose store is an etcd that Trunkline runs.
+//!
+//! [`Cluster`] implements the `trunkline cluster` commands. Each module depends only on those below it:
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `commands` | `init`, `join`, `leave`, `recover` and `status`, and the switch between standalone and cluster mode |
+//! | `agent` | Background threads that follow the store, reconcile its membership and serve other hosts |
+//! | `admission`, `removal` | Add a host to the cluster, and revoke its access |
+//! | `node` | This host's part in the cluster, which it applies to etcd and the store client |
+//! | `backup`, `state`, `control` | The backup format, the state file and the protocol between hosts |
+//! | `records`, `plan` | The cluster's records in the store, and the pure membership policy |
+//! | `etcd`, `trust` | The etcd process, and certificates, signatures and join tokens |
+//!
+//! A *member* is a host that runs etcd, as a voter or a learner, and holds the CA keys. Every host can write to the
+//! store, so members sign the records that grant access. See `docs/decisions/managed-cluster.md`.
+
+#![forbid(unsafe_code)]
+
+mod admission;
+mod agent;
+mod backup;
+mod commands;
+mod control;
+mod error;
+mod etcd;
+mod node;
+mod plan;
+mod records;
+mod removal;
+mod state;
+mod system;
+mod trust;
+
+pub use commands::{Advertised, Cluster, ManagedStore, Settings};
+pub use error::Error;
+pub use state::is_configured;
+pub use trust::token::Token;
+
+/// TCP port on which every host accepts requests from other hosts.
+pub const CLUSTER_PORT: u16 = 7947;
+/// TCP port on which etcd accepts clients. It is not 2379, which the distribution's own etcd service uses.
+pub const STORE_PORT: u16 = 7948;
+/// TCP port on which etcd accepts its peers.
+pub const PEER_PORT: u16 = 7949;

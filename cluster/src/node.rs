@@ -1,0 +1,277 @@
+//! This host's part in the cluster.
+//!
+//! [`Node::update`] is the only way to change the state, and [`Node::sync_etcd`] derives etcd's state from it.
+
+use crate::control::News;
+use crate::control::client::Remote;
+use crate::error::{Error, Result};
+use crate::etcd::Etcd;
+use crate::etcd::settings::Inputs;
+use crate::records::{self, Directory, Enrollment, Member};
+use crate::state::{Paths, Phase, State};
+use crate::trust::authority::{Authority, Identity};
+use crate::trust::signed::Signed;
+use engine::Engine;
+use model::{ErrorCode, HostId};
+use parking_lot::Mutex;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+use store::{Address, Entry, EtcdAdmin, Options, ServerList, Servers, Store};
+
+/// How long a member that learns of a revocation from the store waits before it restarts etcd, per position in the
+/// directory. The member that removes a host normally restarts the others sooner, one at a time.
+const RESTART_DELAY: Duration = Duration::from_secs(30);
+/// Minimum interval between attempts to restart an etcd that died.
+const RESPAWN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// When etcd is restarted to disconnect revoked hosts. It checks its revocation list only for new connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Restart {
+    Now,
+    Staggered,
+}
+
+/// The running engine, and a function that tells gossip that the named host is gone.
+pub(crate) type Attached = (Arc<Engine>, Arc<dyn Fn(&str) + Send + Sync>);
+
+struct Process {
+    etcd: Etcd,
+    /// The inputs of etcd's current configuration, or `None` if etcd must be configured and started.
+    applied: Option<Inputs>,
+    checked: Instant,
+    restart_at: Option<Instant>,
+}
+
+pub(crate) struct Node {
+    pub(crate) paths: Paths,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) admin: EtcdAdmin,
+    servers: ServerList,
+    /// Lock order: `process`, then `state`.
+    process: Mutex<Process>,
+    state: Mutex<Arc<State>>,
+    /// A member's server certificate. It is issued at each start and never saved in the state file.
+    server_identity: Mutex<Option<Identity>>,
+    engine: Mutex<Option<Attached>>,
+    /// Set while this host asks to be removed, and must therefore stay away from the store.
+    detached: AtomicBool,
+    /// Set when the daemon stops or switches modes. Requests that are still in progress then change nothing.
+    closed: AtomicBool,
+}
+
+/// Returns the options with which a host connects to the store.
+pub(crate) fn store_options(paths: &Paths) -> Options {
+    Options { ca: Some(paths.ca()), cert: Some(paths.identity()), key: Some(paths.identity()), ..Options::default() }
+}
+
+pub(crate) fn store_address(endpoints: Vec<store::Endpoint>) -> Address {
+    Address::Etcd(Servers { endpoints, tls: true, login: None })
+}
+
+impl Node {
+    /// Opens the store client. The store need not be reachable.
+    pub(crate) fn open(paths: Paths, state: State, etcd: Etcd) -> Result<Self> {
+        state.export_certificates(&paths)?;
+        let servers = ServerList::default();
+        servers.set(state.servers());
+        let options = Options { servers: Some(servers.clone()), ..store_options(&paths) };
+        Ok(Self {
+            store: store::open(&store_address(servers.get()), &options)?,
+            admin: EtcdAdmin::new(&options)?,
+            paths,
+            servers,
+            process: Mutex::new(Process { etcd, applied: None, checked: Instant::now(), restart_at: None }),
+            state: Mutex::new(Arc::new(state)),
+            server_identity: Mutex::default(),
+            engine: Mutex::default(),
+            detached: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.state.lock())
+    }
+
+    /// Changes and saves the state, and updates the store client.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut State)) -> Result<()> {
+        let mut current = self.state.lock();
+        self.ensure_open()?;
+        let mut next = State::clone(&current);
+        change(&mut next);
+        if next.seat().is_none() {
+            next.authority = None;
+        }
+        if next != **current {
+            next.save(&self.paths)?;
+            if next.identity != current.identity {
+                next.export_certificates(&self.paths)?;
+            }
+            *current = Arc::new(next);
+        }
+        self.servers.set(if self.is_detached() { Vec::new() } else { current.servers() });
+        Ok(())
+    }
+
+    /// Saves a last change and closes the node, so that the daemon can switch modes.
+    pub(crate) fn finish(&self, change: impl FnOnce(&mut State)) -> Result<()> {
+        let _process = self.process.lock();
+        let current = self.state.lock();
+        let mut last = State::clone(&current);
+        change(&mut last);
+        last.save(&self.paths).inspect(|()| self.closed.store(true, SeqCst))
+    }
+
+    /// Stops all further changes. etcd keeps running.
+    pub(crate) fn close(&self) {
+        let _locks = (self.process.lock(), self.state.lock());
+        self.closed.store(true, SeqCst);
+        *self.engine.lock() = None;
+    }
+
+    fn ensure_open(&self) -> Result<()> {
+        match self.closed.load(SeqCst) {
+            true => Err(Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again")),
+            false => Ok(()),
+        }
+    }
+
+    /// Disconnects from the store, or reconnects to it.
+    pub(crate) fn set_detached(&self, detached: bool) -> Result<()> {
+        self.update(|_| self.detached.store(detached, SeqCst))
+    }
+
+    pub(crate) fn is_detached(&self) -> bool {
+        self.detached.load(SeqCst)
+    }
+
+    pub(crate) fn attach(&self, engine: Attached) {
+        *self.engine.lock() = Some(engine);
+    }
+
+    pub(crate) fn engine(&self) -> Result<Attached> {
+        self.engine
+            .lock()
+            .clone()
+            .ok_or_else(|| Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again"))
+    }
+
+    /// Adopts the valid directory and enrollments among `entries`.
+    pub(crate) fn absorb<'e>(&self, entries: impl IntoIterator<Item = &'e Entry>) -> Result<()> {
+        let (state, mut directories, mut hosts) = (self.state(), Vec::new(), Vec::new());
+        for Entry { key, value, .. } in entries {
+            if key == records::DIRECTORY && *value != state.directory.to_bytes() {
+                directories.extend(Signed::<Directory>::parse(value, &state.ca).ok());
+            } else if let Some(serial) = records::serial(records::HOSTS, key)
+                && state.roster.get(&serial).is_none_or(|known| known.to_bytes() != *value)
+            {
+                hosts.extend(Signed::<Enrollment>::parse(value, &state.ca).ok());
+            }
+        }
+        if directories.is_empty() && hosts.is_empty() {
+            return Ok(());
+        }
+        self.update(|state| {
+            directories.into_iter().for_each(|directory| state.merge_directory(directory));
+            hosts.into_iter().for_each(|host| state.merge_host(host));
+        })
+    }
+
+    /// Reads the enrollments from the store, and returns the state that includes them.
+    pub(crate) fn load_roster(&self) -> Result<Arc<State>> {
+        self.absorb(&self.store.list(records::HOSTS)?.0).map(|()| self.state())
+    }
+
+    /// Verifies and adopts records that another host sent.
+    pub(crate) fn learn(&self, news: News) -> Result<()> {
+        let ca = &self.state().ca;
+        let directory = news.directory.map(|directory| directory.verify(ca)).transpose()?;
+        let revocation = news.revocation.map(|host| host.verify(ca)).transpose()?;
+        self.update(|state| {
+            directory.into_iter().for_each(|directory| state.merge_directory(directory));
+            revocation.into_iter().for_each(|host| state.merge_host(host));
+        })
+    }
+
+    /// Returns the certificate that this host presents on the cluster port.
+    pub(crate) fn server_identity(&self) -> Identity {
+        self.server_identity.lock().clone().unwrap_or_else(|| self.state().identity.clone())
+    }
+
+    pub(crate) fn remote(&self, id: &HostId, address: IpAddr) -> Result<Remote> {
+        let state = self.state();
+        Remote::host(&state.ca, &state.identity, id, address)
+    }
+
+    /// Runs `inspect` with the guarantee that nothing starts or stops etcd. The next sync starts it if necessary.
+    pub(crate) fn with_etcd<T>(&self, inspect: impl FnOnce(&Etcd) -> T) -> T {
+        let mut process = self.process.lock();
+        process.applied = None;
+        inspect(&process.etcd)
+    }
+
+    /// Starts, reconfigures, restarts or retires etcd, as the state requires.
+    pub(crate) fn sync_etcd(&self, restart: Restart) -> Result<()> {
+        let mut process = self.process.lock();
+        self.ensure_open()?;
+        let state = self.state();
+        let seat = state.seat().zip(state.authority.as_ref());
+        let (incarnation, revoked) = (seat.map(|(member, _)| member.incarnation), state.revoked().len());
+        if state.data_of != incarnation {
+            if state.host.revoked { process.etcd.erase() } else { process.etcd.retire() }?;
+            (process.applied, *self.server_identity.lock()) = (None, None);
+            self.update(|state| (state.data_of, state.enforced) = (incarnation, revoked))?;
+        }
+        let Some((member, authority)) = seat else { return Ok(()) };
+        let inputs = inputs(&state, member, authority, process.applied.as_ref())?;
+        let mut must_start = process.applied.is_none();
+        if process.applied.as_ref() != Some(&inputs) {
+            process.etcd.configure(&inputs.settings()?)?;
+            *self.server_identity.lock() = Some(inputs.server.clone());
+        }
+        if revoked > self.state().enforced {
+            let position = state.directory.members.iter().take_while(|other| *other != member).count() as u32;
+            let due = *process.restart_at.get_or_insert(Instant::now() + RESTART_DELAY * (position + 1));
+            if restart == Restart::Now || Instant::now() >= due {
+                tracing::info!("restarting etcd to disconnect removed hosts");
+                (process.applied, process.restart_at, must_start) = (None, None, true);
+                process.etcd.stop()?;
+                self.update(|state| state.enforced = revoked)?;
+            }
+        }
+        if must_start {
+            process.checked = Instant::now();
+            process.etcd.start()?;
+        } else if process.checked.elapsed() >= RESPAWN_INTERVAL {
+            process.checked = Instant::now();
+            process.etcd.supervise()?;
+        }
+        process.applied = Some(inputs);
+        Ok(())
+    }
+}
+
+/// Derives the inputs of etcd's configuration. Keeps the `previous` certificates until they are due for renewal.
+fn inputs(state: &State, member: &Member, authority: &Authority, previous: Option<&Inputs>) -> Result<Inputs> {
+    let subject = state.directory.subject(&state.host);
+    let (server, peer) = match previous.filter(|previous| !previous.server.needs_renewal(subject.lifetime)) {
+        Some(previous) => (previous.server.clone(), previous.peer.clone()),
+        None => {
+            (authority.server_identity(&subject, member.address)?, authority.peer_identity(&subject, member.address)?)
+        }
+    };
+    // Other hosts must not see a recovered store before it has all records.
+    let is_hidden = matches!(state.phase, Phase::Founding { recovering: true, .. });
+    Ok(Inputs {
+        member: member.clone(),
+        directory: Directory::clone(&state.directory),
+        authority: authority.clone(),
+        server,
+        peer,
+        revoked: state.revoked(),
+        is_founder: matches!(state.phase, Phase::Founding { .. }),
+        listen: if is_hidden { Ipv4Addr::LOCALHOST.into() } else { member.address },
+    })
+}

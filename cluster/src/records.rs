@@ -1,0 +1,151 @@
+//! The cluster's records in the shared store.
+//!
+//! | Key under `cluster/` | Value | Writer |
+//! |---|---|---|
+//! | `directory/` | Signed [`Directory`], the only key that clients watch | Members |
+//! | `host/<serial>/` | Signed [`Enrollment`] | Members |
+//! | `token/<serial>/` | Signed [`Invitation`] | Members |
+//! | `admissions/` | Rewritten by each admission, so that two hosts cannot race for a name | Members |
+//! | `presence/<serial>/` | [`Presence`] | The host, and the coordinator |
+//! | `departing/<serial>/` | Leased marker of a host that must give up its membership | The member that removes it |
+//! | `coordinator/` | Leased lock of the member that changes etcd's membership | Members |
+
+use crate::trust::Serial;
+use crate::trust::authority::Subject;
+use crate::trust::signed::Record;
+use crate::{PEER_PORT, STORE_PORT};
+use model::HostId;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+use store::Endpoint;
+
+pub(crate) const PREFIX: &str = "cluster/";
+pub(crate) const DIRECTORY: &str = "cluster/directory/";
+pub(crate) const HOSTS: &str = "cluster/host/";
+pub(crate) const TOKENS: &str = "cluster/token/";
+pub(crate) const ADMISSIONS: &str = "cluster/admissions/";
+pub(crate) const PRESENCE: &str = "cluster/presence/";
+pub(crate) const DEPARTING: &str = "cluster/departing/";
+pub(crate) const COORDINATOR: &str = "cluster/coordinator/";
+
+pub(crate) fn key(prefix: &str, serial: Serial) -> String {
+    format!("{prefix}{serial}/")
+}
+
+/// Parses the serial number from a key under `prefix`.
+pub(crate) fn serial(prefix: &str, key: &str) -> Option<Serial> {
+    key.strip_prefix(prefix)?.strip_suffix('/')?.to_owned().try_into().ok()
+}
+
+/// Lists the hosts that run the store. Every host keeps the newest one that it has seen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Directory {
+    /// 0 for the original store. After a recovery it is the Unix time in seconds, so that a recovery from an old backup
+    /// still supersedes earlier recoveries.
+    pub(crate) generation: u64,
+    /// Increases with each change within a generation.
+    pub(crate) version: u64,
+    /// Lifetime of certificates, in seconds.
+    pub(crate) cert_lifetime: u64,
+    /// The members, in the order in which they were added.
+    pub(crate) members: Vec<Member>,
+}
+
+impl Record for Directory {
+    const KIND: &'static str = "directory";
+}
+
+impl Directory {
+    pub(crate) fn member(&self, serial: Serial) -> Option<&Member> {
+        self.members.iter().find(|member| member.serial == serial)
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.voter)
+    }
+
+    /// Returns the next version, with different members.
+    pub(crate) fn with_members(&self, members: Vec<Member>) -> Self {
+        Self { version: self.version + 1, members, ..*self }
+    }
+
+    pub(crate) fn subject(&self, host: &Enrollment) -> Subject {
+        Subject { id: host.id.clone(), serial: host.serial, lifetime: self.cert_lifetime }
+    }
+}
+
+/// A host that runs etcd.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(crate) serial: Serial,
+    pub(crate) id: HostId,
+    pub(crate) name: String,
+    pub(crate) address: IpAddr,
+    pub(crate) voter: bool,
+    /// etcd's ID for the member, or 0 until the first member has started.
+    pub(crate) etcd_id: u64,
+    /// A random number that differs each time the host becomes a member. etcd's data is valid for only one.
+    pub(crate) incarnation: u32,
+}
+
+impl Member {
+    pub(crate) fn etcd_name(&self) -> String {
+        format!("{}-{:08x}", self.name, self.incarnation)
+    }
+
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        endpoint(self.address)
+    }
+}
+
+/// Returns the address of etcd's client port on a host.
+pub(crate) fn endpoint(address: IpAddr) -> Endpoint {
+    Endpoint { host: address.to_string(), port: STORE_PORT }
+}
+
+pub(crate) fn peer_url(address: IpAddr) -> String {
+    format!("https://{}", SocketAddr::new(address, PEER_PORT))
+}
+
+/// Records that a host was admitted. The only change ever made to it is to set `revoked`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Enrollment {
+    pub(crate) serial: Serial,
+    pub(crate) id: HostId,
+    pub(crate) name: String,
+    /// The host's address when it joined.
+    pub(crate) address: IpAddr,
+    /// Hash of the key that the host joined with. It identifies the host when it repeats an interrupted join.
+    pub(crate) key: String,
+    /// Unix time in seconds.
+    pub(crate) joined: u64,
+    pub(crate) client_only: bool,
+    pub(crate) revoked: bool,
+}
+
+impl Record for Enrollment {
+    const KIND: &'static str = "host";
+}
+
+/// The stored part of a join token. The token is used once an [`Enrollment`] with the same serial exists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Invitation {
+    pub(crate) serial: Serial,
+    /// Unix time in seconds.
+    pub(crate) expires: u64,
+    pub(crate) client_only: bool,
+}
+
+impl Record for Invitation {
+    const KIND: &'static str = "token";
+}
+
+/// Where a host can be reached. This needs no signature, because TLS verifies who responds at the address.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Presence {
+    pub(crate) address: IpAddr,
+    /// The generation of the store that the host follows.
+    pub(crate) generation: u64,
+    /// The reason that the coordinator could not make the host a member.
+    pub(crate) obstacle: Option<String>,
+}

@@ -1,0 +1,218 @@
+//! The state file, which is replaced atomically and is the only record of this host's membership.
+
+use crate::error::{Error, Result};
+use crate::records::{Directory, Enrollment, Member};
+use crate::system::{create_directory, write_file};
+use crate::trust::Serial;
+use crate::trust::authority::{Authority, Identity};
+use crate::trust::signed::Signed;
+use model::ErrorCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// Returns whether the host whose state is in `state_dir` belongs to a managed cluster.
+pub fn is_configured(state_dir: &Path) -> bool {
+    Paths::new(state_dir).state().exists()
+}
+
+/// The files in `STATE_DIR/cluster`.
+#[derive(Debug, Clone)]
+pub(crate) struct Paths {
+    pub(crate) root: PathBuf,
+}
+
+impl Paths {
+    pub(crate) fn new(state_dir: &Path) -> Self {
+        Self { root: state_dir.join("cluster") }
+    }
+
+    pub(crate) fn state(&self) -> PathBuf {
+        self.root.join("state.json")
+    }
+
+    pub(crate) fn ca(&self) -> PathBuf {
+        self.root.join("ca.pem")
+    }
+
+    /// The host's certificate and private key.
+    pub(crate) fn identity(&self) -> PathBuf {
+        self.root.join("host.pem")
+    }
+
+    /// The private key of a join that has not completed.
+    pub(crate) fn join_key(&self) -> PathBuf {
+        self.root.join("join.key")
+    }
+
+    /// The records with which a recovery fills the new store.
+    pub(crate) fn seed(&self) -> PathBuf {
+        self.root.join("seed.jsonl")
+    }
+
+    pub(crate) fn snapshots(&self) -> PathBuf {
+        self.root.join("snapshots")
+    }
+}
+
+/// How far a host has come. The daemon resumes an unfinished phase when it starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Phase {
+    /// The host is creating a new store, with itself as the only voter.
+    Founding {
+        /// Whether the store is filled from [`Paths::seed`].
+        recovering: bool,
+        /// Whether the host was standalone, and must therefore go through [`Phase::Joining`].
+        was_standalone: bool,
+    },
+    /// The host is copying its standalone records to the cluster.
+    Joining,
+    Joined,
+    /// The host is rebuilding its standalone records.
+    Leaving {
+        /// Whether it was the only host, and therefore keeps all networks.
+        was_last: bool,
+    },
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) phase: Phase,
+    /// The `--advertise` flag of the command that joined the cluster.
+    pub(crate) advertise: Option<String>,
+    /// The cluster CA's certificate, in PEM format.
+    pub(crate) ca: String,
+    pub(crate) identity: Identity,
+    pub(crate) host: Signed<Enrollment>,
+    pub(crate) directory: Signed<Directory>,
+    /// The CA keys, while this host is a member.
+    pub(crate) authority: Option<Authority>,
+    /// Every enrollment that this host has seen as a member. Entries are never deleted and revocations are never
+    /// undone, so neither a malicious host nor a restore can make the cluster forget them.
+    pub(crate) roster: BTreeMap<Serial, Signed<Enrollment>>,
+    /// The [`Member::incarnation`] that etcd's data directory belongs to.
+    pub(crate) data_of: Option<u32>,
+    /// The number of revocations when etcd last started. Hosts that were revoked since may still be connected.
+    pub(crate) enforced: usize,
+}
+
+impl State {
+    pub(crate) fn new(
+        phase: Phase,
+        ca: String,
+        identity: Identity,
+        host: Signed<Enrollment>,
+        directory: Signed<Directory>,
+    ) -> Self {
+        let roster = BTreeMap::from([(host.serial, host.clone())]);
+        Self {
+            phase,
+            advertise: None,
+            ca,
+            identity,
+            host,
+            directory,
+            authority: None,
+            roster,
+            data_of: None,
+            enforced: 0,
+        }
+    }
+
+    /// Reads the state file. Returns `None` if the host is not in a managed cluster.
+    pub(crate) fn load(paths: &Paths) -> Result<Option<Self>> {
+        let path = paths.state();
+        let corrupt = |error: serde_json::Error| {
+            let (path, line) = (path.display(), error.line());
+            Error::new(
+                ErrorCode::InvalidRecord,
+                format!("{path} is corrupt at line {line}; hint: restore it from a backup"),
+            )
+        };
+        match std::fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(corrupt),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::io("read", &path)(error)),
+        }
+    }
+
+    pub(crate) fn save(&self, paths: &Paths) -> Result<()> {
+        create_directory(&paths.root, 0o700)?;
+        write_file(&paths.state(), &serde_json::to_vec_pretty(self)?, None)
+    }
+
+    /// Writes the certificates to the files that the store client reads.
+    pub(crate) fn export_certificates(&self, paths: &Paths) -> Result<()> {
+        create_directory(&paths.root, 0o700)?;
+        write_file(&paths.ca(), self.ca.as_bytes(), None)?;
+        write_file(&paths.identity(), self.identity.bundle().as_bytes(), None)
+    }
+
+    /// Returns this host's entry in the directory, or `None` if it is a client or was removed.
+    pub(crate) fn seat(&self) -> Option<&Member> {
+        self.directory.member(self.host.serial).filter(|_| !self.host.revoked)
+    }
+
+    /// Returns the servers that this host may connect to.
+    pub(crate) fn servers(&self) -> Vec<store::Endpoint> {
+        self.directory.members.iter().filter(|_| !self.host.revoked).map(Member::endpoint).collect()
+    }
+
+    /// Returns the CA keys, or an error that names the hosts on which the operator can run `command`.
+    pub(crate) fn require_authority(&self, command: &str) -> Result<&Authority> {
+        self.require_access()?;
+        self.authority.as_ref().ok_or_else(|| {
+            let members: Vec<String> = self.other_members().into_iter().map(|member| member.name).collect();
+            let hint = format!("run `trunkline cluster {command}` on {}", members.join(" or "));
+            Error::state(format!("host {} is a client of the store and has no CA keys; hint: {hint}", self.host.name))
+        })
+    }
+
+    /// Fails if this host was removed.
+    pub(crate) fn require_access(&self) -> Result<()> {
+        let message = "this host was removed from the cluster; hint: run `trunkline cluster leave`";
+        if self.host.revoked { Err(Error::new(ErrorCode::HostRemoved, message)) } else { Ok(()) }
+    }
+
+    /// Returns the other members, voters first.
+    pub(crate) fn other_members(&self) -> Vec<Member> {
+        let mut others: Vec<_> =
+            self.directory.members.iter().filter(|m| m.serial != self.host.serial).cloned().collect();
+        others.sort_by_key(|member| !member.voter);
+        others
+    }
+
+    /// Returns the hosts that have access to the cluster.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &Signed<Enrollment>> {
+        self.roster.values().filter(|host| !host.revoked)
+    }
+
+    pub(crate) fn revoked(&self) -> Vec<Serial> {
+        self.roster.values().filter(|host| host.revoked).map(|host| host.serial).collect()
+    }
+
+    /// Adopts `directory` if it is newer than the current one.
+    pub(crate) fn merge_directory(&mut self, directory: Signed<Directory>) {
+        // The signed text breaks a tie, so that all hosts choose the same one of two concurrent changes.
+        let order = |d: &Signed<Directory>| (d.generation, d.version, d.raw().clone());
+        if order(&directory) > order(&self.directory) {
+            // Another host's later recovery supersedes one that failed here.
+            if matches!(self.phase, Phase::Founding { was_standalone: false, .. }) {
+                self.phase = Phase::Joined;
+            }
+            self.directory = directory;
+        }
+    }
+
+    /// Adds an enrollment or a revocation to the roster.
+    pub(crate) fn merge_host(&mut self, host: Signed<Enrollment>) {
+        if self.roster.get(&host.serial).is_none_or(|known| host.revoked && !known.revoked) {
+            if host.serial == self.host.serial {
+                self.host = host.clone();
+            }
+            self.roster.insert(host.serial, host);
+        }
+    }
+}

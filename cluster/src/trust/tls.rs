@@ -1,0 +1,136 @@
+//! TLS 1.3 configurations for connections between hosts.
+
+use crate::error::{Error, Result};
+use crate::trust::authority::{Details, Identity, der};
+use crate::trust::sha256;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::version::TLS13;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Configures a server that verifies the client's certificate if there is one. A joining host has none yet.
+pub(crate) fn server(ca: &str, identity: &Identity) -> Result<ServerConfig> {
+    let clients = WebPkiClientVerifier::builder_with_provider(roots(der(ca)?)?.into(), provider());
+    let clients = clients.allow_unauthenticated().build().map_err(Error::internal("configure TLS"))?;
+    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+    // The chain includes the CA, because a joining host knows only its hash.
+    let chain = vec![der(&identity.certificate)?, der(ca)?];
+    let mut config = builder.with_client_cert_verifier(clients).with_single_cert(chain, key(identity)?)?;
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+/// Configures a client that authenticates as a host of the cluster.
+pub(crate) fn client(ca: &str, identity: &Identity) -> Result<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+    let builder = builder.with_root_certificates(roots(der(ca)?)?);
+    Ok(builder.with_client_auth_cert(vec![der(&identity.certificate)?], key(identity)?)?)
+}
+
+/// Configures a client without a certificate, which trusts the CA whose SHA-256 hash is `ca_hash`.
+pub(crate) fn joining_client(ca_hash: [u8; 32]) -> Result<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+    let verifier = Arc::new(PinnedCa { ca_hash, provider: provider() });
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn roots(ca: CertificateDer<'_>) -> std::result::Result<RootCertStore, rustls::Error> {
+    let mut roots = RootCertStore::empty();
+    roots.add(ca)?;
+    Ok(roots)
+}
+
+fn key(identity: &Identity) -> Result<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).map_err(Error::internal("parse a private key"))
+}
+
+/// Verifies a server against the CA in its own chain that has the expected hash.
+#[derive(Debug)]
+struct PinnedCa {
+    ca_hash: [u8; 32],
+    provider: Arc<CryptoProvider>,
+}
+
+impl ServerCertVerifier for PinnedCa {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> std::result::Result<ServerCertVerified, rustls::Error> {
+        let ca = intermediates.iter().find(|certificate| sha256(certificate) == self.ca_hash);
+        let roots = roots(ca.ok_or(CertificateError::UnknownIssuer)?.clone())?;
+        // Ignore the local clock, so that the server can report a wrong one. This gives nothing away: the holder of an
+        // expired member certificate also had the CA's key.
+        let expiry = Details::from_der(end_entity).map_err(|_| CertificateError::BadEncoding)?.not_after;
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(expiry));
+        let (parsed, algorithms) =
+            (ParsedCertificate::try_from(end_entity)?, self.provider.signature_verification_algorithms);
+        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, algorithms.all)?;
+        verify_server_name(&parsed, server_name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::trust::Serial;
+    use crate::trust::authority::{Authority, MEMBER_NAME, SigningRequest, Subject, fingerprint, generate_key};
+
+    #[test]
+    fn joining_host_accepts_only_a_member_of_the_pinned_cluster() {
+        let (ours, theirs) = (Authority::generate().unwrap(), Authority::generate().unwrap());
+        let subject =
+            Subject { id: model::HostId::from_entropy([1; 32]), serial: Serial::from_secret(b""), lifetime: 9 };
+        let member =
+            |authority: &Authority| authority.server_identity(&subject, [192, 0, 2, 1].into()).unwrap().certificate;
+        let client = ours.host_certificate(&subject, &SigningRequest::new(&generate_key().unwrap()).unwrap()).unwrap();
+        let verifier = PinnedCa { ca_hash: fingerprint(&ours.cluster.certificate).unwrap(), provider: provider() };
+        for (case, certificate, chain, accepted) in [
+            ("member", member(&ours), &ours, true),
+            ("client of the same cluster", client, &ours, false),
+            ("other cluster", member(&theirs), &theirs, false),
+            ("other cluster that sends our CA", member(&theirs), &ours, false),
+        ] {
+            let (chain, name) = ([der(&chain.cluster.certificate).unwrap()], MEMBER_NAME.try_into().unwrap());
+            let wrong_clock = UnixTime::since_unix_epoch(Duration::ZERO);
+            let outcome = verifier.verify_server_cert(&der(&certificate).unwrap(), &chain, &name, &[], wrong_clock);
+            assert_eq!(outcome.is_ok(), accepted, "{case}");
+        }
+    }
+}

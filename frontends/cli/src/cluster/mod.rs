@@ -1,0 +1,199 @@
+//! `trunkline cluster`, which creates and manages a cluster whose store Trunkline runs.
+
+mod recovery;
+mod status;
+mod wait;
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::status::Style;
+use crate::{clock, listing, output};
+use api::call;
+use model::cluster::{InitRequest, JoinRequest, JoinToken, LeaveRequest, TokenRequest};
+use std::io::{self, BufRead, IsTerminal, Read};
+use wait::{switch, with_progress};
+
+/// Maximum length of a line on standard input, in bytes.
+const MAX_LINE_BYTES: u64 = 4096;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Create a cluster on this host
+    ///
+    /// This creates the cluster's certificates, starts its store, and prints the command that adds another host.
+    /// Existing networks and running containers carry over. etcd must be installed.
+    Init(InitArgs),
+    /// Add this host to a cluster
+    ///
+    /// Existing networks and running containers carry over, unless their names or subnets conflict with the
+    /// cluster's. The second host keeps a copy of the store, and the third makes it survive the loss of any one host.
+    Join(JoinArgs),
+    /// Show the hosts, their roles and the failures that the cluster survives
+    Status(status::Args),
+    /// Create a token with which one host can join
+    ///
+    /// Run this on a voter or learner.
+    Token(TokenArgs),
+    /// Take this host out of the cluster
+    ///
+    /// The host becomes standalone. It keeps its containers, and the networks that it uses or created.
+    Leave(LeaveArgs),
+    /// Remove another host and revoke its access
+    ///
+    /// This also releases the host's IP addresses. Run it on a voter or learner. The store pauses for a few seconds.
+    #[command(visible_alias = "rm")]
+    Remove(RemoveArgs),
+    /// Save the store and the cluster's keys to a file
+    ///
+    /// Anyone who can read the file can join the cluster. Run this on a voter or learner.
+    Backup(recovery::BackupArgs),
+    /// Rebuild the store on this host after its quorum is lost
+    ///
+    /// This host becomes the only voter, using its own copy of the store or a backup. The other hosts follow it
+    /// without losing their containers. The other voters must be off, or addresses can be assigned twice.
+    Recover(recovery::RecoverArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AddressArgs {
+    /// IP address that other hosts use to reach this host, or the interface that has this address [default: detected]
+    #[arg(long, value_name = "INTERFACE|IP")]
+    advertise: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TokenOutput {
+    /// Print only the token
+    #[arg(short, long, conflicts_with = "format")]
+    quiet: bool,
+    /// Output format
+    #[arg(long, default_value = "table")]
+    format: Style,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct InitArgs {
+    #[command(flatten)]
+    address: AddressArgs,
+    /// Lifetime of host certificates, which are renewed when half of it has passed [default: 365d]
+    #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
+    cert_expiry: Option<u64>,
+    #[command(flatten)]
+    output: TokenOutput,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct JoinArgs {
+    #[command(flatten)]
+    address: AddressArgs,
+    /// Token from `trunkline cluster init` or `trunkline cluster token` [default: read from standard input]
+    #[arg(value_name = "TOKEN")]
+    token: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TokenArgs {
+    /// Time until the token expires [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
+    ttl: Option<u64>,
+    /// Never let the host run the store or hold the cluster's CA keys
+    #[arg(long)]
+    client_only: bool,
+    #[command(flatten)]
+    output: TokenOutput,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct LeaveArgs {
+    /// Leave even if the cluster is unreachable or would lose its store
+    #[arg(short, long)]
+    force: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RemoveArgs {
+    /// Remove a host whose containers may be running. This releases IP addresses that they may still be using
+    #[arg(short, long)]
+    force: bool,
+    /// Host name or ID
+    #[arg(value_name = "HOST", add = crate::complete::hosts())]
+    host: String,
+}
+
+pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
+    match command {
+        Command::Init(args) => init(args, session),
+        Command::Join(args) => join(args, session),
+        Command::Status(args) => status::run(args, session),
+        Command::Token(args) => {
+            let request = TokenRequest { ttl_seconds: args.ttl, client_only: args.client_only };
+            args.output.print("", &session.daemon()?.send(&call::create_token(&request))?)
+        }
+        Command::Leave(args) => {
+            switch(session, "Leaving the cluster", &call::leave_cluster(&LeaveRequest { force: args.force }))?;
+            output::line("This host left the cluster and is now standalone.")
+        }
+        Command::Remove(args) => remove(args, session),
+        Command::Backup(args) => recovery::backup(args, session),
+        Command::Recover(args) => recovery::recover(args, session),
+    }
+    .map(|()| 0)
+}
+
+fn init(args: &InitArgs, session: &Session) -> Result<(), Error> {
+    let request = InitRequest { advertise: args.address.advertise.clone(), cert_expiry_seconds: args.cert_expiry };
+    let view = switch(session, "Starting the store", &call::init_cluster(&request))?;
+    let token = session.daemon()?.send(&call::create_token(&TokenRequest::default()))?;
+    let address = view.hosts.iter().find_map(|host| host.address).map(|address| address.to_string());
+    args.output.print(&format!("Created a cluster on {}.\n", address.unwrap_or_default()), &token)
+}
+
+fn join(args: &JoinArgs, session: &Session) -> Result<(), Error> {
+    let token = match args.token.as_deref() {
+        None | Some("-") => read_line("Token: ")?,
+        Some(token) => token.to_owned(),
+    };
+    let request = JoinRequest { token, advertise: args.address.advertise.clone() };
+    switch(session, "Joining the cluster", &call::join_cluster(&request))?;
+    let view = wait::until_settled(session)?;
+    for host in view.hosts.iter().filter(|host| host.this) {
+        let note = host.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
+        output::line(&format!("Joined the cluster as a {}{note}.", host.role))?;
+    }
+    status::print_summary(&view)
+}
+
+fn remove(args: &RemoveArgs, session: &Session) -> Result<(), Error> {
+    let (mut daemon, call) = (session.daemon()?, call::remove_cluster_host(&args.host, args.force));
+    let outcome = with_progress("Revoking access", || daemon.send(&call))?;
+    outcome.warnings.iter().for_each(|warning| output::warn(warning));
+    let view = wait::until_settled(session)?;
+    output::line(&format!("Removed {}.", args.host))?;
+    status::print_summary(&view)
+}
+
+impl TokenOutput {
+    fn print(&self, heading: &str, token: &JoinToken) -> Result<(), Error> {
+        let JoinToken { token: text, expires } = token;
+        match self.format {
+            _ if self.quiet => output::line(text),
+            Style::Json => output::line(&listing::json(token)?),
+            Style::Table => output::text(&format!(
+                "{heading}To add a host, run this command on it:\n\n    trunkline cluster join {text}\n\n\
+                 The token works once and expires at {expires}.\n\
+                 For each further host, run `trunkline cluster token`.\n"
+            )),
+        }
+    }
+}
+
+/// Reads one line from standard input. Shows `prompt` if that is a terminal.
+fn read_line(prompt: &str) -> Result<String, Error> {
+    if io::stdin().is_terminal() {
+        eprint!("{prompt}");
+    }
+    let mut line = String::new();
+    let read = io::stdin().lock().take(MAX_LINE_BYTES).read_line(&mut line);
+    read.map_err(|source| Error::Process { operation: "read standard input".into(), source })?;
+    Ok(line.trim().to_owned())
+}

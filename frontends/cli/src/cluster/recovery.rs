@@ -1,0 +1,66 @@
+//! `trunkline cluster backup` and `trunkline cluster recover`.
+
+use super::wait::{switch, until_settled, with_progress};
+use super::{AddressArgs, read_line, status};
+use crate::error::Error;
+use crate::output;
+use crate::session::Session;
+use crate::store::save_private;
+use api::call;
+use model::cluster::{RecoverRequest, StoreRole};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct BackupArgs {
+    /// Output file, which must not already exist, or `-` for standard output
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecoverArgs {
+    /// Restore this backup or snapshot instead of this host's copy of the store
+    #[arg(long, value_name = "FILE")]
+    backup: Option<PathBuf>,
+    #[command(flatten)]
+    address: AddressArgs,
+    /// Confirm that the other voters are off, instead of being asked
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(super) fn backup(args: &BackupArgs, session: &Session) -> Result<(), Error> {
+    let mut daemon = session.daemon()?;
+    let backup = with_progress("Reading the store", || daemon.send(&call::backup_cluster()))?;
+    if args.file == Path::new("-") {
+        return output::line(&output::sanitize_json(backup.get().to_owned()));
+    }
+    save_private(&args.file, backup.get().as_bytes())
+}
+
+pub(super) fn recover(args: &RecoverArgs, session: &Session) -> Result<(), Error> {
+    let resolve = |path: &PathBuf| {
+        path.canonicalize().map_err(|source| Error::File { operation: "read", path: path.clone(), source })
+    };
+    let backup = args.backup.as_ref().map(resolve).transpose()?;
+    if !args.yes {
+        confirm(session)?;
+    }
+    let request = RecoverRequest { backup, advertise: args.address.advertise.clone(), voters_are_off: true };
+    switch(session, "Rebuilding the store", &call::recover_cluster(&request))?;
+    let view = until_settled(session)?;
+    output::line("Recovered the store. Remove the hosts that will not return with `trunkline cluster remove`.")?;
+    status::print_summary(&view)
+}
+
+fn confirm(session: &Session) -> Result<(), Error> {
+    let hosts = session.daemon()?.send(&call::cluster())?.hosts;
+    let voters = hosts.iter().filter(|host| host.role == StoreRole::Voter && !host.this);
+    let names = voters.map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+    let names = if names.is_empty() { names } else { format!(" ({names})") };
+    output::warn(&format!("if the old voters{names} are still running, IP addresses can be assigned twice"));
+    match read_line("Are they powered off? [y/N] ")?.to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Error::NotConfirmed),
+    }
+}

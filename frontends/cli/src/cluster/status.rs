@@ -1,0 +1,61 @@
+//! `trunkline cluster status`.
+
+use crate::error::Error;
+use crate::host::state_name;
+use crate::session::Session;
+use crate::status::Style;
+use crate::{listing, output};
+use api::call;
+use model::cluster::{ClusterHost, ClusterMode, ClusterView};
+
+/// Width at which the summary is wrapped, in columns.
+const WIDTH: usize = 100;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Output format
+    #[arg(long, default_value = "table")]
+    format: Style,
+}
+
+pub(super) fn run(args: &Args, session: &Session) -> Result<(), Error> {
+    let mut daemon = session.daemon()?;
+    let view = super::wait::with_progress("Contacting the store", || daemon.send(&call::cluster()))?;
+    if matches!(args.format, Style::Json) {
+        return output::line(&listing::json(&view)?);
+    }
+    if view.switching {
+        return output::line("The daemon is applying a cluster command.");
+    }
+    if view.mode != ClusterMode::Standalone {
+        let mut lines = Vec::from_iter(view.id.as_ref().map(|id| format!("Cluster:      {id}")));
+        lines.push(format!("Store:        {} ({})", view.store, if view.quorum { "available" } else { "unavailable" }));
+        lines.extend(view.certificate_expires.map(|time| format!("Certificate:  valid until {time}")));
+        let rows: Vec<_> = view.hosts.iter().map(row).collect();
+        let table = output::table(&["NAME", "ID", "ADDRESS", "ROLE", "DAEMON", "STORE"], &rows)?;
+        output::text(&format!("{}\n{table}\n", output::one_per_line(&lines)))?;
+        for ClusterHost { name, note, .. } in &view.hosts {
+            note.iter()
+                .try_for_each(|note| output::line(&format!("{name} is only a client: {}", output::one_line(note))))?;
+        }
+    }
+    print_summary(&view)
+}
+
+/// Prints the failures that the cluster survives, and any warnings.
+pub(super) fn print_summary(view: &ClusterView) -> Result<(), Error> {
+    output::text(&format!("{}\n", textwrap::fill(&view.summary, WIDTH)))?;
+    view.warnings.iter().for_each(|warning| output::warn(warning));
+    Ok(())
+}
+
+fn row(host: &ClusterHost) -> Vec<String> {
+    vec![
+        if host.this { format!("{} *", host.name) } else { host.name.clone() },
+        host.id.short().into(),
+        host.address.map(|address| address.to_string()).unwrap_or_default(),
+        host.role.to_string(),
+        host.status.map_or("-", state_name).into(),
+        host.store_online.map_or("-", |online| if online { "online" } else { "unreachable" }).into(),
+    ]
+}

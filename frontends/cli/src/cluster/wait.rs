@@ -1,0 +1,69 @@
+//! Waits for the daemon to apply a cluster command, and shows progress meanwhile.
+
+use crate::error::Error;
+use crate::output;
+use crate::session::Session;
+use api::call::{self, Call};
+use model::cluster::{ClusterView, Outcome};
+use std::io::{self, IsTerminal};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for the store's members to take their roles, which includes giving up on one that does not start.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The number of status requests that may fail while the daemon switches modes.
+const RETRIES: usize = 20;
+
+/// Runs `work`. On a terminal, shows `activity` and the elapsed time until it returns.
+pub(super) fn with_progress<T>(activity: &str, work: impl FnOnce() -> T) -> T {
+    if !io::stderr().is_terminal() {
+        return work();
+    }
+    let (done, finished) = channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let start = Instant::now();
+            while finished.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                eprint!("\r{activity}... {}s", start.elapsed().as_secs());
+            }
+            eprint!("\r\x1b[K");
+        });
+        let _done = done;
+        work()
+    })
+}
+
+/// Sends a request that makes the daemon switch modes, and returns the status after the switch.
+pub(super) fn switch(session: &Session, activity: &str, request: &Call<Outcome>) -> Result<ClusterView, Error> {
+    let (outcome, view) = with_progress(activity, || {
+        let outcome = session.daemon()?.send(request)?;
+        poll(session, |view| !view.switching).map(|view| (outcome, view))
+    })?;
+    outcome.warnings.iter().for_each(|warning| output::warn(warning));
+    view.switch_error.clone().map_or(Ok(view), |error| Err(Error::Switch(error)))
+}
+
+/// Waits until every host has its role. The daemons continue by themselves if that takes too long.
+pub(super) fn until_settled(session: &Session) -> Result<ClusterView, Error> {
+    let start = Instant::now();
+    let is_done = |view: &ClusterView| view.settled || start.elapsed() > SETTLE_TIMEOUT;
+    let view = with_progress("Waiting for the store's members", || poll(session, is_done))?;
+    if !view.settled {
+        output::warn("the store's members are still changing; hint: check `trunkline cluster status`");
+    }
+    Ok(view)
+}
+
+fn poll(session: &Session, is_done: impl Fn(&ClusterView) -> bool) -> Result<ClusterView, Error> {
+    let mut retries = 0..RETRIES;
+    loop {
+        match session.daemon().and_then(|mut daemon| Ok(daemon.send(&call::cluster())?)) {
+            Ok(view) if is_done(&view) => return Ok(view),
+            Ok(_) => {}
+            Err(Error::Client(error)) if error.is_transient() && retries.next().is_some() => {}
+            Err(error) => return Err(error),
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
