@@ -251,6 +251,40 @@ fn startup_failure_is_reported_to_clients() {
     });
 }
 
+#[test]
+fn cluster_store_runs_as_its_own_unprivileged_unit() {
+    let (_switch, host, router) = lan();
+    host.add_address("eth0", "192.168.1.5/24").unwrap();
+    let fixture = PackageFixture::installed(&host, &router);
+    let store = |name: &str| fixture.ok(&format!("systemctl show trunkline-store.service -P {name}"));
+    let attaches = || fixture.machine.ok("trunkline run --rm --net mcv true").is_ok();
+    assert_eq!(store("ActiveState"), "inactive");
+    fixture.lan();
+    // The distribution's own etcd service does not get in the way.
+    fixture.ok("systemctl start etcd && trunkline cluster init");
+    let pid = store("MainPID");
+    assert_eq!(fixture.ok(&format!("stat -c %U /proc/{pid}")), "trunkline-store");
+    assert!(fixture.ok(&format!("grep CapBnd /proc/{pid}/status")).ends_with("\t0000000000000000"));
+    fixture.ok(&format!("test ! -e /proc/{pid}/root/var/lib/trunkline"));
+    // An upgrade restarts only the daemon.
+    fixture.ok("dpkg -i /root/trunkline.deb");
+    assert_eq!(store("MainPID"), pid);
+    fixture.ok("systemctl kill -s KILL trunkline-store.service");
+    until!(attaches());
+    // At boot, the daemon starts the store.
+    fixture.ok("systemctl stop trunkline.service trunkline-store.service && rm /run/trunkline/store");
+    fixture.ok("systemctl start trunkline.service");
+    until!(attaches());
+    // The daemon's capabilities suffice to read, replace and delete etcd's files.
+    fixture.ok("systemctl stop trunkline-store.service && trunkline cluster recover --yes");
+    fixture.ok("trunkline cluster leave && test ! -e /var/lib/trunkline/store");
+    assert_eq!(store("ActiveState"), "inactive");
+    assert!(attaches());
+    fixture.ok("trunkline cluster init && dpkg -P trunkline && test ! -e /var/lib/trunkline");
+    assert_eq!(store("MainPID"), "0");
+    fixture.ping();
+}
+
 /// The daemon must share the host's mount namespace and have only the capabilities that it needs.
 #[test]
 fn service_unit_restricts_privileges() {

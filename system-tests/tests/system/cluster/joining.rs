@@ -1,0 +1,159 @@
+//! Creating, joining and leaving a cluster, and what happens when that fails.
+
+use super::{attach, filter_input, reach};
+use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
+use crate::fixtures::managed::{self, etcd_pid, roles};
+use testkit::until;
+
+fn mode(cluster: &Cluster<'_>, host: usize) -> serde_json::Value {
+    cluster.json(host, "cluster status")["mode"].clone()
+}
+
+#[test]
+fn networks_and_containers_survive_init_join_and_leave() {
+    let underlay = Underlay::new(2);
+    let mut cluster = managed::standalone(&underlay, &[]);
+    let lan = "network create -o parent=eth0 -o host_access=true --subnet 192.168.56.0/24 --ip-range 192.168.56.128/25";
+    cluster.ok(0, &format!("{lan} lan"));
+    cluster.ok(0, "run -d --net lan --ip 192.168.56.200 --name a sleep 3600");
+    cluster.ok(1, "network create -o parent=eth0 --subnet 10.8.0.0/24 other");
+    cluster.ok(1, "run -d --net other --ip 10.8.0.2 --name b sleep 3600");
+    cluster.ok(1, "network create -d overlay --internal --subnet 10.7.0.0/24 early");
+    cluster.ok(1, "run -d --net early --ip 10.7.0.2 --name e sleep 3600");
+    let ping = cluster.ping(0, "a", "192.168.56.5", 3600);
+
+    let printed = cluster.ok(0, "cluster init");
+    let command = printed.lines().find_map(|line| line.trim().strip_prefix("trunkline ")).unwrap();
+    assert!(cluster.ok(1, command).starts_with("Joined the cluster as a learner."));
+    assert_eq!(roles(&cluster, 0), ["h0=voter", "h1=learner"]);
+    cluster.assert_fails(1, "run --rm --net lan --ip 192.168.56.200 true", &["address_in_use"]);
+    cluster.assert_fails(0, "run --rm --net other --ip 10.8.0.2 true", &["address_in_use"]);
+    cluster.ok(0, "run --rm --net other ping -c 1 -W 60 10.8.0.2");
+    until!(cluster.cli(0, "run --rm --net early ping -c 1 -W 2 10.7.0.2").success());
+    managed::add_net(&cluster);
+    reach(&cluster, 1, "c1", "10.9.0.10");
+
+    // etcd is unprivileged, outlives the daemon, and is restarted by it.
+    let pid = etcd_pid(&cluster, 0).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).unwrap();
+    assert!(status.contains("CapEff:\t0000000000000000") && !status.contains("Uid:\t0"), "{status}");
+    cluster.daemons[0].restart().unwrap();
+    assert_eq!(etcd_pid(&cluster, 0), Some(pid));
+    managed::kill_etcd(&cluster, 0);
+    attach(&cluster, 1);
+
+    // The only voter hands the store over to the learner.
+    cluster.ok(0, "cluster leave");
+    assert_eq!((mode(&cluster, 0), roles(&cluster, 1)), ("standalone".into(), vec!["h1=voter".to_owned()]));
+    assert!(etcd_pid(&cluster, 0).is_none() && !cluster.daemons[0].state_dir().join("cluster").exists());
+    cluster.assert_fails(0, "run --rm --net lan --ip 192.168.56.200 true", &["address_in_use"]);
+    cluster.ok(0, "run --rm --net net ping -c 1 -W 60 10.9.0.10");
+    until!(cluster.cli(0, "check").success());
+    attach(&cluster, 1);
+
+    // It can return with the same networks and containers.
+    cluster.ok(0, &format!("cluster join {}", cluster.ok(1, "cluster token -q")));
+    cluster.converge("net", 2);
+    reach(&cluster, 1, "c1", "10.9.0.10");
+    assert_no_packet_loss(ping);
+}
+
+#[test]
+fn rejected_join_changes_nothing_and_keeps_the_token() {
+    let underlay = Underlay::new(3);
+    let mut cluster = managed::standalone(&underlay, &[]);
+    cluster.assert_fails(0, "cluster token", &["cluster_state", "not in a cluster"]);
+    let token = cluster.ok(0, "cluster init -q");
+    let join = format!("cluster join {token}");
+    cluster.assert_fails(0, "cluster init", &["cluster_state", "already"]);
+    cluster.ok(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan");
+
+    let altered = |at: usize| {
+        format!("cluster join {}{}{}", &token[..at], if &token[at..=at] == "A" { "B" } else { "A" }, &token[at + 1..])
+    };
+    cluster.assert_fails(1, &join[..40], &["invalid_token", "malformed"]);
+    cluster.assert_fails(1, &altered(10), &["invalid_token", "another cluster"]);
+    cluster.assert_fails(1, &altered(60), &["invalid_token", "not known"]);
+    let brief = cluster.json(0, "cluster token --ttl 1s");
+    until!(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() > brief["expires"].as_u64().unwrap().into());
+    cluster.assert_fails(
+        1,
+        &format!("cluster join {}", brief["token"].as_str().unwrap()),
+        &["invalid_token", "expired"],
+    );
+    for port in ["7947", "7948"] {
+        filter_input(&cluster, 0, &format!("iifname eth0 tcp dport {port} reject with tcp reset"));
+        cluster.assert_fails(1, &join, &["cluster_unreachable", port]);
+        underlay.hosts[0].run("nft", ["delete table inet test"]).unwrap();
+    }
+    for (name, subnet, reason) in [("lan", "10.7.0.0/24", "named lan"), ("wide", "10.8.0.0/16", "overlaps")] {
+        cluster.ok(1, &format!("network create -o parent=eth0 --subnet {subnet} {name}"));
+        cluster.assert_fails(1, &join, &["store_conflict", reason]);
+        cluster.ok(1, &format!("network rm {name}"));
+    }
+    cluster.daemons[2] = testkit::TestDaemon::start_with(&underlay.hosts[2], &["--host-name", "h0"]).unwrap();
+    cluster.assert_fails(2, &join, &["host_exists", "named h0"]);
+    assert_eq!((mode(&cluster, 1), roles(&cluster, 0)), ("standalone".into(), vec!["h0=voter".to_owned()]));
+
+    let output = cluster.daemons[1].shell(&format!("echo {token} | trunkline cluster join")).unwrap();
+    assert!(output.success(), "{output}");
+    cluster.assert_fails(2, &join, &["invalid_token", "already been used"]);
+    assert!(cluster.daemons.iter().all(|daemon| !daemon.log().contains(&token[50..70])));
+}
+
+#[test]
+fn missing_etcd_is_reported_and_a_client_needs_none() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &[]);
+    // Each host has its own mount namespace.
+    underlay.hosts[1].run("sh", ["-c", "for etcd in $(which -a etcd); do mount --bind /dev/null $etcd; done"]).unwrap();
+    cluster.assert_fails(1, "cluster init", &["etcd_failed", "etcd-server"]);
+    let token = cluster.ok(0, "cluster init -q");
+    cluster.assert_fails(1, &format!("cluster join {token}"), &["etcd_failed", "--client-only"]);
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    assert_eq!(roles(&cluster, 1), ["h0=voter", "h1=client"]);
+    cluster.assert_fails(0, "cluster leave", &["no other host", "--force"]);
+    cluster.ok(1, "cluster leave");
+    // The last host keeps the cluster's networks.
+    until!(cluster.cli(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan").success());
+    cluster.ok(0, "cluster leave");
+    cluster.ok(0, "run --rm --net lan true");
+}
+
+#[test]
+fn interrupted_join_is_rolled_back_or_completed() {
+    let underlay = Underlay::new(2);
+    let mut cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    let join = format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only"));
+    cluster.ok(1, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan");
+    cluster.ok(1, "run -d --net lan --ip 10.8.0.2 --name b sleep 3600");
+    // The store accepts connections but no data, so the join fails after the token has been used.
+    filter_input(&cluster, 0, "iifname eth0 tcp dport 7948 tcp flags & psh == psh reject with tcp reset");
+    cluster.assert_fails(1, &join, &["store_unreachable"]);
+    assert_eq!(mode(&cluster, 1), "standalone");
+    cluster.ok(1, "run --rm --net lan ping -c 1 -W 60 10.8.0.2");
+
+    // The same host can use the token again. This time its daemon crashes, and finishes the join when it restarts.
+    let mut command = underlay.hosts[1].spawn(cluster.daemons[1].cli_command(join.split(' '))).unwrap();
+    until!(cluster.daemons[1].state_dir().join("cluster/state.json").exists());
+    cluster.daemons[1].kill9().unwrap();
+    command.kill().and_then(|()| command.wait()).unwrap();
+    underlay.hosts[0].run("nft", ["delete table inet test"]).unwrap();
+    cluster.daemons[1].launch().unwrap();
+    assert_eq!(roles(&cluster, 1), ["h0=voter", "h1=client"]);
+    cluster.wait_for_network(0, "lan");
+    cluster.assert_fails(0, "run --rm --net lan --ip 10.8.0.2 true", &["address_in_use"]);
+}
+
+#[test]
+fn external_store_has_a_status_but_cannot_be_managed() {
+    let underlay = Underlay::new(1);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::start(&underlay, &etcd);
+    until!(roles(&cluster, 0) == ["h0=client"]);
+    assert_eq!(mode(&cluster, 0), "external");
+    for command in ["init", "token", "leave", "recover --yes"] {
+        cluster.assert_fails(0, &format!("cluster {command}"), &["cluster_state", "external store"]);
+    }
+}

@@ -1,0 +1,57 @@
+//! The roles of hosts as the cluster grows and shrinks.
+
+use super::{attach, filter_input, reach};
+use crate::fixtures::cluster::Underlay;
+use crate::fixtures::managed::{self, etcd_pid, roles};
+use testkit::until;
+
+#[test]
+fn lost_voters_are_replaced_and_two_voters_become_one() {
+    let underlay = Underlay::new(4);
+    let mut cluster = managed::form(&underlay);
+    assert_eq!(roles(&cluster, 3), ["h0=voter", "h1=voter", "h2=voter", "h3=client"]);
+    assert_eq!(cluster.json(3, "cluster status")["failures_tolerated"], 1);
+    cluster.assert_fails(3, "cluster token", &["cluster_state", "h0 or h1 or h2"]);
+    managed::add_net(&cluster);
+
+    managed::power_off(&mut cluster, 0);
+    attach(&cluster, 3);
+    assert_eq!(cluster.json(3, "cluster status")["failures_tolerated"], 0);
+    cluster.assert_fails(1, "cluster remove --force h2", &["cluster_state", "h0 is down"]);
+    cluster.assert_fails(1, "cluster remove h0", &["host_active", "--force"]);
+    cluster.ok(1, "cluster remove --force h0");
+    assert_eq!(roles(&cluster, 1), ["h1=voter", "h2=voter", "h3=voter"]);
+    until!(cluster.cli(3, "run --rm --net net --ip 10.9.0.10 true").success());
+
+    cluster.ok(1, "cluster leave");
+    until!(roles(&cluster, 3) == ["h2=voter", "h3=learner"] && cluster.json(3, "cluster status")["settled"] == true);
+    attach(&cluster, 3);
+    reach(&cluster, 2, "c2", "10.9.0.13");
+
+    // The removed voter finds out before it starts its etcd, and deletes its data and the CA keys.
+    cluster.daemons[0].launch().unwrap();
+    until!(cluster.ok(0, "cluster status").contains("was removed"));
+    until!(!cluster.daemons[0].state_dir().join("store").exists());
+    cluster.ok(0, "cluster leave");
+    attach(&cluster, 0);
+}
+
+#[test]
+fn unreachable_host_stays_a_client_until_its_ports_open() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    // Like a host behind NAT, h1 accepts no TCP connections.
+    filter_input(&cluster, 1, "tcp flags == syn drop");
+    let printed = managed::join(&cluster, 1);
+    assert!(printed.starts_with("Joined the cluster as a client") && printed.contains("7947"), "{printed}");
+    cluster.ok(1, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
+    attach(&cluster, 1);
+
+    underlay.hosts[1].run("nft", ["delete table inet test"]).unwrap();
+    filter_input(&cluster, 1, "tcp dport 7949 reject with tcp reset");
+    until!(cluster.ok(0, "cluster status").contains("192.168.56.12:7949"));
+    assert!(etcd_pid(&cluster, 1).is_none());
+    underlay.hosts[1].run("nft", ["delete table inet test"]).unwrap();
+    until!(roles(&cluster, 0) == ["h0=voter", "h1=learner"]);
+}

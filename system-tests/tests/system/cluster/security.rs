@@ -1,0 +1,112 @@
+//! The guarantees in the "Managed clusters" section of SECURITY.md.
+
+use super::{etcdctl, etcdctl_line};
+use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::managed::{self, roles};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use testkit::until;
+
+/// Creates a cluster of the voter h0 and the client h1.
+fn voter_and_client<'h>(underlay: &'h Underlay, init: &str) -> Cluster<'h> {
+    let cluster = managed::standalone(underlay, &[]);
+    cluster.ok(0, init);
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    cluster
+}
+
+/// Sends a request from h1 to h0's cluster port, with the certificate in `credentials` if given.
+fn request(cluster: &Cluster<'_>, credentials: Option<&Path>, body: &str) -> String {
+    let certificate = credentials.map(|path| format!("-cert {}/host.pem", path.display())).unwrap_or_default();
+    let frame = format!("printf '\\0\\0\\0\\{:o}%s' '{body}'", body.len());
+    let line = format!("{frame} | openssl s_client -quiet -connect 192.168.56.11:7947 {certificate} | tail -c +5");
+    cluster.daemons[1].shell(&line).unwrap().stdout
+}
+
+#[test]
+fn removal_closes_connections_and_revokes_every_certificate() {
+    let underlay = Underlay::new(2);
+    let cluster = voter_and_client(&underlay, "cluster init --cert-expiry 1m");
+    let (stolen, live) = (tempfile::tempdir().unwrap(), cluster.daemons[1].state_dir().join("cluster"));
+    for file in ["ca.pem", "host.pem"] {
+        std::fs::copy(live.join(file), stolen.path().join(file)).unwrap();
+    }
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
+    until!(read(&live.join("host.pem")) != read(&stolen.path().join("host.pem")));
+    assert!(etcdctl(&cluster, 1, "get x").success(), "the renewed certificate works");
+
+    let seen = stolen.path().join("seen");
+    let watch = format!("exec {} > {}", etcdctl_line(&live, "watch --prefix secret"), seen.display());
+    let mut watch = underlay.hosts[1].spawn(underlay.hosts[1].command("sh", ["-c", &watch])).unwrap();
+    until!(etcdctl(&cluster, 0, "put secret before").success() && read(&seen).contains("before"));
+    cluster.ok(0, "cluster remove h1");
+    until!(etcdctl(&cluster, 0, "put secret after").success());
+    assert!(!etcdctl(&cluster, 1, "get x").success());
+    assert!(!cluster.daemons[1].shell(&etcdctl_line(stolen.path(), "get x")).unwrap().success());
+    assert!(request(&cluster, Some(&live), r#"{"renew": ""}"#).contains("host_removed"));
+    until!(cluster.ok(1, "cluster status").contains("was removed"));
+    assert!(!read(&seen).contains("after"), "an open watch outlived the removal");
+    watch.kill().and_then(|()| watch.wait()).unwrap();
+    assert_eq!(cluster.json(0, "host ls").as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn client_cannot_forge_or_erase_the_records_that_grant_access() {
+    let underlay = Underlay::new(2);
+    let cluster = voter_and_client(&underlay, "cluster init");
+    let state = std::fs::read_to_string(cluster.daemons[1].state_dir().join("cluster/state.json")).unwrap();
+    assert_eq!(state.matches("BEGIN PRIVATE KEY").count(), 1, "a client has only its own key");
+    let token = cluster.ok(0, "cluster token -q");
+    let everything = etcdctl(&cluster, 1, "get --prefix trunkline/").stdout;
+    assert!(
+        everything.contains("cluster/token/")
+            && !everything.contains("PRIVATE KEY")
+            && !everything.contains(&token[50..70])
+    );
+
+    assert!(etcdctl(&cluster, 1, "del --prefix trunkline/v1/cluster/host/").success());
+    assert!(etcdctl(&cluster, 1, "put trunkline/v1/cluster/directory/ forged").success());
+    assert!(etcdctl(&cluster, 1, "member add intruder --learner --peer-urls https://192.168.56.12:7949").success());
+    until!(etcdctl(&cluster, 1, "member list").stdout.lines().count() == 1);
+    until!(!etcdctl(&cluster, 1, "get trunkline/v1/cluster/directory/").stdout.contains("forged"));
+    until!(
+        etcdctl(&cluster, 1, "get --prefix trunkline/v1/cluster/host/ --keys-only").stdout.matches("/host/").count()
+            == 2
+    );
+    assert_eq!(roles(&cluster, 1), ["h0=voter", "h1=client"]);
+
+    // A host certificate is not valid on etcd's peer port.
+    let identity = cluster.daemons[1].state_dir().join("cluster/host.pem").display().to_string();
+    let curl = |url: &str, extra: &[&str]| {
+        underlay.hosts[1].output("curl", [&["-ksf", url], extra].concat()).unwrap().success()
+    };
+    assert!(curl("https://192.168.56.11:7948/version", &["--cert", &identity]));
+    assert!(!curl("https://192.168.56.11:7949/version", &["--cert", &identity]));
+    assert!(!curl("https://192.168.56.11:7948/version", &[]));
+}
+
+#[test]
+fn strangers_and_unprivileged_users_get_nothing() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    for body in [r#""locate""#, r#""leave""#, r#"{"renew": ""}"#] {
+        assert!(request(&cluster, None, body).contains("permission_denied"), "{body}");
+    }
+    // One address that holds connections open, or sends garbage, does not keep out the others.
+    let connect = || underlay.store.enter(|| TcpStream::connect("192.168.56.11:7947").unwrap()).unwrap();
+    let mut idle: Vec<TcpStream> = (0..200).map(|_| connect()).collect();
+    let _ = idle[0].write_all(&[0xff; 100_000]);
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    assert_eq!(idle[1].read(&mut [0]).unwrap(), 0, "an idle connection is closed");
+
+    let socket = cluster.daemons[0].socket().display().to_string();
+    let open_up = format!("chmod 666 {socket} && chmod a+x $(dirname {socket})/..");
+    assert!(cluster.daemons[0].shell(&open_up).unwrap().success());
+    let as_user = |path: &str| {
+        let curl = format!("curl -s -o /dev/null -w '%{{http_code}}' --unix-socket {socket} http://daemon/v1/{path}");
+        cluster.daemons[0].shell(&format!("setpriv --reuid 12345 --clear-groups {curl}")).unwrap().stdout
+    };
+    assert_eq!(["hosts", "cluster/backup", "cluster/tokens -d {}"].map(as_user), ["200", "403", "403"]);
+}
