@@ -1,8 +1,9 @@
 //! Computes the operations that bring a link from its observed state to its desired state.
 
-use crate::object::{LinkKind, LinkPlan, Op};
+use crate::object::{LinkKind, LinkPlan, Neighbour, Op, Route};
 use crate::observed::{ObservedKind, ObservedLink};
 use ipnet::IpNet;
+use std::collections::BTreeSet;
 
 /// Returns the operations that make a link match `plan`, ordered so that every intermediate state is safe.
 ///
@@ -84,12 +85,12 @@ fn add_addresses_and_up(plan: &LinkPlan, addresses: &[IpNet], up: bool, ops: &mu
 fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
     let mut ops = Vec::new();
     if plan.exclusive {
-        let extra = |r: &&crate::Route| !plan.routes.contains(r);
-        ops.extend(observed.routes.iter().filter(extra).cloned().map(Op::DelRoute));
+        let desired: BTreeSet<&Route> = plan.routes.iter().collect();
+        ops.extend(observed.routes.iter().filter(|r| !desired.contains(r)).cloned().map(Op::DelRoute));
         let extra = |a: &&IpNet| !plan.addresses.contains(a);
         ops.extend(observed.addresses.iter().filter(extra).copied().map(Op::DelAddress));
-        let extra = |n: &&crate::Neighbour| !plan.neighbours.iter().any(|desired| desired.address == n.address);
-        ops.extend(observed.neighbours.iter().filter(extra).copied().map(Op::DelNeighbour));
+        let desired: BTreeSet<_> = plan.neighbours.iter().map(|n| n.address).collect();
+        ops.extend(observed.neighbours.iter().filter(|n| !desired.contains(&n.address)).copied().map(Op::DelNeighbour));
         let changed = |desired: &&crate::Sysctl| {
             let same = |s: &&crate::Sysctl| (s.family, &s.key) == (desired.family, &desired.key);
             observed.sysctls.iter().find(same).is_some_and(|s| s.value != desired.value)
@@ -107,11 +108,12 @@ fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
     let missing: Vec<IpNet> = plan.addresses.iter().filter(|a| !observed.addresses.contains(a)).copied().collect();
     let down = !observed.info.up || observed.info.alias.as_deref() != Some(plan.link.alias.as_str());
     add_addresses_and_up(plan, &missing, down, &mut ops);
-    ops.extend(plan.neighbours.iter().filter(|n| !observed.neighbours.contains(n)).copied().map(Op::PutNeighbour));
+    let neighbours: BTreeSet<&Neighbour> = observed.neighbours.iter().collect();
+    ops.extend(plan.neighbours.iter().filter(|n| !neighbours.contains(n)).copied().map(Op::PutNeighbour));
     // Add routes last because the kernel rejects a next hop that is not yet reachable.
     // Routes outside the main table are not observed, but a link that is down has none.
-    let is_missing =
-        |r: &&crate::Route| if r.settings.table.is_some() { !observed.info.up } else { !observed.routes.contains(r) };
+    let routes: BTreeSet<&Route> = observed.routes.iter().collect();
+    let is_missing = |r: &&Route| if r.settings.table.is_some() { !observed.info.up } else { !routes.contains(r) };
     ops.extend(plan.routes.iter().filter(is_missing).cloned().map(Op::AddRoute));
     ops
 }

@@ -5,7 +5,7 @@
 
 use crate::{Neighbour, SysctlFamily};
 use ipnet::IpNet;
-use model::PublishedPorts;
+use model::{MacAddr, PublishedPorts};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -45,7 +45,10 @@ impl EgressRules {
 
     /// Returns whether the host must forward packets of `family`, because a container has such an egress address.
     pub fn forwards(&self, family: SysctlFamily) -> bool {
-        let in_family = |address: &IpAddr| address.is_ipv4() == (family == SysctlFamily::Ipv4);
-        self.sources.iter().map(|source| source.address).filter(in_family).any(|address| self.is_on_bridge(address))
+        let has_source = |prefix: &IpNet| {
+            let first = Neighbour { address: prefix.network(), mac: MacAddr([0; 6]) };
+            self.sources.range(first..).next().is_some_and(|source| prefix.contains(&source.address))
+        };
+        self.prefixes.iter().filter(|prefix| prefix.addr().is_ipv4() == (family == SysctlFamily::Ipv4)).any(has_source)
     }
 }

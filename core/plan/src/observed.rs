@@ -126,7 +126,7 @@ pub struct ObservedPort {
     pub flood: bool,
     /// Whether frames from sources without an FDB entry are dropped (`IFLA_BRPORT_LOCKED`). `None` before Linux 5.18.
     pub locked: Option<bool>,
-    /// The MAC addresses of the port's static FDB entries.
+    /// The MAC addresses of the port's static FDB entries. Empty for a VXLAN device, whose entries are peers.
     pub stations: Vec<MacAddr>,
 }
 
@@ -138,7 +138,7 @@ impl ObservedPort {
             && self.learning == plan.learns()
             && self.flood != single
             && self.locked.is_none_or(|locked| locked == single)
-            && self.stations.iter().eq(&plan.station)
+            && plan.station.is_none_or(|station| self.stations.contains(&station))
     }
 }
 

@@ -58,6 +58,9 @@ pub const VXLAN: &str = "vxlan0";
 /// The name of an overlay's bridge in its namespace.
 pub const BRIDGE: &str = "br0";
 
+/// The prefix of the names of the ports that connect endpoints to an overlay's bridge.
+pub const PORT_PREFIX: &str = "veth";
+
 /// Plans an overlay's bridge and VXLAN device, in that order. Returns `None` if `network` is not an overlay.
 ///
 /// `vtep` is this host's underlay address in the namespace `origin`, and `mtu` is the overlay MTU in bytes.
@@ -150,7 +153,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&NetnsRef>
     let mut plan = crate::endpoint(network, endpoint);
     plan.link.kind = LinkKind::Veth(netns.map(|netns| VethPeer {
         place: Some(netns.clone()),
-        title: LinkNameSpec::Numbered("veth".into()),
+        title: LinkNameSpec::Numbered(PORT_PREFIX.into()),
         tag: plan.link.tag,
     }));
     plan.link.mtu = Some(mtu);
@@ -187,7 +190,7 @@ pub fn routers(network: &Network, endpoints: &[&Endpoint]) -> BTreeSet<MacAddr> 
 fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
     LinkPlan {
         link: Link {
-            title: LinkNameSpec::Numbered("veth".into()),
+            title: LinkNameSpec::Numbered(PORT_PREFIX.into()),
             kind: LinkKind::Veth(None),
             lower: None,
             mac: None,
@@ -199,7 +202,8 @@ fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkP
         },
         master: Some(port),
         neighbours: Vec::new(),
-        sysctls: Vec::new(),
+        // A port needs no IP addresses. With IPv6, each would add routes that make adding the next one slower.
+        sysctls: ipv6_sysctls(false, false),
         addresses: Vec::new(),
         dad: false,
         routes: Vec::new(),
@@ -359,8 +363,5 @@ pub fn egress_port(endpoint: &Endpoint) -> Option<LinkPlan> {
     let alias = format!("trunkline way out of endpoint {}", endpoint.id.short());
     let (station, addresses) = (derived_mac(&endpoint.egress), endpoint.egress.iter().map(IpNet::addr).collect());
     let port = Port { isolated: true, station, addresses, ..Port::open(name(GATEWAY_BRIDGE)?) };
-    let mut plan = port_plan(egress_tag(endpoint), port, None, alias);
-    // Disable IPv6 explicitly because the host namespace may enable it by default.
-    plan.sysctls = ipv6_sysctls(false, false);
-    Some(plan)
+    Some(port_plan(egress_tag(endpoint), port, None, alias))
 }

@@ -87,6 +87,7 @@ pub(super) fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
     use kernel::Error::*;
     match error {
         Step { error, .. } => kernel_error_code(error),
+        Rejected { .. } if error.is_limit() => ErrorCode::LimitExceeded,
         MissingModule { .. } => ErrorCode::KernelModuleMissing,
         NoIpv6 { .. } => ErrorCode::Unsupported,
         NamespaceGone { .. } | NotANamespace { .. } => ErrorCode::NamespaceNotFound,

@@ -62,7 +62,7 @@ pub(crate) fn underlay_mtu(cx: &Context) -> u32 {
 fn mtu_of_address(cx: &Context, address: IpAddr) -> Option<u32> {
     let addresses = cx.kernel.host_addresses(None).ok()?;
     let observed = addresses.into_iter().find(|observed| observed.address.addr() == address)?;
-    let link = cx.kernel.host_links().ok()?.into_iter().find(|l| l.index == observed.link)?;
+    let link = cx.kernel.host_link_by_index(observed.link).ok()??;
     if link.kind == plan::ObservedKind::Loopback { default_route_mtu(cx) } else { Some(link.mtu) }
 }
 

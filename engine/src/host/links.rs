@@ -3,6 +3,8 @@
 use crate::Error;
 use crate::context::Context;
 use crate::netns::netns_of;
+use crate::registry::Registry;
+use crate::registry::index::Key;
 use kernel::{Announcement, LinkRef, Netns};
 use model::{Endpoint, EndpointId, ErrorCode, MacAddr, Network};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
@@ -18,6 +20,12 @@ pub(crate) const EXISTS: i32 = 17;
 /// Returns the temporary name of an endpoint's interface before the container runtime moves and renames it.
 pub(crate) fn staged_link_name(endpoint: &EndpointId) -> String {
     format!("tl{}", endpoint.short())
+}
+
+/// Returns an endpoint's interface if it is in the host namespace under its temporary name.
+pub(crate) fn staged_link(cx: &Context, endpoint: &EndpointId) -> Result<Option<LinkInfo>, kernel::Error> {
+    let Ok(name) = staged_link_name(endpoint).parse() else { return Ok(None) };
+    Ok(cx.kernel.host_link(&name)?.filter(|link| link.has_tag(LinkTag::of(endpoint.as_str()))))
 }
 
 /// Applies `ops` to an interface, skipping routes that already exist through another interface.
@@ -71,6 +79,47 @@ pub(crate) fn converge_link(cx: &Context, at: &Netns, desired: &LinkPlan) -> Res
     let observed = cx.kernel.observe(at, Some(&[desired.link.tag]))?;
     let ops = plan::delta(desired, observed.first());
     if ops.is_empty() { Ok(()) } else { cx.kernel.apply(at, desired.link.tag, &ops).map(drop) }
+}
+
+/// Configures the bridge port that `desired` describes, in the namespace `at`.
+pub(crate) fn converge_port(cx: &Context, at: &Netns, desired: &LinkPlan) -> Result<(), kernel::Error> {
+    let ops = plan::delta(desired, cx.kernel.observe_port(at, desired)?.as_ref());
+    if ops.is_empty() { Ok(()) } else { cx.kernel.apply(at, desired.link.tag, &ops).map(drop) }
+}
+
+/// Returns the operations that give one endpoint its entries on an interface that all endpoints share, or remove them
+/// if it is no longer registered. `plan_for` plans the interface for only the given endpoint.
+///
+/// Entries for an address that another endpoint has taken over are not removed. The caller must hold a lock that
+/// the other endpoint takes to add its entries.
+pub(crate) fn entry_ops(
+    cx: &Context,
+    endpoint: &Endpoint,
+    plan_for: impl Fn(&Endpoint) -> Option<LinkPlan>,
+) -> Vec<Op> {
+    let entries = |endpoint: &Endpoint| {
+        let (neighbours, mut routes) =
+            plan_for(endpoint).map(|plan| (plan.neighbours, plan.routes)).unwrap_or_default();
+        routes.retain(|route| route.destination.prefix_len() > 0);
+        (neighbours, routes)
+    };
+    let (mut neighbours, mut routes) = entries(endpoint);
+    let registry = cx.registry.lock();
+    if registry.endpoints.contains_key(&endpoint.id) {
+        return neighbours.into_iter().map(Op::PutNeighbour).chain(routes.into_iter().map(Op::AddRoute)).collect();
+    }
+    for (other_neighbours, other_routes) in successors(&registry, endpoint).map(entries) {
+        neighbours.retain(|entry| other_neighbours.iter().all(|other| other.address != entry.address));
+        routes.retain(|route| !other_routes.contains(route));
+    }
+    routes.into_iter().map(Op::DelRoute).chain(neighbours.into_iter().map(Op::DelNeighbour)).collect()
+}
+
+/// Returns the endpoints on the same network that now have an IP or MAC address of the removed `endpoint`.
+pub(crate) fn successors<'a>(registry: &'a Registry, endpoint: &'a Endpoint) -> impl Iterator<Item = &'a Endpoint> {
+    let addresses = endpoint.ep_iface.addresses().map(|address| Key::Address(address.addr()));
+    let keys = addresses.chain(endpoint.ep_iface.mac.map(Key::Mac));
+    keys.flat_map(|key| registry.endpoints.with(key)).filter(|other| other.network == endpoint.network)
 }
 
 /// Watches a new interface's namespace for deletion and announces its addresses, so that neighbors update their caches.

@@ -5,6 +5,7 @@ use crate::context::Context;
 use kernel::{Netns, SandboxPath};
 use model::Network;
 use plan::ObservedLink;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Returns the directory in which the daemon mounts its namespaces.
@@ -38,13 +39,13 @@ pub(crate) fn orphaned_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error> {
 pub(crate) fn unrecorded_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error> {
     let dir = namespace_dir(cx);
     let found = cx.kernel.namespaces(&dir).map_err(Error::kernel("list the namespaces in", dir.display()))?;
-    let needed: Vec<PathBuf> = {
+    let needed: BTreeSet<PathBuf> = {
         let registry = cx.registry.lock();
         if registry.sync.first_pending() {
             // Ownership is unknown until the shared store has been read.
             return Ok(Vec::new());
         }
-        let used = registry.networks.values().filter(|n| !registry.endpoints.on(&n.id).is_empty());
+        let used = registry.networks.values().filter(|n| registry.endpoints.count_on(&n.id) > 0);
         // The transit namespace belongs to no network, and its manager removes it.
         used.map(|n| namespace_path(cx, n)).chain([transit_path(cx)]).collect()
     };

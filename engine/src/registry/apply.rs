@@ -6,6 +6,7 @@ mod tests;
 use crate::registry::apply_hosts::{host_deleted, host_put, known_host_deleted, known_host_put};
 use crate::registry::change::{Change, Listing};
 use crate::registry::hosts::Eviction;
+use crate::registry::index::Key;
 use crate::registry::learned_subnets::sync_learned_subnets;
 use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
@@ -117,7 +118,7 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
         network_deleted(registry, key, &mut changes);
     }
     let mut networks = put(schema::NETWORKS);
-    if !networks.is_empty() {
+    if networks.len() > 1 {
         // Load networks with local endpoints first, so that they win conflicts over a name, subnet or VNI.
         let here = registry.sync.local_copies().values().chain(registry.endpoints.values());
         let used: BTreeSet<String> = here.map(|e| schema::network_key(&e.network)).collect();
@@ -178,6 +179,9 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
             }
             Err(error) => log_invalid_record(&error),
         }
+    }
+    if last.keys().any(|key| key.starts_with(schema::HOSTS) || key.starts_with(schema::KNOWN_HOSTS)) {
+        registry.changes.publish(Change::Members);
     }
     if !changes.hosts.is_empty() {
         registry.refresh_exclusions();
@@ -362,8 +366,7 @@ fn claim_deleted(registry: &mut Registry, event: &Event, changes: &mut SyncActio
         return;
     }
     let Some(address) = schema::parse_claim(&event.key) else { return };
-    let has = |e: &&Endpoint| e.ep_iface.addresses().any(|a| a.addr() == address);
-    let owner = registry.endpoints.values().filter(has).find(|e| claims_of(registry, e).contains(&event.key));
+    let owner = registry.endpoints.with(Key::Address(address)).find(|e| claims_of(registry, e).contains(&event.key));
     let Some(id) = owner.map(|e| e.id.clone()) else { return };
     if is_unexpected_deletion(registry, &id, event.revision) {
         changes.lost.push(id);

@@ -23,6 +23,8 @@ pub(crate) enum Change {
     },
     /// A host changed its underlay address, failed or recovered.
     Host(HostId),
+    /// A host may have joined or left the cluster, or changed its record.
+    Members,
     NetworkRemoved(NetworkId),
     /// A watched key that the registry does not interpret was written or deleted.
     Record(store::Event),

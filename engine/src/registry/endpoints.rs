@@ -1,11 +1,13 @@
 //! This host's endpoints, with their lifecycle phase, store revision and interface.
 
 use crate::registry::change::{Change, ChangeFeed};
+use crate::registry::index::{Index, Key, local_keys};
 use crate::registry::phase::Phase;
 use kernel::LinkRef;
 use model::{Attachment, Endpoint, EndpointId, NamespaceId, NetworkId, Problem, SandboxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Whether an endpoint's record is in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,12 +31,15 @@ struct LocalEndpoint {
     problem: Option<Problem>,
 }
 
-/// This host's endpoints, indexed by ID, network and namespace.
+/// This host's endpoints, indexed by ID, network, namespace and [`Key`].
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LocalEndpoints {
     all: BTreeMap<EndpointId, LocalEndpoint>,
     by_network: BTreeMap<NetworkId, BTreeSet<EndpointId>>,
     by_namespace: BTreeMap<NamespaceId, BTreeSet<EndpointId>>,
+    index: Index,
+    /// The endpoints that are missing from `index` because they were borrowed for modification.
+    unindexed: BTreeSet<EndpointId>,
     changes: Arc<ChangeFeed>,
 }
 
@@ -50,13 +55,30 @@ impl LocalEndpoints {
         self.changes.publish(Change::LocalEndpoint(id.clone()));
         self.by_network.entry(endpoint.network.clone()).or_default().insert(id.clone());
         self.by_namespace.entry(endpoint.attachment.namespace.clone()).or_default().insert(id.clone());
+        self.unindex(&id);
         let local = LocalEndpoint { endpoint, phase, stored: Stored::Unwritten, link: None, problem: None };
         self.all.insert(id, local);
+        self.reindex();
+    }
+
+    /// Takes an endpoint out of the index until the next call of [`Self::reindex`].
+    fn unindex(&mut self, id: &EndpointId) {
+        if let Some(local) = self.all.get(id) {
+            self.index.remove(id, local_keys(&local.endpoint));
+        }
+        self.unindexed.insert(id.clone());
+    }
+
+    fn reindex(&mut self) {
+        for local in std::mem::take(&mut self.unindexed).iter().filter_map(|id| self.all.get(id)) {
+            self.index.insert(&local.endpoint.id, local_keys(&local.endpoint));
+        }
     }
 
     pub(crate) fn remove(&mut self, id: &EndpointId) -> Option<Endpoint> {
         let LocalEndpoint { endpoint, .. } = self.all.remove(id)?;
         self.changes.publish(Change::LocalEndpoint(id.clone()));
+        self.index.remove(id, local_keys(&endpoint));
         remove_from_index(&mut self.by_network, &endpoint.network, id);
         remove_from_index(&mut self.by_namespace, &endpoint.attachment.namespace, id);
         Some(endpoint)
@@ -64,21 +86,45 @@ impl LocalEndpoints {
 
     /// Records that an endpoint's interface moved to another namespace.
     pub(crate) fn move_to(&mut self, id: &EndpointId, to: Attachment) {
+        self.unindex(id);
         let Some(local) = self.all.get_mut(id) else { return };
         remove_from_index(&mut self.by_namespace, &local.endpoint.attachment.namespace, id);
         self.by_namespace.entry(to.namespace.clone()).or_default().insert(id.clone());
         local.endpoint.attachment = to;
+        self.reindex();
         self.changes.publish(Change::LocalEndpoint(id.clone()));
     }
 
     /// Updates an existing endpoint's addresses, routes and aliases.
     pub(crate) fn update(&mut self, endpoint: &Endpoint) {
+        self.unindex(&endpoint.id);
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
         local.endpoint.ep_iface = endpoint.ep_iface.clone();
         local.endpoint.routes.clone_from(&endpoint.routes);
         local.endpoint.aliases.clone_from(&endpoint.aliases);
         local.endpoint.container.clone_from(&endpoint.container);
+        self.reindex();
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
+    }
+
+    /// Returns the endpoints that changed since `cursor`, and advances it. Returns `None` if they are unknown, because
+    /// the cursor is unset or too far behind.
+    pub(super) fn changed_since(&self, cursor: &mut Option<u64>) -> Option<BTreeSet<EndpointId>> {
+        let changes = cursor.as_mut().and_then(|cursor| self.changes.read(cursor, Duration::ZERO));
+        *cursor = Some(self.changes.cursor());
+        let id = |change| if let Change::LocalEndpoint(id) = change { Some(id) } else { None };
+        Some(changes?.into_iter().filter_map(id).collect())
+    }
+
+    /// Returns the endpoints that have `key`, on any network and in any phase.
+    pub(crate) fn with(&self, key: Key) -> impl Iterator<Item = &Endpoint> {
+        let indexed = self.index.get(key.clone()).filter_map(|id| self.get(id));
+        indexed.chain(self.unindexed.iter().filter_map(|id| self.get(id)).filter(move |e| local_keys(e).contains(&key)))
+    }
+
+    /// Returns the number of endpoints on `network`, in constant time.
+    pub(crate) fn count_on(&self, network: &NetworkId) -> usize {
+        self.by_network.get(network).map_or(0, BTreeSet::len)
     }
 
     /// Returns the endpoints on `network`, in any phase.
@@ -94,7 +140,7 @@ impl LocalEndpoints {
 
     /// Returns the endpoints of `sandbox`, oldest first.
     pub(crate) fn of_sandbox(&self, sandbox: &SandboxId) -> Vec<&Endpoint> {
-        oldest_first(self.values().filter(|e| e.attachment.sandbox.as_ref() == Some(sandbox)).collect())
+        oldest_first(self.with(Key::Sandbox(sandbox.clone())).collect())
     }
 
     pub(crate) fn get(&self, id: &EndpointId) -> Option<&Endpoint> {
@@ -102,6 +148,8 @@ impl LocalEndpoints {
     }
 
     pub(crate) fn get_mut(&mut self, id: &EndpointId) -> Option<&mut Endpoint> {
+        self.reindex();
+        self.unindex(id);
         self.all.get_mut(id).map(|local| &mut local.endpoint)
     }
 

@@ -14,7 +14,9 @@ mod endpoints;
 pub(crate) mod excluded_addresses;
 pub(crate) mod hosts;
 pub(crate) mod in_use;
+pub(crate) mod index;
 pub(crate) mod learned_subnets;
+pub(crate) mod mirror;
 pub(crate) mod needed_networks;
 pub(crate) mod network_record;
 mod networks;
@@ -43,6 +45,7 @@ use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::contention::Contention;
 use crate::registry::endpoints::LocalEndpoints;
 use crate::registry::hosts::HostState;
+use crate::registry::index::Key;
 use crate::registry::networks::KnownNetworks;
 use crate::registry::orphans::OrphanedLinks;
 use crate::registry::outbox::Outbox;
@@ -224,9 +227,9 @@ impl Registry {
         let has = |e: &&Endpoint| {
             let own = self.networks.get(&e.network);
             let claimed = |own: &Network| schema::claim_key(own, address) == key;
-            e.ep_iface.addresses().any(|a| a.addr() == address) && own.is_some_and(claimed)
+            own.is_some_and(claimed)
         };
-        self.endpoints.values().filter(has).cloned().collect()
+        self.endpoints.with(Key::Address(address)).filter(has).cloned().collect()
     }
 
     /// Adds an endpoint whose addresses are claimed.
@@ -357,7 +360,7 @@ impl Registry {
 
     /// Returns whether a network is being removed. Returns `false` if local endpoints will make the removal fail.
     pub(crate) fn is_being_removed(&self, network: &NetworkId) -> bool {
-        !self.networks.is_ready(network) && self.endpoints.on(network).is_empty()
+        !self.networks.is_ready(network) && self.endpoints.count_on(network) == 0
     }
 
     /// Looks up a ready network by name or ID.

@@ -1,15 +1,17 @@
 //! The endpoints on other hosts in the cluster.
 
 use crate::registry::change::{Change, ChangeFeed};
+use crate::registry::index::{Index, Key, remote_keys};
 use model::{Endpoint, EndpointId, HostId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Remote endpoints, indexed by ID and network.
+/// Remote endpoints, indexed by ID, network, name and MAC address.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RemoteEndpoints {
     all: BTreeMap<EndpointId, Endpoint>,
     by_network: BTreeMap<NetworkId, BTreeSet<EndpointId>>,
+    index: Index,
     changes: Arc<ChangeFeed>,
 }
 
@@ -22,12 +24,16 @@ impl RemoteEndpoints {
     /// Inserts or replaces an endpoint that was written at store revision `revision`.
     pub(crate) fn put(&mut self, endpoint: &Endpoint, revision: u64) {
         self.by_network.entry(endpoint.network.clone()).or_default().insert(endpoint.id.clone());
-        self.all.insert(endpoint.id.clone(), endpoint.clone());
+        if let Some(previous) = self.all.insert(endpoint.id.clone(), endpoint.clone()) {
+            self.index.remove(&endpoint.id, remote_keys(&previous));
+        }
+        self.index.insert(&endpoint.id, remote_keys(endpoint));
         self.publish(endpoint, revision);
     }
 
     pub(crate) fn remove(&mut self, id: &EndpointId) -> Option<Endpoint> {
         let endpoint = self.all.remove(id)?;
+        self.index.remove(id, remote_keys(&endpoint));
         self.publish(&endpoint, 0);
         if let Some(set) = self.by_network.get_mut(&endpoint.network) {
             set.remove(id);
@@ -56,6 +62,11 @@ impl RemoteEndpoints {
 
     pub(crate) fn len(&self) -> usize {
         self.all.len()
+    }
+
+    /// Returns the endpoints that have `key`, which must be a name or a MAC address, on any network.
+    pub(crate) fn with(&self, key: Key) -> impl Iterator<Item = &Endpoint> {
+        self.index.get(key).filter_map(|id| self.all.get(id))
     }
 
     /// Returns the remote endpoints on `network`.

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::registry::Registry;
+use crate::registry::index::Key;
 use crate::schema::sticky::Holder;
 use crate::system::now;
 use crate::this_host::ThisHost;
@@ -218,9 +219,9 @@ pub(crate) fn check_request(
             format!("cannot add {address} because network {} leases one IPv4 address per interface", network.name),
         ));
     }
-    let others = registry.endpoints.on(&network.id);
+    let is_here = |other: &&Endpoint| other.network == network.id;
     let passthru = network.settings.driver.traits().takes_parent;
-    if let Some(other) = others.iter().find(|_| passthru) {
+    if passthru && let Some(other) = registry.endpoints.on(&network.id).first() {
         let (network, other) = (&network.name, other.display_name());
         return Err(Error::Conflict(
             ErrorCode::ParentInUse,
@@ -252,14 +253,15 @@ pub(crate) fn check_request(
         }
     }
     check_published(registry, network, request, attachment)?;
-    if others.iter().copied().chain(registry.remote.on(&network.id)).any(|e| e.name == *name) {
+    let key = Key::Name(name.clone());
+    if registry.endpoints.with(key.clone()).chain(registry.remote.with(key)).any(|other| is_here(&other)) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!("endpoint {name} already exists in network {}", network.name),
         ));
     }
     if let Some(owner) = &request.owner
-        && let Some(other) = others.iter().find(|e| e.owner.as_ref() == Some(owner))
+        && let Some(other) = owned_by(registry, owner).find(is_here)
     {
         let (network, other) = (&network.name, other.display_name());
         return Err(Error::Conflict(
@@ -268,10 +270,8 @@ pub(crate) fn check_request(
         ));
     }
     // A runtime may attach a container to one network several times. A manual repeat is almost always a mistake.
-    let is_duplicate = |e: &&&Endpoint| {
-        e.attachment.namespace == attachment.namespace && (request.owner.is_none() || e.owner.is_none())
-    };
-    if let Some(other) = others.iter().find(is_duplicate) {
+    let is_duplicate = |e: &&Endpoint| is_here(e) && (request.owner.is_none() || e.owner.is_none());
+    if let Some(other) = registry.endpoints.inside(&attachment.namespace).into_iter().find(is_duplicate) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!(
@@ -318,7 +318,7 @@ fn check_published(
             ),
         ));
     }
-    let elsewhere = registry.endpoints.values().filter(|e| e.attachment.namespace != attachment.namespace);
+    let elsewhere = registry.endpoints.with(Key::Publishes).filter(|e| e.attachment.namespace != attachment.namespace);
     for endpoint in elsewhere {
         let conflicts = |ports: &&PublishedPorts| endpoint.published.iter().any(|other| other.overlaps(ports));
         if let Some(ports) = request.publish.iter().find(conflicts) {
@@ -347,14 +347,13 @@ pub(crate) fn mac_holder<'a>(
     network: &Network,
     mac: MacAddr,
 ) -> Option<(&'a Endpoint, &'a Network)> {
-    let of =
-        |n: &'a Network| registry.endpoints.on(&n.id).into_iter().chain(registry.remote.on(&n.id)).map(move |e| (e, n));
-    registry
-        .networks
-        .values()
-        .filter(|n| shares_l2_segment(n, network))
-        .flat_map(of)
-        .find(|(e, _)| e.ep_iface.mac == Some(mac))
+    let holders = registry.endpoints.with(Key::Mac(mac)).chain(registry.remote.with(Key::Mac(mac)));
+    holders.filter_map(|e| Some((e, registry.networks.get(&e.network)?))).find(|(_, on)| shares_l2_segment(on, network))
+}
+
+/// Returns the local endpoints of `owner`, on any network.
+pub(crate) fn owned_by<'a>(registry: &'a Registry, owner: &'a Owner) -> impl Iterator<Item = &'a Endpoint> {
+    registry.endpoints.with(Key::Owner(owner.container.clone())).filter(move |e| e.owner.as_ref() == Some(owner))
 }
 
 /// Returns an error message if `network` requires features that this version lacks.

@@ -18,6 +18,7 @@ mod cluster_random;
 mod cluster_watch_scope;
 mod default_parent;
 mod definitions;
+mod density;
 mod dhcp;
 mod dhcp_trust;
 mod encryption;

@@ -177,7 +177,8 @@ fn sync_listeners(
 ) -> io::Result<()> {
     let host_addresses = source.host_addresses.iter().map(|at| (host_listener(*at), Netns::Host));
     let now: Vec<(DnsListener, Netns)> = host_addresses.chain(source.engine.dns_listeners()).collect();
-    let removed: Vec<DnsListener> = sent.iter().filter(|t| !now.iter().any(|(n, _)| n == *t)).cloned().collect();
+    let current: BTreeSet<&DnsListener> = now.iter().map(|(listener, _)| listener).collect();
+    let removed: Vec<DnsListener> = sent.iter().filter(|listener| !current.contains(listener)).cloned().collect();
     for listener in removed {
         sent.remove(&listener);
         send(stream, &DnsUpdate::ListenerGone(listener), &[])?;

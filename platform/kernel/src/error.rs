@@ -1,5 +1,6 @@
 //! The error type for kernel operations.
 
+use crate::explain_limit;
 use model::NamespaceId;
 use plan::LinkTag;
 use std::{io, path::PathBuf};
@@ -8,7 +9,7 @@ use std::{io, path::PathBuf};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The kernel rejected a request.
-    #[error("{op}: {}{}", errno_text(*errno), after_colon(extack))]
+    #[error("{op}: {}", reason(op, *errno, extack.as_deref()))]
     Rejected {
         /// The failed operation, such as `link add eth0 (macvlan on eth9)`.
         op: String,
@@ -151,6 +152,11 @@ impl Error {
         self.errno() == Some(libc::EADDRINUSE)
     }
 
+    /// Returns whether a kernel limit was reached, which the message then names.
+    pub fn is_limit(&self) -> bool {
+        matches!(self.cause(), Self::Rejected { op, errno, .. } if explain_limit(op, *errno).is_some())
+    }
+
     /// Returns whether the kernel lacks support for the link kind.
     pub fn is_missing_module(&self) -> bool {
         matches!(self.cause(), Self::MissingModule { .. })
@@ -171,8 +177,12 @@ fn errno_text(errno: i32) -> String {
     }
 }
 
-fn after_colon(extack: &Option<String>) -> String {
-    extack.as_ref().map(|text| format!(": {text}")).unwrap_or_default()
+fn reason(op: &str, errno: i32, extack: Option<&str>) -> String {
+    match (explain_limit(op, errno), extack) {
+        (Some(limit), _) => limit.to_owned(),
+        (None, Some(extack)) => format!("{}: {extack}", errno_text(errno)),
+        (None, None) => errno_text(errno),
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Events derived from kernel notifications.
 
 use model::{LinkName, MacAddr, NamespaceId};
-use plan::{LinkInfo, PeerEntry, PeerKey};
+use plan::{LinkInfo, LinkTag, PeerEntry, PeerKey};
 use std::net::IpAddr;
 
 /// A change in the host namespace, a watched sandbox or a watched overlay.
@@ -63,7 +63,15 @@ pub enum KernelEvent {
         /// The deleted link's name.
         name: String,
     },
-    /// A link in a watched overlay went down, left its bridge or changed its MTU.
+    /// An endpoint's port in a watched overlay went down, left its bridge or changed its MTU. This also precedes the
+    /// deletion of every port.
+    OverlayPortChanged {
+        /// The overlay's namespace.
+        namespace: NamespaceId,
+        /// The port's tag.
+        tag: LinkTag,
+    },
+    /// Any other link in a watched overlay went down, left its bridge or changed its MTU.
     OverlayLinkChanged {
         /// The overlay's namespace.
         namespace: NamespaceId,
@@ -82,6 +90,7 @@ impl KernelEvent {
             | Self::PeerEntryChanged { namespace, .. }
             | Self::Miss { namespace, .. }
             | Self::OverlayLinkGone { namespace, .. }
+            | Self::OverlayPortChanged { namespace, .. }
             | Self::OverlayLinkChanged { namespace, .. }
             | Self::OverlayOverrun(namespace) => Some(namespace),
             _ => None,

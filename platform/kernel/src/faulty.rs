@@ -11,7 +11,7 @@ use crate::{
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules, wireguard,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules, wireguard,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -168,6 +168,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.host_link(name)
     }
 
+    fn host_link_by_index(&self, index: u32) -> Result<Option<LinkInfo>, Error> {
+        self.alive()?;
+        self.inner.host_link_by_index(index)
+    }
+
     fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
         self.alive()?;
         self.inner.alternative_name(name)
@@ -225,6 +230,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         if ops.is_empty() { self.inner.apply(place, tag, ops) } else { Ok(link) }
     }
 
+    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
+        self.alive()?;
+        self.inner.observe_port(place, plan)
+    }
+
     fn announce(&self, announcement: Announcement) {
         // `announce` cannot return an error, so a fault only drops the announcement.
         let _ = self.step("announce", || {
@@ -268,6 +278,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     /// Counts the whole batch as one step, because its operations are numerous and independent.
     fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
         self.step(&format!("program {} entries of {}", ops.len(), overlay.id), || self.inner.program(overlay, ops))
+    }
+
+    fn repair_bridge_fdb(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.repair_bridge_fdb(overlay)
     }
 
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
@@ -346,6 +361,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
         self.alive()?;
         self.inner.has_filter(filter)
+    }
+
+    fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
+        self.alive()?;
+        self.inner.ports_needing_tracking(ports)
     }
 
     fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {

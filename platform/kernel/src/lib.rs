@@ -12,6 +12,7 @@ pub mod fake;
 #[cfg(any(test, feature = "fake"))]
 pub mod faulty;
 mod hardware;
+mod limits;
 mod namespace;
 mod nat;
 mod place;
@@ -24,6 +25,7 @@ mod workers;
 
 pub use error::Error;
 pub use event::{KernelEvent, MissTarget};
+pub use limits::explain_limit;
 pub use place::{Netns, SandboxPath};
 pub use ports::PortReservation;
 pub use rtnl::Rtnl;
@@ -33,7 +35,7 @@ pub use rtnl::fuzzing;
 pub use stream::{CloseGuard, Events};
 pub use traits::{
     AddressOwner, Announcement, EgressStatus, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, RouteTo, WireguardLink,
+    LanProber, LanSocket, LinkRef, RouteTo, VxlanPolicy, VxlanSenders, WireguardLink,
 };
 
 /// Low-level rtnetlink access, for test networks and for baseline benchmarks.

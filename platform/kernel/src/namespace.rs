@@ -33,7 +33,8 @@ pub(crate) struct Namespace {
 const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK).union(OFlags::NOCTTY);
 
 fn errno_message(errno: Errno) -> String {
-    std::io::Error::from(errno).to_string()
+    let limit = crate::explain_limit("open", errno.raw_os_error());
+    limit.map_or_else(|| std::io::Error::from(errno).to_string(), str::to_owned)
 }
 
 /// Opens a namespace file of any type. The error is a human-readable reason.

@@ -2,9 +2,9 @@
 
 use crate::{Error, Events, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol, Vni};
 use plan::{
-    Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules, wireguard,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules, wireguard,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -144,6 +144,9 @@ pub struct HostSettings {
     /// The IPv4 neighbor table limit shared by all namespaces (net.ipv4.neigh.default.gc_thresh3), or `None` if it is
     /// not visible in the host namespace.
     pub neighbor_limit: Option<u32>,
+    /// The length of each CPU's receive queue in packets (net.core.netdev_max_backlog), or `None` if it is not visible
+    /// in the host namespace.
+    pub backlog_limit: Option<u32>,
 }
 
 /// The problems that prevent egress from a masqueraded bridge.
@@ -177,9 +180,32 @@ pub enum Filter {
         /// The endpoints that may send IP packets from any address.
         routers: BTreeSet<MacAddr>,
     },
-    /// Keeps containers behind other software's NAT from sending from or to these UDP ports. An empty set removes the
-    /// filter.
-    VxlanPorts(BTreeSet<u16>),
+    /// Protects the host's VXLAN ports. A policy without ports removes the filter.
+    Vxlan(VxlanPolicy),
+}
+
+/// The rules for the VXLAN packets of this host's overlays. Packets with other VNIs are left alone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VxlanPolicy {
+    /// The UDP ports that containers behind other software's NAT must not send from or to.
+    pub ports: BTreeSet<u16>,
+    /// The overlays that use the underlay directly, by UDP port and VNI.
+    pub overlays: BTreeMap<(u16, Vni), VxlanSenders>,
+    /// The underlay addresses of the cluster's hosts.
+    pub members: BTreeSet<IpAddr>,
+    /// The ports whose packets are not exempt from connection tracking. See [`Kernel::ports_needing_tracking`].
+    pub tracked: BTreeSet<u16>,
+}
+
+/// The source addresses from which an overlay accepts VXLAN packets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VxlanSenders {
+    /// The addresses in [`VxlanPolicy::members`].
+    Members,
+    /// The members and one configured peer.
+    MembersAnd(IpAddr),
+    /// Any address, because the VTEPs in a multicast group are not known in advance.
+    Any,
 }
 
 /// Access to a real or fake kernel's links, addresses and routes.
@@ -205,6 +231,9 @@ pub trait Kernel: Send + Sync {
     /// Looks up a host link by name in constant time.
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error>;
 
+    /// Looks up a host link by index in constant time.
+    fn host_link_by_index(&self, index: u32) -> Result<Option<LinkInfo>, Error>;
+
     /// Resolves an alternative name, which may exceed the usual length limit, to the host link's primary name.
     fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error>;
 
@@ -228,7 +257,13 @@ pub trait Kernel: Send + Sync {
 
     /// Returns the links in `place` with their addresses, routes and bridge state. If `tags` is given, returns only
     /// links that have one of them.
+    ///
+    /// This reads every link in `place` either way. Do not call it per endpoint on the host or on an overlay.
     fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error>;
+
+    /// Returns the bridge port that `plan` describes, with only the state that such a plan covers. Takes constant time
+    /// if the port exists.
+    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error>;
 
     /// Applies `ops` in order to the link with `tag`, and returns the link, or `None` if it was deleted.
     ///
@@ -272,7 +307,13 @@ pub trait Kernel: Send + Sync {
 
     /// Applies neighbor and FDB changes to an overlay in order. Continues after a failure, and returns the first error
     /// with its index.
+    ///
+    /// Each FDB entry is mirrored by a static entry in the bridge, which would otherwise consider every port for each
+    /// frame to that peer (net/bridge/br_forward.c, `br_flood`). A MAC address on another port stays there.
     fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error>;
+
+    /// Repairs the bridge entries that [`Kernel::program`] maintains, so that they match the VXLAN devices' entries.
+    fn repair_bridge_fdb(&self, overlay: &SandboxPath) -> Result<(), Error>;
 
     /// Requests events for an overlay's entry changes, deleted or degraded links, and misses, including those caused by
     /// this process. Idempotent. The watch lasts until the namespace is removed.
@@ -283,6 +324,10 @@ pub trait Kernel: Send + Sync {
 
     /// Returns whether the kernel has exactly the rules of `filter`.
     fn has_filter(&self, filter: &Filter) -> Result<bool, Error>;
+
+    /// Returns those of the UDP `ports` on which the host's firewall may reject untracked packets, for example because
+    /// it accepts only `ct state new`. Runs `nft` and `iptables`.
+    fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error>;
 
     /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;

@@ -199,8 +199,8 @@ codes! {
             "The request body exceeds the size limit.",
             "Send a smaller request.";
         LimitExceeded = "limit_exceeded",
-            "A limit on aliases, threads or buffered events was reached.",
-            "Reduce the request, or try again later.";
+            "A limit of Trunkline or the kernel was reached, such as the number of bridge ports or open files.",
+            "Raise the limit that the message names, reduce the request, or try again later.";
         Internal = "internal",
             "An unexpected error occurred.",
             "Check the daemon log, and report a bug if the error persists.";

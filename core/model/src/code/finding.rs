@@ -124,6 +124,9 @@ codes! {
         NeighborTableTooSmall = "neighbor_table_too_small",
             "The containers on this host may overflow the kernel's neighbor table.",
             "Raise `net.ipv4.neigh.default.gc_thresh3` and `net.ipv6.neigh.default.gc_thresh3`.";
+        BacklogTooSmall = "backlog_too_small",
+            "An overlay has so many local endpoints that the kernel drops some copies of each broadcast.",
+            "Raise `net.core.netdev_max_backlog`.";
         HostUnreachable = "host_unreachable",
             "Another host is down, and its endpoints were removed from the forwarding tables.",
             "Bring the host back online, or remove it with `trunkline host rm`.";

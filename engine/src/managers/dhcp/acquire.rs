@@ -14,8 +14,8 @@ use crate::managers::dhcp::client::{
 use crate::managers::dhcp::ipv6_autoconf::release_lease6;
 use crate::managers::dhcp::keys::lease_key;
 use crate::managers::dhcp::last_lease::last_lease;
-use crate::managers::dhcp::lease::{HeldLease, LeaseRecord};
-use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, routes};
+use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
+use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
 use crate::managers::probe::addresses::ensure_addresses_unused;
 use crate::netns::netns_of;
@@ -213,9 +213,8 @@ fn obtain_free(
 
 /// Returns whether an endpoint of `network` has a lease that expired because no server responded.
 fn has_expired_lease(manager: &DhcpManager, cx: &Context, network: &Network) -> bool {
-    manager.leased(&cx.registry.lock()).iter().any(|(endpoint, held)| {
-        endpoint.network == network.id && held.problem.as_ref().is_some_and(|p| p.code == FindingCode::DhcpLeaseExpired)
-    })
+    let is_expired = |held: &HeldLease| held.problem.as_ref().is_some_and(|p| p.code == FindingCode::DhcpLeaseExpired);
+    manager.leased(&cx.registry.lock(), is_expired).iter().any(|(endpoint, _)| endpoint.network == network.id)
 }
 
 /// Resumes a client's previous lease without a server, unless its address is in use or the network's settings exclude
@@ -280,8 +279,16 @@ pub(super) fn save_lease(
 
 /// Hands the lease of a new endpoint to the renewal thread.
 pub(crate) fn schedule_renewal(manager: &DhcpManager, cx: &Context, id: &EndpointId, lease: HeldLease) {
+    let is_due_soon =
+        lease.next.is_some_and(|next| u128::from(next.0.saturating_sub(now().0)) <= MAX_SLEEP.as_millis());
+    let needs_thread = is_due_soon || may_have_foreign_routes(&lease.lease);
     manager.set_lease(id, lease);
-    cx.threads.signal.wake();
+    // The threads go through all leases, so wake them only if this one cannot wait for their next pass.
+    if needs_thread
+        || cx.registry.lock().endpoint_with_network(id).is_some_and(|(network, _)| network.settings.accept_ra)
+    {
+        cx.threads.signal.wake();
+    }
 }
 
 /// Releases the leases of an endpoint whose interfaces were removed. If the message is lost, the lease just expires.
@@ -305,8 +312,7 @@ pub(super) fn release_lease(
     }
     let same_client = |held: &HeldLease| held.lease.client.id == lease.client.id;
     // Concurrent attaches with the same name share a lease. Keep it if the other attach succeeded.
-    let is_used_elsewhere =
-        manager.leased(&cx.registry.lock()).iter().any(|(other, held)| other.id != *id && same_client(held));
+    let is_used_elsewhere = manager.leased(&cx.registry.lock(), same_client).iter().any(|(other, _)| other.id != *id);
     if let Some(lan) = lan_interface(cx, network).filter(|_| !is_used_elsewhere) {
         send_message(cx, &lan, dhcp::release(&lease, xid()?));
     }

@@ -3,8 +3,9 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::dhcp::DhcpManager;
+use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::renumber::start_route_change;
-use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, siblings};
+use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, siblings};
 use model::{Endpoint, EndpointId, Lease, Network};
 
 /// Confines the leases of the other endpoints in the sandbox of `joining`, whose lock the caller holds.
@@ -29,7 +30,9 @@ pub(crate) fn confine_siblings(manager: &DhcpManager, cx: &Context, joining: &En
 
 /// Confines every lease. This catches endpoints that joined one sandbox concurrently.
 pub(super) fn confine_all(manager: &DhcpManager, cx: &Context) {
-    let leased: Vec<EndpointId> = manager.leased(&cx.registry.lock()).iter().map(|(e, _)| e.id.clone()).collect();
+    let has_routes = |held: &HeldLease| may_have_foreign_routes(&held.lease);
+    let leased: Vec<EndpointId> =
+        manager.leased(&cx.registry.lock(), has_routes).iter().map(|(e, _)| e.id.clone()).collect();
     for id in leased.iter().filter(|id| confined_lease(manager, cx, id).is_some()) {
         let _guard = cx.locks.endpoint(id);
         if let Err(error) = confine(manager, cx, id) {

@@ -17,7 +17,7 @@ use crate::{Error, schema};
 use dhcp::v6;
 use ipnet::{IpNet, Ipv6Net};
 use kernel::Netns;
-use model::{Endpoint, EndpointId, Lease6, LeaseClient, Network, NetworkId};
+use model::{Endpoint, EndpointId, Lease6, LeaseClient, Network, NetworkId, Timestamp};
 use plan::{LinkTag, ObservedLink, Op};
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -32,17 +32,24 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Refreshes the cached SLAAC addresses of all local endpoints from the kernel.
 pub(crate) fn refresh_slaac_addresses(manager: &DhcpManager, cx: &Context) {
-    for (_, endpoint) in autoconf_endpoints(cx) {
+    for (_, endpoint) in autoconf_endpoints(cx, |_| true) {
         observe_link(manager, cx, &endpoint);
     }
 }
 
-/// Returns the local endpoints that accept router advertisements, with their networks.
-fn autoconf_endpoints(cx: &Context) -> Vec<(Network, Endpoint)> {
+/// Returns the local endpoints that accept router advertisements and pass `filter`, with their networks.
+fn autoconf_endpoints(cx: &Context, filter: impl Fn(&Endpoint) -> bool) -> Vec<(Network, Endpoint)> {
     let registry = cx.registry.lock();
     let accepts_ra = |n: &&Network| n.settings.accept_ra;
-    let on =
-        |n: &Network| registry.endpoints.on(&n.id).into_iter().cloned().map(|e| (n.clone(), e)).collect::<Vec<_>>();
+    let on = |n: &Network| {
+        registry
+            .endpoints
+            .on(&n.id)
+            .into_iter()
+            .filter(|e| filter(e))
+            .map(|e| (n.clone(), e.clone()))
+            .collect::<Vec<_>>()
+    };
     let all = registry.ready_networks().filter(accepts_ra).flat_map(on);
     all.filter(|(_, e)| !registry.endpoints.is_changing(&e.id) && netns_of(&e.attachment) != Netns::Host).collect()
 }
@@ -60,7 +67,16 @@ fn observe_link(manager: &DhcpManager, cx: &Context, endpoint: &Endpoint) -> Opt
 pub(super) fn renew_leases6(manager: &DhcpManager, cx: &Context) -> Duration {
     // After one timeout, skip the network's other endpoints in this pass.
     let mut silent: BTreeSet<NetworkId> = BTreeSet::new();
-    for (network, endpoint) in autoconf_endpoints(cx) {
+    // Attaches wake this thread, so most passes read only the interfaces that are new or have a lease to renew.
+    let started = now();
+    let is_recent = |since: Timestamp| started.0.abs_diff(since.0) < FAST_POLL_PERIOD_MS;
+    let is_full_pass = manager.last_full_pass6.lock().is_none_or(|since| !is_recent(since));
+    if is_full_pass {
+        *manager.last_full_pass6.lock() = Some(started);
+    }
+    let is_due =
+        |e: &Endpoint| is_full_pass || is_recent(e.created) || manager.lease6(&e.id).is_some_and(|l| l.next <= started);
+    for (network, endpoint) in autoconf_endpoints(cx, is_due) {
         if cx.threads.is_stopping() || !network.settings.dhcp || silent.contains(&network.id) {
             continue;
         }

@@ -32,6 +32,8 @@ pub(crate) struct DhcpManager {
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
     /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
     subnet_claims: Mutex<BTreeMap<(NetworkId, IpNet), String>>,
+    /// When the DHCPv6 thread last read the interfaces of all endpoints.
+    last_full_pass6: Mutex<Option<Timestamp>>,
 }
 
 #[derive(Default)]
@@ -44,7 +46,8 @@ struct DynamicAddresses {
 
 impl DhcpManager {
     pub(crate) fn new(probe: Arc<ProbeManager>) -> Self {
-        Self { probe, endpoints: Mutex::default(), subnet_claims: Mutex::default() }
+        let (endpoints, subnet_claims, last_full_pass6) = Default::default();
+        Self { probe, endpoints, subnet_claims, last_full_pass6 }
     }
 
     /// Returns the client identifiers of the leases that local endpoints hold.
@@ -65,11 +68,6 @@ impl DhcpManager {
         self.endpoints.lock().entry(id.clone()).or_default().lease = Some(lease);
     }
 
-    /// Changes the renewal state of an endpoint's lease, if it has one.
-    fn update_lease(&self, id: &EndpointId, update: impl FnOnce(&mut HeldLease)) {
-        self.endpoints.lock().get_mut(id).and_then(|held| held.lease.as_mut()).map(update);
-    }
-
     fn lease6(&self, id: &EndpointId) -> Option<HeldLease6> {
         self.endpoints.lock().get(id)?.lease6.clone()
     }
@@ -82,10 +80,15 @@ impl DhcpManager {
         self.endpoints.lock().entry(id.clone()).or_default().advertised = addresses;
     }
 
-    /// Returns the registered endpoints that have an IPv4 lease.
-    fn leased<'a>(&self, registry: &'a Registry) -> Vec<(&'a Endpoint, HeldLease)> {
+    /// Returns the registered endpoints that have an IPv4 lease for which `filter` returns `true`.
+    fn leased<'a>(
+        &self,
+        registry: &'a Registry,
+        filter: impl Fn(&HeldLease) -> bool,
+    ) -> Vec<(&'a Endpoint, HeldLease)> {
         let endpoints = self.endpoints.lock();
-        endpoints.iter().filter_map(|(id, held)| Some((registry.endpoints.get(id)?, held.lease.clone()?))).collect()
+        let leases = endpoints.iter().filter_map(|(id, held)| Some((id, held.lease.as_ref().filter(|l| filter(l))?)));
+        leases.filter_map(|(id, lease)| Some((registry.endpoints.get(id)?, lease.clone()))).collect()
     }
 
     /// Returns the time of the next DHCPv6 renewal.

@@ -21,7 +21,7 @@ use crate::schema::access::commit_to;
 use crate::system::now;
 use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
-use model::{Endpoint, EndpointId, FindingCode, Lease, LeaseClient, Network, NetworkId, Problem};
+use model::{Endpoint, EndpointId, FindingCode, Lease, LeaseClient, Network, NetworkId, Problem, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use store::Txn;
@@ -75,7 +75,9 @@ pub(super) fn renew_leases(manager: &DhcpManager, cx: &Context) -> Duration {
         }
     });
     let now = now();
-    let next = manager.leased(&cx.registry.lock()).iter().filter_map(|(_, held)| held.next).min();
+    let horizon = Timestamp(now.0.saturating_add(MAX_SLEEP.as_secs() * 1000));
+    let next =
+        manager.leased(&cx.registry.lock(), |held| held.is_due(horizon)).iter().filter_map(|(_, held)| held.next).min();
     let delay = next.map_or(MAX_SLEEP, |next| Duration::from_millis(next.0.saturating_sub(now.0)));
     delay.clamp(Duration::from_secs(1), MAX_SLEEP)
 }
@@ -84,9 +86,10 @@ pub(super) fn renew_leases(manager: &DhcpManager, cx: &Context) -> Duration {
 /// the container has started.
 fn schedule_hostname_updates(manager: &DhcpManager, cx: &Context) {
     let registry = cx.registry.lock();
-    for (endpoint, held) in manager.leased(&registry) {
-        if let Some(name) = hostname_of(&endpoint.container).filter(|name| held.hostname.as_deref() != Some(name)) {
-            manager.update_lease(&endpoint.id, |held| (held.hostname, held.next) = (Some(name.into()), Some(now())));
+    for (id, held) in manager.endpoints.lock().iter_mut().filter_map(|(id, all)| Some((id, all.lease.as_mut()?))) {
+        let name = registry.endpoints.get(id).and_then(|endpoint| hostname_of(&endpoint.container));
+        if let Some(name) = name.filter(|name| held.hostname.as_deref() != Some(name)) {
+            (held.hostname, held.next) = (Some(name.into()), Some(now()));
         }
     }
 }
@@ -97,7 +100,7 @@ fn due_leases(manager: &DhcpManager, cx: &Context) -> Vec<EndpointId> {
     let registry = cx.registry.lock();
     let is_ready = |e: &Endpoint| !registry.endpoints.is_changing(&e.id);
     let mut due: Vec<_> =
-        manager.leased(&registry).into_iter().filter(|(e, held)| held.is_due(now) && is_ready(e)).collect();
+        manager.leased(&registry, |held| held.is_due(now)).into_iter().filter(|(e, _)| is_ready(e)).collect();
     due.sort_by_key(|(_, held)| held.next);
     let mut by_network: BTreeMap<&NetworkId, Vec<EndpointId>> = BTreeMap::new();
     due.iter().for_each(|(endpoint, _)| by_network.entry(&endpoint.network).or_default().push(endpoint.id.clone()));

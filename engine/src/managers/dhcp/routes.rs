@@ -56,6 +56,11 @@ pub(super) fn siblings<'a>(
     all
 }
 
+/// Returns `false` if [`remove_foreign_routes`] has nothing to remove, whichever networks the container is on.
+pub(super) fn may_have_foreign_routes(lease: &Lease) -> bool {
+    !lease.routes.is_empty() || lease.gateway.is_some_and(|gateway| !lease.address.contains(&gateway))
+}
+
 /// Removes the routes of `lease` that lead into another network of the container. Returns whether there were any.
 ///
 /// While the sandbox is unknown, the container may be on any network.

@@ -4,12 +4,12 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::dns::DnsManager;
-use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_link};
+use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_entries, update_dns_link};
 use model::{Endpoint, Network};
 
 impl Manager for DnsManager {
-    fn activate(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        refresh_dns_link(cx, network);
+    fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        update_dns_entries(cx, network, endpoint);
         Ok(())
     }
 
@@ -20,8 +20,8 @@ impl Manager for DnsManager {
         }
     }
 
-    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        refresh_dns_link(cx, network);
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        update_dns_entries(cx, network, endpoint);
         Ok(())
     }
 

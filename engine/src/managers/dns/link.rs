@@ -5,11 +5,11 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links::converge_link;
+use crate::host::links::{converge_link, entry_ops};
 use crate::host::namespaces::namespace_path;
 use crate::locks::Lock;
 use kernel::{Netns, SandboxPath};
-use model::Network;
+use model::{Endpoint, Network};
 
 /// Updates the network's DNS interface to match the local endpoints.
 ///
@@ -21,6 +21,24 @@ pub(crate) fn refresh_dns_link(cx: &Context, network: &Network) {
             "failed to set up the DNS interface; containers cannot resolve names"
         );
     }
+}
+
+/// Updates the DNS interface after `endpoint` was attached or detached, changing only its entries if possible.
+pub(super) fn update_dns_entries(cx: &Context, network: &Network, endpoint: &Endpoint) {
+    if plan::dns::on_lan(network).is_some() && change_entries(cx, network, endpoint).is_none() {
+        refresh_dns_link(cx, network);
+    }
+}
+
+/// Adds or removes the entries of one endpoint. Returns `None` if the whole interface must be reconciled instead.
+fn change_entries(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<()> {
+    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+    (cx.registry.lock().endpoints.count_on(&network.id) > 1).then_some(())?;
+    let path = namespace_path(cx, network);
+    let id = cx.kernel.namespace(&path).ok()?;
+    let mac = cx.kernel.host_link(network.parent.as_ref()?).ok()??.mac;
+    let ops = entry_ops(cx, endpoint, |endpoint| plan::dns::link(network, &cx.this_host.id, &[endpoint], mac));
+    cx.kernel.apply(&Netns::Sandbox(SandboxPath { path, id }), plan::dns::tag(network), &ops).ok()?.map(drop)
 }
 
 /// Creates, changes or removes the DNS interface after an update of the network.

@@ -35,7 +35,7 @@ pub(crate) fn list_names(cx: &Context) -> Vec<NameView> {
 pub(crate) fn dns_listeners(cx: &Context) -> Vec<(DnsListener, Netns)> {
     let networks: Vec<_> = {
         let registry = cx.registry.lock();
-        let is_local = |n: &&Network| n.settings.names && !registry.endpoints.on(&n.id).is_empty();
+        let is_local = |n: &&Network| n.settings.names && registry.endpoints.count_on(&n.id) > 0;
         registry.ready_networks().filter(is_local).cloned().collect()
     };
     let mut listeners = Vec::new();

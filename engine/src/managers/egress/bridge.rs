@@ -4,20 +4,20 @@ use crate::Error;
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::published_ports::{publications, save_published_ports};
-use crate::managers::egress::rules::{DesiredEgress, desired_egress};
+use crate::managers::egress::published_ports::publications;
+use crate::managers::egress::update::{self, delete_stale_flows};
 use crate::registry::Registry;
+use crate::registry::index::Key;
 use ipnet::IpNet;
 use kernel::Netns;
 use model::{Endpoint, LinkName};
 use plan::egress::EgressRules;
-use plan::{ObservedLink, Route, SysctlFamily};
+use plan::{ObservedLink, Route};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 /// Returns whether a registered local endpoint uses the egress bridge.
 fn is_needed(registry: &Registry) -> bool {
-    registry.endpoints.values().any(|endpoint| !endpoint.egress.is_empty())
+    registry.endpoints.with(Key::Egress).next().is_some()
 }
 
 /// Returns whether a registered endpoint or an orphaned interface uses the egress bridge.
@@ -57,60 +57,10 @@ pub(super) fn ensure_egress_bridge(manager: &EgressManager, cx: &Context, force:
     update_rules(manager, cx, force)
 }
 
-/// Brings the firewall rules and the tracked flows up to date. The caller must hold the bridge lock.
-///
-/// An endpoint's interface is created only after this has run, so it never receives the flows of an earlier endpoint
-/// that had the same address.
+/// Updates the firewall rules, the bridge's entries and the tracked flows. The caller must hold the bridge lock.
 fn update_rules(manager: &EgressManager, cx: &Context, force: bool) -> Result<(), Error> {
     let prefixes = egress_prefixes(manager);
-    let (installed, known) = {
-        let firewall = manager.firewall.lock();
-        (firewall.rules.clone(), firewall.endpoints.clone())
-    };
-    let DesiredEgress { rules, endpoints, active } = desired_egress(cx, prefixes, &known);
-    let trusted = installed.as_ref().filter(|_| !force);
-    let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-    if !trusted.is_some_and(|installed| update_sources(cx, &bridge, installed, &rules)) {
-        let same_bridge = |installed: &EgressRules| {
-            installed.prefixes == rules.prefixes && installed.published.is_empty() == rules.published.is_empty()
-        };
-        if !trusted.is_some_and(same_bridge) {
-            repair_bridge(manager, cx)?;
-        }
-        cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
-    }
-    if installed.as_ref().is_none_or(|installed| installed.published != rules.published) {
-        save_published_ports(cx, &rules.published);
-    }
-    // A forced update follows a period in which the rules may have been missing.
-    let ports_changed = trusted.map_or(!rules.published.is_empty(), |trusted| trusted.published != rules.published);
-    let released = installed.is_none_or(|installed| !installed.sources.is_subset(&rules.sources));
-    if ports_changed || released || !known.is_subset(&endpoints) {
-        delete_stale_flows(cx, &rules, &active);
-    }
-    let mut firewall = manager.firewall.lock();
-    (firewall.rules, firewall.endpoints) = (Some(rules), endpoints);
-    Ok(())
-}
-
-/// Applies the change from `installed` to `rules` if it affects only the source addresses, as for most attaches.
-/// Returns `false` if the rules must be replaced instead.
-fn update_sources(cx: &Context, bridge: &LinkName, installed: &EgressRules, rules: &EgressRules) -> bool {
-    let same_families =
-        [SysctlFamily::Ipv4, SysctlFamily::Ipv6].iter().all(|f| installed.forwards(*f) == rules.forwards(*f));
-    if !same_families || *rules != (EgressRules { sources: rules.sources.clone(), ..installed.clone() }) {
-        return false;
-    }
-    let added: Vec<_> = rules.sources.difference(&installed.sources).copied().collect();
-    let removed: Vec<_> = installed.sources.difference(&rules.sources).copied().collect();
-    installed.sources == rules.sources || cx.kernel.update_egress_sources(bridge, &added, &removed).is_ok()
-}
-
-/// Deletes stale flows. A failure is only logged, so that containers can start on a kernel without ctnetlink.
-fn delete_stale_flows(cx: &Context, rules: &EgressRules, active: &BTreeSet<IpAddr>) {
-    if let Err(error) = cx.kernel.delete_stale_flows(rules, active) {
-        tracing::warn!(%error, "failed to delete stale NAT flows; existing UDP flows may reach the wrong container");
-    }
+    update::update_rules(cx, &mut manager.firewall.lock(), prefixes, force, || repair_bridge(manager, cx))
 }
 
 /// Repairs the bridge interface, but not its firewall rules. The caller must hold the bridge lock.
@@ -225,8 +175,6 @@ pub(super) fn drop_idle_egress(manager: &EgressManager, cx: &Context) -> Result<
     if !is_used(&cx.registry.lock()) {
         return remove_egress_bridge(manager, cx);
     }
-    if manager.firewall.lock().rules.is_some() {
-        update_rules(manager, cx, false)?;
-    }
-    repair_bridge(manager, cx)
+    let has_rules = manager.firewall.lock().rules.is_some();
+    if has_rules { update_rules(manager, cx, false) } else { repair_bridge(manager, cx) }
 }

@@ -14,9 +14,11 @@ use crate::managers::egress::subnets::{choose_egress_prefixes, load_egress_prefi
 use crate::managers::{Manager, Repair};
 use crate::netns::netns_of;
 use crate::registry::Registry;
+use crate::registry::index::Key;
 use kernel::{KernelEvent, Netns};
 use model::view::{EndpointView, Finding};
 use model::{Attachment, Endpoint, FindingCode, Network};
+use plan::LinkTag;
 use std::collections::BTreeSet;
 
 impl Manager for EgressManager {
@@ -40,9 +42,9 @@ impl Manager for EgressManager {
         reserve_ports(self, cx, endpoint)
     }
 
-    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+    fn teardown(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.links.lock().remove(&endpoint.id);
-        if network.settings.driver.is_overlay() { drop_idle_egress(self, cx) } else { Ok(()) }
+        if endpoint.egress.is_empty() { Ok(()) } else { drop_idle_egress(self, cx) }
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
@@ -63,8 +65,11 @@ impl Manager for EgressManager {
             KernelEvent::LinkChanged(link) if link.group != 0 && (!link.up || link.master.is_none()) => {
                 let registry = cx.registry.lock();
                 let owns_port = |e: &&Endpoint| !e.egress.is_empty() && link.has_tag(plan::overlay::egress_tag(e));
-                let owners =
-                    registry.endpoints.values().filter(owns_port).filter(|e| !registry.endpoints.is_changing(&e.id));
+                let owners = registry
+                    .endpoints
+                    .with(Key::Tag(LinkTag(link.group)))
+                    .filter(owns_port)
+                    .filter(|e| !registry.endpoints.is_changing(&e.id));
                 return owners.map(|endpoint| Repair::Endpoint(endpoint.id.clone())).collect();
             }
             KernelEvent::LinkGone { name, .. } if name == plan::overlay::GATEWAY_BRIDGE => {

@@ -28,21 +28,19 @@ pub(crate) fn repair_egress_link(
     let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
     let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
     let failed = || Error::kernel("set up egress for endpoint", endpoint.display_name());
-    let observe = |place: &Netns, plan: &LinkPlan| {
-        cx.kernel.observe(place, Some(&[plan.link.tag])).map(|mut observed| observed.pop()).map_err(failed())
-    };
     let repair = |place: &Netns, plan: &LinkPlan, observed: Option<&ObservedLink>, ops: &[Op]| match ops {
         [] => Ok(observed.map(|link| LinkRef::from(&link.info))),
         ops => cx.kernel.apply(place, plan.link.tag, ops).map_err(failed()),
     };
-    let observed = observe(&netns, &plan)?;
+    let observed = cx.kernel.observe(&netns, Some(&[plan.link.tag])).map_err(failed())?.pop();
     if observed.is_none() {
         plan.link.mtu = default_route_mtu(cx).filter(|mtu| *mtu >= MIN_MTU);
     }
     let link = repair(&netns, &plan, observed.as_ref(), &plan::restore(&plan, observed.as_ref()))?;
     manager.links.lock().extend(link.map(|link| (endpoint.id.clone(), link)));
     // If the veth pair was just created, its bridge port has no configuration to read.
-    let observed_port = if observed.is_some() { observe(&Netns::Host, &port)? } else { None };
+    let observed_port =
+        if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(failed())? } else { None };
     repair(&Netns::Host, &port, observed_port.as_ref(), &plan::delta(&port, observed_port.as_ref()))?;
     if observed.is_some() {
         return Ok(());

@@ -8,10 +8,13 @@ pub(crate) mod link;
 mod pool;
 pub(crate) mod published_ports;
 mod rules;
+mod state;
 pub(crate) mod subnets;
+mod update;
 
 use crate::managers::egress::held_ports::HeldPorts;
-use crate::managers::egress::pool::{EgressPool, FirewallState};
+use crate::managers::egress::pool::EgressPool;
+use crate::managers::egress::state::FirewallState;
 use kernel::LinkRef;
 use model::EndpointId;
 use parking_lot::Mutex;
@@ -21,7 +24,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub(crate) struct EgressManager {
     pool: Mutex<EgressPool>,
-    /// The installed firewall rules. Taken before the registry lock.
+    /// The installed firewall rules. Held during their update, and taken before `pool` and the registry lock.
     firewall: Mutex<FirewallState>,
     /// The egress interface of each endpoint, as last observed.
     links: Mutex<BTreeMap<EndpointId, LinkRef>>,

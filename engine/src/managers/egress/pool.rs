@@ -1,26 +1,14 @@
-//! Address allocation and cached firewall state for the egress bridge.
+//! Address allocation for the egress bridge.
 
 use crate::Error;
 use crate::registry::Registry;
+use crate::registry::index::Key;
+use crate::registry::mirror::EndpointMirror;
 use ipam::{AddressSpace, Family, PoolSpec};
 use ipnet::IpNet;
-use model::{EndpointId, Name, NameKind, Network};
-use plan::egress::EgressRules;
+use model::{Endpoint, Name, NameKind, Network};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-
-/// The last known state of the egress firewall rules.
-#[derive(Debug, Default)]
-pub(crate) struct FirewallState {
-    /// Descriptions of the third-party rules that block egress.
-    pub(crate) blocking_rules: Vec<String>,
-    /// Number of consecutive failed attempts to restore missing rules.
-    pub(crate) restore_attempts: u32,
-    /// The most recently installed rules, or `None` if the bridge is not set up.
-    pub(crate) rules: Option<EgressRules>,
-    /// The endpoints that `rules` was computed for.
-    pub(crate) endpoints: BTreeSet<EndpointId>,
-}
 
 /// Returns the network name under which IPAM tracks the egress subnets.
 pub(super) fn owner() -> Result<Name, Error> {
@@ -64,7 +52,12 @@ fn claim(space: &mut AddressSpace<Name>, network: &Network) -> Result<Vec<IpNet>
 #[derive(Default)]
 pub(super) struct EgressPool {
     space: AddressSpace<Name>,
-    allocated: BTreeSet<IpNet>,
+    /// The addresses of the registered endpoints.
+    registered: EndpointMirror<Vec<IpNet>>,
+    /// The addresses of orphaned interfaces.
+    orphaned: BTreeSet<IpNet>,
+    /// The latest allocation, whose attach may have failed before it registered the endpoint.
+    latest: Vec<IpNet>,
 }
 
 impl EgressPool {
@@ -82,12 +75,25 @@ impl EgressPool {
     ///
     /// The registry is the source of truth for the addresses in use, so callers never need to release them.
     pub(super) fn allocate(&mut self, registry: &Registry, network: &Network) -> Result<Vec<IpNet>, Error> {
+        let addresses = |endpoint: &Endpoint| Some(endpoint.egress.clone()).filter(|all| !all.is_empty());
+        let changes = self.registered.update(&registry.endpoints, addresses);
         let orphans = registry.orphans.links().iter().filter(|link| !link.egress.is_empty());
-        let registered = registry.endpoints.values().flat_map(|endpoint| &endpoint.egress);
-        let used: BTreeSet<IpNet> = registered.chain(orphans.flat_map(|link| &link.addresses)).copied().collect();
-        self.allocated.difference(&used).for_each(|address| release(&mut self.space, *address));
-        used.difference(&self.allocated).for_each(|address| replay(&mut self.space, *address));
-        self.allocated = used;
-        claim(&mut self.space, network).inspect(|addresses| self.allocated.extend(addresses))
+        let orphaned: BTreeSet<IpNet> = orphans.flat_map(|link| &link.addresses).copied().collect();
+        let added: BTreeSet<IpNet> =
+            changes.added.into_values().flatten().chain(orphaned.difference(&self.orphaned).copied()).collect();
+        let removed = changes.removed.into_values().flatten().chain(std::mem::take(&mut self.latest));
+        for address in removed.chain(self.orphaned.iter().copied()) {
+            if !added.contains(&address) && !orphaned.contains(&address) && !is_registered(registry, address) {
+                release(&mut self.space, address);
+            }
+        }
+        added.into_iter().for_each(|address| replay(&mut self.space, address));
+        self.orphaned = orphaned;
+        self.latest = claim(&mut self.space, network)?;
+        Ok(self.latest.clone())
     }
+}
+
+fn is_registered(registry: &Registry, address: IpNet) -> bool {
+    registry.endpoints.with(Key::EgressAddress(address.addr())).next().is_some()
 }

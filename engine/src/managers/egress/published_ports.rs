@@ -6,6 +6,7 @@
 use crate::context::Context;
 use crate::managers::egress::EgressManager;
 use crate::registry::Registry;
+use crate::registry::index::Key;
 use crate::{Error, schema};
 use ipnet::IpNet;
 use model::{Endpoint, ErrorCode, PublishedPorts};
@@ -20,7 +21,7 @@ const FILE: &str = "published.json";
 
 /// Returns all published ports on this host. Older endpoints come first, so they win any conflict.
 pub(super) fn publications(registry: &Registry) -> Vec<Publication> {
-    let mut publishing: Vec<&Endpoint> = registry.endpoints.values().filter(|e| !e.published.is_empty()).collect();
+    let mut publishing: Vec<&Endpoint> = registry.endpoints.with(Key::Publishes).collect();
     publishing.sort_by_key(|endpoint| (endpoint.created, &endpoint.id));
     let of = |endpoint: &Endpoint| {
         let to: Vec<IpAddr> = endpoint.egress.iter().map(IpNet::addr).collect();
@@ -57,10 +58,12 @@ pub(super) fn reserve_ports(manager: &EgressManager, cx: &Context, endpoint: &En
     let hold = |ports: &PublishedPorts, port: u16| {
         let at = SocketAddr::new(ports.address.unwrap_or(any), port);
         cx.kernel.reserve_port(at, ports.protocol).map_err(|error| {
-            Error::Conflict(
-                ErrorCode::PortInUse,
-                format!("failed to publish host port {port}: {error}; hint: choose another port"),
-            )
+            let limit = error.raw_os_error().and_then(|errno| kernel::explain_limit("bind", errno));
+            let (code, reason) = match limit {
+                Some(limit) => (ErrorCode::LimitExceeded, limit.to_owned()),
+                None => (ErrorCode::PortInUse, format!("{error}; hint: choose another port")),
+            };
+            Error::Conflict(code, format!("failed to publish host port {port}: {reason}"))
         })
     };
     let each = endpoint.published.iter().flat_map(|ports| ports.host_ports().map(move |port| (ports, port)));

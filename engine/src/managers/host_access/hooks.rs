@@ -7,7 +7,7 @@ use crate::host::links::remove_host_link;
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{clear_addresses, lock_host_access};
 use crate::managers::host_access::link::{
-    ensure_host_access_link, host_access_drift, repair_host_access_links, restore_host_access,
+    host_access_drift, repair_host_access_links, restore_host_access, update_host_access_routes,
 };
 use crate::managers::host_access::update::update_host_access;
 use crate::managers::{Manager, Repair};
@@ -24,12 +24,12 @@ impl Manager for HostAccessManager {
         Some(|host, network| network.filter(|n| n.settings.host_access).map(|n| host_addresses::key(&n.id, host)))
     }
 
-    fn activate(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.host_access { ensure_host_access_link(self, cx, network) } else { Ok(()) }
+    fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.host_access { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
     }
 
-    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.host_access { ensure_host_access_link(self, cx, network) } else { Ok(()) }
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.host_access { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
     }
 
     fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {

@@ -3,12 +3,12 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::drift::{Drift, drifts, host_drift, log_repair};
-use crate::host::links::apply_skipping_existing_routes;
+use crate::host::links::{apply_skipping_existing_routes, entry_ops};
 use crate::locks::Lock;
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{claim_addresses, clear_addresses, lock_host_access, restore_record};
 use kernel::Netns;
-use model::{Network, NetworkId};
+use model::{Endpoint, Network, NetworkId};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 
 /// Deletes host-access interfaces left by a lost network of the same name, because they hold routes that `plan` needs.
@@ -62,6 +62,36 @@ pub(crate) fn ensure_host_access_link(
         apply_skipping_existing_routes(cx, &Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
     }
     Ok(())
+}
+
+/// Updates the host-access interface after `endpoint` was attached or detached, changing only its routes if possible.
+pub(super) fn update_host_access_routes(
+    manager: &HostAccessManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<(), Error> {
+    let guard = lock_host_access(cx, &network.id);
+    let (local, count) = {
+        let registry = cx.registry.lock();
+        // The caller's copy may predate an update.
+        let current = registry.networks.get(&network.id).filter(|current| current.settings.host_access);
+        (
+            current.map(|current| manager.addresses(current)).unwrap_or_default(),
+            registry.endpoints.count_on(&network.id),
+        )
+    };
+    if count > 1 && !local.is_empty() {
+        let ops = entry_ops(cx, endpoint, |endpoint| {
+            let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
+            plan::host_access_link(network, &local, &addresses)
+        });
+        if let Ok(Some(_)) = apply_skipping_existing_routes(cx, &Netns::Host, plan::host_access_tag(&network.id), ops) {
+            return Ok(());
+        }
+    }
+    drop(guard);
+    ensure_host_access_link(manager, cx, network)
 }
 
 /// Restores host access after its record disappeared from the store.

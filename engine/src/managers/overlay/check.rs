@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, changes};
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::filters::check_filters;
+use crate::managers::overlay::filters::check_source_filter;
 use crate::managers::overlay::namespace::{namespace_exists, segment_plans};
 use crate::managers::overlay::peers::{overlay_namespace, peer_drift};
 use crate::netns::netns_of;
@@ -12,7 +12,7 @@ use crate::persist::handoff_stage;
 use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Stage};
-use plan::{LinkPlan, PeerEntry, PeerOp};
+use plan::{LinkKind, LinkPlan, PeerEntry, PeerOp};
 
 /// Reports drift in an overlay's namespace, interfaces and peer entries on this host.
 pub(crate) fn check_overlay(
@@ -35,7 +35,7 @@ pub(crate) fn check_overlay(
     else {
         return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
     };
-    let mut findings = check_filters(manager, cx, network, &overlay_ns);
+    let mut findings = Vec::from_iter(check_source_filter(cx, network, &overlay_ns));
     for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
         let title = plan.link.alias.clone();
         findings.extend(
@@ -100,8 +100,11 @@ fn changed_mac(cx: &Context, endpoint: &Endpoint) -> Option<String> {
 
 fn plan_drift(cx: &Context, netns: &Netns, plan: LinkPlan) -> Result<Option<String>, Error> {
     let failed = Error::kernel("inspect", &plan.link.alias);
-    let observed = cx.kernel.observe(netns, Some(&[plan.link.tag])).map_err(failed)?;
-    let ops = plan::delta(&plan, observed.first());
+    let observed = match plan.link.kind {
+        LinkKind::Veth(None) => cx.kernel.observe_port(netns, &plan),
+        _ => cx.kernel.observe(netns, Some(&[plan.link.tag])).map(|links| links.into_iter().next()),
+    };
+    let ops = plan::delta(&plan, observed.map_err(failed)?.as_ref());
     Ok((!ops.is_empty()).then(|| changes(&ops)))
 }
 

@@ -7,20 +7,22 @@ use crate::host::namespaces::orphaned_namespaces;
 use crate::locks::Lock;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::check::check_overlay;
-use crate::managers::overlay::filters::{filter_sources, repair_vxlan_guard};
+use crate::managers::overlay::filters::filter_sources;
 use crate::managers::overlay::gossip::broadcast_endpoint;
 use crate::managers::overlay::lazy::{expire_idle_peers, resolve_miss};
-use crate::managers::overlay::limits::{mtu_findings, neighbor_findings};
+use crate::managers::overlay::limits::{backlog_findings, mtu_findings, neighbor_findings};
 use crate::managers::overlay::links::repair_port;
 use crate::managers::overlay::namespace::{
-    drop_idle_namespace, drop_stray_namespaces, reconcile_overlay, refresh_segment,
+    drop_idle_namespace, drop_stray_namespaces, reconcile_overlay, remove_entries,
 };
 use crate::managers::overlay::peers::{
     apply_peer_change, network_of_namespace, overlay_namespace, repair_peer_entries, resync_after_overrun, update_peers,
 };
 use crate::managers::overlay::update::update_segment;
+use crate::managers::overlay::vxlan_guard::{check_vxlan_guard, follow_members, repair_vxlan_guard};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
+use crate::registry::index::Key;
 use kernel::KernelEvent;
 use model::view::{Finding, NetworkView};
 use model::{Endpoint, FindingCode, Network};
@@ -44,10 +46,10 @@ impl Manager for OverlayManager {
         broadcast_endpoint(cx, network, endpoint, "join");
     }
 
-    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         if network.settings.driver.is_overlay() {
             drop_idle_namespace(self, cx, network)?;
-            refresh_segment(self, cx, network)?;
+            remove_entries(self, cx, network, endpoint)?;
         }
         Ok(())
     }
@@ -67,6 +69,7 @@ impl Manager for OverlayManager {
     fn on_changes(&self, cx: &Context, changes: &[Change]) {
         // Local changes do not affect peers, so an attach need not wait for the tables.
         if changes.iter().any(|change| !matches!(change, Change::LocalEndpoint(_))) {
+            follow_members(self, cx, changes);
             update_peers(self, cx, |tables, registry| {
                 changes.iter().for_each(|change| apply_peer_change(self, tables, registry, change))
             });
@@ -84,6 +87,13 @@ impl Manager for OverlayManager {
             KernelEvent::Miss { namespace, target, .. } => resolve_miss(self, cx, namespace, target),
             KernelEvent::RulesChanged => repair_vxlan_guard(self, cx),
             KernelEvent::OverlayOverrun(namespace) => resync_after_overrun(self, cx, namespace),
+            KernelEvent::OverlayPortChanged { tag, .. } => {
+                let registry = cx.registry.lock();
+                let owners = registry.endpoints.with(Key::Tag(*tag)).filter(|e| !registry.endpoints.is_changing(&e.id));
+                return owners.map(|endpoint| Repair::Endpoint(endpoint.id.clone())).collect();
+            }
+            // A port disappears with its peer, whose sandbox reports that.
+            KernelEvent::OverlayLinkGone { name, .. } if name.starts_with(plan::overlay::PORT_PREFIX) => {}
             KernelEvent::OverlayLinkGone { namespace, .. } | KernelEvent::OverlayLinkChanged { namespace, .. } => {
                 return Vec::from_iter(
                     network_of_namespace(self, cx, namespace).map(|(network, _)| Repair::Network(network.id)),
@@ -111,6 +121,8 @@ impl Manager for OverlayManager {
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let mut findings = mtu_findings(cx);
         findings.extend(neighbor_findings(self, cx));
+        findings.extend(backlog_findings(cx));
+        findings.extend(check_vxlan_guard(self, cx));
         findings.extend(orphaned_namespaces(cx)?.iter().map(|path| with_gc_hint(unused_namespace(path))));
         Ok(findings)
     }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 /// How long an unresolved miss is cached before it is looked up again.
 const NEGATIVE_TTL: Duration = Duration::from_secs(1);
-/// Size of the negative cache at which its expired entries are pruned.
-const PRUNE_THRESHOLD: usize = 65_536;
+/// Maximum size of the negative cache, because a container can cause any number of misses.
+const MAX_UNRESOLVED: usize = 4096;
 
 /// The installed entries and unresolved misses of all lazy overlays.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct LazyEntries {
     /// The installed entries, each with the time of its latest miss.
     entries: BTreeMap<NetworkId, BTreeMap<PeerKey, (PeerEntry, Instant)>>,
     /// Negative cache: the time at which each lookup last failed.
-    unresolved: BTreeMap<(NetworkId, String), Instant>,
+    unresolved: BTreeMap<(NetworkId, MissTarget), Instant>,
 }
 
 impl LazyEntries {
@@ -89,14 +89,29 @@ impl LazyEntries {
 
     /// Returns whether a lookup of `target` failed within the last [`NEGATIVE_TTL`].
     pub(crate) fn recently_unresolved(&self, network: &NetworkId, target: &MissTarget) -> bool {
-        let at = self.unresolved.get(&(network.clone(), format!("{target:?}")));
+        let at = self.unresolved.get(&(network.clone(), *target));
         at.is_some_and(|at| at.elapsed() < NEGATIVE_TTL)
     }
 
     pub(crate) fn record_unresolved(&mut self, network: &NetworkId, target: &MissTarget) {
-        if self.unresolved.len() >= PRUNE_THRESHOLD {
-            self.unresolved.retain(|_, at| at.elapsed() < NEGATIVE_TTL);
+        if self.unresolved.len() >= MAX_UNRESOLVED {
+            // Dropping an entry early only causes one more lookup.
+            self.unresolved.clear();
         }
-        self.unresolved.insert((network.clone(), format!("{target:?}")), Instant::now());
+        self.unresolved.insert((network.clone(), *target), Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_cache_is_bounded() {
+        let (mut entries, network) = (LazyEntries::default(), NetworkId::from_entropy([1; 32]));
+        for number in 0..3 * MAX_UNRESOLVED as u32 {
+            entries.record_unresolved(&network, &MissTarget::Address(number.to_be_bytes().into()));
+            assert!((1..=MAX_UNRESOLVED).contains(&entries.unresolved.len()));
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Checks overlays against underlay MTUs and the size of the kernel's neighbor table.
+//! Checks overlays against underlay MTUs and the sizes of the kernel's tables and queues.
 
 use crate::context::Context;
 use crate::host::addresses::VXLAN_PORT;
@@ -39,7 +39,7 @@ pub(crate) fn current_mtu_warnings(cx: &Context, network: &Network) -> Vec<Strin
 /// Returns the MTU findings of all overlays that have local endpoints.
 pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
     let registry = cx.registry.lock();
-    let used = registry.networks.values().filter(|n| !registry.endpoints.on(&n.id).is_empty());
+    let used = registry.networks.values().filter(|n| registry.endpoints.count_on(&n.id) > 0);
     used.flat_map(|n| {
         mtu_warnings(&registry, &cx.this_host.id, n)
             .into_iter()
@@ -58,7 +58,7 @@ pub(super) fn neighbor_findings(manager: &OverlayManager, cx: &Context) -> Vec<F
     let needed: usize = {
         let tables = manager.tables.lock();
         let registry = cx.registry.lock();
-        let local = |network: &Network| registry.endpoints.on(&network.id).len();
+        let local = |network: &Network| registry.endpoints.count_on(&network.id);
         let remote = |network: &Network| tables.peers(&network.id).map_or(0, plan::PeerTable::len);
         registry.networks.values().map(|network| local(network) * (local(network) + remote(network))).sum()
     };
@@ -71,6 +71,27 @@ pub(super) fn neighbor_findings(manager: &OverlayManager, cx: &Context) -> Vec<F
          `sysctl -w net.ipv4.neigh.default.gc_thresh3={enough} net.ipv6.neigh.default.gc_thresh3={enough}`"
     );
     vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &cx.this_host.name, problem)]
+}
+
+/// Reports the overlays on which a broadcast has more copies than the kernel can queue.
+///
+/// The bridge queues all copies on one CPU before any is delivered (net/core/dev.c, `enqueue_to_backlog`). The same
+/// ports lose their copy every time, so their endpoints cannot be resolved with ARP.
+pub(super) fn backlog_findings(cx: &Context) -> Vec<Finding> {
+    let Some(limit) = cx.kernel.settings().ok().and_then(|settings| settings.backlog_limit) else {
+        return Vec::new();
+    };
+    let registry = cx.registry.lock();
+    let finding = |network: &Network| {
+        let ports = Some(registry.endpoints.count_on(&network.id)).filter(|ports| *ports > limit as usize)?;
+        let problem = format!(
+            "a broadcast must reach {ports} local endpoints, but the kernel queues only {limit} packets; hint: run \
+             `sysctl -w net.core.netdev_max_backlog={}`",
+            ports.next_power_of_two() * 2
+        );
+        Some(Finding::new(FindingCode::BacklogTooSmall, "overlay", &network.name, problem))
+    };
+    registry.networks.values().filter(|network| network.settings.driver.is_overlay()).filter_map(finding).collect()
 }
 
 /// Returns the sorted UDP ports of the unencrypted store-backed overlays, or the default port if there is no overlay.

@@ -124,9 +124,9 @@ pub(super) fn repair_port(
     let Some(overlay_ns) = overlay_namespace(manager, &network.id) else { return Ok(()) };
     let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
     let failed = || Error::kernel("repair the bridge port of endpoint", endpoint.display_name());
-    let observed = cx.kernel.observe(&overlay_ns.place(), Some(&[port.link.tag])).map_err(failed())?;
-    let ops = plan::delta(&port, observed.first());
-    if !ops.is_empty() && !observed.is_empty() {
+    let observed = cx.kernel.observe_port(&overlay_ns.place(), &port).map_err(failed())?;
+    let ops = plan::delta(&port, observed.as_ref());
+    if !ops.is_empty() && observed.is_some() {
         cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
     }
     Ok(())

@@ -16,12 +16,13 @@ pub(crate) mod peers;
 pub(crate) mod tables;
 pub(crate) mod underlay;
 mod update;
+mod vxlan_guard;
 
 use crate::managers::egress::EgressManager;
 use crate::managers::overlay::peer_queries::PeerQueries;
 use crate::managers::overlay::tables::PeerTables;
 use crate::managers::overlay::underlay::Underlay;
-use kernel::{Netns, SandboxPath};
+use kernel::{Netns, SandboxPath, VxlanPolicy};
 use model::NetworkId;
 use parking_lot::Mutex;
 use plan::PeerTable;
@@ -39,7 +40,7 @@ pub(crate) struct OverlayManager {
     peer_queries: PeerQueries,
     counters: Mutex<Counters>,
     /// Held while the rules for the VXLAN ports are computed and installed. Taken before the registry lock.
-    vxlan_guard: Mutex<()>,
+    vxlan_guard: Mutex<VxlanGuard>,
     logged_filter_error: AtomicBool,
 }
 
@@ -58,6 +59,17 @@ impl OverlayManager {
         let tables = self.tables.lock();
         self.namespaces.lock().keys().map(|id| tables.peers(id).map_or(0, PeerTable::len)).collect()
     }
+}
+
+/// The state of the host's rules for VXLAN packets.
+#[derive(Debug, Default)]
+struct VxlanGuard {
+    /// The most recently computed rules.
+    policy: VxlanPolicy,
+    /// Whether the kernel accepted them.
+    is_installed: bool,
+    /// Whether an address is allowed only because an endpoint's record names it.
+    has_unregistered_members: bool,
 }
 
 /// The network namespace that contains an overlay's bridge and VXLAN interface.

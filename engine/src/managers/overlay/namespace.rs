@@ -2,15 +2,17 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::links::successors;
 use crate::host::namespaces::{has_ports, namespace_path, orphaned_namespaces};
 use crate::locks::Lock;
 use crate::managers::overlay::conflicts::{port_in_use_error, vni_in_use_error};
-use crate::managers::overlay::filters::{filter_sources, guard_vxlan_ports};
-use crate::managers::overlay::peers::{overlay_namespace, sync_peers};
+use crate::managers::overlay::filters::filter_sources;
+use crate::managers::overlay::peers::{overlay_namespace, restore_shadowed_peer, sync_peers};
+use crate::managers::overlay::vxlan_guard::guard_vxlan_ports;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use kernel::SandboxPath;
-use model::Network;
-use plan::LinkPlan;
+use model::{Endpoint, Network};
+use plan::{LinkPlan, Neighbour, Op};
 
 /// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
 pub(super) fn overlay_mtu(manager: &OverlayManager, cx: &Context, network: &Network) -> u32 {
@@ -128,13 +130,36 @@ pub(super) fn unregister_lost_namespace(
     }
 }
 
-/// Updates the overlay bridge's entries and filter to match the registered endpoints, if the namespace exists.
-pub(super) fn refresh_segment(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Removes a detached endpoint from the overlay bridge's entries and filter, if the namespace exists.
+pub(super) fn remove_entries(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<(), Error> {
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if let Some(overlay_ns) =
+    let Some(overlay_ns) =
         overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
-    {
-        repair_segment(manager, cx, network, &overlay_ns)?;
+    else {
+        return Ok(());
+    };
+    let apply = |ops: Vec<Op>| match ops.is_empty() {
+        true => Ok(()),
+        false => cx.kernel.apply(&overlay_ns.place(), plan::overlay::bridge_tag(network), &ops).map(drop),
+    };
+    let reused = || -> Vec<Neighbour> {
+        let registry = cx.registry.lock();
+        successors(&registry, endpoint).flat_map(plan::overlay::neighbours).collect()
+    };
+    let in_use = reused();
+    let stale = plan::overlay::neighbours(endpoint).filter(|entry| !in_use.contains(entry));
+    // An attach adds its entries without this lock, so restore those of any endpoint that has reused an address.
+    apply(stale.map(Op::DelNeighbour).collect())
+        .and_then(|()| apply(reused().into_iter().map(Op::PutNeighbour).collect()))
+        .map_err(Error::kernel("update the bridge of overlay", &network.name))?;
+    endpoint.ep_iface.mac.into_iter().for_each(|mac| restore_shadowed_peer(manager, cx, network, &overlay_ns, mac));
+    if !network.settings.routers.is_empty() {
+        filter_sources(manager, cx, network, &overlay_ns);
     }
     Ok(())
 }
@@ -155,7 +180,7 @@ fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Netwo
     {
         // Check and unregister atomically. A later attach then finds no namespace and waits for the lock to create one.
         let registry = cx.registry.lock();
-        if !registry.endpoints.on(&network.id).is_empty() {
+        if registry.endpoints.count_on(&network.id) > 0 {
             return Ok(false);
         }
         manager.namespaces.lock().remove(&network.id);
@@ -175,7 +200,7 @@ pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network:
         return Ok(());
     }
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if cx.registry.lock().endpoints.on(&network.id).is_empty() {
+    if cx.registry.lock().endpoints.count_on(&network.id) == 0 {
         return Ok(());
     }
     let Some(overlay_ns) =
@@ -185,6 +210,14 @@ pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network:
     };
     repair_segment(manager, cx, network, &overlay_ns)?;
     sync_peers(manager, cx, &manager.tables.lock(), network, &overlay_ns)
+}
+
+/// Recreates an overlay's namespace if it was deleted. Unlike [`reconcile_overlay`], this is cheap if it exists.
+pub(crate) fn restore_lost_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    match overlay_namespace(manager, &network.id) {
+        Some(overlay_ns) if namespace_exists(cx, &overlay_ns) => Ok(()),
+        _ => reconcile_overlay(manager, cx, network),
+    }
 }
 
 pub(super) fn namespace_exists(cx: &Context, overlay_ns: &OverlayNamespace) -> bool {

@@ -6,7 +6,7 @@ use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::registry::Registry;
 use crate::registry::change::Change;
-use model::{Driver, Endpoint, NamespaceId, Network, NetworkId, PeersMode};
+use model::{Driver, Endpoint, MacAddr, NamespaceId, Network, NetworkId, PeersMode};
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 use std::collections::BTreeSet;
 
@@ -72,13 +72,34 @@ pub(super) fn sync_peers(
     network: &Network,
     overlay_ns: &OverlayNamespace,
 ) -> Result<(), Error> {
-    let ops = peer_drift(cx, tables, network, overlay_ns)?;
-    if ops.is_empty() {
+    if !network.settings.driver.has_stored_peers() {
         return Ok(());
     }
-    manager.counters.lock().peer_changes += ops.len() as u64;
-    let failed = Error::kernel("program the peers of overlay", &network.name);
-    cx.kernel.program(&overlay_ns.namespace, &ops).map_err(failed)
+    let failed = || Error::kernel("program the peers of overlay", &network.name);
+    let ops = peer_drift(cx, tables, network, overlay_ns)?;
+    if !ops.is_empty() {
+        manager.counters.lock().peer_changes += ops.len() as u64;
+        cx.kernel.program(&overlay_ns.namespace, &ops).map_err(failed())?;
+    }
+    cx.kernel.repair_bridge_fdb(&overlay_ns.namespace).map_err(failed())
+}
+
+/// Restores the bridge's FDB entry for a peer with the MAC address of a local endpoint that was just removed. The two
+/// overlap when a container moves to another host.
+pub(super) fn restore_shadowed_peer(
+    manager: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    overlay_ns: &OverlayNamespace,
+    mac: MacAddr,
+) {
+    let tables = manager.tables.lock();
+    let Some(entry) = vxlan().and_then(|link| desired_peer(&tables, network, &PeerKey::Fdb { link, mac })) else {
+        return;
+    };
+    if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &[PeerOp::Put(entry)]) {
+        tracing::warn!(network = %network.name, %error, "failed to update peer entries");
+    }
 }
 
 pub(super) fn network_of_namespace(
@@ -180,7 +201,7 @@ pub(super) fn apply_peer_change(
             tables.retract(PeerSource::Gossip);
             tables.gossiped.clear();
         }
-        Change::LocalEndpoint(_) | Change::Record(_) => {}
+        Change::LocalEndpoint(_) | Change::Members | Change::Record(_) => {}
     }
 }
 

@@ -21,10 +21,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Number of upcoming addresses to probe in advance.
-pub(super) const LOOKAHEAD: usize = 48;
-/// Probing resumes when fewer probed addresses than this remain, so this many concurrent attaches need not wait.
-pub(super) const LOW_WATERMARK: usize = 32;
+/// Minimum and maximum number of upcoming addresses to probe in advance.
+const MIN_LOOKAHEAD: usize = 3;
+const MAX_LOOKAHEAD: usize = 48;
+/// Number of advance probes that the networks on one parent share. Each probe is a broadcast that the kernel copies to
+/// every endpoint on the parent, so the total must not grow quickly with the number of networks.
+const SHARED_LOOKAHEAD: usize = 4 * MAX_LOOKAHEAD;
 /// Maximum number of consecutive probe rounds when upcoming addresses turn out to be in use.
 const MAX_ROUNDS: usize = 64;
 /// Time limit for those rounds, because a device can make each of them wait.
@@ -32,9 +34,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of excluded addresses at which a network's exclusions are discarded, because a device can forge any number.
 const MAX_EXCLUSIONS: usize = 4096;
 
+/// Returns how many upcoming addresses to probe in advance. On a crowded parent, that depends on the network's size.
+pub(super) fn lookahead(manager: &ProbeManager, cx: &Context, network: &Network) -> usize {
+    let networks = existing_listener(manager, network).map_or(1, |lan| lan.network_count().max(1));
+    let endpoints = cx.registry.lock().endpoints.count_on(&network.id);
+    (SHARED_LOOKAHEAD / networks).max(2 * endpoints).clamp(MIN_LOOKAHEAD, MAX_LOOKAHEAD)
+}
+
+/// Returns the number of probed addresses below which probing resumes. This many concurrent attaches need not wait.
+pub(super) fn low_watermark(manager: &ProbeManager, cx: &Context, network: &Network) -> usize {
+    lookahead(manager, cx, network) * 2 / 3
+}
+
 /// Schedules background probing if the network is running low on probed addresses.
 pub(crate) fn schedule_probes(manager: &ProbeManager, cx: &Context, network: &Network) {
-    if needs_probes(manager, cx, network, LOW_WATERMARK) {
+    if probed_lan(network).is_some() && needs_probes(manager, cx, network, low_watermark(manager, cx, network)) {
         manager.listeners.queue(&network.id);
     }
 }
@@ -61,7 +75,7 @@ pub(super) fn describe_occupied_range(network: &Network) -> String {
 
 /// Probes the next address to be allocated, ignoring cached results. Used for addresses that get no final probe.
 pub(crate) fn reprobe_next(manager: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let next = upcoming(cx, network, LOOKAHEAD);
+    let next = upcoming(cx, network, MAX_LOOKAHEAD);
     existing_listener(manager, network).inspect(|lan| lan.expire(|address| next.contains(address)));
     probe_next(manager, cx, network)
 }
@@ -105,7 +119,9 @@ pub(super) fn probe_ahead(manager: &ProbeManager, cx: &Context, network: &Networ
         if round > 2 && Instant::now() >= deadline {
             break;
         }
-        let mut replies = lan.find_owners(network, &lan.unprobed(upcoming(cx, network, LOOKAHEAD)), &[]);
+        // Further rounds mean that devices use the addresses, so skip them in large steps.
+        let batch = if round == 0 { lookahead(manager, cx, network).max(count) } else { MAX_LOOKAHEAD };
+        let mut replies = lan.find_owners(network, &lan.unprobed(upcoming(cx, network, batch)), &[]);
         // Ignore addresses that were allocated to an endpoint during the probe.
         replies.retain(|(address, _)| !cx.registry.lock().addresses.has_claim(network, *address));
         update_exclusions(cx, network, &lan, &[], &replies);

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::addresses::{
-    LOOKAHEAD, LOW_WATERMARK, describe_occupied_range, discard_exclusions, exclude_used_addresses, probe_ahead,
+    describe_occupied_range, discard_exclusions, exclude_used_addresses, lookahead, low_watermark, probe_ahead,
     schedule_probes, upcoming,
 };
 use crate::managers::probe::conflicts::report_conflicts;
@@ -11,9 +11,10 @@ use crate::managers::probe::lan::LanListener;
 use crate::managers::probe::listen::ensure_listener;
 use crate::managers::probe::listeners::Task;
 use crate::registry::excluded_addresses::probed_lan;
+use crate::registry::index::Key;
 use model::view::Finding;
-use model::{FindingCode, Network, NetworkId};
-use std::collections::BTreeSet;
+use model::{FindingCode, LinkName, Network, NetworkId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,9 +27,12 @@ const SAMPLE_SIZE: usize = 8;
 /// Interval at which the listeners' sockets are drained, so that they do not overflow.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Number of networks per listener whose supply of probed addresses one review checks.
+const NETWORKS_PER_REVIEW: usize = 32;
+
 /// Reopens the listener after a parent or its carrier returns, and schedules a new probe of the endpoints' addresses.
 pub(crate) fn probe_after_outage(manager: &ProbeManager, cx: &Context, network: &Network) {
-    if !cx.registry.lock().endpoints.on(&network.id).is_empty() {
+    if cx.registry.lock().endpoints.count_on(&network.id) > 0 {
         // Delay the probe, because the switch port may come up slightly later.
         ensure_listener(manager, cx, network).inspect(|lan| lan.repeat_after(REVIEW_INTERVAL));
     }
@@ -38,7 +42,7 @@ fn probe_in_background(manager: &ProbeManager, cx: &Context, network: &NetworkId
     let Ok(network) = cx.registry.lock().network(network.as_str()).cloned() else { return };
     let excluded = cx.registry.lock().addresses.excluded().on(&network);
     if excluded.len() < MAX_TRACKED_ADDRESSES {
-        probe_ahead(manager, cx, &network, LOW_WATERMARK);
+        probe_ahead(manager, cx, &network, low_watermark(manager, cx, &network));
         exclude_used_addresses(manager, cx, &network, &excluded);
     } else if let Some(lan) = ensure_listener(manager, cx, &network)
         && !still_respond(&lan, &network, &excluded)
@@ -64,18 +68,34 @@ pub(super) fn occupied_range(manager: &ProbeManager, cx: &Context, network: &Net
 }
 
 /// Reports conflicts, closes idle listeners, and schedules more probing, because other hosts also consume addresses.
-fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant) {
+///
+/// `round` counts the reviews. On a parent with many networks, it selects the ones whose turn it is.
+fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant, round: usize) {
+    let mut by_parent: BTreeMap<LinkName, Vec<NetworkId>> = BTreeMap::new();
+    for network in cx.registry.lock().ready_networks() {
+        probed_lan(network).inspect(|parent| by_parent.entry((*parent).clone()).or_default().push(network.id.clone()));
+    }
     for lan in manager.listeners.all() {
-        let review = lan.review(now);
-        let is_here = |network: &&Network| probed_lan(network) == Some(&lan.place.parent);
-        let mut in_use: Vec<Network> = cx.registry.lock().ready_networks().filter(is_here).cloned().collect();
-        prune_cache(cx, &lan, &in_use);
-        in_use.retain(|network| !cx.registry.lock().endpoints.on(&network.id).is_empty());
-        for network in &in_use {
+        let (review, all) = (lan.review(now), by_parent.remove(&lan.place.parent).unwrap_or_default());
+        lan.set_network_count(all.len());
+        let turns = all.len().div_ceil(NETWORKS_PER_REVIEW).max(1);
+        if round.is_multiple_of(turns) {
+            prune_cache(manager, cx, &lan, &all);
+        }
+        let (due, is_unused) = {
+            let registry = cx.registry.lock();
+            let senders =
+                review.senders.iter().flat_map(|(address, _)| registry.endpoints.with(Key::Address(*address)));
+            let suspect: BTreeSet<&NetworkId> = senders.map(|endpoint| &endpoint.network).collect();
+            let in_use = || all.iter().enumerate().filter(|(_, id)| registry.endpoints.count_on(id) > 0);
+            let due = in_use().filter(|(n, id)| review.repeat || n % turns == round % turns || suspect.contains(id));
+            (Vec::from_iter(due.filter_map(|(_, id)| registry.networks.get(id).cloned())), in_use().next().is_none())
+        };
+        for network in &due {
             report_conflicts(manager, cx, &lan, network, &review);
             schedule_probes(manager, cx, network);
         }
-        if review.idle && in_use.is_empty() {
+        if review.idle && is_unused {
             manager.listeners.close(|open| open.place == lan.place);
         }
     }
@@ -84,25 +104,28 @@ fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant) {
 /// Drops a listener's cached results for addresses that were allocated on any host.
 ///
 /// Otherwise the cache would grow without bound, and later probes would wait for replies from removed endpoints.
-fn prune_cache(cx: &Context, lan: &LanListener, networks: &[Network]) {
+fn prune_cache(manager: &ProbeManager, cx: &Context, lan: &LanListener, networks: &[NetworkId]) {
+    let networks: Vec<Network> =
+        networks.iter().filter_map(|id| cx.registry.lock().networks.get(id).cloned()).collect();
     let is_claimed = |a: &IpAddr| networks.iter().any(|network| cx.registry.lock().addresses.has_claim(network, *a));
     let claimed: BTreeSet<IpAddr> = lan.addresses_in_use().into_iter().filter(is_claimed).collect();
     lan.evict(|address| claimed.contains(address));
     if lan.cache_len() > MAX_TRACKED_ADDRESSES {
-        let next: BTreeSet<IpAddr> = networks.iter().flat_map(|network| upcoming(cx, network, LOOKAHEAD)).collect();
+        let next = |network: &Network| upcoming(cx, network, lookahead(manager, cx, network));
+        let next: BTreeSet<IpAddr> = networks.iter().flat_map(next).collect();
         lan.evict(|address| !next.contains(address));
     }
 }
 
 /// Probes upcoming addresses and reviews the open listeners, until shutdown.
 pub(super) fn run_probes(manager: &ProbeManager, cx: &Context) {
-    let mut review_at = Instant::now() + REVIEW_INTERVAL;
+    let (mut review_at, mut round) = (Instant::now() + REVIEW_INTERVAL, 0);
     while let Some(task) = manager.listeners.next(review_at) {
         match task {
             Task::Probe(network) => probe_in_background(manager, cx, &network),
             Task::Review => {
-                review_listeners(manager, cx, Instant::now());
-                review_at = Instant::now() + REVIEW_INTERVAL;
+                review_listeners(manager, cx, Instant::now(), round);
+                (review_at, round) = (Instant::now() + REVIEW_INTERVAL, round.wrapping_add(1));
             }
         }
     }
@@ -136,7 +159,7 @@ mod tests {
         for last in 0..20 {
             let mac = model::MacAddr([2, 0, 0, 0, 0, last]);
             host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), address, mac, Duration::ZERO);
-            review_listeners(&host.engine.managers.probe, &host.engine.cx, Instant::now());
+            review_listeners(&host.engine.managers.probe, &host.engine.cx, Instant::now(), 0);
         }
         testkit::until!(host.engine.event_counts().get(&("endpoint", "conflict")) == Some(&1));
     }
@@ -150,6 +173,7 @@ mod tests {
                 &host.engine.managers.probe,
                 &host.engine.cx,
                 Instant::now() + Duration::from_secs(seconds),
+                0,
             );
             existing_listener(&host.engine.managers.probe, &network).is_some()
         };

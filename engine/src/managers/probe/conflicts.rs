@@ -27,6 +27,9 @@ pub(super) fn report_conflicts(
     network: &Network,
     review: &Review,
 ) {
+    if !review.repeat && review.senders.is_empty() {
+        return;
+    }
     let senders = |e: &Endpoint| {
         let with = |address| review.senders.range((address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6])));
         e.ep_iface.addresses().map(|address| address.addr()).flat_map(with).copied().collect::<Vec<_>>()

@@ -82,6 +82,8 @@ struct State {
     /// The latest conflict that was reported for each endpoint, and when.
     reported: BTreeMap<EndpointId, (String, Instant)>,
     last_logged: Option<Instant>,
+    /// The number of networks on the parent, as of the last review.
+    networks: usize,
 }
 
 /// The result of [`LanListener::review`].
@@ -114,6 +116,7 @@ impl LanListener {
             suspects,
             reported,
             last_logged: None,
+            networks: 1,
         };
         Self { place, parent, prober, state: Mutex::new(state), ahead: Mutex::default() }
     }
@@ -175,6 +178,15 @@ impl LanListener {
     /// Marks the unused addresses that match `filter` as needing another probe.
     pub(crate) fn expire(&self, filter: impl Fn(&IpAddr) -> bool) {
         self.state.lock().expire(filter);
+    }
+
+    /// Returns the number of networks that share the listener.
+    pub(crate) fn network_count(&self) -> usize {
+        self.state.lock().networks
+    }
+
+    pub(crate) fn set_network_count(&self, networks: usize) {
+        self.state.lock().networks = networks;
     }
 
     /// Returns whether the parent had a carrier when the listener was opened.

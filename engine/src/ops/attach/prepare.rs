@@ -16,6 +16,7 @@ use crate::ops::endpoint::sticky::{probe_sticky_addresses, restore_dhcp_identity
 use crate::ops::network::default_parent::with_local_parent;
 use crate::ops::network::first_use::prepare_network;
 use crate::ops::network::parent::track_parent_altname;
+use crate::registry::index::Key;
 use crate::registry::request::{EndpointRequest, networks_on_segment};
 use crate::schema::sticky::Holder;
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -86,8 +87,15 @@ fn detach_stale_conflicts(
                 || request.owner.is_some() && request.owner == e.owner
                 || request.mac.is_some() && request.mac == e.ep_iface.mac
         };
+        let keys = [
+            request.name.clone().map(Key::Name),
+            holder.container.name.clone().map(Key::Identity),
+            request.owner.as_ref().map(|owner| Key::Owner(owner.container.clone())),
+            request.mac.map(Key::Mac),
+        ];
+        let candidates = keys.into_iter().flatten().flat_map(|key| registry.endpoints.with(key));
         let mut found: Vec<Endpoint> =
-            registry.endpoints.on(&network.id).into_iter().filter(conflicts).cloned().collect();
+            candidates.filter(|e| e.network == network.id).filter(conflicts).cloned().collect();
         found.extend(request.addresses().into_iter().flat_map(|address| registry.holders(network, address)));
         (found, inside)
     };

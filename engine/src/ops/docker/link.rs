@@ -6,7 +6,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::repair_failed;
-use crate::host::links::{converge_link, staged_link_name, watch_and_announce};
+use crate::host::links::{converge_port, staged_link, staged_link_name, watch_and_announce};
 use crate::managers::overlay::links::{endpoint_plan, ensure_segment};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -32,9 +32,8 @@ pub(super) fn stage_link(
     let failed = || Error::kernel("attach to network", &network.name);
     let tag = LinkTag::of(endpoint.id.as_str());
     let segment = ensure_segment(&managers.overlay, cx, network)?;
-    let existing = cx.kernel.observe(&Netns::Host, Some(&[tag])).map_err(failed())?;
-    let name = match existing.into_iter().next() {
-        Some(link) => link.info.name,
+    let name = match staged_link(cx, &endpoint.id).map_err(failed())? {
+        Some(link) => link.name,
         None => {
             let mut plan = endpoint_plan(network, endpoint, segment.as_ref());
             plan.link.title = LinkNameSpec::Exact(staged_link_name(&endpoint.id).parse()?);
@@ -49,7 +48,7 @@ pub(super) fn stage_link(
     if let Some(overlay_ns) = segment
         && let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu)
     {
-        converge_link(cx, &overlay_ns.place(), &port).map_err(failed())?;
+        converge_port(cx, &overlay_ns.place(), &port).map_err(failed())?;
     }
     Ok(name)
 }

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links::ADDRESS_IN_USE;
+use crate::host::links::{ADDRESS_IN_USE, staged_link};
 use crate::managers::overlay::links::{create_overlay_links, remove_overlay_links, remove_port};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -39,7 +39,11 @@ fn remove_handoff_links(
     for sandbox in candidate_sandboxes(cx, handoff) {
         cx.kernel.apply(&Netns::Sandbox(sandbox), tag, &[Op::DelLink])?;
     }
-    cx.kernel.apply(&Netns::Host, tag, &[Op::DelLink]).map(drop)
+    // Searching by tag would list every host interface, and the runtime restores the name when it returns the link.
+    if staged_link(cx, &endpoint.id)?.is_some() {
+        cx.kernel.apply(&Netns::Host, tag, &[Op::DelLink])?;
+    }
+    Ok(())
 }
 
 /// Creates an endpoint's links.

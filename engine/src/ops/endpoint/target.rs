@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::registry::in_use;
+use crate::registry::request::owned_by;
 use crate::registry::runtime_networks::with_cni_siblings;
 use crate::{Error, ObjectKind, reference};
 use model::request::Target;
@@ -31,7 +32,7 @@ pub(crate) fn locate(cx: &Context, target: &Target) -> Result<Attachment, Error>
         Target::Path(path) => locate_path(cx, path)?,
         Target::Owner(owner) => {
             let registry = cx.registry.lock();
-            let found = registry.endpoints.values().find(|e| e.owner.as_ref() == Some(owner));
+            let found = owned_by(&registry, owner).next();
             let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
             found.map(|e| e.attachment.clone()).ok_or_else(missing)?
         }
@@ -121,9 +122,8 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     }
     if let Target::Owner(owner) = target {
         let registry = cx.registry.lock();
-        let mut endpoints =
-            with_cni_siblings(&registry, network)?.into_iter().flat_map(|n| registry.endpoints.on(&n.id));
-        let found = endpoints.find(|e| e.owner.as_ref() == Some(owner));
+        let networks = with_cni_siblings(&registry, network)?;
+        let found = networks.into_iter().find_map(|n| owned_by(&registry, owner).find(|e| e.network == n.id));
         return found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {owner} on network {network}")));
     }
     let namespace = match target {
@@ -137,7 +137,7 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     };
     let registry = cx.registry.lock();
     let network = registry.network(network)?;
-    let found = registry.endpoints.on(&network.id).into_iter().find(|e| e.attachment.namespace == namespace);
+    let found = registry.endpoints.inside(&namespace).into_iter().find(|e| e.network == network.id);
     found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {namespace} on network {}", network.name)))
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn with_local_parent(cx: &Context, network: Network) -> Result<Networ
     if !network.settings.default_parent {
         return Ok(network);
     }
-    let is_idle = cx.registry.lock().endpoints.on(&network.id).is_empty();
+    let is_idle = cx.registry.lock().endpoints.count_on(&network.id) == 0;
     let parent = is_idle.then(|| default_route_interface(cx)).transpose()?;
     let mut registry = cx.registry.lock();
     if let Some(parent) = parent.filter(|_| registry.endpoints.on(&network.id).is_empty()) {

@@ -21,7 +21,7 @@ pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Netwo
     if !cx.records.provisions_on_first_use() || network.parent.is_none() {
         return Ok(());
     }
-    if !cx.registry.lock().endpoints.on(&network.id).is_empty() {
+    if cx.registry.lock().endpoints.count_on(&network.id) > 0 {
         return ensure_parent(cx, network);
     }
     check_tags(cx, managers, network)?;

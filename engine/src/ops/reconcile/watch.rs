@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::addresses::refresh_host_addresses;
 use crate::host::links::staged_link_name;
 use crate::managers::Repair;
-use crate::managers::overlay::namespace::reconcile_overlay;
+use crate::managers::overlay::namespace::restore_lost_namespace;
 use crate::managers::probe::background::probe_after_outage;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::audit::audit;
@@ -91,7 +91,10 @@ fn handle_events(cx: &Context, managers: &Managers, first: KernelEvent, events: 
     let (mut deferred, mut urgent) = (Vec::new(), Vec::new());
     for event in [first].into_iter().chain(events.try_iter()) {
         let queue = if can_wait(&event) { &mut deferred } else { &mut urgent };
-        queue.retain(|earlier| !supersedes(&event, earlier));
+        // Peer events come by the thousand, and comparing them with each other would cost more than handling them.
+        if !matches!(event, KernelEvent::PeerEntryChanged { .. } | KernelEvent::PeerEntryGone { .. }) {
+            queue.retain(|earlier| !supersedes(&event, earlier));
+        }
         queue.push(event);
     }
     urgent.into_iter().chain(deferred).for_each(|event| handle_event(cx, managers, event));
@@ -184,7 +187,7 @@ fn reconcile_sandbox(cx: &Context, managers: &Managers, namespace: &model::Names
     };
     for (network, endpoint) in found {
         // Repair the overlay first, because the veth pair may have been deleted along with the overlay's namespace.
-        if let Err(error) = reconcile_overlay(&managers.overlay, cx, &network) {
+        if let Err(error) = restore_lost_namespace(&managers.overlay, cx, &network) {
             tracing::warn!(network = %network.name, %error, "failed to repair overlay");
         }
         reconcile_endpoint(cx, managers, &network, &endpoint);

@@ -12,7 +12,7 @@ mod wireguard;
 
 use crate::{
     Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, VxlanPolicy, WireguardLink,
     stream::Publisher,
 };
 use ipnet::IpNet;
@@ -20,7 +20,7 @@ use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use network::{FakeLink, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkTag, Neighbour, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
     egress::EgressRules,
 };
 use std::{
@@ -47,7 +47,7 @@ struct State {
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
     masquerades: BTreeMap<LinkName, EgressRules>,
-    vxlan_ports: BTreeSet<u16>,
+    vxlan_policy: VxlanPolicy,
     /// The routers of each overlay namespace that has a filter.
     routers: BTreeMap<u64, BTreeSet<MacAddr>>,
     /// The simulated devices that reply to address probes.
@@ -79,6 +79,8 @@ pub struct Counts {
     pub peer_ops: u64,
     /// The number of queries, such as `observe` and `host_links`.
     pub reads: u64,
+    /// The number of links, routes, table entries and rule elements that a real kernel would have listed or rewritten.
+    pub objects: u64,
 }
 
 /// An in-memory [`Kernel`] for tests.
@@ -141,6 +143,14 @@ impl State {
 
     fn place(&self, place: &Netns) -> Result<u64, Error> {
         place.namespace().map_or(Ok(HOST), |there| self.sandbox(there))
+    }
+
+    /// Counts a query that lists the contents of a namespace.
+    fn count_listing(&mut self, key: u64) {
+        let size = |link: &FakeLink| 1 + link.routes.len() + link.neighbours.len();
+        let objects = self.networks.get(&key).map_or(0, |n| n.links.values().map(size).sum::<usize>() + n.peers.len());
+        self.counts.reads += 1;
+        self.counts.objects += objects as u64;
     }
 
     fn host(&self) -> impl Iterator<Item = &FakeLink> {
@@ -208,7 +218,7 @@ impl Kernel for FakeKernel {
     }
 
     fn settings(&self) -> Result<HostSettings, Error> {
-        Ok(HostSettings { ipv6: true, neighbor_limit: Some(1024) })
+        Ok(HostSettings { ipv6: true, neighbor_limit: Some(1024), backlog_limit: Some(1000) })
     }
 
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
@@ -218,13 +228,19 @@ impl Kernel for FakeKernel {
         Ok(state.host().find(|link| link.info.name == name.as_str()).map(|link| link.info.clone()))
     }
 
+    fn host_link_by_index(&self, index: u32) -> Result<Option<LinkInfo>, Error> {
+        let mut state = self.state();
+        state.counts.reads += 1;
+        Ok(state.networks.get(&HOST).and_then(|host| host.links.get(&index)).map(|link| link.info.clone()))
+    }
+
     fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
         Ok(self.state().alternative_names.get(name).cloned())
     }
 
     fn host_links(&self) -> Result<Vec<LinkInfo>, Error> {
         let mut state = self.state();
-        state.counts.reads += 1;
+        state.count_listing(HOST);
         Ok(state.host().map(|link| link.info.clone()).collect())
     }
 
@@ -252,7 +268,7 @@ impl Kernel for FakeKernel {
 
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
         let mut state = self.state();
-        state.counts.reads += 1;
+        state.count_listing(HOST);
         let route = |link: &FakeLink, route: Route| HostRoute { route, link: link.info.index };
         let desired = |there: &&FakeLink| link.is_none_or(|link| there.info.index == link);
         Ok(state
@@ -275,11 +291,25 @@ impl Kernel for FakeKernel {
 
     fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
         let mut state = self.state();
-        state.counts.reads += 1;
         let key = state.place(place)?;
+        state.count_listing(key);
         let desired = |info: &LinkInfo| tags.is_none_or(|tags| tags.iter().any(|tag| info.has_tag(*tag)));
         let Some(network) = state.networks.get(&key) else { return Ok(Vec::new()) };
         Ok(network.links.values().filter(|link| desired(&link.info)).map(|link| network.observed(link)).collect())
+    }
+
+    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
+        let mut state = self.state();
+        let key = state.place(place)?;
+        let port = |network: &Network| {
+            network.links.values().find(|link| link.info.has_tag(plan.link.tag)).map(|link| network.observed(link))
+        };
+        let found = state.networks.get(&key).and_then(port);
+        match found {
+            Some(_) => state.counts.reads += 1,
+            None => state.count_listing(key),
+        }
+        Ok(found)
     }
 
     fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
@@ -319,8 +349,8 @@ impl Kernel for FakeKernel {
 
     fn peer_entries(&self, overlay: &SandboxPath) -> Result<BTreeSet<PeerEntry>, Error> {
         let mut state = self.state();
-        state.counts.reads += 1;
         let key = state.sandbox(overlay)?;
+        state.count_listing(key);
         Ok(state.networks.get(&key).into_iter().flat_map(|network| network.peers.values()).cloned().collect())
     }
 
@@ -336,6 +366,10 @@ impl Kernel for FakeKernel {
 
     fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {
         self.state().program(overlay, ops)
+    }
+
+    fn repair_bridge_fdb(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        self.state().sandbox(overlay).map(drop)
     }
 
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
@@ -397,7 +431,9 @@ impl Kernel for FakeKernel {
     }
 
     fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
-        self.state().masquerades.insert(bridge.clone(), rules.clone());
+        let mut state = self.state();
+        state.count_listing(HOST);
+        state.masquerades.insert(bridge.clone(), rules.clone());
         Ok(())
     }
 
@@ -420,7 +456,7 @@ impl Kernel for FakeKernel {
                 let key = state.sandbox(overlay)?;
                 state.routers.insert(key, routers.clone());
             }
-            Filter::VxlanPorts(ports) => state.vxlan_ports.clone_from(ports),
+            Filter::Vxlan(policy) => state.vxlan_policy.clone_from(policy),
         }
         Ok(())
     }
@@ -429,12 +465,17 @@ impl Kernel for FakeKernel {
         let state = self.state();
         Ok(match filter {
             Filter::OverlaySources { overlay, routers } => state.routers.get(&state.sandbox(overlay)?) == Some(routers),
-            Filter::VxlanPorts(ports) => state.vxlan_ports == *ports,
+            Filter::Vxlan(policy) => state.vxlan_policy == *policy,
         })
     }
 
+    fn ports_needing_tracking(&self, _ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
+        Ok(BTreeSet::new())
+    }
+
     fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
-        let state = self.state();
+        let mut state = self.state();
+        state.count_listing(HOST);
         let installed = state.masquerades.get(bridge).is_some_and(|there| there == rules);
         let missing = (!installed).then(|| format!("masquerade rule for {bridge}")).into_iter().collect();
         Ok(EgressStatus { missing, blocked: state.refused.clone() })

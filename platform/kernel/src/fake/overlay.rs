@@ -78,6 +78,11 @@ impl FakeKernel {
         state.publish(&KernelEvent::RulesChanged);
     }
 
+    /// Returns the installed rules for VXLAN packets.
+    pub fn vxlan_policy(&self) -> crate::VxlanPolicy {
+        self.state().vxlan_policy.clone()
+    }
+
     /// Returns the egress rules installed for each bridge.
     pub fn masquerades(&self) -> BTreeMap<LinkName, EgressRules> {
         self.state().masquerades.clone()

@@ -21,7 +21,7 @@ pub(super) fn missing(kind: &str, op: String) -> Error {
 }
 
 fn removes(op: &Op) -> bool {
-    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_))
+    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_) | Op::DelNeighbour(_))
 }
 
 impl State {
@@ -31,6 +31,10 @@ impl State {
             Err(error) if error.is_namespace_gone() && ops.iter().all(removes) && !ops.is_empty() => return Ok(None),
             key => key?,
         };
+        if !matches!(ops.first(), Some(Op::AddLink(_))) && self.tagged(key, tag).is_none() {
+            // Only a listing can show that no link has the tag.
+            self.count_listing(key);
+        }
         for (step, op) in ops.iter().enumerate() {
             self.counts.ops += 1;
             self.apply_op(key, tag, op).map_err(|error| Error::Step { step, error: Box::new(error) })?;

@@ -35,6 +35,11 @@ fn active_backends(v4: bool, op: &str) -> Vec<Iptables> {
     named.filter(|program| exists(program)).map(|program| Iptables { program }).collect()
 }
 
+/// Returns the rules of every `filter` table, as `iptables -S` prints them.
+pub(super) fn filter_rules(op: &str) -> Result<String, Error> {
+    [true, false].into_iter().flat_map(|v4| active_backends(v4, op)).map(|iptables| iptables.list(op)).collect()
+}
+
 /// Returns the comment that identifies the managed rules for `bridge`.
 pub(super) fn comment(bridge: &LinkName) -> String {
     format!("trunkline {bridge}")

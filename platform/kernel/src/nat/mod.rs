@@ -15,6 +15,7 @@ mod links;
 mod nft;
 mod program;
 mod ruleset;
+pub(crate) mod tracking;
 mod translate;
 
 pub(crate) use chains::{PAIRS4, PAIRS6};

@@ -13,7 +13,10 @@ pub(super) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> R
         io::ErrorKind::NotFound => {
             failed(format!("command not found; hint: install it with `apt install {}`", package(program)))
         }
-        _ => failed(error.to_string()),
+        _ => match error.raw_os_error().and_then(|errno| crate::explain_limit(op, errno)) {
+            Some(limit) => failed(limit.to_owned()),
+            None => failed(error.to_string()),
+        },
     };
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

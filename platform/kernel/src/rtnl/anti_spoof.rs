@@ -5,12 +5,13 @@
 //! MAC address. Frames from the VXLAN device were checked by the host that sent them.
 
 use super::{
-    nft::{self, Chain, Change, Family, Hook, MessageType, Set, Table},
+    nft::{self, Chain, Change, Family, Hook, MessageType, Table},
     nft_rule::{
         Base,
         Comparison::{Equal, Greater, Less, NotEqual},
         Expression, Meta, Verdict, compare, interface, load, lookup, mask, meta, verdict,
     },
+    nft_set::{Field, Set},
     socket::NetlinkError,
 };
 use crate::nat::{PAIRS4, PAIRS6};
@@ -21,11 +22,6 @@ use std::{collections::BTreeSet, net::IpAddr};
 const TABLE: &str = "trunkline";
 /// The set of MAC addresses that may send from any IP address.
 const ROUTERS: &str = "routers";
-
-// The data types of set keys (nftables, datatype.h).
-const IPV4_ADDR: u32 = 7;
-const IPV6_ADDR: u32 = 8;
-const ETHER_ADDR: u32 = 9;
 
 /// NF_BR_PRI_FILTER_BRIDGED.
 const PRIORITY: i32 = -200;
@@ -66,7 +62,7 @@ pub(super) fn pair_changes(message_type: MessageType, table: &str, pairs: &[Neig
 
 /// Builds an overlay's table, without the address pairs.
 pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
-    let set = |name, key_type, key_bytes, keys| Set { name, key_type, key_bytes, keys };
+    let set = |name, fields, keys| Set { name, fields, keys };
     // The bridge passes frames for the addresses that IEEE 802.1D reserves to the port's IP stack, without running the
     // prerouting hook or checking the port's lock (net/bridge/br_input.c, `br_handle_frame`).
     let reserved = [load(Base::LinkLayer, 0, 5, 0), compare(0, Equal, &[0x01, 0x80, 0xc2, 0, 0])];
@@ -74,9 +70,9 @@ pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
         family: Family::Bridge,
         name: TABLE,
         sets: vec![
-            set(PAIRS4, ETHER_ADDR << 6 | IPV4_ADDR, 12, Vec::new()),
-            set(PAIRS6, IPV6_ADDR << 6 | ETHER_ADDR, 24, Vec::new()),
-            set(ROUTERS, ETHER_ADDR, 6, routers.iter().map(|mac| mac.0.to_vec()).collect()),
+            set(PAIRS4, &[Field::Mac, Field::Ipv4][..], Vec::new()),
+            set(PAIRS6, &[Field::Ipv6, Field::Mac], Vec::new()),
+            set(ROUTERS, &[Field::Mac], routers.iter().map(|mac| mac.0.to_vec()).collect()),
         ],
         chains: vec![
             Chain { name: "claims", hook: Hook::Prerouting, priority: PRIORITY, rules: rules() },

@@ -29,8 +29,7 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Res
             namespace => Some(Arc::new(namespace?)),
         },
     };
-    let in_sandbox = matches!(place, Netns::Sandbox(_));
-    let editor = || LinkEditor::new(&rtnl.context, namespace.as_deref(), in_sandbox, tag);
+    let editor = || LinkEditor::new(&rtnl.context, place, namespace.as_deref(), tag);
     let changes = match ops {
         // A deletion waits for an RCU grace period, so it runs without the lock.
         [Op::DelLink, changes @ ..] => {

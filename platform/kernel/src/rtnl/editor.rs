@@ -5,11 +5,11 @@ use super::{
     socket::NetlinkError, socket::Socket, wireguard_go,
 };
 use crate::{
-    Error, LinkRef, SandboxPath, describe,
+    Error, LinkRef, Netns, SandboxPath, describe,
     namespace::{Namespace, NamespaceGuard},
     sysctl,
 };
-use model::LinkName;
+use model::{LinkName, NamespaceId};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
 use plan::{Link, LinkInfo, LinkKind, LinkNameSpec, LinkTag, Neighbour, ObservedKind, Op, VethPeer};
@@ -39,18 +39,26 @@ fn is_managed(link: &LinkInfo) -> bool {
         || is_tunnel && link.has_tag(plan::wireguard::TAG)
 }
 
+/// Orders the links that have the same tag. A container can copy the tag, so this prefers a managed kind, then a lower
+/// link outside the namespace, then the lowest index.
+pub(super) fn rank(link: &LinkInfo, on_host: bool) -> (bool, bool, u32) {
+    (!is_managed(link), !on_host && !link.lower_elsewhere, link.index)
+}
+
 /// The link that the operations target.
 #[derive(Clone)]
 struct Target {
     created: LinkRef,
     /// The link's kind, if Trunkline never creates that kind.
     foreign: Option<ObservedKind>,
+    /// The index of the lower link or veth peer, if it was read.
+    lower: Option<u32>,
 }
 
 impl From<LinkInfo> for Target {
     fn from(link: LinkInfo) -> Self {
         let foreign = (!is_managed(&link)).then(|| link.kind.clone());
-        Self { created: LinkRef::from(&link), foreign }
+        Self { created: LinkRef::from(&link), foreign, lower: link.lower }
     }
 }
 
@@ -64,6 +72,7 @@ pub(super) struct LinkEditor<'a> {
     context: &'a OpContext,
     /// The sandbox or overlay namespace, or `None` for the host.
     namespace: Option<&'a Namespace>,
+    namespace_id: Option<&'a NamespaceId>,
     in_sandbox: bool,
     tag: LinkTag,
     /// The link, once it has been found.
@@ -71,13 +80,15 @@ pub(super) struct LinkEditor<'a> {
 }
 
 impl<'a> LinkEditor<'a> {
+    /// Creates an editor for the link with `tag` in `place`, whose open handle is `namespace`.
     pub(super) fn new(
         context: &'a OpContext,
+        place: &'a Netns,
         namespace: Option<&'a Namespace>,
-        in_sandbox: bool,
         tag: LinkTag,
     ) -> Self {
-        Self { context, namespace, in_sandbox, tag, guard: None, socket: None, link: None }
+        let (namespace_id, in_sandbox) = (place.namespace().map(|at| &at.id), matches!(place, Netns::Sandbox(_)));
+        Self { context, namespace, namespace_id, in_sandbox, tag, guard: None, socket: None, link: None }
     }
 
     /// Returns the target link, or `None` if it does not exist.
@@ -95,7 +106,7 @@ impl<'a> LinkEditor<'a> {
             Op::AddLink(link) if link.kind == (LinkKind::Wireguard { userspace: true }) => {
                 wireguard_go::create(self.context, link, self.namespace)
             }
-            Op::AddLink(link) => self.add_link(link, op),
+            Op::AddLink(link) => self.add_link(link, op).and_then(|()| self.remember_created(link)),
             Op::SetSysctl(setting) => {
                 let link = self.link(op)?;
                 self.enter()?;
@@ -244,6 +255,22 @@ impl<'a> LinkEditor<'a> {
         }
     }
 
+    /// Records the indexes of a new link and its veth peer, so that later calls find them without listing all links.
+    fn remember_created(&mut self, link: &Link) -> Result<(), Error> {
+        let Some(Target { created, lower, .. }) = self.link.clone() else { return Ok(()) };
+        if !self.in_sandbox {
+            self.context.link_indexes.remember(self.namespace_id, link.tag, created.index);
+        }
+        let LinkKind::Veth(Some(peer)) = &link.kind else { return Ok(()) };
+        let index = match lower {
+            Some(index) => Some(index),
+            None => observe::by_index(self.socket()?, created.index)?.and_then(|link| link.lower),
+        };
+        let namespace = peer.place.as_ref().map(|(_, id)| id);
+        index.into_iter().for_each(|index| self.context.link_indexes.remember(namespace, peer.tag, index));
+        Ok(())
+    }
+
     /// Sets a new bridge's MTU explicitly so that it does not track its ports. Deletes the bridge on failure.
     fn fix_mtu(&mut self, bridge: &Target, mtu: u32, operation: &str) -> Result<(), Error> {
         if let Err(error) = self.socket()?.request(links::set_mtu(bridge.created.index, mtu), 0) {
@@ -290,7 +317,7 @@ impl<'a> LinkEditor<'a> {
             None => observe::address(socket, &name).map_err(with_op)?,
         };
         let mtu = observe::mtu(socket, &name).map_err(with_op)?;
-        Ok(Target { created: LinkRef { index: FIRST_INDEX, name, mac, mtu }, foreign: None })
+        Ok(Target { created: LinkRef { index: FIRST_INDEX, name, mac, mtu }, foreign: None, lower: None })
     }
 
     /// Creates the link directly in its target namespace, using a socket in the host's namespace or [`Link::origin`].
@@ -374,21 +401,24 @@ impl<'a> LinkEditor<'a> {
         Ok(found)
     }
 
-    /// Finds the link with the target tag. A container can copy the tag, so this prefers a managed kind, then a lower
-    /// link outside the sandbox, then the lowest index.
+    /// Finds the link with the target tag.
     fn find(&mut self) -> Result<Option<Target>, Error> {
-        if self.link.is_none() && self.in_sandbox {
-            // Fast path: a match at the first index would also win the ranking below.
-            let tag = self.tag;
-            let found = observe::by_index(self.socket()?, FIRST_INDEX)?;
-            let found = found.filter(|link| link.has_tag(tag) && is_managed(link) && link.lower_elsewhere);
-            self.link = found.map(Target::from);
+        if self.link.is_some() {
+            return Ok(self.link.clone());
         }
-        if self.link.is_none() {
-            let in_sandbox = self.namespace.is_some();
-            let rank = |link: &LinkInfo| (!is_managed(link), in_sandbox && !link.lower_elsewhere, link.index);
-            self.link = self.tagged()?.into_iter().min_by_key(rank).map(Target::from);
-        }
+        let (context, namespace, tag) = (self.context, self.namespace_id, self.tag);
+        let rank = |link: &LinkInfo| rank(link, namespace.is_none());
+        let found = if self.in_sandbox {
+            // Fast path: a match at the first index would also win the ranking.
+            let first = observe::by_index(self.socket()?, FIRST_INDEX)?;
+            match first.filter(|link| link.has_tag(tag) && is_managed(link) && link.lower_elsewhere) {
+                Some(link) => Some(link),
+                None => self.tagged()?.into_iter().min_by_key(rank),
+            }
+        } else {
+            context.link_indexes.find(self.socket()?, namespace, tag, rank)?
+        };
+        self.link = found.map(Target::from);
         Ok(self.link.clone())
     }
 
@@ -396,8 +426,8 @@ impl<'a> LinkEditor<'a> {
     fn link(&mut self, op: &Op) -> Result<LinkRef, Error> {
         let tag = self.tag;
         match self.find()? {
-            Some(Target { created, foreign: None }) => Ok(created),
-            Some(Target { created, foreign: Some(kind) }) => {
+            Some(Target { created, foreign: None, .. }) => Ok(created),
+            Some(Target { created, foreign: Some(kind), .. }) => {
                 Err(foreign(describe::op(op, &created.name), created.name, kind, tag))
             }
             None => Err(Error::NoLink { op: describe::op(op, &format!("group {}", tag.0)), tag }),

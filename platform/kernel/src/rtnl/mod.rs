@@ -8,6 +8,7 @@ pub(crate) mod addresses;
 mod announce;
 mod anti_spoof;
 mod apply;
+mod bridge_fdb;
 mod conntrack;
 mod delete;
 mod editor;
@@ -18,11 +19,13 @@ mod host;
 mod kinds;
 mod lan_prober;
 mod lan_socket;
+mod link_indexes;
 pub(crate) mod links;
 pub(crate) mod neighbors;
 mod nfnetlink;
 mod nft;
 mod nft_rule;
+mod nft_set;
 mod notifications;
 mod observe;
 mod overlays;
@@ -57,7 +60,9 @@ use lan_socket::Traffic;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::Mutex;
 use peers::OverlaySockets;
-use plan::{Hardware, LinkInfo, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules};
+use plan::{
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -90,6 +95,7 @@ struct OpContext {
     deleters: Workers,
     kinds: observe::Kinds,
     indexes: editor::IndexSupport,
+    link_indexes: link_indexes::LinkIndexes,
 }
 
 impl OpContext {
@@ -114,6 +120,7 @@ impl Rtnl {
             deleters: Workers::new(Arc::clone(&host), MAX_CONCURRENT_DELETIONS),
             kinds: observe::Kinds::default(),
             indexes: editor::IndexSupport::default(),
+            link_indexes: link_indexes::LinkIndexes::default(),
             host,
         };
         let (overlays, watcher) = (OverlaySockets::default(), Mutex::new(None));
@@ -153,6 +160,26 @@ impl Rtnl {
         let namespace = self.context.sandbox(&link.namespace)?;
         let _guard = namespace.enter()?;
         work()
+    }
+
+    /// Runs `work` with a socket in `place`.
+    fn in_place<T>(
+        &self,
+        place: &Netns,
+        work: impl FnOnce(&mut socket::Socket) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match place {
+            Netns::Host => self.context.sockets.with(work),
+            Netns::Sandbox(sandbox) => {
+                let mut socket = {
+                    let namespace = self.context.sandbox(sandbox)?;
+                    let _guard = namespace.enter()?;
+                    host::open_socket()?
+                };
+                work(&mut socket)
+            }
+            Netns::Overlay(overlay) => self.in_overlay(overlay, work),
+        }
     }
 
     fn unwatch(&self, overlay: &NamespaceId) {
@@ -198,11 +225,16 @@ impl Kernel for Rtnl {
         Ok(HostSettings {
             ipv6: read("ipv6/conf/all/disable_ipv6").is_some_and(|off| off.trim() == "0"),
             neighbor_limit: read("ipv4/neigh/default/gc_thresh3").and_then(|text| text.trim().parse().ok()),
+            backlog_limit: read("core/netdev_max_backlog").and_then(|text| text.trim().parse().ok()),
         })
     }
 
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
         self.context.sockets.with(|socket| observe::by_name(socket, name.as_str()))
+    }
+
+    fn host_link_by_index(&self, index: u32) -> Result<Option<LinkInfo>, Error> {
+        self.context.sockets.with(|socket| observe::by_index(socket, index))
     }
 
     fn alternative_name(&self, name: &str) -> Result<Option<LinkName>, Error> {
@@ -235,18 +267,16 @@ impl Kernel for Rtnl {
     }
 
     fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
-        match place {
-            Netns::Host => self.context.sockets.with(|socket| observe::snapshot(socket, tags)),
-            Netns::Sandbox(sandbox) => {
-                let mut socket = {
-                    let namespace = self.context.sandbox(sandbox)?;
-                    let _guard = namespace.enter()?;
-                    host::open_socket()?
-                };
-                observe::snapshot(&mut socket, tags)
-            }
-            Netns::Overlay(overlay) => self.in_overlay(overlay, |socket| observe::snapshot(socket, tags)),
-        }
+        self.in_place(place, |socket| observe::snapshot(socket, tags))
+    }
+
+    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
+        let namespace = place.namespace().map(|at| &at.id);
+        let rank = |link: &LinkInfo| editor::rank(link, namespace.is_none());
+        self.in_place(place, |socket| match self.context.link_indexes.find(socket, namespace, plan.link.tag, rank)? {
+            Some(link) => observe::port(socket, link.index, plan.master.as_ref().and_then(|port| port.station)),
+            None => Ok(None),
+        })
     }
 
     fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
@@ -295,6 +325,10 @@ impl Kernel for Rtnl {
         self.in_overlay(overlay, |socket| peers::program(socket, ops))
     }
 
+    fn repair_bridge_fdb(&self, overlay: &SandboxPath) -> Result<(), Error> {
+        self.in_overlay(overlay, bridge_fdb::repair)
+    }
+
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error> {
         let namespace = self.context.sandbox(overlay)?;
         self.overlays.record(overlay);
@@ -307,6 +341,11 @@ impl Kernel for Rtnl {
 
     fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
         filters::is_installed(self, filter)
+    }
+
+    fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
+        let _guard = self.context.host.enter()?;
+        nat::tracking::ports_needing_tracking(ports)
     }
 
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {

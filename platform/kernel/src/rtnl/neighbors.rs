@@ -4,10 +4,10 @@
 
 use super::kinds::address;
 use model::MacAddr;
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE, NlasIterator};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NlasIterator};
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
-    neighbour::{NeighbourAttribute, NeighbourMessage},
+    neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage},
 };
 use std::{net::IpAddr, time::Duration};
 
@@ -45,6 +45,10 @@ pub(crate) enum Change {
     DeleteFdb { link: u32, mac: MacAddr, vtep: IpAddr },
     /// Pins a MAC address to a bridge port with a static, sticky FDB entry.
     PutStation { link: u32, mac: MacAddr },
+    /// Adds a static bridge FDB entry for a port. Fails with EEXIST if any port has the MAC address.
+    AddStation { link: u32, mac: MacAddr },
+    /// Deletes a bridge FDB entry if it is on this port.
+    DeleteStation { link: u32, mac: MacAddr },
 }
 
 fn family(address: IpAddr) -> u8 {
@@ -110,7 +114,26 @@ pub(crate) fn write(change: &Change, bytes: &mut Vec<u8>) -> (u16, u16) {
             attribute(bytes, NDA_LLADDR, &mac.0);
             put
         }
+        Change::AddStation { link, mac } => {
+            header(bytes, AF_BRIDGE, link, NUD_NOARP, NTF_MASTER);
+            attribute(bytes, NDA_LLADDR, &mac.0);
+            (RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_EXCL)
+        }
+        Change::DeleteStation { link, mac } => {
+            header(bytes, AF_BRIDGE, link, NUD_NOARP, NTF_MASTER);
+            attribute(bytes, NDA_LLADDR, &mac.0);
+            delete
+        }
     }
+}
+
+/// Builds a request for the entry of `mac` in the FDB of the bridge that `port` belongs to.
+pub(crate) fn get_station(port: u32, mac: MacAddr) -> RouteNetlinkMessage {
+    let mut message = NeighbourMessage::default();
+    (message.header.family, message.header.ifindex) = (AddressFamily::Bridge, port);
+    message.header.flags = NeighbourFlags::from_bits_retain(NTF_MASTER);
+    message.attributes = vec![NeighbourAttribute::LinkLayerAddress(mac.0.to_vec())];
+    RouteNetlinkMessage::GetNeighbour(message)
 }
 
 /// The table to dump.

@@ -3,18 +3,22 @@
 use super::{
     nfnetlink::{self, Attributes, Message},
     nft_rule::{self, Expression, Verdict},
+    nft_set::Set,
     ports::find,
     socket::{Messages, NetlinkError, acknowledgement},
 };
-use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLMSG_ERROR};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLMSG_ERROR, NlasIterator};
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hash, Hasher},
+};
 
 const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 
-/// The sequence number of every batch. The kernel copies it into the change notification, which lets the watcher ignore
-/// Trunkline's own changes (nf_tables_api.c, `nf_tables_gen_notify`).
+/// The sequence number of every message in a batch. The kernel copies that of the first change into its notification,
+/// which lets the watcher ignore Trunkline's own changes (nf_tables_api.c, `nf_tables_gen_notify`).
 pub(super) const BATCH_SEQUENCE: u32 = u32::from_be_bytes(*b"trnk");
 
 /// The number of set elements per message, which keeps their list below the 64 KiB limit of an attribute.
@@ -39,6 +43,7 @@ pub(super) enum MessageType {
     GetRule = 7,
     NewSet = 9,
     NewElement = 12,
+    GetElement = 13,
     DeleteElement = 14,
 }
 
@@ -50,6 +55,7 @@ pub(super) type Change = (MessageType, Attributes);
 pub(super) enum Hook {
     Prerouting = 0,
     Input = 1,
+    Output = 3,
     Postrouting = 4,
 }
 
@@ -60,17 +66,6 @@ pub(super) struct Chain {
     pub(super) hook: Hook,
     pub(super) priority: i32,
     pub(super) rules: Vec<Vec<Expression>>,
-}
-
-/// A named set.
-#[derive(Hash)]
-pub(super) struct Set {
-    pub(super) name: &'static str,
-    /// The key's data type, which only `nft` uses (nftables, datatype.h).
-    pub(super) key_type: u32,
-    pub(super) key_bytes: u32,
-    /// The elements that are part of the table's definition. Others can be added without making it outdated.
-    pub(super) keys: Vec<Vec<u8>>,
 }
 
 /// The desired state of a table in the calling thread's namespace. A table without rules should not exist.
@@ -101,8 +96,7 @@ impl Table {
         }
         changes.push((MessageType::NewTable, in_table()));
         for (id, set) in (1..).zip(&self.sets) {
-            let key = in_table().text(2, set.name).number(3, 0).number(4, set.key_type).number(5, set.key_bytes);
-            changes.push((MessageType::NewSet, key.number(10, id)));
+            changes.push((MessageType::NewSet, set.describe(in_table()).number(10, id)));
             changes.extend(set_elements(MessageType::NewElement, self.name, set.name, &set.keys));
         }
         let comment = self.comment();
@@ -116,6 +110,17 @@ impl Table {
             }
         }
         commit(self.family, &[changes, elements].concat())
+    }
+
+    /// Returns the keys that the kernel has in `set`.
+    pub(super) fn installed_keys(&self, set: &str) -> Result<BTreeSet<Vec<u8>>, NetlinkError> {
+        let request = (MessageType::GetElement, Attributes::default().text(1, self.name).text(2, set));
+        let mut keys = BTreeSet::new();
+        nfnetlink::request(&nfnetlink::open()?, &message(self.family, &request), |_, list| {
+            let elements = NlasIterator::new(find(list, 3).unwrap_or_default()).map_while(Result::ok);
+            keys.extend(elements.filter_map(|element| Some(find(find(element.value(), 1)?, 1)?.to_vec())));
+        })?;
+        Ok(keys)
     }
 
     /// Returns the comment of every rule: a hash of the definition, which reveals stale and foreign rules.
@@ -149,7 +154,7 @@ pub(super) fn set_elements(message_type: MessageType, table: &str, set: &str, ke
 
 fn message(family: Family, (message_type, attributes): &Change) -> Message {
     let flags = match message_type {
-        MessageType::GetRule => NLM_F_DUMP,
+        MessageType::GetRule | MessageType::GetElement => NLM_F_DUMP,
         MessageType::NewRule => NLM_F_CREATE | NLM_F_APPEND,
         MessageType::DeleteTable | MessageType::DeleteElement => 0,
         _ => NLM_F_CREATE,
@@ -166,12 +171,12 @@ pub(super) fn commit(family: Family, changes: &[Change]) -> Result<(), NetlinkEr
     let marker = |kind| Message { kind, flags: 0, family: 0, resource: SUBSYSTEM, attributes: Attributes::default() };
     let mut bytes = Vec::new();
     marker(BATCH_BEGIN).write(BATCH_SEQUENCE, &mut bytes);
-    for (sequence, change) in (1..).zip(changes) {
+    for (count, change) in (1..).zip(changes) {
         let mut message = message(family, change);
-        if sequence == changes.len() {
+        if count == changes.len() {
             message.flags |= NLM_F_ACK;
         }
-        message.write(sequence as u32, &mut bytes);
+        message.write(BATCH_SEQUENCE, &mut bytes);
     }
     marker(BATCH_END).write(BATCH_SEQUENCE, &mut bytes);
     let socket = nfnetlink::open()?;

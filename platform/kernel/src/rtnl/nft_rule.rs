@@ -17,6 +17,8 @@ pub(super) enum Meta {
     Protocol = 1,
     /// The input interface's name, padded to 16 bytes.
     Device = 6,
+    /// The address family (NFPROTO_*).
+    Family = 15,
     /// The layer 4 protocol number.
     Transport = 16,
     /// The input interface's kind, such as `bridge`, padded to 16 bytes.
@@ -83,6 +85,21 @@ pub(super) fn verdict(verdict: Verdict) -> Expression {
 pub(super) fn source_address_type(to: u32) -> Expression {
     // NFT_FIB_RESULT_ADDRTYPE is 3, and NFTA_FIB_F_SADDR is 1.
     ("fib", Attributes::default().number(1, register(to)).number(2, 3).number(3, 1))
+}
+
+/// Builds an expression that looks up the type of the destination address (RTN_*), as `fib daddr type` does.
+pub(super) fn destination_address_type(to: u32) -> Expression {
+    // NFTA_FIB_F_DADDR is 2.
+    ("fib", Attributes::default().number(1, register(to)).number(2, 3).number(3, 2))
+}
+
+pub(super) fn counter() -> Expression {
+    ("counter", Attributes::default())
+}
+
+/// Builds an expression that exempts the packet from connection tracking.
+pub(super) fn notrack() -> Expression {
+    ("notrack", Attributes::default())
 }
 
 /// Builds the expressions that compare an interface's name or kind with `text`.

@@ -191,7 +191,7 @@ pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<
     let mut observed: Vec<ObservedLink> = found.into_iter().map(assemble).collect();
     for link in &mut observed {
         let (index, with_op) = (link.info.index, |error: NetlinkError| error.with_op("list neighbors"));
-        if let Some(port) = &mut link.port {
+        if let Some(port) = link.port.as_mut().filter(|_| !matches!(link.info.kind, ObservedKind::Vxlan(_))) {
             port.stations = ports::stations(socket, index).map_err(with_op)?;
         }
         if link.info.kind == ObservedKind::Bridge || link.info.name == plan::dns::LINK {
@@ -199,6 +199,25 @@ pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<
         }
     }
     Ok(observed)
+}
+
+/// Returns the link with `index` and its port settings, without addresses and routes. The port's static FDB entries
+/// are only searched for `station`.
+pub(super) fn port(socket: &mut Socket, index: u32, station: Option<MacAddr>) -> Result<Option<ObservedLink>, Error> {
+    let with_op = |error: NetlinkError| error.with_op(format!("look up interface {index}"));
+    let found = match socket.get(links::get_index(index), ports::read) {
+        Err(error) if error.errno == libc::ENODEV => None,
+        found => found.map_err(with_op)?,
+    };
+    let Some(ports::ParsedLink { link: info, mut port, .. }) = found else { return Ok(None) };
+    if let (Some(port), Some(station)) = (&mut port, station)
+        && ports::has_station(socket, index, station).map_err(with_op)?
+    {
+        port.stations.push(station);
+    }
+    let master = info.master.and_then(|master| name(socket, master).ok());
+    let (neighbours, sysctls, addresses, routes, advertised) = Default::default();
+    Ok(Some(ObservedLink { info, master, port, neighbours, sysctls, addresses, routes, advertised }))
 }
 
 /// Returns whether the socket's namespace has a local route for `address`.

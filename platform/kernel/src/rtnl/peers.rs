@@ -1,7 +1,7 @@
 //! Reads and programs the neighbor and FDB entries of VXLAN devices in overlay namespaces.
 
 use super::{
-    Rtnl, host, links, neighbors,
+    Rtnl, bridge_fdb, host, links, neighbors,
     neighbors::{Change, ObservedEntry, RTM_NEWNEIGH, Table},
     observe,
     socket::{NetlinkError, Socket},
@@ -18,7 +18,7 @@ use std::{
 
 /// The number of messages per send, chosen by measurement. Smaller batches need more system calls, and larger ones need
 /// larger kernel allocations.
-const BATCH_SIZE: usize = 128;
+pub(super) const BATCH_SIZE: usize = 128;
 
 /// The maximum number of pooled sockets per overlay.
 const MAX_IDLE_SOCKETS: usize = 2;
@@ -110,7 +110,7 @@ pub(super) fn idle(socket: &mut Socket) -> Result<BTreeMap<MacAddr, Duration>, E
     Ok(found)
 }
 
-fn dump<T>(
+pub(super) fn dump<T>(
     socket: &mut Socket,
     table: Table,
     link: u32,
@@ -126,7 +126,7 @@ fn dump<T>(
 }
 
 /// Returns the index and name of each VXLAN device.
-fn devices(socket: &mut Socket) -> Result<Vec<(u32, LinkName)>, Error> {
+pub(super) fn devices(socket: &mut Socket) -> Result<Vec<(u32, LinkName)>, Error> {
     let links = socket.dump(links::get_kind("vxlan"), observe::read_link);
     let mut links = links.map_err(|error| error.with_op("list VXLAN interfaces"))?;
     // The kernel ignores the kind filter if the module is not loaded.
@@ -179,7 +179,11 @@ pub(super) fn program(socket: &mut Socket, ops: &[PeerOp]) -> Result<(), Error> 
         };
         latest = Some((link, found));
         match found {
-            Some(link) => pending.push(Message { step, change: change(op, link) }),
+            Some(link) => {
+                let change = change(op, link);
+                pending.push(Message { step, change });
+                pending.extend(bridge_fdb::mirror(change).map(|change| Message { step, change }));
+            }
             None if matches!(op, PeerOp::Delete(_)) => {}
             None => record(step, NetlinkError::of(libc::ENODEV)),
         }
@@ -228,8 +232,14 @@ fn flush(
     sent
 }
 
-/// Returns whether a deletion failed only because the entry (ENOENT) or its table (ESRCH) does not exist.
+/// Returns whether a change failed only because there was nothing to do.
 pub(super) fn is_already_applied(change: &Change, errno: i32) -> bool {
-    let deletes = matches!(change, Change::DeleteNeighbour { .. } | Change::DeleteFdb { .. });
-    deletes && matches!(errno, libc::ENOENT | libc::ESRCH)
+    match change {
+        // The entry (ENOENT) or its table (ESRCH) does not exist.
+        Change::DeleteNeighbour { .. } | Change::DeleteFdb { .. } => matches!(errno, libc::ENOENT | libc::ESRCH),
+        // EOPNOTSUPP and EINVAL mean that the device is not in a bridge.
+        Change::AddStation { .. } => matches!(errno, libc::EEXIST | libc::EOPNOTSUPP | libc::EINVAL),
+        Change::DeleteStation { .. } => matches!(errno, libc::ENOENT | libc::EOPNOTSUPP | libc::EINVAL),
+        Change::PutNeighbour { .. } | Change::PutFdb { .. } | Change::PutStation { .. } => false,
+    }
 }

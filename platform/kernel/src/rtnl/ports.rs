@@ -163,6 +163,16 @@ pub(super) fn stations(socket: &mut Socket, port: u32) -> Result<Vec<MacAddr>, N
     Ok(found)
 }
 
+/// Returns whether a port has a static FDB entry for `mac`. Unlike [`stations`], this does not walk the whole FDB.
+pub(super) fn has_station(socket: &mut Socket, port: u32, mac: MacAddr) -> Result<bool, NetlinkError> {
+    let read = |kind, payload: &[u8]| neighbors::read(payload).filter(|_| kind == RTM_NEWNEIGH);
+    match socket.get(neighbors::get_station(port, mac), read) {
+        // The entry does not exist, or the link has just been deleted or has left its bridge.
+        Err(error) if matches!(error.errno, libc::ENOENT | libc::ENODEV | libc::EINVAL) => Ok(false),
+        found => Ok(found?.is_some_and(|entry| entry.link == port && entry.is_static)),
+    }
+}
+
 /// Returns a bridge's permanent neighbor entries.
 pub(super) fn neighbors_of(socket: &mut Socket, bridge: u32) -> Result<Vec<Neighbour>, NetlinkError> {
     let read = |kind, payload: &[u8]| {

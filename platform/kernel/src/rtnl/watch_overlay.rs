@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{Error, KernelEvent, MissTarget, stream::Publisher};
 use model::{LinkName, NamespaceId};
-use plan::{LinkInfo, ObservedKind, PeerKey};
+use plan::{LinkInfo, LinkTag, ObservedKind, PeerKey};
 use std::{
     collections::BTreeMap,
     os::fd::{AsFd, BorrowedFd},
@@ -102,15 +102,18 @@ impl OverlayWatcher {
         [self.changes.as_fd(), self.misses.as_fd()]
     }
 
-    /// Records a link's state and returns its name if it has degraded.
-    fn record_link(&mut self, link: LinkInfo) -> Option<String> {
+    /// Records a link's state and returns an event if it has degraded.
+    fn record_link(&mut self, link: LinkInfo) -> Option<KernelEvent> {
         let now = LinkState::of(&link);
         let before = self.links.insert(link.index, now);
-        let name = before.filter(|before| now.is_degraded_from(*before)).map(|_| link.name.clone());
-        if let (ObservedKind::Vxlan(_), Ok(name)) = (link.kind, link.name.parse()) {
+        if let (ObservedKind::Vxlan(_), Ok(name)) = (&link.kind, link.name.parse()) {
             self.vxlans.insert(link.index, name);
         }
-        name
+        let namespace = before.filter(|before| now.is_degraded_from(*before)).map(|_| self.id.clone())?;
+        Some(match link.kind {
+            ObservedKind::Veth => KernelEvent::OverlayPortChanged { namespace, tag: LinkTag(link.group) },
+            _ => KernelEvent::OverlayLinkChanged { namespace, name: link.name },
+        })
     }
 
     /// Reads up to [`MAX_READS_PER_POLL`] change notifications and publishes their events.
@@ -137,8 +140,8 @@ impl OverlayWatcher {
     fn change(&mut self, kind: u16, payload: &[u8], publisher: &Publisher) {
         match kind {
             RTM_NEWLINK => {
-                let Some(name) = links::read(payload).and_then(|link| self.record_link(link)) else { return };
-                publisher.publish(&KernelEvent::OverlayLinkChanged { namespace: self.id.clone(), name });
+                let event = links::read(payload).and_then(|link| self.record_link(link));
+                event.into_iter().for_each(|event| publisher.publish(&event));
             }
             RTM_DELLINK => {
                 let Some(link) = links::read(payload) else { return };
@@ -169,7 +172,10 @@ impl OverlayWatcher {
             ObservedEntry { bridge: false, permanent: false, address: Some(address), .. } => {
                 PeerKey::Neighbour { link, address }
             }
-            ObservedEntry { bridge: true, own: true, mac: Some(mac), .. } if kind == RTM_DELNEIGH => {
+            // The device's own entry or the bridge's copy of it was deleted.
+            ObservedEntry { bridge: true, own, is_static, mac: Some(mac), .. }
+                if kind == RTM_DELNEIGH && (own || is_static) =>
+            {
                 PeerKey::Fdb { link, mac }
             }
             _ => return None,

@@ -1,0 +1,53 @@
+//! What the egress manager remembers about the firewall rules that it installed.
+
+use crate::registry::mirror::EndpointMirror;
+use model::{Endpoint, NamespaceId};
+use plan::egress::EgressRules;
+use plan::overlay::{gateway_neighbours, gateway_routes};
+use plan::{Neighbour, Route};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// The source addresses that the egress interfaces of each container may use.
+pub(super) type SourcesByContainer = BTreeMap<NamespaceId, BTreeSet<Neighbour>>;
+
+/// The last known state of the egress firewall rules.
+#[derive(Debug, Default)]
+pub(super) struct FirewallState {
+    /// Descriptions of the third-party rules that block egress.
+    pub(super) blocking_rules: Vec<String>,
+    /// Number of consecutive failed attempts to restore missing rules.
+    pub(super) restore_attempts: u32,
+    /// The most recently installed rules, or `None` if the bridge is not set up.
+    pub(super) rules: Option<EgressRules>,
+    /// The endpoints that `rules` was computed for.
+    pub(super) users: EndpointMirror<User>,
+    /// The number of orphaned interfaces that `rules` was computed for. They only ever disappear.
+    pub(super) orphans: usize,
+    /// The sources in `rules`, by container.
+    pub(super) sources: SourcesByContainer,
+    /// The egress addresses that may have flows of their own.
+    pub(super) active: BTreeSet<IpAddr>,
+    /// Whether the latest update failed, so that the kernel's state is unknown.
+    pub(super) is_incomplete: bool,
+}
+
+/// What an endpoint contributes to the bridge.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct User {
+    pub(super) namespace: NamespaceId,
+    pub(super) neighbours: Vec<Neighbour>,
+    pub(super) routes: Vec<Route>,
+    pub(super) publishes: bool,
+}
+
+impl User {
+    pub(super) fn of(endpoint: &Endpoint) -> Option<Self> {
+        (!endpoint.egress.is_empty()).then(|| Self {
+            namespace: endpoint.attachment.namespace.clone(),
+            neighbours: gateway_neighbours(endpoint).collect(),
+            routes: gateway_routes(endpoint).collect(),
+            publishes: !endpoint.published.is_empty(),
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! Keeps the egress bridge's firewall rules, entries and tracked flows in step with the endpoints.
+//!
+//! Most attaches and detaches change only the source addresses of one container, which takes constant time. Anything
+//! else, such as a published port, replaces all rules.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::egress::published_ports::save_published_ports;
+use crate::managers::egress::rules::{closed_ports, desired_rules, sources};
+use crate::managers::egress::state::{FirewallState, User};
+use crate::registry::Registry;
+use crate::registry::index::Key;
+use crate::registry::mirror::Difference;
+use ipnet::IpNet;
+use kernel::Netns;
+use model::{Endpoint, LinkName};
+use parking_lot::MutexGuard;
+use plan::egress::EgressRules;
+use plan::{Neighbour, Op, SysctlFamily};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// Brings the kernel up to date. The caller must hold the bridge lock. `repair_bridge` repairs the bridge interface.
+///
+/// An endpoint's interface is created only after this has run, so it never meets the entries or flows of an earlier
+/// endpoint that had the same address. Unless `force` is set, assumes that the kernel still has the installed state.
+pub(super) fn update_rules(
+    cx: &Context,
+    firewall: &mut FirewallState,
+    prefixes: Vec<IpNet>,
+    force: bool,
+    repair_bridge: impl FnOnce() -> Result<(), Error>,
+) -> Result<(), Error> {
+    let failed_before = std::mem::replace(&mut firewall.is_incomplete, true);
+    let registry = cx.registry.lock();
+    let mut changes = firewall.users.update(&registry.endpoints, User::of);
+    // An endpoint that was only modified still has its interface, so leave its entries to the repair.
+    let force = force || failed_before || changes.removed.keys().any(|id| changes.added.contains_key(id));
+    changes.removed.retain(|id, _| !changes.added.contains_key(id));
+    if !force && changes_only_sources(cx, &registry, firewall, &prefixes, &changes) {
+        firewall.is_incomplete = !update_sources(cx, registry, firewall, &changes)?;
+        return if firewall.is_incomplete { update_rules(cx, firewall, prefixes, true, repair_bridge) } else { Ok(()) };
+    }
+    let (rules, sources) = desired_rules(cx, &registry, prefixes);
+    let addresses = |e: &Endpoint| e.egress.iter().map(IpNet::addr).collect::<Vec<_>>();
+    let may_have_link = |e: &&Endpoint| !changes.added.contains_key(&e.id) || !registry.endpoints.is_changing(&e.id);
+    let orphaned = registry.orphans.egress_neighbours().map(|entry| entry.address);
+    let active =
+        registry.endpoints.with(Key::Egress).filter(may_have_link).flat_map(addresses).chain(orphaned).collect();
+    firewall.orphans = registry.orphans.links().len();
+    drop(registry);
+    firewall.active = active;
+    remove_entries(cx, &changes)?;
+    replace_rules(cx, firewall, rules, failed_before || !changes.removed.is_empty(), force, repair_bridge)?;
+    firewall.active.extend(addresses_of(changes.added.values()));
+    (firewall.sources, firewall.is_incomplete) = (sources, false);
+    Ok(())
+}
+
+fn changes_only_sources(
+    cx: &Context,
+    registry: &Registry,
+    firewall: &FirewallState,
+    prefixes: &[IpNet],
+    changes: &Difference<User>,
+) -> bool {
+    let is_current =
+        |rules: &EgressRules| rules.prefixes == prefixes && rules.closed_ports == closed_ports(cx, registry);
+    firewall.rules.as_ref().is_some_and(is_current)
+        && firewall.orphans == registry.orphans.links().len()
+        && !changes.removed.values().chain(changes.added.values()).any(|user| user.publishes)
+}
+
+/// Changes the sources of the containers in `changes`. Returns `false` if the rules must be replaced instead.
+fn update_sources(
+    cx: &Context,
+    registry: MutexGuard<'_, Registry>,
+    firewall: &mut FirewallState,
+    changes: &Difference<User>,
+) -> Result<bool, Error> {
+    let desired =
+        sources(&registry, changes.removed.values().chain(changes.added.values()).map(|user| &user.namespace));
+    drop(registry);
+    let Some(rules) = &mut firewall.rules else { return Ok(false) };
+    let before: BTreeSet<Neighbour> = desired.keys().filter_map(|id| firewall.sources.remove(id)).flatten().collect();
+    let after: BTreeSet<Neighbour> = desired.values().flatten().copied().collect();
+    firewall.sources.extend(desired.into_iter().filter(|(_, sources)| !sources.is_empty()));
+    let (added, removed): (Vec<_>, Vec<_>) =
+        (after.difference(&before).copied().collect(), before.difference(&after).copied().collect());
+
+    let families = |rules: &EgressRules| [SysctlFamily::Ipv4, SysctlFamily::Ipv6].map(|family| rules.forwards(family));
+    let forwarded = families(rules);
+    removed.iter().for_each(|source| _ = rules.sources.remove(source));
+    rules.sources.extend(&added);
+    remove_entries(cx, changes)?;
+    let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
+    let is_updated = forwarded == families(rules)
+        && (before == after || cx.kernel.update_egress_sources(&bridge, &added, &removed).is_ok());
+    if !changes.removed.is_empty() {
+        addresses_of(changes.removed.values()).for_each(|address| _ = firewall.active.remove(&address));
+        delete_stale_flows(cx, rules, &firewall.active);
+    }
+    firewall.active.extend(addresses_of(changes.added.values()));
+    Ok(is_updated)
+}
+
+/// Installs `rules`. `released` says whether an egress address may have lost its endpoint.
+fn replace_rules(
+    cx: &Context,
+    firewall: &mut FirewallState,
+    rules: EgressRules,
+    released: bool,
+    force: bool,
+    repair_bridge: impl FnOnce() -> Result<(), Error>,
+) -> Result<(), Error> {
+    let installed = firewall.rules.as_ref();
+    let trusted = installed.filter(|_| !force);
+    let same_bridge = |installed: &EgressRules| {
+        installed.prefixes == rules.prefixes && installed.published.is_empty() == rules.published.is_empty()
+    };
+    if !trusted.is_some_and(same_bridge) {
+        repair_bridge()?;
+    }
+    let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
+    cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
+    if installed.is_none_or(|installed| installed.published != rules.published) {
+        save_published_ports(cx, &rules.published);
+    }
+    // A forced update follows a period in which the rules may have been missing.
+    let ports_changed = trusted.map_or(!rules.published.is_empty(), |trusted| trusted.published != rules.published);
+    if ports_changed || released || installed.is_none_or(|installed| !installed.sources.is_subset(&rules.sources)) {
+        delete_stale_flows(cx, &rules, &firewall.active);
+    }
+    firewall.rules = Some(rules);
+    Ok(())
+}
+
+fn addresses_of<'a>(users: impl Iterator<Item = &'a User>) -> impl Iterator<Item = IpAddr> {
+    users.flat_map(|user| &user.neighbours).map(|entry| entry.address)
+}
+
+/// Deletes the routes and neighbor entries of the removed endpoints from the bridge.
+fn remove_entries(cx: &Context, changes: &Difference<User>) -> Result<(), Error> {
+    let routes = changes.removed.values().flat_map(|user| user.routes.clone()).map(Op::DelRoute);
+    let neighbours = changes.removed.values().flat_map(|user| user.neighbours.clone()).map(Op::DelNeighbour);
+    let ops: Vec<Op> = routes.chain(neighbours).collect();
+    if ops.is_empty() {
+        return Ok(());
+    }
+    let result = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &ops);
+    result.map(drop).map_err(Error::kernel("update", "the egress bridge"))
+}
+
+/// Deletes stale flows. A failure is only logged, so that containers can start on a kernel without ctnetlink.
+pub(super) fn delete_stale_flows(cx: &Context, rules: &EgressRules, active: &BTreeSet<IpAddr>) {
+    if let Err(error) = cx.kernel.delete_stale_flows(rules, active) {
+        tracing::warn!(%error, "failed to delete stale NAT flows; existing UDP flows may reach the wrong container");
+    }
+}

@@ -1,0 +1,128 @@
+//! Maintains the host's rules for VXLAN packets: who may send them, and whether they are tracked.
+//!
+//! The rules live in the kernel, so they keep working while the daemon or the store is down.
+
+use crate::context::Context;
+use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay::filters::{filter_problem, install};
+use crate::registry::Registry;
+use crate::registry::change::Change;
+use kernel::{Filter, VxlanPolicy, VxlanSenders};
+use model::view::Finding;
+use model::{Driver, FindingCode, Network, Resolution};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// Updates the rules after an overlay got or lost its namespace, and removes them with the last one.
+pub(super) fn guard_vxlan_ports(manager: &OverlayManager, cx: &Context) {
+    update(manager, cx, false);
+}
+
+/// Restores the rules, without touching nftables on a host that has no overlays.
+pub(super) fn repair_vxlan_guard(manager: &OverlayManager, cx: &Context) {
+    if !manager.namespaces.lock().is_empty() {
+        update(manager, cx, true);
+    }
+}
+
+/// Updates the allowed senders if `changes` may affect them.
+pub(super) fn follow_members(manager: &OverlayManager, cx: &Context, changes: &[Change]) {
+    let is_affected = {
+        let guard = manager.vxlan_guard.lock();
+        let matters = |change: &Change| match change {
+            Change::Members => true,
+            Change::RemoteEndpoint { revision: 0, .. } => guard.has_unregistered_members,
+            _ => false,
+        };
+        !guard.policy.overlays.is_empty() && changes.iter().any(matters)
+    };
+    if is_affected {
+        update(manager, cx, false);
+    }
+}
+
+/// Reports if the rules are missing or were modified.
+pub(super) fn check_vxlan_guard(manager: &OverlayManager, cx: &Context) -> Option<Finding> {
+    let guard = manager.vxlan_guard.lock();
+    let filter = (!guard.policy.ports.is_empty()).then(|| Filter::Vxlan(guard.policy.clone()))?;
+    let problem = filter_problem(cx, "rules for the VXLAN port", &filter)?;
+    Some(Finding::new(FindingCode::OverlayFilterMissing, "host", &cx.this_host.name, problem))
+}
+
+/// Installs the rules if they have changed. With `verify`, also rereads the kernel's rules and the host's firewall.
+fn update(manager: &OverlayManager, cx: &Context, verify: bool) {
+    let mut guard = manager.vxlan_guard.lock();
+    let mut policy = {
+        let registry = cx.registry.lock();
+        let mut policy = overlays_in_use(manager, cx, &registry);
+        if policy.ports.is_empty() && !registry.orphans.vnis().is_empty() {
+            // The ports of overlays whose records were lost are unknown, so keep their rules.
+            return;
+        }
+        policy.members = registered_members(&registry);
+        let registered = policy.members.len();
+        // A store that loses a host's record must not interrupt its traffic, so keep the hosts of all known endpoints.
+        if verify || !guard.is_installed || !guard.policy.members.is_subset(&policy.members) {
+            policy.members.extend(registry.remote.values().filter_map(|endpoint| registry.vtep_of(endpoint)));
+        }
+        guard.has_unregistered_members = policy.members.len() > registered;
+        policy
+    };
+    let vxlan_ports = |policy: &VxlanPolicy| BTreeSet::from_iter(policy.overlays.keys().map(|(port, _)| *port));
+    policy.tracked = match verify || vxlan_ports(&policy) != vxlan_ports(&guard.policy) {
+        true => tracked_ports(cx, &vxlan_ports(&policy), &guard.policy.tracked),
+        false => guard.policy.tracked.clone(),
+    };
+    if verify || !guard.is_installed || policy != guard.policy {
+        guard.is_installed = install(manager, cx, &Filter::Vxlan(policy.clone()));
+        guard.policy = policy;
+    }
+}
+
+/// Returns a policy with the overlays that have a namespace or are about to get one.
+fn overlays_in_use(manager: &OverlayManager, cx: &Context, registry: &Registry) -> VxlanPolicy {
+    let namespaces = manager.namespaces.lock();
+    let is_used =
+        |network: &&Network| namespaces.contains_key(&network.id) || registry.endpoints.count_on(&network.id) > 0;
+    let mut policy = VxlanPolicy::default();
+    for network in registry.networks.values().filter(|network| network.settings.driver.is_overlay()).filter(is_used) {
+        let (Driver::Overlay { port, resolution, .. }, Some(vni)) = (network.settings.driver, network.vni) else {
+            continue;
+        };
+        if network.settings.encrypted {
+            // WireGuard authenticates its peers, which may be behind NAT. Its port needs only the guard from containers.
+            policy.ports.insert(cx.this_host.wireguard.port);
+            continue;
+        }
+        let senders = match resolution {
+            Resolution::Store => VxlanSenders::Members,
+            Resolution::Remote(peer) => VxlanSenders::MembersAnd(peer),
+            Resolution::Group(_) => VxlanSenders::Any,
+        };
+        policy.ports.insert(port);
+        policy.overlays.insert((port, vni), senders);
+    }
+    policy
+}
+
+/// Returns the underlay addresses of the cluster's hosts. Failed hosts count, because their containers may be running.
+fn registered_members(registry: &Registry) -> BTreeSet<IpAddr> {
+    registry.hosts().values().map(|state| state.host.vtep).filter(|vtep| !vtep.is_unspecified()).collect()
+}
+
+/// Returns the ports that must stay tracked for the host's firewall, and logs those that were not tracked `before`.
+fn tracked_ports(cx: &Context, ports: &BTreeSet<u16>, before: &BTreeSet<u16>) -> BTreeSet<u16> {
+    if ports.is_empty() {
+        return BTreeSet::new();
+    }
+    let (tracked, reason) = match cx.kernel.ports_needing_tracking(ports) {
+        Ok(tracked) => {
+            (tracked, "the firewall may accept only new connections; hint: also accept untracked ones".into())
+        }
+        Err(error) => (ports.clone(), error.to_string()),
+    };
+    for port in tracked.difference(before) {
+        tracing::warn!(port, "VXLAN packets will use connection tracking entries: {reason}");
+    }
+    tracked
+}

@@ -1,0 +1,56 @@
+//! Finds a link by its tag in constant time, in namespaces that have a link for every endpoint.
+//!
+//! The kernel can look up a link by index or name, but not by group. The index of each tagged link is therefore
+//! remembered. It is only a hint: every lookup checks the link's tag, and falls back to listing all links.
+
+use super::{observe, socket::Socket};
+use crate::Error;
+use model::NamespaceId;
+use parking_lot::Mutex;
+use plan::{LinkInfo, LinkTag};
+use std::collections::BTreeMap;
+
+/// The number of hints for one namespace above which they are discarded. A link that is deleted along with its peer or
+/// by another process leaves its hint behind.
+const MAX_HINTS: usize = 16_384;
+
+/// The last known index of each tagged link, by namespace. `None` is the host namespace.
+#[derive(Debug, Default)]
+pub(super) struct LinkIndexes(Mutex<BTreeMap<Option<NamespaceId>, BTreeMap<LinkTag, u32>>>);
+
+impl LinkIndexes {
+    pub(super) fn remember(&self, namespace: Option<&NamespaceId>, tag: LinkTag, index: u32) {
+        let mut all = self.0.lock();
+        let hints = all.entry(namespace.cloned()).or_default();
+        if hints.len() >= MAX_HINTS {
+            hints.clear();
+        }
+        hints.insert(tag, index);
+    }
+
+    pub(super) fn remove_namespace(&self, namespace: &NamespaceId) {
+        self.0.lock().remove(&Some(namespace.clone()));
+    }
+
+    /// Returns the link with `tag` in `namespace`, which `socket` must be in. If several links have the tag, this is
+    /// the one that was created or found before, or else the one with the lowest `rank`.
+    pub(super) fn find<R: Ord>(
+        &self,
+        socket: &mut Socket,
+        namespace: Option<&NamespaceId>,
+        tag: LinkTag,
+        rank: impl Fn(&LinkInfo) -> R,
+    ) -> Result<Option<LinkInfo>, Error> {
+        let hint = self.0.lock().get(&namespace.cloned()).and_then(|hints| hints.get(&tag).copied());
+        let hinted = hint.map(|index| observe::by_index(socket, index)).transpose()?.flatten();
+        if let Some(link) = hinted.filter(|link| link.has_tag(tag)) {
+            return Ok(Some(link));
+        }
+        let mut links = observe::links(socket)?;
+        links.retain(|link| link.group != 0);
+        // Remember every link, so that one listing serves all lookups after a restart. Later hints win.
+        links.sort_by_key(|link| std::cmp::Reverse(rank(link)));
+        links.iter().for_each(|link| self.remember(namespace, LinkTag(link.group), link.index));
+        Ok(links.into_iter().rfind(|link| link.has_tag(tag)))
+    }
+}
