@@ -261,16 +261,17 @@ fn moved_endpoint_is_reachable_immediately() {
         here.program(&of_b);
         there.program(&there.entries(MAC_ONE, &["10.9.0.2/24"], one.vtep));
         a.run_ok("ping -c 1 -W 5 10.9.0.3");
-        // The bridge must not have learned the remote MAC address.
-        assert!(!here.run_ok("bridge fdb show br br0").contains(&format!("{MAC_TWO} dev vxlan0 master br0")));
+        let entry = format!("{MAC_TWO} dev vxlan0 master br0 static");
+        assert!(here.run_ok("bridge fdb show br br0").contains(&entry));
 
         // Move the endpoint to the first host. It must be reachable without sending anything first.
         two.kernel.apply(&there.place(), port.link.tag, &[plan::Op::DelLink]).unwrap();
         assert!(two.kernel.observe(&b.place(), Some(&[moving.link.tag])).unwrap().is_empty());
         let delete: Vec<_> = of_b.into_iter().map(PeerOp::Delete).collect();
-        one.kernel.program(&here.path, &delete).unwrap();
+        // The local port takes over the bridge's entry, and keeps it when the remote entries are deleted late.
         let c = one.sandbox();
         here.attach(&c, MAC_TWO, &["10.9.0.3/24"]);
+        one.kernel.program(&here.path, &delete).unwrap();
         a.run_ok("ping -c 1 -W 5 10.9.0.3");
     });
 }
@@ -427,5 +428,24 @@ fn icmp_probe_succeeds_only_for_reachable_addresses() {
         });
         two.netns.ip("link set eth0 down");
         assert!(!probe("192.168.56.2", short));
+    });
+}
+
+/// Every attach changes set elements, and a report would make the engine list the whole ruleset.
+#[test]
+fn own_rule_changes_are_not_reported() {
+    with_two_hosts(UNDERLAY, |one, _| {
+        let events = one.kernel.events().unwrap();
+        one.install(&kernel::Filter::Vxlan(kernel::VxlanPolicy { ports: [4789].into(), ..Default::default() }));
+        // The second of these events is sent after the watcher has read the earlier notifications.
+        for last in [1, 2] {
+            one.netns.ip(&format!("address add 10.77.0.{last}/32 dev eth0"));
+            await_event(&events, |event| {
+                assert_ne!(*event, KernelEvent::RulesChanged);
+                *event == KernelEvent::AddressesChanged
+            });
+        }
+        one.netns.run_ok("nft add table ip other");
+        await_event(&events, |event| *event == KernelEvent::RulesChanged);
     });
 }

@@ -4,6 +4,7 @@
 //! genuine one instead of sleeping.
 
 mod sources;
+mod strangers;
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use model::MacAddr;

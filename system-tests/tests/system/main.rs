@@ -11,6 +11,7 @@ mod cluster;
 mod cni;
 mod crash;
 mod daemon;
+mod datapath;
 mod demo;
 mod dhcp;
 mod differential;

@@ -1,0 +1,108 @@
+//! Tests that an unencrypted overlay accepts VXLAN packets only from the cluster's hosts and its configured peer.
+
+use super::{Container, udp};
+use crate::fixtures::cluster::{Cluster, Underlay};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::time::Duration;
+use testkit::{Host, Port, until};
+
+/// A container on the first host that receives injected packets.
+struct Victim {
+    socket: UdpSocket,
+    address: SocketAddrV4,
+    /// The VXLAN and Ethernet headers of a packet for the container (RFC 7348, section 5).
+    headers: Vec<u8>,
+}
+
+impl Victim {
+    fn new(cluster: &Cluster<'_>, container: &Container<'_>, network: &str) -> Self {
+        let IpAddr::V4(address) = container.address("eth0", true) else { unreachable!() };
+        let address = SocketAddrV4::new(address, 9999);
+        let socket = container.netns.enter(|| UdpSocket::bind(address).unwrap()).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let vni: u32 = cluster.ok(0, &format!("network inspect -f {{{{.vni}}}} {network}")).parse().unwrap();
+        let vxlan = [&[8, 0, 0, 0][..], &(vni << 8).to_be_bytes()].concat();
+        Self { socket, address, headers: [&vxlan[..], &container.mac("eth0").0, &[2, 0, 0, 0, 0, 9, 8, 0]].concat() }
+    }
+
+    /// Injects a packet from each sender in turn, and returns the positions of those that arrive. The last one must.
+    fn accepted(&self, vtep: &str, senders: &[(&Host, &str)]) -> Vec<usize> {
+        let source = SocketAddrV4::new(Ipv4Addr::from(self.address.ip().to_bits() | 0xf0), 5555);
+        for (position, (host, from)) in senders.iter().enumerate() {
+            let packet = [self.headers.clone(), udp(source, self.address, &[position as u8])].concat();
+            // Resolve the neighbor first, so that the packets stay in order.
+            host.run("ping", ["-c", "1", "-W", "20", "-I", from, vtep]).unwrap();
+            host.enter(|| UdpSocket::bind((*from, 0)).unwrap().send_to(&packet, (vtep, 4789)).unwrap()).unwrap();
+        }
+        let mut arrived = Vec::new();
+        while arrived.last() != Some(&(senders.len() - 1)) {
+            let mut position = [0];
+            self.socket.recv(&mut position).unwrap();
+            arrived.push(usize::from(position[0]));
+        }
+        arrived
+    }
+}
+
+/// Checks the allowlist on an underlay whose addresses start with `prefix`.
+fn strangers_are_dropped(underlay: &Underlay, prefix: &str) {
+    let [vtep, member, stranger, peer] = [11, 12, 6, 7].map(|last| format!("{prefix}{last}"));
+    let etcd = underlay.etcd(1);
+    let mut cluster = Cluster::with_net(underlay, &etcd);
+    cluster.ok(1, "exec c1 ping -c 1 -W 20 10.9.0.10");
+    let store_backed = Victim::new(&cluster, &Container::of(&cluster, 0, "c0"), "net");
+    let options = format!("-o remote={peer} -o vxlanid_list=900");
+    cluster.ok(0, &format!("network create -d overlay --internal --subnet 10.8.0.0/24 {options} static"));
+    let with_peer = Victim::new(&cluster, &Container::run(&cluster, 0, "static", "s"), "static");
+    let senders = [(&underlay.store, stranger.as_str()), (&underlay.store, &peer), (&underlay.hosts[1], &member)];
+    let assert_filtered = || {
+        assert_eq!(store_backed.accepted(&vtep, &senders), [2]);
+        assert_eq!(with_peer.accepted(&vtep, &senders), [1, 2]);
+    };
+    assert_filtered();
+
+    // Another program's VNI on the same port is open to everyone.
+    let host = &underlay.hosts[0];
+    for (side, local, remote, address) in [(host, &vtep, &stranger, 1), (&underlay.store, &stranger, &vtep, 2)] {
+        let add = format!("link add other up type vxlan id 77777 dstport 4789 local {local} remote {remote}");
+        side.run("ip", add.split(' ')).unwrap();
+        side.add_address("other", &format!("10.7.0.{address}/24")).unwrap();
+    }
+    underlay.store.run("ping", ["-c", "1", "-W", "20", "10.7.0.1"]).unwrap();
+
+    // An administrator can save and reload the ruleset, and the daemon restores what is deleted.
+    host.run("sh", ["-c", "(echo flush ruleset; nft list ruleset) | nft -f -"]).unwrap();
+    assert_filtered();
+    until!(cluster.cli(0, "check").success());
+    let family = if prefix.contains(':') { 6 } else { 4 };
+    let members = || host.output("nft", [format!("list set inet trunkline-vxlan members{family}")]).unwrap().stdout;
+    host.run("nft", [format!("flush set inet trunkline-vxlan members{family}")]).unwrap();
+    until!(members().contains(&member));
+
+    cluster.daemons[0].kill9().unwrap();
+    drop(etcd);
+    assert_filtered();
+    cluster.daemons[0].launch().unwrap();
+    assert_filtered();
+}
+
+#[test]
+fn strangers_are_dropped_on_ipv4_underlay() {
+    strangers_are_dropped(&Underlay::new(2), "192.168.56.");
+}
+
+#[test]
+fn strangers_are_dropped_on_ipv6_underlay() {
+    let underlay = Underlay::new(2);
+    // Keep IPv4 for the store, but not on the advertised interface.
+    for (host, last) in underlay.hosts.iter().zip(11..) {
+        host.run("ip", "-4 address flush dev eth0".split(' ')).unwrap();
+        host.add_address("eth0", &format!("fd56::{last}/64")).unwrap();
+        host.plug(&underlay.switch, "eth1", &Port::Plain).unwrap();
+        host.add_address("eth1", &format!("192.168.56.{last}/24")).unwrap();
+    }
+    for last in [6, 7] {
+        underlay.store.add_address("eth0", &format!("fd56::{last}/64")).unwrap();
+    }
+    strangers_are_dropped(&underlay, "fd56::");
+}
