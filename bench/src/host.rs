@@ -1,6 +1,7 @@
 //! Creates the benchmark's private host namespace, parent interfaces and sandboxes.
 
 use crate::Error;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io::Write;
@@ -18,6 +19,12 @@ pub(crate) fn enter_new_namespace() -> Result<(), Error> {
 /// Creates `count` empty network namespaces.
 pub(crate) fn sandboxes(count: usize) -> Result<Vec<Sandbox>, Error> {
     (0..count).map(|_| Ok(Sandbox::new()?)).collect()
+}
+
+/// Raises the limit on open files as far as allowed, because each sandbox holds one.
+pub(crate) fn raise_file_limit() -> Result<(), Error> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).map_err(Error::io("raise the open file limit"))
 }
 
 /// Moves the calling thread into a network namespace.

@@ -7,6 +7,7 @@
 mod attach;
 mod cni;
 mod daemon;
+mod density;
 mod dhcp;
 mod dns;
 mod docker;
@@ -20,8 +21,10 @@ mod plugin;
 mod pool;
 mod raw;
 mod scale;
+mod site;
 mod stats;
 mod table;
+mod throughput;
 mod workload;
 
 use clap::{Parser, Subcommand};
@@ -51,6 +54,10 @@ enum Command {
     Docker(docker::Args),
     /// Measure the memory and CPU usage of an idle daemon, with and without endpoints
     Idle(idle::Args),
+    /// Measure the CPU time of attaches and restarts as one host fills up
+    Density(density::Args),
+    /// Compare overlay throughput and CPU usage with hand-built VXLAN, with and without WireGuard
+    Throughput(throughput::Args),
     /// Compare DNS throughput, latency and memory usage with dnsmasq
     #[command(alias = "names")]
     Dns(dns::Args),
@@ -68,6 +75,8 @@ fn main() -> ExitCode {
         Command::Dhcp(args) => dhcp::run(&args),
         Command::Docker(args) => docker::run(&args),
         Command::Idle(args) => idle::run(&args),
+        Command::Density(args) => density::run(&args),
+        Command::Throughput(args) => throughput::run(&args),
         Command::Dns(args) => dns::run(&args),
         Command::Overlay(args) => overlay::run(&args),
         Command::Scale(args) => scale::run(&args),

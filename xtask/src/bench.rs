@@ -30,6 +30,10 @@ enum Benchmark {
     Dhcp,
     /// Memory and CPU use of an idle daemon
     Idle,
+    /// CPU time of attaches and restarts as one host fills up
+    Density,
+    /// Overlay throughput, compared with hand-built VXLAN and WireGuard
+    Throughput,
     /// DNS throughput and memory use, compared with dnsmasq
     #[value(alias = "names")]
     Dns,

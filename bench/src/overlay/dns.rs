@@ -1,9 +1,10 @@
 //! Measures the time from an attach on one host until the endpoint's name resolves on another.
 
-use super::fixture::{Fixture, client};
+use super::fixture::Fixture;
 use crate::Error;
 use crate::dns::{has_answer, query};
 use crate::host::HomeNamespace;
+use crate::site::client;
 use crate::stats::Quantiles;
 use api::{Client, call};
 use model::NetworkSpec;

@@ -1,13 +1,14 @@
 //! The hosts, daemons and etcd server of the overlay benchmark.
 
 use crate::Error;
+use crate::site::{client, start_daemon};
 use api::{Client, call};
 use kernel::{Events, Kernel, Rtnl, SandboxPath};
 use model::NetworkSpec;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use model::view::EndpointView;
 use std::path::Path;
-use testkit::{EtcdOptions, EtcdServer, Host, ServerLocation, StoreServer, Switch, TestDaemon};
+use testkit::{EtcdOptions, EtcdServer, Host, ServerLocation, Switch, TestDaemon};
 
 pub(super) const NETWORK: &str = "bench";
 
@@ -49,8 +50,8 @@ impl<'h> Fixture<'h> {
     pub(super) fn start(underlay: &'h Underlay, program: &Path) -> Result<Self, Error> {
         let site = ServerLocation::on(&underlay.store, [192, 168, 56, 5].into());
         let etcd = EtcdServer::start_with(site, EtcdOptions::default())?;
-        let local = daemon(&underlay.local, program, &etcd)?;
-        let remote = daemon(&underlay.remote, program, &etcd)?;
+        let local = start_daemon(&underlay.local, program, &etcd, &[])?;
+        let remote = start_daemon(&underlay.remote, program, &etcd, &[])?;
         let spec = NetworkSpec {
             name: NETWORK.into(),
             driver: "overlay".into(),
@@ -99,16 +100,6 @@ impl<'h> Fixture<'h> {
         kernel.watch_overlay(&SandboxPath { path, id })?;
         Ok((kernel, events))
     }
-}
-
-pub(super) fn daemon<'h>(host: &'h Host, program: &Path, etcd: &EtcdServer<'_>) -> Result<TestDaemon<'h>, Error> {
-    let store = format!("etcd://{}", etcd.address());
-    let arguments = ["--store", &store, "--advertise", "eth0", "--host-name", host.name()];
-    Ok(TestDaemon::start_program_with(host, program, &arguments)?)
-}
-
-pub(super) fn client(daemon: &TestDaemon<'_>) -> Result<Client, Error> {
-    Client::connect(&daemon.socket()).map_err(Error::api("connect to the daemon"))
 }
 
 pub(super) fn attach(client: &mut Client, namespace: &Path) -> Result<EndpointView, Error> {

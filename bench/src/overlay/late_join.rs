@@ -1,7 +1,8 @@
 //! Measures connectivity from a host that joins an already populated overlay.
 
-use super::fixture::{Fixture, Underlay, attach, client, daemon, detach};
+use super::fixture::{Fixture, Underlay, attach, detach};
 use crate::Error;
+use crate::site::{client, start_daemon};
 use crate::stats::Quantiles;
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub(super) fn first_pings(underlay: &Underlay, fixture: &Fixture<'_>, program: &
     let target = target.ok_or_else(|| Error::Other("a peer has no IP address".into()))?.to_string();
     let mut times = Vec::new();
     for _ in 0..RUNS {
-        let late_join = daemon(&underlay.late_join, program, &fixture.etcd)?;
+        let late_join = start_daemon(&underlay.late_join, program, &fixture.etcd, &[])?;
         let sandbox = Sandbox::new()?;
         let mut client = client(&late_join)?;
         // This daemon may have learned about the network only milliseconds ago.

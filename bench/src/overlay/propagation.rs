@@ -1,7 +1,8 @@
 //! Measures the time from an attach on one host until its neighbor and FDB entries exist on another.
 
-use super::fixture::{Fixture, attach, client, detach};
+use super::fixture::{Fixture, attach, detach};
 use crate::Error;
+use crate::site::client;
 use crate::stats::Quantiles;
 use api::Client;
 use kernel::{Events, KernelEvent};

@@ -57,7 +57,8 @@ pub(crate) const TESTS: List = &[
     ("runc", "runc"),
 ];
 
-pub(crate) const BENCHMARKS: List = &[("dhclient", "isc-dhcp-client")];
+pub(crate) const BENCHMARKS: List =
+    &[("dhclient", "isc-dhcp-client"), ("wg", "wireguard-tools"), ("wireguard-go", "wireguard-go")];
 
 /// The compiler for libFuzzer.
 pub(crate) const FUZZING: List = &[("c++", "g++")];
