@@ -67,7 +67,7 @@ pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
 /// Returns whether `network` has a generated name and no endpoints, whose DNS names would change with it.
 fn can_rename(registry: &Registry, runtime: Runtime, id: &str, network: &Network) -> bool {
     network.name.as_str() == generated_name(runtime, id)
-        && registry.endpoints.on(&network.id).is_empty()
+        && registry.endpoints.count_on(&network.id) == 0
         && registry.remote.on(&network.id).is_empty()
 }
 

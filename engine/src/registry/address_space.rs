@@ -76,7 +76,7 @@ fn compare(registry: &Registry, origin: Option<&HostId>, new: &NetworkPlacement<
     }
     // Interface names differ between hosts, so another host's parent name does not identify a LAN here.
     let created_locally = originates_from(other, origin);
-    let used_locally = !registry.endpoints.on(&other.id).is_empty();
+    let used_locally = registry.endpoints.count_on(&other.id) > 0;
     if created_locally || used_locally { LanRelation::Other } else { LanRelation::Unknown }
 }
 

@@ -11,7 +11,8 @@ use crate::{
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules, wireguard,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules,
+    wireguard,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -4,7 +4,8 @@ use crate::{Error, Events, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, Vni};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules, wireguard,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules,
+    wireguard,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -35,7 +35,7 @@ pub(crate) fn check_names(manager: &DnsManager, cx: &Context) -> Result<Vec<Find
     }
     if manager.is_unsubscribed_for(STARTUP_GRACE) {
         let registry = cx.registry.lock();
-        let needs_dns = |n: &&Network| n.settings.names && !registry.endpoints.on(&n.id).is_empty();
+        let needs_dns = |n: &&Network| n.settings.names && registry.endpoints.count_on(&n.id) > 0;
         let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
                        trunkline-dns`, or `trunkline dns` without systemd";
         found.extend(

@@ -24,7 +24,7 @@ pub(super) fn update_host_access(
         return if previous.settings.host_access { disable(manager, cx, previous, network) } else { Ok(()) };
     }
     // A network that this host does not use must not affect its interfaces.
-    let is_unused = cx.registry.lock().endpoints.on(&network.id).is_empty();
+    let is_unused = cx.registry.lock().endpoints.count_on(&network.id) == 0;
     match (manager.addresses(network).is_empty(), manager.allocates_at_creation(network)) {
         (true, true) => allocate_in_network(manager, cx, network.clone(), Vec::new())?,
         (true, false) if is_unused => return Ok(()),

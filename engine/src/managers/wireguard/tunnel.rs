@@ -147,14 +147,14 @@ fn explain(cx: &Context, error: kernel::Error, otherwise: impl FnOnce(kernel::Er
 }
 
 fn has_endpoints(cx: &Context, network: &NetworkId) -> bool {
-    !cx.registry.lock().endpoints.on(network).is_empty()
+    cx.registry.lock().endpoints.count_on(network) > 0
 }
 
 /// Returns the encrypted overlays that have local endpoints.
 fn used_networks(cx: &Context) -> Vec<NetworkId> {
     let registry = cx.registry.lock();
     let encrypted = registry.networks.values().filter(|network| network.settings.encrypted);
-    encrypted.map(|network| network.id.clone()).filter(|id| !registry.endpoints.on(id).is_empty()).collect()
+    encrypted.map(|network| network.id.clone()).filter(|id| registry.endpoints.count_on(id) > 0).collect()
 }
 
 /// Returns whether containers that are missing from the registry may be using the tunnel.

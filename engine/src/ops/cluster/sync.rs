@@ -269,7 +269,7 @@ fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &Cluste
     await_endpoints(cx, network);
     let is_used = {
         let mut registry = cx.registry.lock();
-        let used = !registry.endpoints.on(&network.id).is_empty();
+        let used = registry.endpoints.count_on(&network.id) > 0;
         if used {
             registry.networks.enter(&network.id, Phase::Ready);
         }

@@ -122,7 +122,7 @@ fn reason_to_keep(cx: &Context, record: &InvalidRecord, entries: &[Entry]) -> Op
         }
         schema::PARENTS => registry.networks.values().any(|network| {
             network.parent.as_ref().is_some_and(|parent| parent.as_str() == subject)
-                && !registry.endpoints.on(&network.id).is_empty()
+                && registry.endpoints.count_on(&network.id) > 0
         }),
         // The key does not name the endpoint that took over the IP addresses.
         outbox::PREFIX => !unknown.is_empty(),

@@ -40,7 +40,7 @@ pub(crate) fn with_local_parent(cx: &Context, network: Network) -> Result<Networ
     let is_idle = cx.registry.lock().endpoints.count_on(&network.id) == 0;
     let parent = is_idle.then(|| default_route_interface(cx)).transpose()?;
     let mut registry = cx.registry.lock();
-    if let Some(parent) = parent.filter(|_| registry.endpoints.on(&network.id).is_empty()) {
+    if let Some(parent) = parent.filter(|_| registry.endpoints.count_on(&network.id) == 0) {
         registry.set_default_parent(&network.id, parent);
     }
     Ok(Network { parent: registry.network(network.id.as_str())?.parent.clone(), ..network })

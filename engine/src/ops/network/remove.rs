@@ -97,7 +97,7 @@ pub(crate) fn prune_networks(cx: &Context, managers: &Managers) -> Result<Pruned
         let registry = cx.registry.lock();
         let empty = |n: &Network| {
             let unknown = unwatched.iter().any(|endpoint| endpoint.network == n.id);
-            registry.endpoints.on(&n.id).is_empty() && registry.remote.on(&n.id).is_empty() && !unknown
+            registry.endpoints.count_on(&n.id) == 0 && registry.remote.on(&n.id).is_empty() && !unknown
         };
         let mut idle: Vec<_> = registry.ready_networks().filter(|n| empty(n)).cloned().collect();
         idle.retain(|network| {

@@ -52,7 +52,7 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers, source: ClaimSourc
     let prefixes: BTreeSet<String> = {
         let registry = cx.registry.lock();
         let used =
-            |n: &&Network| !registry.endpoints.on(&n.id).is_empty() || !managers.host_access.addresses(n).is_empty();
+            |n: &&Network| registry.endpoints.count_on(&n.id) > 0 || !managers.host_access.addresses(n).is_empty();
         registry.ready_networks().filter(used).flat_map(schema::claim_prefixes).collect()
     };
     let mut stored = BTreeSet::new();

@@ -100,7 +100,7 @@ fn carrier_problem(cx: &Context, network: &Network) -> Option<Problem> {
 pub(super) fn parent_problem(cx: &Context, network: &Network) -> Option<Problem> {
     let parent = network.parent.as_ref()?;
     // In a cluster, the parent only needs to exist on hosts that have endpoints on the network.
-    if cx.records.provisions_on_first_use() && cx.registry.lock().endpoints.on(&network.id).is_empty() {
+    if cx.records.provisions_on_first_use() && cx.registry.lock().endpoints.count_on(&network.id) == 0 {
         return None;
     }
     match cx.kernel.host_link(parent) {

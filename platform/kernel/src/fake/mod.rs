@@ -12,8 +12,8 @@ mod wireguard;
 
 use crate::{
     Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, VxlanPolicy, WireguardLink,
-    stream::Publisher,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, VxlanPolicy,
+    WireguardLink, stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};

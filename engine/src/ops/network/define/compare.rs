@@ -43,7 +43,7 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
         return Some(format!("its parent interface is {actual}, not {requested}"));
     }
     // Without local endpoints, the next attach would choose the parent again and could ignore the requested one.
-    if actual.default_parent && !requested.default_parent && cx.registry.lock().endpoints.on(&network.id).is_empty() {
+    if actual.default_parent && !requested.default_parent && cx.registry.lock().endpoints.count_on(&network.id) == 0 {
         return Some("its parent interface follows the default route".into());
     }
     if let Some(vni) = definition.vni.filter(|vni| network.vni != Some(*vni)) {

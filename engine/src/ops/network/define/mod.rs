@@ -234,7 +234,7 @@ fn network_exists(cx: &Context, name: &str) -> bool {
 fn is_idle(cx: &Context, network: &Network) -> bool {
     let is_empty = || {
         let registry = cx.registry.lock();
-        registry.endpoints.on(&network.id).is_empty() && registry.remote.on(&network.id).is_empty()
+        registry.endpoints.count_on(&network.id) == 0 && registry.remote.on(&network.id).is_empty()
     };
     // Watch the network and check again, because another host may have endpoints on it.
     is_empty() && cx.records.watch_network(network).is_ok() && is_empty()
