@@ -1,6 +1,6 @@
 //! Simulates power loss while containers and networks are being created and removed.
 //!
-//! `cargo xtask test` reboots the test VM with the same state directory until the test completes.
+//! `cargo xtask test --extended` reboots the test VM with the same state directory until the test completes.
 
 use crate::fixtures::host::TestHost;
 use serde_json::json;
@@ -31,7 +31,7 @@ const NETWORKS: [(&str, &str); 4] = [
 fn directory() -> PathBuf {
     let parameters = fs::read_to_string("/proc/cmdline").unwrap();
     let path = parameters.split_whitespace().find_map(|parameter| parameter.strip_prefix("trunkline.power_loss="));
-    path.expect("refusing to reboot a machine that is not the test VM; use `cargo xtask test power_loss::`").into()
+    path.expect("refusing to reboot a machine that is not the test VM; use `cargo xtask test --extended`").into()
 }
 
 /// Appends `text` to a file and syncs it to disk.

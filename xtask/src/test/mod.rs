@@ -15,12 +15,12 @@ use std::time::Instant;
 use crate::error::Error;
 use crate::progress::{self, phase};
 use crate::setup::{self, packages};
-use crate::{probe, rootfs, vm};
+use crate::{probe, rootfs};
 
 use build::Build;
 use output::Tally;
 use runner::Runner;
-use suite::Suite;
+use suite::{Suite, VmTests};
 
 /// The cargo argument that enables the targets of the `system-tests` crate.
 pub(crate) const ENABLE_SYSTEM_TESTS: &str = "--features=trunkline-system-tests/system-tests";
@@ -34,11 +34,11 @@ pub(crate) struct Args {
     /// Run only tests that match a nextest filterset, such as `package(trunkline-engine)`
     #[arg(short = 'E', long, value_name = "EXPR")]
     filterset: Option<String>,
-    /// Run the extended suite instead: long chaos runs, all differential tests, slow tests on the other kernel, and a
-    /// rolling upgrade
+    /// Run the extended suite instead: long chaos runs, all differential tests, slow VM tests, a second kernel, power
+    /// loss and a rolling upgrade
     #[arg(long)]
     extended: bool,
-    /// Run the `vm::` tests in a virtual machine with this kernel, even if the host kernel could run them
+    /// Run all `vm::` tests in a virtual machine with this kernel, even if the host kernel could run them
     #[arg(long, value_name = "SERIES", conflicts_with = "extended")]
     vm_kernel: Vec<String>,
     /// Do not repeat the Docker and Podman tests with the latest versions from Debian sid
@@ -64,12 +64,12 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let queues = if args.extended {
         suite::extended(&upgrade::build_old_version(upgrade::BASELINE)?, latest_runtimes.as_deref())
     } else {
-        let kernels = match args.vm_kernel.as_slice() {
-            [] if probe::full_kernel()? => Vec::new(),
-            [] => vm::KERNELS.map(str::to_owned).into(),
-            kernels => kernels.to_vec(),
+        let vm_tests = match args.vm_kernel.as_slice() {
+            [] if probe::full_kernel()? => VmTests::OnHost,
+            [] => VmTests::Quick,
+            kernels => VmTests::All(kernels),
         };
-        suite::standard(&kernels, latest_runtimes.as_deref())
+        suite::standard(&vm_tests, latest_runtimes.as_deref())
     };
     run_queues(&Runner::new(build, args.selection())?, &queues, started)
 }
@@ -103,7 +103,7 @@ fn run_queues(runner: &Runner, queues: &[Vec<Suite>], started: Instant) -> Resul
         }
     });
     if total.passed + total.failed == 0 {
-        return Err(Error::Usage("no test matches the filters".to_owned()));
+        return Err(Error::Usage("no test matches the filters; slow tests need --extended".to_owned()));
     }
     progress::print_durations(started.elapsed());
     println!();

@@ -17,7 +17,7 @@ use crate::vm::{Job, boot_and_run};
 use crate::{cargo, process, progress};
 
 /// The time limit for a whole virtual machine, in case its kernel hangs and nextest cannot time out a test.
-const VM_TIMEOUT_SECONDS: u64 = 3600;
+const VM_TIMEOUT_SECONDS: u64 = 5400;
 
 /// Runs suites against one build.
 pub(super) struct Runner {

@@ -10,11 +10,11 @@ const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
 const RUNTIMES: &str = "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
-const CHAOS: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
+const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
+const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
-/// Two groups of tests that take minutes under emulation. The standard suite runs each group on one kernel, and the
-/// extended suite runs it on the other.
-const SLOW_IN_VM: [&str; 2] = ["test(/^vm::docker::/)", "test(/^vm::(crash|engine_faults|demo)::/)"];
+/// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
+const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::(ipvlan_l3|manual)_|overlay::egress_coexists_)/)";
 
 /// How a suite is executed.
 pub(super) enum Kind {
@@ -61,39 +61,53 @@ impl Suite {
     }
 }
 
-/// Returns the standard suites as queues that run concurrently. Without `kernels`, the `vm::` tests run on the host.
-pub(super) fn standard(kernels: &[String], latest_runtimes: Option<&Path>) -> Vec<Vec<Suite>> {
-    let in_vm = if kernels.is_empty() { "none()" } else { FULL_KERNEL };
+/// Where the standard suite runs the `vm::` tests.
+pub(super) enum VmTests<'a> {
+    /// On the host, whose kernel has all the required modules.
+    OnHost,
+    /// On the oldest supported kernel, without the slow tests. The extended suite runs the rest.
+    Quick,
+    /// On each of these kernel series.
+    All(&'a [String]),
+}
+
+/// Returns the standard suites as queues that run concurrently.
+pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -> Vec<Vec<Suite>> {
+    let mut queues: Vec<Vec<Suite>> = match vm_tests {
+        VmTests::OnHost => Vec::new(),
+        VmTests::Quick => vec![vec![Suite::in_vm(KERNELS[0], &format!("not {SLOW_IN_VM}"))]],
+        VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
+    };
+    let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
     let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
     let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
     host.extend(latest_runtimes.map(|rootfs| latest.with_latest_runtimes(rootfs)));
     host.push(Suite::new("doctests", Kind::Doctests, "all()"));
-
-    let mut machines: Vec<Vec<Suite>> = Vec::new();
-    for (index, kernel) in kernels.iter().enumerate() {
-        let excluded = if kernels.len() == 1 { "none()" } else { SLOW_IN_VM[(index + 1) % 2] };
-        machines.push(vec![Suite::in_vm(kernel, &format!("not {excluded}"))]);
-    }
-    let power_loss = Suite::new("power loss", Kind::PowerLoss, POWER_LOSS);
-    // Each emulated machine saturates a core, so the power-loss test does not get a queue of its own.
-    match machines.first_mut() {
-        Some(queue) => queue.insert(0, power_loss),
-        None => machines.push(vec![power_loss]),
-    }
-    machines.push(host);
-    machines
+    queues.push(host);
+    queues
 }
 
 /// Returns the extended suites as queues that run concurrently.
 pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>) -> Vec<Vec<Suite>> {
-    let chaos = |seeds: &str| {
-        vec![Suite::new(&format!("seeds {seeds}"), Kind::Host("extended"), CHAOS).with_env("TRUNKLINE_SEEDS", seeds)]
+    let random = |seeds: &str| {
+        let suite = Suite::new(&format!("seeds {seeds}"), Kind::Host("extended"), RANDOM_CLUSTER);
+        vec![suite.with_env("TRUNKLINE_SEEDS", seeds)]
     };
-    let mut queues: Vec<_> = ["1-250", "251-500", "501-750", "751-1000"].map(chaos).into();
-    let machines = [Suite::in_vm(KERNELS[0], SLOW_IN_VM[1]), Suite::in_vm(KERNELS[1], SLOW_IN_VM[0])];
-    queues.push([upgrade(old_binary)].into_iter().chain(machines).collect());
+    let mut queues: Vec<_> = ["1-250", "251-500", "501-750", "751-1000"].map(random).into();
+    let chaos = |seed: u8| {
+        let suite = Suite::new(&format!("chaos seed {seed}"), Kind::Host("extended"), CHAOS);
+        suite.with_env("TRUNKLINE_CHAOS_SEED", seed).with_env("TRUNKLINE_CHAOS_SECONDS", 240)
+    };
+    queues.push([2, 3, 4].map(chaos).into());
+    // Each emulated machine saturates a core, so they share one queue.
+    queues.push(vec![
+        upgrade(old_binary),
+        Suite::new("power loss", Kind::PowerLoss, POWER_LOSS),
+        Suite::in_vm(KERNELS[0], SLOW_IN_VM),
+        Suite::in_vm(KERNELS[1], "all()"),
+    ]);
     let differential =
         |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");
     let latest = latest_runtimes.map(|rootfs| differential("differential, latest").with_latest_runtimes(rootfs));
