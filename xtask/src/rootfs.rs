@@ -26,7 +26,16 @@ const STABLE: Rootfs = Rootfs {
     // debootstrap cannot configure systemd-resolved. The other packages are for the documentation tests.
     extra: (
         "trixie",
-        &["systemd-resolved", "docker.io", "docker-cli", "docker-compose", "etcd-server", "dnsmasq-base", "curl"],
+        &[
+            "systemd-resolved",
+            "docker.io",
+            "docker-cli",
+            "docker-compose",
+            "etcd-server",
+            "dnsmasq-base",
+            "curl",
+            "wireguard-go",
+        ],
     ),
 };
 

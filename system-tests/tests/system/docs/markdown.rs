@@ -2,7 +2,8 @@
 //!
 //! - `sh`: a script. Every command must succeed.
 //! - `console`: commands that start with `$ `, each optionally followed by its standard output. In the output, `...`
-//!   matches any text, and spacing and hexadecimal IDs may differ.
+//!   matches any text, and spacing and hexadecimal IDs may differ. In a command, a word such as `tl1-...` stands for
+//!   the latest word of earlier output that starts that way, which a reader would copy and paste.
 //! - `yaml`, `toml`, `ini`: a file to write. The first line is a comment that contains its path.
 //! - `text`, `mermaid`: a diagram, which must not contain commands.
 //!
@@ -95,6 +96,16 @@ fn parse_console(code: &str) -> Result<Vec<Action>, String> {
         }
     }
     Ok(actions)
+}
+
+/// Replaces each word of `script` that ends with `...` by the last word of `printed` with the same beginning.
+pub(super) fn complete_abbreviations(script: &str, printed: &str) -> String {
+    let abbreviation = Regex::new(r"([^ \n]+)\.\.\.").unwrap();
+    let complete = |found: &regex::Captures<'_>| {
+        let word = printed.split_whitespace().rfind(|word| word.starts_with(&found[1]));
+        word.unwrap_or_else(|| panic!("no earlier command printed {}", &found[0])).to_owned()
+    };
+    abbreviation.replace_all(script, complete).into_owned()
 }
 
 /// Returns whether a command's output matches the page. If the page shows no output, anything matches.

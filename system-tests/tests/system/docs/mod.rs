@@ -36,10 +36,14 @@ fn list_files(directory: &str) -> Vec<String> {
 fn readme_works_without_restarting_docker() {
     let lan = Lan::new();
     let (host, laptop) = (Node::with_checkout(&lan.host1), Node::boot(&lan.laptop));
-    host.start_docker();
+    let host2 = Node::with_package(&lan.host2);
+    for node in [&host, &host2] {
+        node.enable_wireguard_fallback();
+        node.start_docker();
+    }
     let docker_pid = || host.ok("systemctl show docker -P MainPID");
     let before = docker_pid();
-    run_page("README.md", &[&host, &laptop]);
+    run_page("README.md", &[&host, &host2, &laptop]);
     assert_eq!(docker_pid(), before);
 }
 

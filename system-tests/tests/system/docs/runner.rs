@@ -15,6 +15,7 @@ const TEST_COMMAND: &str = "cargo xtask test";
 pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
     let blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
     assert!(blocks.iter().any(|block| !block.actions.is_empty()), "{page} has no commands");
+    let mut printed = String::new();
     for block in &blocks {
         for host in &block.hosts {
             let location = format!("{page}:{} on {host}", block.line);
@@ -23,21 +24,25 @@ pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
             for action in &block.actions {
                 match action {
                     Action::Write { path, content } => node.write(path, content),
-                    Action::Run { script, expected } => run(node, &location, script, expected, block.retry),
+                    Action::Run { script, expected } => {
+                        let script = markdown::complete_abbreviations(script, &printed);
+                        printed += &run(node, &location, &script, expected, block.retry);
+                    }
                 }
             }
         }
     }
 }
 
-fn run(node: &Node<'_>, location: &str, script: &str, expected: &str, retry: bool) {
+/// Runs one command or script and returns its standard output.
+fn run(node: &Node<'_>, location: &str, script: &str, expected: &str, retry: bool) -> String {
     let script = remove_test_command(script);
     let start = Instant::now();
     loop {
         let output = node.shell(&script);
         println!("{location} ({:.1?})\n{output}\n", start.elapsed());
         if output.success() && markdown::output_matches(expected, &output.stdout) {
-            return;
+            return output.stdout;
         }
         let can_retry = retry && start.elapsed() < RETRY_TIMEOUT;
         assert!(can_retry, "{location}\n{output}\nexpected output:\n{expected}\njournal:\n{}", node.journal());
