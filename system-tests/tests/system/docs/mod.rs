@@ -12,6 +12,7 @@ use lan::{Lan, Node};
 use runner::run_page;
 use std::fs;
 use std::path::Path;
+use testkit::until;
 
 fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
@@ -70,11 +71,12 @@ fn first_container_page_works() {
 fn two_hosts_page_works() {
     let lan = Lan::new();
     let (host1, host2) = (Node::with_package(&lan.host1), Node::with_package(&lan.host2));
-    host1.start_docker();
-    host2.start_docker();
-    // etcd is preinstalled because the hosts are offline. A fresh installation would start it with default settings.
-    host1.ok("systemctl start etcd");
+    for node in [&host1, &host2] {
+        node.enable_wireguard_fallback();
+        node.start_docker();
+    }
     run_page("docs/getting-started/two-hosts.md", &[&host1, &host2]);
+    until!(host1.ok("trunkline network ls --quiet").is_empty());
 }
 
 #[test]
