@@ -128,9 +128,16 @@ impl<'a> Scope<'a> {
         splits(name).find(|(_, network)| self.sees_network(network))
     }
 
+    /// Looks up `name` or, like Docker Swarm, `tasks.NAME`. Docker's resolver does not know the second form, so it
+    /// cannot hide remote replicas by answering with the local ones.
+    fn addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
+        let find = |name| self.endpoint_addresses(name, network, fully_qualified);
+        find(name).or_else(|| find(name.strip_prefix("tasks.")?))
+    }
+
     /// Returns the addresses of the visible endpoints called `name`, optionally only on `network`. Restricted names
     /// match only if the query was `fully_qualified`.
-    fn addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
+    fn endpoint_addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
         let matches = |endpoint: &&DnsEndpoint| {
             self.sees(endpoint)
                 && network.is_none_or(|network| endpoint.network.eq_ignore_ascii_case(network))

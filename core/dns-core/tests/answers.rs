@@ -121,6 +121,11 @@ fn client_resolves_only_names_on_its_networks() {
         (DB, "primary", "10.1.0.3"),
         (DB, "web.back.end", "10.1.0.2 10.1.0.3"),
         (DB, "web.lan", "10.0.0.2"),
+        // Docker Swarm's names for the replicas of a service follow the same rules.
+        (DB, "tasks.web", "10.0.0.2 10.1.0.2 10.1.0.3"),
+        (DB, "tasks.web.lan.internal", "10.0.0.2"),
+        (WEB, "tasks.primary", "Forward"),
+        (WEB, "tasks.login.example.com", "Forward"),
         (Client::External, "db.back.end.internal", "10.1.0.3"),
         (Client::External, "db.internal", "10.0.0.3 10.1.0.3"),
     ] {

@@ -6,10 +6,10 @@ use crate::{EndpointId, NamespaceId, Resolver};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The DNS server's link-local address on a LAN (RFC 3927).
+/// The DNS server's link-local address (RFC 3927), which is the same on every network and host.
 pub const LAN_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 
-/// The DNS server's unique local address (RFC 4193) on an IPv6-only LAN. Its other addresses are in the same /64.
+/// The DNS server's unique local address (RFC 4193) on an IPv6-only network. Its other addresses are in the same /64.
 ///
 /// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
 pub const LAN_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);

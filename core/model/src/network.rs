@@ -80,6 +80,9 @@ pub struct Settings {
     /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names: bool,
+    /// Whether an endpoint may take a requested IP or MAC address from an endpoint on a failed host. False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failover: bool,
     /// The addresses of the overlay endpoints that may send packets from any source address. Empty if omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routers: Vec<ipnet::IpNet>,
@@ -99,6 +102,7 @@ impl Settings {
     pub fn required_features(&self) -> Vec<String> {
         let features = [
             (Network::DHCP, self.dhcp),
+            (Network::FAILOVER, self.failover),
             (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
@@ -173,6 +177,7 @@ impl Network {
         Self::BROADCAST_QUEUE,
         Self::UPDATE,
         Self::ENCRYPTED,
+        Self::FAILOVER,
     ];
 
     /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
@@ -180,6 +185,9 @@ impl Network {
 
     /// The feature name for `dhcp_servers` and `dhcp_routes`. A host without it would trust every lease.
     pub const DHCP_RESTRICTIONS: &str = "dhcp_restrictions";
+
+    /// The feature name for [`Settings::failover`]. A host without it would reuse an address that has moved.
+    pub const FAILOVER: &str = "failover";
 
     /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
     pub const DEFAULT_PARENT: &str = "default_parent";

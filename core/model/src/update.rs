@@ -18,6 +18,7 @@ const FIXED_OPTIONS: &[&str] = &["parent", "link", "vlan", "vlan_protocol", "vxl
 const LIVE_OPTIONS: &[&str] = &[
     "mtu",
     "dns",
+    "failover",
     "host_access",
     "onlink",
     "probe",
@@ -96,6 +97,10 @@ impl NetworkUpdate {
         self.change_subnets(&mut updated, &mut warnings)?;
         let resolved = spec_of(&updated).resolve()?;
         updated.settings = resolved.settings;
+        if !self.options.keys().chain(&self.remove_options).any(|key| option::canonical_key(key) == "dns") {
+            // Overlays that were created before DNS became their default must not gain it as a side effect.
+            updated.settings.names = network.settings.names;
+        }
         let required = updated.settings.required_features().into_iter();
         updated.requires.extend(required.filter(|feature| !network.requires.contains(feature)));
         if let Some(setting) = fixed_difference(network, &updated) {
@@ -175,7 +180,7 @@ fn range_text(subnet: &Subnet) -> String {
 }
 
 /// Returns the definition that would create `network`, without its labels and reserved addresses.
-fn spec_of(network: &Network) -> NetworkSpec {
+pub fn spec_of(network: &Network) -> NetworkSpec {
     let subnets = || network.subnets.iter();
     NetworkSpec {
         name: network.name.to_string(),
@@ -234,6 +239,8 @@ fn setting_values(network: &Network) -> BTreeMap<String, String> {
         values.extend(subnet.aux.iter().map(|(name, a)| (format!("aux-address {name} in {prefix}"), a.to_string())));
     }
     values.extend(option::effective(&network.options).into_iter().map(|(key, v)| (format!("option {key}"), v)));
+    // The default depends on the driver and on the version that created the network.
+    values.insert("option dns".into(), network.settings.names.to_string());
     values.extend(network.labels.iter().map(|(key, value)| (format!("label {key}"), value.clone())));
     values
 }

@@ -1,13 +1,14 @@
 //! Addresses, routes and interfaces through which endpoints reach the DNS server.
 //!
-//! In an overlay, the server listens on the gateway addresses of each host's bridge.
+//! In an overlay, the server listens on the gateway addresses of each host's bridge. Docker users must name the server
+//! themselves, so the bridge also has the address that the server uses on a LAN.
 //!
 //! On a LAN, it has a macvlan or ipvlan interface in a dedicated namespace, because endpoints can reach siblings but
 //! not their parent (drivers/net/macvlan.c, drivers/net/ipvlan). All hosts use the same link-local address, so no LAN
 //! address is consumed. IPv6-only networks use a unique local address instead. Every host would answer neighbor
 //! solicitations for it, so endpoints reach it through a host-specific next hop.
 
-use crate::endpoint::{default_route, ipv6_sysctls, metric};
+use crate::endpoint::{default_route, gateway, ipv6_sysctls, metric};
 use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Route, Sysctl, SysctlFamily};
 use crate::overlay::{bridge_tag, neighbours};
 use model::dns::{LAN_IPV4, LAN_IPV6};
@@ -29,11 +30,14 @@ pub fn servers(network: &Network) -> Vec<IpAddr> {
     }
 }
 
+/// Returns the DNS server's address that is the same on all networks, or `None` if DNS is disabled.
+pub fn well_known(network: &Network) -> Option<IpAddr> {
+    network.settings.names.then(|| if network.ipv4() { LAN_IPV4.into() } else { LAN_IPV6.into() })
+}
+
 /// Returns the address of the DNS interface on a LAN, or `None` if DNS is disabled or the network is an overlay.
 pub fn on_lan(network: &Network) -> Option<IpAddr> {
-    let ipv4 = network.subnets.iter().any(|subnet| !subnet.is_ipv6());
-    let address = if ipv4 { LAN_IPV4.into() } else { LAN_IPV6.into() };
-    Some(address).filter(|_| network.settings.names && !network.settings.driver.is_overlay())
+    well_known(network).filter(|_| !network.settings.driver.is_overlay())
 }
 
 /// Returns the DNS interface's second address, which differs between networks.
@@ -50,7 +54,8 @@ pub fn network_address(network: &Network) -> Option<IpAddr> {
 
 /// Returns all addresses on which the DNS server listens for a network.
 pub fn listen_addresses(network: &Network) -> Vec<IpAddr> {
-    servers(network).into_iter().chain(network_address(network)).collect()
+    let further = if network.settings.driver.is_overlay() { well_known(network) } else { network_address(network) };
+    servers(network).into_iter().chain(further).collect()
 }
 
 /// Returns whether the endpoint has a route to its network's [`network_address`].
@@ -67,10 +72,21 @@ fn next_hop(network: &Network, host: &HostId) -> Ipv6Addr {
 
 /// Returns the routes that keep an endpoint's DNS queries from being sent to the default gateway.
 ///
-/// There are none if there is no DNS interface or the endpoint has no address in the server's family.
-pub(crate) fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+/// There are none if DNS is disabled or the endpoint has no address in the server's family.
+pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+    if network.settings.driver.is_overlay() {
+        return Vec::from_iter(overlay_route(network, endpoint));
+    }
     let second = network_address(network).filter(|_| uses_network_address(endpoint));
     on_lan(network).into_iter().chain(second).filter_map(|server| route(network, endpoint, server)).collect()
+}
+
+/// Returns a Docker endpoint's route to the well-known address. Other runtimes are told to use the gateway.
+fn overlay_route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
+    let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
+    let server = well_known(network).filter(|_| is_docker)?;
+    let via = Some(gateway(network, &Vec::from_iter(endpoint.ep_iface.addresses()), server.is_ipv6())?);
+    Some(Route { destination: server.into(), via, source: None, metric: None, settings: Default::default() })
 }
 
 fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route> {

@@ -120,7 +120,7 @@ fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
 }
 
 /// Returns the gateway of the first address in a family that has one, unless the endpoint is that gateway itself.
-fn gateway(network: &Network, addresses: &[IpNet], ipv6: bool) -> Option<IpAddr> {
+pub(crate) fn gateway(network: &Network, addresses: &[IpNet], ipv6: bool) -> Option<IpAddr> {
     let of_family = addresses.iter().filter(|a| a.addr().is_ipv6() == ipv6);
     let mut gateways = of_family.filter_map(|a| network.subnet_of(a.addr())?.gateway);
     gateways.find(|gateway| !addresses.iter().any(|a| a.addr() == *gateway))

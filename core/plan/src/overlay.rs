@@ -93,7 +93,7 @@ pub fn segment(
         master: None,
         neighbours: local_endpoints.iter().flat_map(|endpoint| neighbours(endpoint)).collect(),
         sysctls: bridge_sysctls(network),
-        addresses: gateways.collect(),
+        addresses: gateways.chain(crate::dns::well_known(network).map(IpNet::from)).collect(),
         dad: false,
         routes: Vec::new(),
         exclusive: true,

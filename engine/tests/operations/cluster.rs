@@ -39,7 +39,7 @@ fn overlay_peers_are_programmed_before_any_traffic() {
         assert!(vxlan.proxy && !vxlan.learning && !vxlan.misses);
         assert!(links[2..].iter().all(|l| l.master.as_deref() == Some("br0")));
         assert!(links[1..].iter().all(|l| l.info.mtu == 1450 && l.info.up));
-        assert_eq!(links[1].addresses, ["10.9.0.1/24".parse().unwrap()]);
+        assert_eq!(links[1].addresses, ["10.9.0.1/24", "169.254.53.53/32"].map(|text| text.parse().unwrap()));
         assert_eq!(host.links_in(if host.name == "host1" { "c0" } else { "d0" }), ["eth0", "eth1"]);
         assert_eq!(host.findings(), [""; 0]);
         let before = host.kernel.counts();
@@ -76,7 +76,7 @@ fn overlay_subnets_and_options_apply_on_every_host() {
         let ObservedKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!((vxlan.vni.to_string().as_str(), vxlan.port), ("4242", 8472));
         assert!(links[1..].iter().all(|l| l.info.mtu == 1400));
-        assert_eq!(links[1].addresses.len(), 3, "the bridge should have one gateway per subnet");
+        assert_eq!(links[1].addresses.len(), 4, "the bridge should have each subnet's gateway and the DNS address");
         assert_eq!(host.peers("six").unwrap().len(), 3);
         assert_eq!(host.findings(), [""; 0]);
     }

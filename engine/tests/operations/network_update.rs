@@ -186,7 +186,7 @@ fn dns_and_host_access_can_be_enabled_and_disabled() {
 
 #[test]
 fn overlay_follows_gateway_and_mtu() {
-    let fixture = running(TestEngine::shared(), "overlay", &[]);
+    let fixture = running(TestEngine::shared(), "overlay", &[("dns", "false")]);
     update(&fixture.engine, "gateway:10.1.0.254 opt:mtu=1300").unwrap();
     let path = fixture.engine.network("n").unwrap().netns.unwrap();
     let overlay = Netns::Overlay(SandboxPath { id: fixture.kernel().namespace(&path).unwrap(), path });

@@ -194,8 +194,18 @@ pub const TABLE: &[DriverOption] = &[
         alias: Some(LEGACY_DNS),
         drivers: ALL,
         values: "true|false",
+        default: Some("true for overlays without `remote` or `group`, and false for other networks"),
+        help: "Let containers resolve each other by name through the Trunkline DNS server. Docker containers also need \
+               `--dns 169.254.53.53`",
+    },
+    DriverOption {
+        key: "failover",
+        alias: None,
+        drivers: ALL,
+        values: "true|false",
         default: Some("false"),
-        help: "Let containers resolve each other by name through the Trunkline DNS server",
+        help: "Let a container take its static IP or MAC address from a container on a failed host. Containers cannot \
+               start on such a network while the shared store is unreachable",
     },
     DriverOption {
         key: "dad",
@@ -273,15 +283,15 @@ pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
         key: "name",
         runtimes: "Docker",
         values: "NAME",
-        help: "Name of the Trunkline network to create. Defaults to the Docker network's name, followed by the \
-               hostname if that name is taken",
+        help: "Name of the Trunkline network to create or join. Defaults to the Docker network's name. Required for \
+               an overlay in a cluster if the daemon cannot use Docker's socket",
     },
     RuntimeOption {
         key: "network",
         runtimes: "Docker and Podman",
         values: "NAME",
         help: "Use an existing Trunkline network instead of creating one. With Docker, also pass `--ipam-driver \
-               trunkline --ipam-opt network=NAME`, or `--ipam-driver null` if the network uses DHCP",
+               trunkline`, or `--ipam-driver null` if the network uses DHCP",
     },
     RuntimeOption {
         key: "mode",

@@ -82,7 +82,7 @@ pub(super) fn remove_foreign_routes(
     let foreign: Vec<IpNet> = elsewhere
         .flat_map(|other| other.subnets.iter().map(|subnet| subnet.prefix))
         .chain(siblings.iter().flat_map(|sibling| sibling.egress.iter().map(IpNet::trunc)))
-        .chain(networks.iter().copied().chain([network]).filter_map(plan::dns::on_lan).map(IpNet::from))
+        .chain(networks.iter().copied().chain([network]).filter_map(plan::dns::well_known).map(IpNet::from))
         .collect();
     let is_foreign = |destination: Ipv4Net| foreign.iter().any(|prefix| prefix.contains(&IpNet::V4(destination)));
     // A next hop outside the leased subnet gets a route of its own.

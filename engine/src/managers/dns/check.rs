@@ -9,10 +9,6 @@ use crate::managers::dns::names::list_names;
 use model::view::{Finding, NameView};
 use model::{FindingCode, Network};
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// How long the DNS server may take to start or reconnect before it is reported as not running.
-const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
 /// Reports networks that need the DNS server while it is not running, and aliases that match another endpoint's name.
 pub(crate) fn check_names(manager: &DnsManager, cx: &Context) -> Result<Vec<Finding>, Error> {
@@ -33,9 +29,9 @@ pub(crate) fn check_names(manager: &DnsManager, cx: &Context) -> Result<Vec<Find
             finding.name = endpoint.display_name();
         }
     }
-    if manager.is_unsubscribed_for(STARTUP_GRACE) {
+    if manager.is_stopped() {
         let registry = cx.registry.lock();
-        let needs_dns = |n: &&Network| n.settings.names && registry.endpoints.count_on(&n.id) > 0;
+        let needs_dns = |n: &&Network| manager.is_expected_on(n) && registry.endpoints.count_on(&n.id) > 0;
         let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
                        trunkline-dns`, or `trunkline dns` without systemd";
         found.extend(

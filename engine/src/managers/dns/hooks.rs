@@ -3,11 +3,16 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
-use crate::managers::dns::DnsManager;
 use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_entries, update_dns_link};
+use crate::managers::dns::{CONNECTED_MARKER, DnsManager};
 use model::{Endpoint, Network};
 
 impl Manager for DnsManager {
+    fn load(&self, cx: &Context) -> Result<(), Error> {
+        self.subscribers.lock().has_connected = cx.intents.path().join(CONNECTED_MARKER).exists();
+        Ok(())
+    }
+
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         update_dns_entries(cx, network, endpoint);
         Ok(())
@@ -15,7 +20,7 @@ impl Manager for DnsManager {
 
     /// Holds the attach until the container's name resolves and its DNS server is listening.
     fn on_attached(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) {
-        if network.settings.names {
+        if self.serves(network) {
             self.await_confirmation(cx.changes.cursor());
         }
     }

@@ -20,6 +20,12 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time within which a running DNS server connects to a daemon that has just started.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
+/// How long the DNS server may take to start or reconnect before it counts as not running.
+const STARTUP_GRACE: Duration = Duration::from_secs(10);
+
+/// The file in the runtime directory that shows that a DNS server has connected since boot.
+const CONNECTED_MARKER: &str = "dns-connected";
+
 /// Provides the DHCP leases of local endpoints. The methods are called under the registry lock.
 pub(crate) trait Leases: Send + Sync {
     fn lease_of(&self, endpoint: &EndpointId) -> Option<Lease>;
@@ -38,6 +44,8 @@ pub(crate) struct DnsManager {
 
 struct Subscribers {
     count: usize,
+    /// Whether a DNS server has connected since boot, to this daemon or an earlier one.
+    has_connected: bool,
     /// When the latest subscriber disconnected, or when the daemon started.
     last_seen: Instant,
     /// The position in the change feed up to which a DNS server has applied all updates.
@@ -46,14 +54,26 @@ struct Subscribers {
 
 impl DnsManager {
     pub(crate) fn new(leases: Arc<dyn Leases>) -> Self {
-        let subscribers = Mutex::new(Subscribers { count: 0, last_seen: Instant::now(), confirmed: 0 });
+        let subscribers =
+            Mutex::new(Subscribers { count: 0, has_connected: false, last_seen: Instant::now(), confirmed: 0 });
         Self { leases, subscribers, progressed: Condvar::new() }
     }
 
-    /// Returns whether there has been no subscriber for longer than `duration`.
-    fn is_unsubscribed_for(&self, duration: Duration) -> bool {
+    /// Returns whether no DNS server is connected, or about to connect.
+    fn is_stopped(&self) -> bool {
         let subscribers = self.subscribers.lock();
-        subscribers.count == 0 && subscribers.last_seen.elapsed() > duration
+        subscribers.count == 0 && subscribers.last_seen.elapsed() > STARTUP_GRACE
+    }
+
+    /// Returns whether `network` should have a DNS server. A default does not count on a host that runs none.
+    fn is_expected_on(&self, network: &Network) -> bool {
+        network.settings.names && (self.subscribers.lock().has_connected || is_requested(network))
+    }
+
+    /// Returns whether to direct new containers on `network` to the DNS server. Unless the user asked for DNS, they
+    /// keep the host's servers while it is stopped.
+    fn serves(&self, network: &Network) -> bool {
+        self.is_expected_on(network) && (!self.is_stopped() || is_requested(network))
     }
 
     /// Waits until the DNS server has applied the changes up to `position`. Gives up if it is stopped or stuck.
@@ -68,6 +88,11 @@ impl DnsManager {
             self.progressed.wait_until(&mut subscribers, until.min(deadline));
         }
     }
+}
+
+/// Returns whether DNS was enabled with an option, rather than by default.
+fn is_requested(network: &Network) -> bool {
+    network.settings.names && network.options.keys().any(|key| model::option::canonical_key(key) == "dns")
 }
 
 /// Returns whether a network has no egress, in which case its queries must not leave the host.

@@ -39,7 +39,7 @@ pub(super) fn dns_endpoint(
     Some(DnsEndpoint {
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
-        aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
+        aliases: aliases(endpoint),
         network: network.name.to_string(),
         addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
         internal: is_internal(network),
@@ -48,6 +48,15 @@ pub(super) fn dns_endpoint(
         hidden: is_internal(network) || !network.settings.names,
         local: is_local.then(local),
     })
+}
+
+/// Returns an endpoint's aliases, followed by its container's hostname.
+fn aliases(endpoint: &Endpoint) -> Vec<String> {
+    let is_new = |name: &&Name| **name != endpoint.name && !endpoint.aliases.contains(name);
+    let hostname = endpoint.container.hostname.as_ref().filter(is_new);
+    // The first alias is the answer to reverse lookups, which must not be the hostname.
+    let first = (hostname.is_some() && endpoint.aliases.is_empty()).then_some(&endpoint.name);
+    first.into_iter().chain(&endpoint.aliases).chain(hostname).map(Name::to_string).collect()
 }
 
 /// Returns the dotted names that were not chosen as DNS names by someone who controls the host: pod names, which any

@@ -15,7 +15,7 @@ const MAX_SERVERS: usize = 3;
 pub(crate) fn resolver(manager: &DnsManager, registry: &Registry, endpoints: &[&Endpoint]) -> Resolver {
     let local = endpoints.iter().filter(|endpoint| registry.endpoints.contains_key(&endpoint.id));
     let attached: Vec<_> = local.filter_map(|e| Some((registry.networks.get(&e.network)?, *e))).collect();
-    let with_dns = attached.iter().filter(|(network, _)| network.settings.names);
+    let with_dns = attached.iter().filter(|(network, _)| manager.serves(network));
     let serving = with_dns.min_by_key(|(network, _)| is_internal(network));
     let mut resolver = serving.map_or_else(Resolver::default, |(network, endpoint)| Resolver {
         servers: own_servers(registry, network, endpoint),

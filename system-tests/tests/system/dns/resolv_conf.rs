@@ -54,6 +54,25 @@ fn resolv_conf_follows_networks_and_survives_replacement_of_the_hosts_file() {
 }
 
 #[test]
+fn overlay_uses_dns_server_by_default_if_the_host_runs_one() {
+    let (_switch, host, _other) = lan();
+    set_resolv_conf(&host, "nameserver 192.0.2.1\nsearch a.test");
+    let mut fixture = TestHost::start(&host);
+    fixture.create("-d overlay --subnet 10.9.0.0/24 app");
+    fixture.ok("run -d --net app --name web sleep 3600");
+    let resolv_conf = |fixture: &TestHost<'_>| fixture.ok("run --rm --net app cat /etc/resolv.conf");
+    assert_eq!(resolv_conf(&fixture), "nameserver 192.0.2.1\nsearch a.test");
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
+    let expected = "nameserver 10.9.0.1\nsearch dns.trunkline a.test";
+    until!(resolv_conf(&fixture) == expected);
+    assert!(fixture.ok("run --rm --net app getent hosts web").starts_with("10.9.0.2 "));
+    // The result must not depend on how quickly the server reconnects.
+    fixture.daemon.kill9().unwrap();
+    fixture.daemon.launch().unwrap();
+    assert_eq!(resolv_conf(&fixture), expected);
+}
+
+#[test]
 fn autoconfigured_address_gets_a_record() {
     let (_switch, host, router) = lan();
     router.add_address("eth0", "fd00:5::1/64").unwrap();

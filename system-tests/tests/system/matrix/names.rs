@@ -18,7 +18,13 @@ pub(super) fn lease_dns(scene: &Scene<'_>) -> Outcome {
 }
 
 pub(super) fn container_names(scene: &Scene<'_>) -> Outcome {
-    scene.network("lan", "macvlan", &format!("{LAN} --opt=dns=true"))?;
+    resolves_names(scene, "macvlan", &format!("{LAN} --opt=dns=true"))?;
+    scene.reset();
+    resolves_names(scene, "overlay", "--subnet=10.9.0.0/24")
+}
+
+fn resolves_names(scene: &Scene<'_>, driver: &'static str, flags: &str) -> Outcome {
+    scene.network("lan", driver, flags)?;
     let db = scene.start("db", "lan", "--network-alias=postgres")?.address();
     // A Docker plugin cannot set the DNS server.
     let web = scene.start("web", "lan", if scene.kind == Runtime::Docker { "--dns=169.254.53.53" } else { "" })?;

@@ -14,10 +14,14 @@ const TESTED_IN_VM: &[&str] = &["vlan", "vlan_protocol", "link", "ipvlan_mode", 
 /// `gateway`, and the differential tests use `mode`.
 const RUNTIME_SYNTAX: &[&str] = &["name", "network", "gateway", "mode"];
 
+/// Options that need a cluster and a failed host. They act in the attach pipeline that all runtimes share, and are
+/// tested in `engine/tests/operations/failover.rs`.
+const TESTED_IN_CLUSTER: &[&str] = &["failover"];
+
 #[test]
 fn every_network_option_has_a_scenario() {
     let covered = FEATURES.iter().flat_map(|feature| feature.options).chain(TESTED_IN_VM).chain(RUNTIME_SYNTAX);
-    let mut covered: Vec<&str> = covered.copied().collect();
+    let mut covered: Vec<&str> = covered.chain(TESTED_IN_CLUSTER).copied().collect();
     let mut all: Vec<&str> = TABLE.iter().map(|o| o.key).chain(RUNTIME_OPTIONS.iter().map(|o| o.key)).collect();
     covered.sort_unstable();
     all.sort_unstable();
