@@ -22,10 +22,12 @@ use crate::ops::cluster::registration::set_address;
 use crate::ops::docker::endpoint::{
     JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint,
 };
-use crate::ops::docker::network::{RuntimeNetwork, bind_network, unbind_network};
+use crate::ops::docker::naming::name_network;
+use crate::ops::docker::network::{RuntimeNetwork, bind_network};
 use crate::ops::docker::pool::{
     Pool, PoolRequest, release_address, release_pool, request_address, request_container_address, request_pool,
 };
+use crate::ops::docker::release::unbind_network;
 use crate::ops::endpoint::detach::disconnect_for;
 use crate::ops::export::export;
 use crate::ops::metrics::{Gauges, gauges};
@@ -36,7 +38,8 @@ use crate::ops::network::update::update_network;
 use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
-use crate::ops::runtime_names::{BoundNetwork, endpoints_of, name_endpoint, name_network, networks_of};
+use crate::ops::reconcile::repair::reconcile_network;
+use crate::ops::runtime_names::{BoundNetwork, endpoints_of, name_endpoint, networks_of};
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
 use crate::ops::view::hosts::{host_views, list_hosts};
@@ -352,17 +355,21 @@ impl Engine {
         networks_of(&self.cx, runtime)
     }
 
-    /// Records the name of a runtime's network. A Trunkline network with a generated name and no endpoints takes it.
+    /// Records the name of a runtime's network. A Trunkline network with a generated name and no endpoints takes it,
+    /// or gives way to the network that has it.
     ///
     /// # Errors
     ///
-    /// Fails if the store is unreachable or another host takes the name concurrently. The caller should retry.
+    /// Fails if the network with that name has different settings. If the store is unreachable, the caller should retry.
     pub fn name_network(&self, runtime: Runtime, id: &str, name: &Name) -> Result<(), Error> {
-        name_network(&self.cx, &self.managers, runtime, id, name)
+        if let Some(renamed) = name_network(&self.cx, &self.managers, runtime, id, name)? {
+            reconcile_network(&self.cx, &self.managers, &renamed);
+        }
+        Ok(())
     }
 
-    /// Maps a container runtime's network to a Trunkline network, which is created unless the request names an existing
-    /// one.
+    /// Maps a container runtime's network to a Trunkline network, which is created unless one with the requested name
+    /// exists.
     ///
     /// # Errors
     ///
@@ -371,12 +378,12 @@ impl Engine {
         bind_network(&self.cx, &self.managers, runtime, request)
     }
 
-    /// Removes the mapping of a container runtime's network, and the Trunkline network if it was created for that
-    /// mapping. Ignores unknown IDs.
+    /// Removes the mapping of a container runtime's network, and the Trunkline network if Docker created it and
+    /// no host uses it any longer. Ignores unknown IDs.
     ///
     /// # Errors
     ///
-    /// Fails if the network has endpoints or a store cannot be written.
+    /// Fails if a store cannot be written. The next audit then completes the removal.
     pub fn unbind_network(&self, runtime: Runtime, id: &str) -> Result<(), Error> {
         unbind_network(&self.cx, &self.managers, runtime, id)
     }

@@ -30,6 +30,8 @@ pub(crate) enum EventKind {
     EndpointReady,
     /// The endpoint's record was rewritten after the store lost it.
     EndpointAssert,
+    /// The record of an endpoint on a failed host was deleted, so that a local endpoint can take its addresses.
+    EndpointFailover,
     HostRegister,
     HostUnknown,
     HostFailed,
@@ -66,6 +68,7 @@ impl EventKind {
             Self::EndpointDegraded => ("endpoint", "degraded"),
             Self::EndpointReady => ("endpoint", "ready"),
             Self::EndpointAssert => ("endpoint", "assert"),
+            Self::EndpointFailover => ("endpoint", "failover"),
             Self::HostRegister => ("host", "register"),
             Self::HostUnknown => ("host", "unknown"),
             Self::HostFailed => ("host", "failed"),

@@ -54,5 +54,5 @@ pub use ops::integrity::guard::validate_write;
 pub use ops::metrics::Gauges;
 pub use ops::runtime_names::BoundNetwork;
 pub use registry::pools::PoolId;
-pub use registry::runtime_networks::DOCKER_IPAM_LABEL;
+pub use registry::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
 pub use schema::export::{describe_unique_key, is_in_use, is_shared_record};

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::managers::host_access::addresses::migrate_host_addresses;
 use crate::managers::set::Managers;
 use crate::ops::cluster::migration::{delete_snapshot, migrate_to_standalone};
-use crate::ops::docker::network::load_bindings;
+use crate::ops::docker::binding::load_bindings;
 use crate::ops::network::rollout::load_pending_updates;
 use crate::persist::load_handoff;
 use crate::registry::phase::Phase;

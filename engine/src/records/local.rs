@@ -107,7 +107,7 @@ impl Records for LocalRecords {
 
     fn confirm_network(&self, _network: &Network, _revision: u64) {}
 
-    fn fence_network(&self, _network: &Network) -> Result<(), Error> {
+    fn fence_network(&self, _network: &Network, _force: bool) -> Result<(), Error> {
         Ok(())
     }
 

@@ -97,8 +97,9 @@ pub(crate) trait Records: Send + Sync {
     /// Records that `network` was committed at `revision`, so that an older listing cannot remove it.
     fn confirm_network(&self, network: &Network, revision: u64);
 
-    /// Stops other hosts from attaching to `network`. Fails if one already has an endpoint on it.
-    fn fence_network(&self, network: &Network) -> Result<(), Error>;
+    /// Stops other hosts from attaching to `network`. Fails if one already has an endpoint on it or, unless `force` is
+    /// set, a container runtime's network that uses it.
+    fn fence_network(&self, network: &Network, force: bool) -> Result<(), Error>;
 
     /// Starts deleting a network's record. Call [`Self::delete_local_records`] after removing its interfaces.
     fn submit_network_removal(&self, network: &Network, parents: &[ProvisionedLink]) -> Pending;

@@ -1,9 +1,10 @@
 //! Allocates the addresses and the route priority of a new endpoint.
 
 use crate::registry::Registry;
-use crate::registry::in_use::host_name;
+use crate::registry::in_use::{location, release_hint};
 use crate::registry::request::{EndpointRequest, check_address_count, mac_holder};
 use crate::registry::reserved_addresses::ReservedAddress;
+use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
 use crate::{Error, schema};
 use ipam::{Claim, Family};
 use ipnet::{IpNet, Ipv4Net};
@@ -22,17 +23,12 @@ pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address:
         let Some(holder) = registry.endpoints.values().chain(registry.remote.values()).find(is_holder) else {
             return error;
         };
-        let host = match registry.endpoints.contains_key(&holder.id) {
-            true => String::new(),
-            false => {
-                let name = host_name(registry, &holder.host).unwrap_or_else(|| holder.host.short().into());
-                format!(" on another host ({name})")
-            }
-        };
+        let (host, hint) = (location(registry, holder), release_hint(registry, holder));
         let other_network = registry.networks.get(&holder.network).filter(|other| other.id != network.id);
         let of = other_network.map(|other| format!(" of network {}", other.name)).unwrap_or_default();
         let (network, holder) = (&network.name, holder.display_name());
-        let message = format!("network {network}: address {address} is already in use{host} by endpoint {holder}{of}");
+        let message =
+            format!("network {network}: address {address} is already in use{host} by endpoint {holder}{of}{hint}");
         Error::Conflict(ErrorCode::AddressInUse, message)
     })
 }
@@ -74,7 +70,7 @@ pub(crate) fn claim_runtime_addresses(
             bound.insert(key, reservation);
             return Ok(());
         }
-        claim_address(registry, network, address.addr())?;
+        claim_address(registry, network, address.addr()).map_err(blame_docker_ipam)?;
         claimed.push(address.addr());
         Ok(())
     };
@@ -88,6 +84,18 @@ pub(crate) fn claim_runtime_addresses(
         return Err(error);
     }
     Ok(bound)
+}
+
+/// Explains an address conflict that arose because Docker's own IPAM driver, rather than Trunkline's, assigned the
+/// address.
+fn blame_docker_ipam(error: Error) -> Error {
+    let message = error.to_string();
+    if error.code() != ErrorCode::AddressInUse || model::split_hint(&message).1.is_some() {
+        return error;
+    }
+    let hint =
+        format!("Docker's default IPAM driver does not know about other users of the subnet, so {DOCKER_IPAM_HINT}");
+    Error::Conflict(ErrorCode::AddressInUse, format!("{message}; hint: {hint}"))
 }
 
 /// Returns the lowest route priority, starting at `min`, that is unused in the endpoint's namespace.

@@ -11,6 +11,7 @@ use crate::registry::learned_subnets::sync_learned_subnets;
 use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::runtime_networks::adopt_names;
+use crate::registry::runtime_networks::is_reserved;
 use crate::registry::sticky::load_previous_assignments;
 use crate::registry::updates::adopt_update;
 use crate::registry::watch_scope::Listed;
@@ -261,6 +262,7 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
         );
         return;
     }
+    yield_pending_pools(registry, &network);
     if let Err(error) = registry.add_network(&network, Phase::Ready) {
         // A local create in progress holds the name or subnet. Its commit will fail, and the next listing will load
         // this network.
@@ -269,6 +271,17 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
         return;
     }
     registry.networks.set_revision(&network.id, event.revision);
+}
+
+/// Releases the claims of Docker's pending pools on the gateways and auxiliary addresses of another host's `network`.
+/// Docker is probably about to create the same network here, which can only join a network that has been loaded.
+fn yield_pending_pools(registry: &mut Registry, network: &Network) {
+    for pool in registry.runtimes.pools().values() {
+        let Ok(holder) = pool.id.holder() else { continue };
+        for address in pool.taken.iter().filter(|address| is_reserved(network, **address)) {
+            let _ = registry.addresses.allocator_mut().release(&holder, *address);
+        }
+    }
 }
 
 /// Returns the network that has the same short ID as `id`, if any.

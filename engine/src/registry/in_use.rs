@@ -1,4 +1,4 @@
-//! Builds the error message for removing a network that still has endpoints.
+//! Builds the error messages for a network or an address that endpoints still use.
 
 use crate::registry::Registry;
 use model::{Endpoint, HostId, Network};
@@ -45,6 +45,41 @@ pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&End
     (!parts.is_empty()).then(|| {
         format!("network {} has active endpoints {}; hint: {}", network.name, parts.join(" and "), hints.join("; "))
     })
+}
+
+/// Returns " on another host (NAME)" for a remote endpoint, and an empty string for a local one.
+pub(crate) fn location(registry: &Registry, endpoint: &Endpoint) -> String {
+    if registry.endpoints.contains_key(&endpoint.id) {
+        return String::new();
+    }
+    format!(
+        " on another host ({})",
+        host_name(registry, &endpoint.host).unwrap_or_else(|| endpoint.host.short().into())
+    )
+}
+
+/// Returns a hint for freeing the addresses of an endpoint on an unreachable host, or else an empty string.
+pub(crate) fn release_hint(registry: &Registry, holder: &Endpoint) -> String {
+    let is_remote = !registry.endpoints.contains_key(&holder.id);
+    let host = registry.hosts.get(&holder.host).filter(|host| is_remote && host.missing_since.is_some());
+    let (Some(host), Some(network)) = (host, registry.networks.get(&holder.network)) else { return String::new() };
+    let name = &host.host.name;
+    match (host.failed, network.settings.failover) {
+        (true, _) => format!(
+            "; hint: {name} has failed, so run `trunkline host rm {name}`, or let addresses move automatically with \
+             `trunkline network update -o failover=true {}`",
+            network.name
+        ),
+        (false, true) => {
+            format!(
+                "; hint: the daemon on {name} is unreachable; try again when `trunkline host ls` shows it as failed"
+            )
+        }
+        (false, false) => format!(
+            "; hint: the daemon on {name} is unreachable; if its containers are stopped, run `trunkline host rm --force \
+             {name}`"
+        ),
+    }
 }
 
 pub(crate) fn host_name(registry: &Registry, host: &HostId) -> Option<String> {

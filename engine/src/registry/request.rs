@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::registry::Registry;
+use crate::registry::in_use::{location, release_hint};
 use crate::registry::index::Key;
 use crate::schema::sticky::Holder;
 use crate::system::now;
@@ -245,19 +246,21 @@ pub(crate) fn check_request(
             return Err(Error::Conflict(
                 ErrorCode::MacInUse,
                 format!(
-                    "MAC address {mac} is already in use by endpoint {} on network {}",
+                    "MAC address {mac} is already in use by endpoint {} on network {}{}{}",
                     other.display_name(),
-                    on.name
+                    on.name,
+                    location(registry, other),
+                    release_hint(registry, other)
                 ),
             ));
         }
     }
     check_published(registry, network, request, attachment)?;
     let key = Key::Name(name.clone());
-    if registry.endpoints.with(key.clone()).chain(registry.remote.with(key)).any(|other| is_here(&other)) {
+    if let Some(other) = registry.endpoints.with(key.clone()).chain(registry.remote.with(key)).find(is_here) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
-            format!("endpoint {name} already exists in network {}", network.name),
+            format!("endpoint {name} already exists in network {}{}", network.name, release_hint(registry, other)),
         ));
     }
     if let Some(owner) = &request.owner

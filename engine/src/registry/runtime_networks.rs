@@ -1,10 +1,11 @@
 //! Maps container runtime networks to the Trunkline networks that they use.
 
-pub(crate) use crate::registry::runtimes::{Binding, generated_name, name_label};
+pub(crate) use crate::registry::runtimes::{Binding, BindingState, generated_name, name_label};
 pub(crate) use crate::schema::origin::label;
 
 use crate::Error;
 use crate::registry::Registry;
+use crate::registry::pools::PoolId;
 use model::{Container, Name, Network, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,7 +18,7 @@ pub(crate) fn runtime_name(registry: &Registry, runtime: Runtime, id: &str, netw
     }
 }
 
-/// Copies the name of `recorded`, and the label with its Docker name, to the registry's copy of the network.
+/// Copies the name of `recorded`, and the labels that describe its use by Docker, to the registry's copy of the network.
 ///
 /// Fails without changing anything if another network has the name.
 pub(crate) fn adopt_names(registry: &mut Registry, recorded: &Network) -> Result<(), Error> {
@@ -26,15 +27,50 @@ pub(crate) fn adopt_names(registry: &mut Registry, recorded: &Network) -> Result
         registry.addresses.rename_network(&known.name, &recorded.name)?;
         registry.networks.rename(&recorded.id, &recorded.name);
     }
-    let label = recorded.labels.get_key_value(&name_label(Runtime::Docker));
-    if let (Some(known), Some((key, name))) = (registry.networks.get_mut(&recorded.id), label) {
-        known.labels.insert(key.clone(), name.clone());
+    if let Some(known) = registry.networks.get_mut(&recorded.id) {
+        known.labels.retain(|key, _| !is_docker_label(key));
+        known.labels.extend(recorded.labels.clone().into_iter().filter(|(key, _)| is_docker_label(key)));
     }
     Ok(())
 }
 
 /// The network label that is set if another IPAM driver than Trunkline's assigns a Docker network's addresses.
 pub const DOCKER_IPAM_LABEL: &str = "docker.ipam";
+
+/// The fix for the address conflicts that Docker's own IPAM driver causes.
+pub(crate) const DOCKER_IPAM_HINT: &str = "remove the Docker network on every host, and create it again with \
+                                           `--ipam-driver trunkline`, which is `ipam: {driver: trunkline}` in Compose";
+
+/// The network label that is set until a Docker network's name decides whether it joins another network. Its value
+/// lists the subnets that the user specified, and `encrypted` if the user set that option.
+pub const DOCKER_PROVISIONAL_LABEL: &str = "docker.provisional";
+
+/// The network label that lists the default pools that the creating Docker network was given. They stand for the
+/// network's own pools, which differ if another host took the same subnets first.
+pub(crate) const DEFAULT_POOLS_LABEL: &str = "docker.default_pools";
+
+/// The network label that is set after Docker has removed the network that it was created for. The network is then
+/// removed with its last user.
+pub(crate) const AUTO_REMOVE_LABEL: &str = "docker.auto_remove";
+
+pub(crate) fn is_docker_label(key: &str) -> bool {
+    key.starts_with("docker.")
+}
+
+pub(crate) fn is_provisional(network: &Network) -> bool {
+    network.labels.contains_key(DOCKER_PROVISIONAL_LABEL)
+}
+
+/// Parses a label that holds a list of subnets.
+pub(crate) fn listed_pools(network: &Network, label: &str) -> Vec<PoolId> {
+    network.labels.get(label).into_iter().flat_map(|list| list.split(' ')).filter_map(|id| id.parse().ok()).collect()
+}
+
+/// Returns the network that was created for the runtime's network `id`.
+pub(crate) fn created_for<'a>(registry: &'a Registry, runtime: Runtime, id: &str) -> Option<&'a Network> {
+    let label = label(runtime);
+    registry.ready_networks().find(|network| network.labels.get(&label).is_some_and(|own| own == id))
+}
 
 pub(crate) fn uses_docker_ipam(network: &Network) -> bool {
     network.labels.contains_key(DOCKER_IPAM_LABEL)

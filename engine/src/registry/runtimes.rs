@@ -1,6 +1,6 @@
 //! The objects that container runtimes hold on this host.
 
-use crate::registry::pools::{PendingPool, PendingPools};
+use crate::registry::pools::{PendingPool, PendingPools, PoolId};
 use crate::schema::origin::label;
 use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,37 @@ pub(crate) struct Binding {
     /// The runtime's name of the network, once it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<Name>,
+    /// The pools that the runtime was given before the network was known. They stand for the network's own pools.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) placeholders: Vec<PoolId>,
+    #[serde(default, skip_serializing_if = "BindingState::is_confirmed")]
+    pub(crate) state: BindingState,
+}
+
+impl Binding {
+    /// Creates a confirmed binding without a name.
+    pub(crate) fn new(engine: Runtime, id: &str, network: &NetworkId) -> Self {
+        let (id, network) = (id.to_owned(), network.clone());
+        Self { engine, id, network, name: None, placeholders: Vec::new(), state: BindingState::Confirmed }
+    }
+}
+
+/// Whether containers may use a [`Binding`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum BindingState {
+    /// The definitions match, but the names are not known to match.
+    Tentative,
+    #[default]
+    Confirmed,
+    /// The runtime has removed its network, but the store does not reflect that yet.
+    Removed,
+}
+
+impl BindingState {
+    fn is_confirmed(&self) -> bool {
+        *self == Self::Confirmed
+    }
 }
 
 /// Returns the key of the network label that holds the runtime's network name.

@@ -1,5 +1,6 @@
 //! The endpoint methods of Docker's remote network driver.
 
+use crate::naming::named_networks;
 use crate::wire::{
     CreateEndpoint, EmptyResponse, EndpointResponse, Interface, InterfaceName, InterfaceResponse, Join, JoinResponse,
     Reference, StaticRoute,
@@ -44,11 +45,8 @@ pub(super) fn create_endpoint(
     let endpoint_request = endpoint_request(&interface)?;
     // Addresses are returned only if Docker assigned none; the two sources are never mixed.
     let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
-    let identify = |lookup: &dyn Lookup| {
-        let mut networks = engine.networks_of(DOCKER);
-        networks.retain(|network| network.id == request.network);
-        lookup.starting_containers(&networks, driver_assigned)
-    };
+    let networks = named_networks(engine, lookup, |network| network.id == request.network)?;
+    let identify = |lookup: &dyn Lookup| lookup.starting_containers(&networks, driver_assigned);
     let endpoint_request = RuntimeEndpoint {
         ifname,
         mac: endpoint_request.mac.or(option_mac),

@@ -13,13 +13,14 @@ mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod ipam;
+mod naming;
 mod network;
 mod wire;
 
 pub use error::Error;
 
 use ::engine::{BoundNetwork, Engine};
-use model::{Container, DriverKind};
+use model::{Container, DriverKind, Name};
 use serde::{Serialize, de::DeserializeOwned};
 use std::str::FromStr;
 
@@ -65,6 +66,12 @@ impl Plugin {
 ///
 /// The methods are called while Docker waits for a response, so they must give up quickly and cannot fail.
 pub trait Lookup {
+    /// Returns whether Docker's API is listening, so that names can be found at all.
+    fn is_available(&self) -> bool;
+
+    /// Returns Docker's name of `network`, or `None` if it is unknown.
+    fn network_name(&self, network: &BoundNetwork) -> Option<Name>;
+
     /// Reports that Docker is creating a network, whose name can be read afterward.
     fn network_created(&self);
 

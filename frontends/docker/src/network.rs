@@ -1,6 +1,7 @@
 //! Docker's remote network driver, which maps Docker networks to Trunkline's.
 
 use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
+use crate::naming::expect_name;
 use crate::wire::{CreateNetwork, DriverCapabilities, EmptyResponse, IpamData, OperInfo, Reference};
 use crate::{Error, Lookup, Response, endpoint, parsed, read, response};
 use engine::{Engine, RuntimeNetwork};
@@ -18,7 +19,7 @@ const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 
 /// Driver option that selects an existing Trunkline network.
 const NETWORK: &str = "network";
-/// Driver option that names a newly created Trunkline network.
+/// Driver option that names the Trunkline network to create or join.
 const NAME: &str = "name";
 /// Driver option for a gateway outside the subnet, which Docker rejects in `--gateway`.
 const GATEWAY: &str = "gateway";
@@ -77,7 +78,8 @@ fn create_network(
     kind: DriverKind,
     body: &[u8],
 ) -> Result<Response, Error> {
-    let request = network(kind, read(body)?)?;
+    let mut request = network(kind, read(body)?)?;
+    expect_name(engine, lookup, &mut request)?;
     engine.bind_network(DOCKER, &request)?;
     if let Some(lookup) = lookup {
         lookup.network_created();

@@ -98,7 +98,7 @@ fn invalid_requests_report_cause() {
     node.docker(&format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 one"));
     node.assert_fails(
         &format!("{MACVLAN} --subnet 10.8.0.0/24 -o parent=eth0 two"),
-        &["[subnet_overlap]", "--ipam-opt network="],
+        &["[subnet_overlap]", "-o network="],
     );
     // Networks with different IP ranges can share a subnet.
     node.docker(&format!(

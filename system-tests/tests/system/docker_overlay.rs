@@ -1,5 +1,7 @@
 //! Tests of an overlay that spans two Docker hosts with a shared etcd.
 
+mod by_name;
+
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
 use serde_json::Value;
@@ -28,12 +30,10 @@ fn overlay_walkthrough_works_with_docker() {
     let [docker0, docker1] = &nodes;
     docker0.docker(&format!("{OVERLAY} --internal --subnet 192.168.0.0/24 -o name=demonet demonet"));
     docker0.start_container("--net demonet --ip 192.168.0.100", "C0");
-    // Bind a Docker network on the second host to the same overlay.
+    // The same command on the second host joins the overlay.
     until("the network is known", || docker1.daemon.cli(["network", "inspect", "demonet"]).unwrap().success());
     // Docker allows `--ip` only on networks that were created with `--subnet`.
-    docker1.docker(&format!(
-        "{OVERLAY} --internal --subnet 192.168.0.0/24 --ipam-opt network=demonet -o network=demonet demonet"
-    ));
+    docker1.docker(&format!("{OVERLAY} --internal --subnet 192.168.0.0/24 -o name=demonet demonet"));
     docker1.start_container("--net demonet --ip 192.168.0.2", "C2");
     docker1.ping("C2", "192.168.0.100");
     docker0.ping("C0", "192.168.0.2");
@@ -68,7 +68,7 @@ fn overlay_walkthrough_works_with_docker() {
     until("their entries are gone", || {
         run_in_overlay(docker1, "demonet", "ip neigh show dev vxlan0 nud permanent").is_empty()
     });
-    // The overlay exists until the Docker host that created it removes it.
+    // The overlay exists until the last Docker host removes it.
     docker1.docker("rm -f C2");
     docker1.docker("network rm demonet");
     docker0.docker("network rm demonet");

@@ -10,6 +10,7 @@ use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::permission::{authorize_host_access, is_created_locally};
 use crate::managers::probe::addresses::reprobe_next;
 use crate::registry::Registry;
+use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
 use crate::schema::access::commit_to;
 use crate::schema::host_addresses::{addresses, delete, key, owner, parse_key, record};
 use crate::schema::rewrite::rewritten;
@@ -338,4 +339,21 @@ pub(crate) fn missing_host_access_records(
         Some(put(registry.networks.get(id)?, &cx.this_host.id, addresses, &endpoint))
     };
     missing.filter_map(txn).collect()
+}
+
+/// Fails if this host's host-access interface has one of the `requested` addresses. `by_docker` is set if Docker's own
+/// IPAM driver assigned them.
+pub(crate) fn reject_host_access_address(
+    manager: &HostAccessManager,
+    network: &Network,
+    requested: &[IpAddr],
+    by_docker: bool,
+) -> Result<(), Error> {
+    let is_own = |address: &&IpAddr| network.settings.host_access && manager.addresses(network).contains(address);
+    let Some(address) = requested.iter().find(is_own) else { return Ok(()) };
+    let hint = if by_docker { DOCKER_IPAM_HINT } else { "choose another address" };
+    let name = &network.name;
+    let message =
+        format!("network {name}: address {address} is already in use by the host-access interface; hint: {hint}");
+    Err(Error::Conflict(ErrorCode::AddressInUse, message))
 }

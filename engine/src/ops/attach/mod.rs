@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::registry::request::EndpointRequest;
 use model::request::EndpointSpec;
 use model::{Attachment, EndpointInterface, Name};
+use std::net::IpAddr;
 
 /// A container to attach, described independently of the runtime's protocol.
 pub(crate) struct Workload {
@@ -43,5 +44,11 @@ impl Workload {
             request.container.name = cx.registry.lock().sandboxes.get(id).map(|sandbox| sandbox.name.clone());
         }
         Ok(Self { request, namespace, handoff: None })
+    }
+
+    /// Returns the addresses that the container requests, or that its runtime has assigned.
+    fn addresses(&self) -> Vec<IpAddr> {
+        let assigned = self.handoff.iter().flat_map(|handoff| handoff.assigned.addresses());
+        self.request.addresses().into_iter().chain(assigned.map(|address| address.addr())).collect()
     }
 }

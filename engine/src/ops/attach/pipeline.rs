@@ -7,11 +7,11 @@ use crate::locks::Lock;
 use crate::managers::dhcp::acquire::{release_unused_lease, schedule_renewal};
 use crate::managers::probe::addresses::free_abandoned;
 use crate::managers::set::Managers;
-use crate::ops::attach::Workload;
 use crate::ops::attach::commit::{commit_reservation, roll_back, roll_back_handoff};
 use crate::ops::attach::prepare::{acquire_addresses, prepare};
 use crate::ops::attach::reserve::{Reservation, reserve};
 use crate::ops::attach::retry::{AttachFailure, Retry, classify_failure};
+use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::permission::authorize_target;
 use crate::ops::endpoint::target::locate;
 use crate::ops::network::define::{ensure_network, labeled};
@@ -137,8 +137,10 @@ fn try_attach(
     if rollback.is_ok() && cx.records.contended_key(&error) == Some(&schema::network_key(&network.id)) {
         return Err(AttachFailure { error, retry: Retry::StoreConflict });
     }
-    // The addresses of a handoff are the runtime's choice, so a retry cannot replace them.
-    if rollback.is_err() || workload.handoff.is_some() {
+    // A retry cannot replace addresses that the runtime has chosen.
+    let lost_claim = cx.records.contended_key(&error).and_then(schema::parse_claim);
+    let can_replace = |handoff: &HandoffRequest| lost_claim.is_some() && handoff.assigned.addresses().next().is_none();
+    if rollback.is_err() || !workload.handoff.as_ref().is_none_or(can_replace) {
         return Err(error.into());
     }
     Err(classify_failure(cx, &workload.request, &reservation, error))

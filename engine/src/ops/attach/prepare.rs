@@ -5,10 +5,12 @@ use crate::context::Context;
 use crate::host::links::reject_host_mac;
 use crate::managers::dhcp::acquire::{ipam_driver_error, obtain_lease};
 use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::host_access::addresses::reject_host_access_address;
 use crate::managers::probe::addresses::{ensure_addresses_unused, probe_next, probe_vacant_addresses, reprobe_next};
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::detach::{detach, detach_stale};
+use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::links::endpoint_has_link;
 use crate::ops::endpoint::offline_ipam::reusable_mac;
 use crate::ops::endpoint::outbox::drain_outbox;
@@ -124,6 +126,7 @@ pub(super) fn prepare(
         let siblings = networks_on_segment(&cx.registry.lock(), &network);
         siblings.iter().try_for_each(|network| cx.records.watch_network(network))?;
     }
+    release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
     managers.deliver_changes(cx);
     managers.iter().try_for_each(|manager| manager.prepare(cx, &network, &workload.namespace))?;
     prepare_network(cx, managers, &network)?;
@@ -146,6 +149,7 @@ pub(super) fn acquire_addresses(
     workload: &Workload,
 ) -> Result<(EndpointRequest, Option<HeldLease>), Error> {
     let mut request = workload.request.clone();
+    reject_host_access_address(&managers.host_access, network, &workload.addresses(), workload.handoff.is_some())?;
     request.mac.map_or(Ok(()), |mac| reject_host_mac(cx, network, mac))?;
     if let Some(HandoffRequest { assigned, .. }) = &workload.handoff {
         probe_for_handoff(cx, managers, network, assigned.addr, assigned.addrv6)?;

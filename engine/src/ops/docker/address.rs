@@ -7,12 +7,14 @@
 
 use crate::context::Context;
 use crate::managers::dhcp::acquire::ipam_driver_error;
+use crate::managers::host_access::addresses::reject_host_access_address;
 use crate::managers::probe::addresses::{
     check_final_probe, ensure_addresses_unused, exclude_used_addresses, filter_unprobed, free_abandoned, probe_next,
     probe_vacant_addresses, send_final_probe,
 };
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach_stale;
+use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::offline_ipam::reserve_offline;
 use crate::ops::endpoint::outbox::flush_network_outbox;
 use crate::registry::allocate::{claim_address, claim_if_contended};
@@ -49,8 +51,10 @@ pub(super) fn reserve_address(
     if record.settings.dhcp {
         return Err(ipam_driver_error(&record.name));
     }
+    let static_address = if let AddressRequest::Address(address) = request { Some(address) } else { None };
+    reject_host_access_address(&managers.host_access, &record, static_address.as_slice(), false)?;
+    release_failed_holders(cx, &record, static_address.as_slice(), None)?;
     if let Some(reason) = cx.records.outage() {
-        let static_address = if let AddressRequest::Address(address) = request { Some(address) } else { None };
         probe_vacant_addresses(&managers.probe, cx, &record, static_address.as_slice())?;
         let name = record.name.to_string();
         return reserve_offline(cx, network, request, candidates)?

@@ -12,8 +12,8 @@ use crate::managers::set::Managers;
 use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::docker::link::{has_dns_route, stage_link};
-use crate::ops::docker::network::bound_network;
+use crate::ops::docker::link::{has_dns_route, restore_dns_route, stage_link};
+use crate::ops::docker::naming::settled_network;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::remove_endpoint_links;
 use crate::ops::network::parent::ensure_parent;
@@ -76,7 +76,7 @@ pub(crate) fn create_endpoint(
     if let Some(existing) = find_by_owner(cx, &owner) {
         return match_existing(&existing, request);
     }
-    let record = bound_network(cx, runtime, network)?;
+    let record = settled_network(cx, runtime, network)?;
     let name = Name::new(NameKind::Endpoint, &format!("{runtime}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
     let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, ..EndpointInterface::default() };
     let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };
@@ -151,7 +151,7 @@ pub(crate) fn join_endpoint(
     let mut network = network;
     network.settings.internal |= network.has_own_dummy();
     let mut routes = plan::endpoint(&network, &endpoint).routes;
-    if let Some(server) = plan::dns::on_lan(&network).filter(|server| has_dns_route(cx, *server, &id, sandbox)) {
+    if let Some(server) = plan::dns::well_known(&network).filter(|server| has_dns_route(cx, *server, &id, sandbox)) {
         // Docker's routes have no metric, so a second route to the DNS server would prevent the container from
         // starting.
         routes.retain(|route| route.destination.addr() != server);
@@ -186,7 +186,12 @@ pub(crate) fn delete_endpoint(
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
-    detach(cx, managers, &id)
+    let with_dns = find_handoff(cx, &id).filter(|(network, ..)| network.settings.names);
+    detach(cx, managers, &id)?;
+    if let Some(sandbox) = with_dns.and_then(|(_, _, handoff)| handoff.sandbox) {
+        restore_dns_route(cx, &sandbox);
+    }
+    Ok(())
 }
 
 /// Returns the local handoff endpoint that belongs to `owner`.

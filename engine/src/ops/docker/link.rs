@@ -6,7 +6,9 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::repair_failed;
-use crate::host::links::{converge_port, staged_link, staged_link_name, watch_and_announce};
+use crate::host::links::{
+    apply_skipping_existing_routes, converge_port, staged_link, staged_link_name, watch_and_announce,
+};
 use crate::managers::overlay::links::{endpoint_plan, ensure_segment};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -60,8 +62,26 @@ pub(super) fn has_dns_route(cx: &Context, server: IpAddr, endpoint: &EndpointId,
     let mut inside = others.filter(|other| other.sandbox.as_deref() == Some(sandbox));
     inside.any(|other| {
         let network = registry.endpoints.get(&other.endpoint).and_then(|e| registry.networks.get(&e.network));
-        network.and_then(plan::dns::on_lan) == Some(server)
+        network.and_then(plan::dns::well_known) == Some(server)
     })
+}
+
+/// Routes the DNS server through one of the remaining endpoints in `sandbox`, in case a removed one had the route.
+pub(super) fn restore_dns_route(cx: &Context, sandbox: &Path) {
+    let remaining: Vec<(Network, Endpoint)> = {
+        let registry = cx.registry.lock();
+        let is_inside = |other: &&Handoff| other.stage == Stage::Live && other.sandbox.as_deref() == Some(sandbox);
+        let inside = registry.runtimes.handoffs().values().filter(is_inside);
+        inside.filter_map(|other| registry.endpoint_with_network(&other.endpoint)).collect()
+    };
+    for (network, endpoint) in remaining.iter().filter(|(network, _)| network.settings.names) {
+        let ops = plan::dns::routes(network, endpoint).into_iter().map(Op::AddRoute).collect();
+        let (at, tag) = (netns_of(&endpoint.attachment), LinkTag::of(endpoint.id.as_str()));
+        if let Err(error) = apply_skipping_existing_routes(cx, &at, tag, ops) {
+            // This is expected if the container is stopping.
+            tracing::debug!(endpoint = %endpoint.display_name(), %error, "failed to add the route to the DNS server");
+        }
+    }
 }
 
 /// Reconciles a handoff endpoint and returns any problem that remains. The caller must hold the endpoint's lock.

@@ -5,8 +5,12 @@
 
 mod accept_ra;
 mod address;
+pub(crate) mod binding;
+mod definition;
 pub(crate) mod endpoint;
 pub(crate) mod link;
+pub(crate) mod naming;
 pub(crate) mod network;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;
+pub(crate) mod release;

@@ -1,43 +1,61 @@
-//! Maps a container runtime's networks to Trunkline networks.
+//! Handles Docker's request to create a network, by creating a Trunkline network or joining an existing one.
 //!
-//! A network that is created for the runtime carries a label and is removed with the runtime's network. An existing
-//! network is mapped by a binding in the local store (`engine-network/<runtime>/<id>/`) and outlives that binding.
+//! Networks join by name, but Docker reveals a name only after the driver has created the network. Without `-o name`,
+//! the request therefore has one of two preliminary outcomes, which [`super::naming`] makes final:
+//!
+//! - A *provisional* network with a generated name, if one can be created.
+//! - A *tentative* binding, if a network with the same definition already has the subnet.
 
+use crate::Error;
 use crate::context::Context;
-use crate::events::EventKind;
 use crate::locks::Lock;
 use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
+use crate::ops::docker::binding::{bound_network, join_network, publish_holds};
+use crate::ops::docker::definition::{Definition, remove_subnet};
 use crate::ops::docker::pending_pools::{
-    delete_network_pool_records, delete_pool_records, merge_repeated_subnets, restore_pools, take_pools,
+    delete_network_pool_records, delete_pool_records, has_pool, restore_pools, take_pools,
 };
-use crate::ops::endpoint::detach::detach;
+use crate::ops::docker::pool::default_ipv4_subnet;
+use crate::ops::docker::release::finish_removals;
 use crate::ops::network::create::create_network;
 use crate::ops::network::default_subnet::{reject_default_pool, without_parent_subnet};
-use crate::ops::network::remove::force_remove_network;
-use crate::registry::address_space::originates_from;
-use crate::registry::runtime_networks::{Binding, generated_name, label};
-use crate::schema::access::commit_to;
-use crate::{Error, ObjectKind, schema};
-use model::view::{Finding, NetworkCreated};
-use model::{EndpointId, ErrorCode, FindingCode, Network, NetworkSpec, Runtime, option};
-use store::Txn;
+use crate::ops::network::define::trust_definition;
+use crate::ops::runtime_names::networks_of;
+use crate::registry::pools::PendingPool;
+use crate::registry::runtime_networks::{
+    Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name, label,
+};
+use ipnet::IpNet;
+use model::option::ENCRYPTED;
+use model::view::NetworkCreated;
+use model::{AddressRange, ErrorCode, Network, NetworkSpec, Runtime};
+use std::net::IpAddr;
+use std::time::Duration;
 
-pub(crate) const PREFIX: &str = "engine-network/";
+/// The maximum number of attempts while other hosts create or remove networks.
+const MAX_ATTEMPTS: u32 = 250;
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A container runtime's description of one of its networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuntimeNetwork {
     /// The runtime's ID for the network.
     pub id: String,
-    /// The existing Trunkline network to bind to. If `None`, a network is created from `spec`.
+    /// The existing Trunkline network to bind to. If `None`, the network that `spec` names is created or joined.
     pub existing: Option<String>,
     /// The requested configuration. IP ranges are taken from the pools that the runtime requested earlier.
+    ///
+    /// If the name is empty and will be reported later, the labels include [`DOCKER_PROVISIONAL_LABEL`].
     pub spec: NetworkSpec,
 }
 
-fn key(runtime: Runtime, id: &str) -> String {
-    format!("{PREFIX}{runtime}/{id}/")
+/// A request whose pools have been taken out of IPAM.
+struct Request<'a> {
+    runtime: Runtime,
+    id: &'a str,
+    definition: Definition,
+    pools: &'a [PendingPool],
 }
 
 /// Maps a runtime's network to an existing Trunkline network, or creates one for it. Idempotent.
@@ -45,146 +63,27 @@ pub(crate) fn bind_network(
     cx: &Context,
     managers: &Managers,
     runtime: Runtime,
-    request: &RuntimeNetwork,
+    network: &RuntimeNetwork,
 ) -> Result<NetworkCreated, Error> {
-    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, request.id.clone())]);
-    if let Ok(network) = bound_network(cx, runtime, &request.id) {
-        // An earlier attempt may have created the network without deleting its pending pools.
-        delete_network_pool_records(cx, &network)?;
-        return Ok(NetworkCreated { id: network.id, warnings: Vec::new() });
+    finish_removals(cx, managers);
+    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, network.id.clone())]);
+    if let Ok(bound) = bound_network(cx, runtime, &network.id) {
+        // An earlier attempt may have been interrupted before these steps.
+        delete_network_pool_records(cx, &bound)?;
+        publish_holds(cx);
+        return Ok(NetworkCreated { id: bound.id, warnings: Vec::new() });
     }
-    match &request.existing {
-        Some(name) => bind_existing(cx, runtime, request, name),
-        None => create_bound(cx, managers, runtime, request),
-    }
-}
-
-fn bind_existing(
-    cx: &Context,
-    runtime: Runtime,
-    request: &RuntimeNetwork,
-    name: &str,
-) -> Result<NetworkCreated, Error> {
-    let network = cx.registry.lock().network(name)?.clone();
-    let (kind, requested) = (network.settings.driver.kind(), &request.spec.driver);
-    if kind.to_string() != *requested {
-        return Err(Error::Invalid(
-            ErrorCode::NetworkMismatch,
-            format!("network {name} uses the {kind} driver, not {requested}; hint: use -d trunkline-{kind}"),
-        ));
-    }
-    if network.settings.dhcp && !request.spec.subnets.is_empty() {
-        return Err(ipam_driver_error(name));
-    }
-    check_options(&network, &request.spec)?;
-    for subnet in &request.spec.subnets {
-        let known = |s: &model::Subnet| s.prefix.to_string() == *subnet;
-        if !network.subnets.iter().any(known) {
-            let available: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
-            return Err(Error::Invalid(
-                ErrorCode::NetworkMismatch,
-                format!(
-                    "Docker chose subnet {subnet}, but network {name} uses {}; hint: add --ipam-driver trunkline \
-                     --ipam-opt network={name}, and either omit --subnet or specify one of the network's subnets",
-                    available.join(", ")
-                ),
-            ));
-        }
-    }
-    if request.spec.internal && !network.settings.internal {
-        return Err(Error::Invalid(
-            ErrorCode::NetworkMismatch,
-            format!("network {name} is not internal; hint: omit --internal"),
-        ));
-    }
-    save_binding(cx, runtime, &request.id, &network)?;
-    Ok(NetworkCreated { id: network.id, warnings: Vec::new() })
-}
-
-/// Rejects driver options that differ from those of the existing `network`, because they would have no effect.
-fn check_options(network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
-    let kind = network.settings.driver.kind();
-    let (requested, _) = option::normalize(kind, &spec.options)?;
-    let (configured, _) = option::normalize(kind, &option::from_stored(&network.options))?;
-    let differs = |known: &&option::DriverOption| {
-        let current = configured.get(known.key).map(String::as_str).or(known.default);
-        requested.get(known.key).is_some_and(|value| !current.is_some_and(|current| known.values_match(value, current)))
-    };
-    let Some(option::DriverOption { key, .. }) = option::TABLE.iter().find(differs) else { return Ok(()) };
-    Err(Error::Invalid(
-        ErrorCode::NetworkMismatch,
-        format!("option {key} differs from the setting of the existing network {}; hint: omit -o {key}", network.name),
-    ))
-}
-
-/// Saves `binding` in the local store and the registry.
-pub(crate) fn write_binding(cx: &Context, binding: Binding) -> Result<(), Error> {
-    let txn = Txn::new().put(key(binding.engine, &binding.id), schema::json(&binding));
-    commit_to(&*cx.local, "save the Docker mapping of network", binding.network.short(), txn)?;
-    cx.registry.lock().runtimes.bind(binding);
-    Ok(())
-}
-
-fn save_binding(cx: &Context, runtime: Runtime, id: &str, network: &Network) -> Result<(), Error> {
-    write_binding(cx, Binding { engine: runtime, id: id.to_owned(), network: network.id.clone(), name: None })?;
-    publish_holds(cx);
-    let attributes = [("engine", runtime.to_string()), ("engine_network", id.to_owned())];
-    cx.events.emit(EventKind::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
-    Ok(())
-}
-
-/// Reports networks that Docker uses while the plugin is disabled, because their containers cannot start.
-pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
-    if cx.this_host.serves_docker {
-        return Vec::new();
-    }
-    let registry = cx.registry.lock();
-    let created_locally = |network: &Network| {
-        network.labels.contains_key(&label(Runtime::Docker)) && originates_from(network, cx.records.origin())
-    };
-    let is_bound =
-        |network: &Network| registry.runtimes.bindings().values().any(|binding| binding.network == network.id);
-    let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
-                   --docker`, or remove the Docker network";
-    registry
-        .ready_networks()
-        .filter(|n| created_locally(n) || is_bound(n))
-        .map(|n| Finding::new(FindingCode::DockerPluginDisabled, "network", &n.name, problem))
-        .collect()
-}
-
-fn publish_holds(cx: &Context) {
-    if let Err(error) = cx.records.publish_holds() {
-        tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
-    }
-}
-
-fn create_bound(
-    cx: &Context,
-    managers: &Managers,
-    runtime: Runtime,
-    request: &RuntimeNetwork,
-) -> Result<NetworkCreated, Error> {
-    let mut spec = request.spec.clone();
-    spec.labels.insert(label(runtime), request.id.clone());
-    if spec.name.is_empty() {
-        spec.name = generated_name(runtime, &request.id);
-    }
-    if !spec.subnets.is_empty() && merge_repeated_subnets(&spec).resolve()?.settings.dhcp {
-        return Err(ipam_driver_error(&spec.name));
-    }
+    let mut spec = network.spec.clone();
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
     let pools = take_pools(cx, &mut spec)?;
-    let spec = without_parent_subnet(spec);
-    match reject_default_pool(cx, &spec, &pools).and_then(|()| create_network(cx, managers, &spec)) {
-        Ok(created) => {
-            for warning in &created.warnings {
-                tracing::warn!(network = spec.name, "{warning}");
-            }
-            delete_pool_records(cx, pools.iter().map(|pool| pool.id))?;
-            Ok(created)
-        }
+    let request = Request { runtime, id: &network.id, definition: Definition::new(spec, &pools), pools: &pools };
+    let attempt = || match &network.existing {
+        Some(name) => select(cx, &request, name),
+        None => create_or_join(cx, managers, &request),
+    };
+    match retry_while_busy(attempt) {
+        Ok(created) => delete_pool_records(cx, pools.iter().map(|pool| pool.id)).map(|()| created),
         Err(error) => {
             restore_pools(cx, pools);
             Err(error)
@@ -192,70 +91,157 @@ fn create_bound(
     }
 }
 
-/// Returns the Trunkline network that the runtime's network `id` maps to.
-pub(crate) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
-    let (registry, label) = (cx.registry.lock(), label(runtime));
-    let has_label = |n: &&Network| n.labels.get(&label).is_some_and(|l| l == id);
-    let found = match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
-        Some(binding) => registry.networks.get(&binding.network),
-        None => registry.networks.values().find(has_label),
+/// Repeats `attempt` until it has a result. It returns `None` while it depends on another host's operation.
+pub(super) fn retry_while_busy<T>(attempt: impl Fn() -> Result<Option<T>, Error>) -> Result<T, Error> {
+    for _ in 0..MAX_ATTEMPTS {
+        match attempt()? {
+            Some(result) => return Ok(result),
+            None => std::thread::sleep(RETRY_DELAY),
+        }
+    }
+    Err(Error::Conflict(ErrorCode::Busy, "another host is creating or removing the network; hint: try again".into()))
+}
+
+/// The outcome of one attempt, or `None` if it must be repeated.
+type Attempt = Result<Option<NetworkCreated>, Error>;
+
+fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
+    let network = cx.registry.lock().network(name)?.clone();
+    request.definition.check_selection(&network)?;
+    bind(cx, request, &network, BindingState::Confirmed)
+}
+
+fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+    let placeholders = request.definition.placeholders(network);
+    let binding = Binding { placeholders, state, ..Binding::new(request.runtime, request.id, &network.id) };
+    Ok(join_network(cx, network, &binding)?.then(|| NetworkCreated { id: network.id.clone(), warnings: Vec::new() }))
+}
+
+fn join(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+    trust_definition(cx, network, &request.definition.check_join(cx, network)?)?;
+    bind(cx, request, network, state)
+}
+
+fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> Attempt {
+    let spec = new_spec(cx, request)?;
+    if !spec.subnets.is_empty() && spec.resolve()?.settings.dhcp {
+        return Err(ipam_driver_error(&spec.name));
+    }
+    let named = || cx.registry.lock().networks.named(&spec.name).cloned();
+    if let Some(network) = named() {
+        let is_ready = cx.registry.lock().networks.is_ready(&network.id) && !network.in_delete;
+        return if is_ready { join(cx, request, &network, BindingState::Confirmed) } else { Ok(None) };
+    }
+    reject_default_pool(cx, &spec, request.pools)?;
+    let error = match check_pools_unused(cx, &request.definition).and_then(|()| create_network(cx, managers, &spec)) {
+        Ok(created) => {
+            created.warnings.iter().for_each(|warning| tracing::warn!(network = spec.name, "{warning}"));
+            return Ok(Some(created));
+        }
+        Err(error) => error,
     };
-    let ready = found.filter(|n| registry.networks.is_ready(&n.id));
-    let hint = "; hint: the underlying Trunkline network was removed, so remove the Docker network with `docker \
-                network rm` and create it again";
-    ready.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
+    match error.code() {
+        ErrorCode::NetworkExists => Ok(None),
+        ErrorCode::SubnetOverlap | ErrorCode::VniInUse | ErrorCode::ParentInUse => {
+            if named().is_some() || new_spec(cx, request)?.subnets != spec.subnets {
+                // Another host has just taken the name or the chosen subnet.
+                Ok(None)
+            } else if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL) {
+                join_tentatively(cx, request, error)
+            } else {
+                Err(error)
+            }
+        }
+        _ => Err(error),
+    }
 }
 
-/// Removes the mapping of a runtime's network, and the Trunkline network if it was created for the runtime. Ignores
-/// unknown networks.
-pub(crate) fn unbind_network(cx: &Context, managers: &Managers, runtime: Runtime, id: &str) -> Result<(), Error> {
-    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, id.to_owned())]);
-    // A runtime only removes empty networks, so any remaining endpoints are stale.
-    let stale: Vec<EndpointId> = {
-        let registry = cx.registry.lock();
-        registry.runtimes.handoffs().values().filter(|h| h.network == id).map(|h| h.endpoint.clone()).collect()
+/// Returns the specification of the network to create. Replaces a default subnet that another host has taken.
+fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
+    let Request { runtime, id, definition, .. } = request;
+    let mut spec = definition.spec.clone();
+    if spec.name.is_empty() {
+        spec.name = generated_name(*runtime, id);
+    }
+    spec.labels.insert(label(*runtime), (*id).to_owned());
+    if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
+        let encrypted = definition.spec.options.contains_key(ENCRYPTED).then(|| ENCRYPTED.to_owned());
+        *given = definition.given_subnets().map(|s| s.to_string()).chain(encrypted).collect::<Vec<_>>().join(" ");
+    }
+    if !definition.chosen.is_empty() {
+        let chosen: Vec<_> = definition.chosen.iter().map(ToString::to_string).collect();
+        spec.labels.insert(DEFAULT_POOLS_LABEL.into(), chosen.join(" "));
+    }
+    let is_taken = |chosen: &&IpNet| {
+        let overlaps = |subnet: &model::Subnet| subnet.prefix.contains(*chosen) || chosen.contains(&subnet.prefix);
+        cx.registry.lock().networks.values().any(|network| network.subnets.iter().any(overlaps))
     };
-    for endpoint in stale {
-        let _guard = cx.locks.endpoint(&endpoint);
-        detach(cx, managers, &endpoint)?;
+    // IPv6 subnets are random. A default subnet on a LAN is rejected anyway.
+    let is_replaceable = |chosen: &&IpNet| chosen.addr().is_ipv4() && definition.spec.driver == "overlay";
+    if let Some(taken) = definition.chosen.iter().filter(is_replaceable).find(is_taken) {
+        remove_subnet(&mut spec, *taken);
+        spec.subnets.insert(0, default_ipv4_subnet(cx)?.to_string());
     }
-    let bound = cx.registry.lock().runtimes.bindings().contains_key(&(runtime, id.to_owned()));
-    if bound {
-        commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(runtime, id)))?;
-        cx.registry.lock().runtimes.unbind(runtime, id);
-        publish_holds(cx);
-        return Ok(());
+    if definition.uses_docker_ipam() && model::option::effective(&spec.options).contains_key("host_access") {
+        spec.ip_ranges = definition.subnets().flat_map(highest_first).map(|range| range.to_string()).collect();
     }
-    match bound_network(cx, runtime, id) {
-        Ok(network) => force_remove_network(cx, managers, network.id.as_str()).map(drop),
-        Err(Error::NotFound { .. }) => Ok(()),
-        Err(error) => Err(error),
-    }
+    Ok(without_parent_subnet(spec))
 }
 
-pub(crate) fn load_bindings(cx: &Context) -> Result<(), Error> {
-    let mut all: Vec<Binding> = schema::list(cx.local.as_ref(), PREFIX)?;
-    // Earlier versions also saved Podman bindings. Skip them, because Podman does not report network removal.
-    all.retain(|binding| binding.engine == Runtime::Docker);
-    all.into_iter().for_each(|binding| cx.registry.lock().runtimes.bind(binding));
-    Ok(())
+/// Returns ranges that make the host-access address one of the last in `subnet`. Docker's own IPAM driver cannot be
+/// told about that address, and starts at the beginning.
+fn highest_first(subnet: IpNet) -> Vec<AddressRange> {
+    let Ok(top) = IpNet::new(subnet.broadcast(), subnet.max_prefix_len() - 2).map(|top| top.trunc()) else {
+        return Vec::new();
+    };
+    let below = match top.addr() {
+        IpAddr::V4(first) => IpAddr::V4(first.to_bits().wrapping_sub(1).into()),
+        IpAddr::V6(first) => IpAddr::V6(first.to_bits().wrapping_sub(1).into()),
+    };
+    // A subnet of four addresses or fewer is not divided.
+    let rest = AddressRange::span(subnet.addr(), below).filter(|rest| rest.is_in(&subnet));
+    rest.map_or_else(Vec::new, |rest| vec![top.into(), rest])
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::test_host::TestHost;
+/// Fails if a network has one of the pools that the user specified, because address requests name only the pool.
+fn check_pools_unused(cx: &Context, definition: &Definition) -> Result<(), Error> {
+    let registry = cx.registry.lock();
+    let mut given = definition.pools.iter().filter(|pool| !definition.chosen.contains(&pool.subnet));
+    let owned = given.find_map(|pool| Some((pool, &registry.networks.values().find(|n| has_pool(n, pool))?.name)));
+    let Some((pool, network)) = owned else { return Ok(()) };
+    let sharing = match definition.spec.driver.as_str() {
+        "overlay" => "choose another subnet",
+        _ => "to share the subnet, give each network its own --ip-range",
+    };
+    let message = format!(
+        "subnet {pool} is already used by network {network}; hint: {sharing}; to use the existing network, add -o \
+         network={network}"
+    );
+    Err(Error::Conflict(ErrorCode::SubnetOverlap, message))
+}
 
-    #[test]
-    fn check_reports_docker_networks_when_plugin_is_disabled() {
-        let mut host = TestHost::new();
-        let network = host.network("macvlan", "n", &[("parent", "eth0")]);
-        host.attach_docker(&network);
-        host.network("macvlan", "ours", &[("parent", "eth0"), ("vlan", "5")]);
-        assert_eq!(check_plugin(&host.engine.cx), []);
-        host.serves_docker = false;
-        host.restart();
-        let reported: Vec<String> = check_plugin(&host.engine.cx).into_iter().map(|found| found.name).collect();
-        assert_eq!(reported, ["n"]);
+/// Binds to the network that caused `conflict`, if the runtime's network could turn out to have the same name.
+fn join_tentatively(cx: &Context, request: &Request<'_>, conflict: Error) -> Attempt {
+    let (definition, known) = (&request.definition, networks_of(cx, request.runtime));
+    let mut candidates: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
+    let has_subnet = |n: &Network| definition.given_subnets().any(|own| n.subnets.iter().any(|s| s.prefix == own));
+    let is_open = definition.given_subnets().next().is_none();
+    // Names are unique within a runtime.
+    let is_name_taken = |n: &Network| known.iter().any(|own| own.name.as_ref() == Some(&n.name));
+    let is_own = |n: &Network| known.iter().any(|own| n.labels.get(&label(request.runtime)) == Some(&own.id));
+    candidates.retain(|n| (is_open || has_subnet(n)) && !is_name_taken(n) && !is_own(n));
+    if let Some(twin) = candidates.iter().find(|network| definition.check_join(cx, network).is_ok()) {
+        return join(cx, request, twin, BindingState::Tentative);
+    }
+    match candidates.iter().find(|network| has_subnet(network)).map(|network| definition.check_join(cx, network)) {
+        Some(Err(Error::NetworkMismatch { network, difference })) => {
+            let message = format!(
+                "network {network} already uses this subnet, and has different settings: {difference}; hint: match the \
+                 existing settings to join it, add -o network={network} to use it as it is, or choose another subnet"
+            );
+            Err(Error::Conflict(conflict.code(), message))
+        }
+        Some(Err(error)) => Err(error),
+        _ => Err(conflict),
     }
 }

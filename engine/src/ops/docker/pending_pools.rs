@@ -61,7 +61,7 @@ pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<Pen
 /// Merges the entries of a subnet that Docker lists once for each of its ranges.
 ///
 /// Each entry can have its own gateway. As with Docker's macvlan driver, the first one is used.
-pub(super) fn merge_repeated_subnets(spec: &NetworkSpec) -> NetworkSpec {
+fn merge_repeated_subnets(spec: &NetworkSpec) -> NetworkSpec {
     let mut spec = spec.clone();
     let mut subnets = BTreeSet::new();
     spec.subnets.retain(|subnet| subnets.insert(subnet.clone()));

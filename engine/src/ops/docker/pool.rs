@@ -9,15 +9,16 @@ use crate::host::addresses::host_prefixes;
 use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
 use crate::ops::docker::address::reserve_address;
-use crate::ops::docker::pending_pools::{claim_static, drop_pool, has_pool, network_of_pool, save_pool};
+use crate::ops::docker::pending_pools::{claim_static, drop_pool, network_of_pool, save_pool};
 use crate::ops::endpoint::reservations::release_reservation;
+use crate::ops::runtime_names::networks_of;
 use crate::registry::pools::{PendingPool, PoolId, ula_prefix};
 use crate::registry::reserved_addresses::AddressRequest;
 use crate::registry::runtime_networks::is_reserved;
 use crate::system::{entropy, now};
 use crate::{Error, schema};
 use ipnet::IpNet;
-use model::{Container, ErrorCode, Name, Network, Runtime};
+use model::{Container, ErrorCode, Network, Runtime};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -56,6 +57,8 @@ pub struct Pool {
 }
 
 /// Reserves a pool for a future network, or returns the pool of an existing network.
+///
+/// A pool that a network already has is granted too, because the future network may be joining that one.
 pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, Error> {
     let requested = match &request.subnet {
         Some(subnet) => {
@@ -74,7 +77,7 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
         }
         return pool_of(&network, requested, request.ipv6);
     }
-    let avoid = if requested.is_none() { host_prefixes(cx)? } else { Vec::new() };
+    let avoid = if requested.is_none() { unavailable_subnets(cx)? } else { Vec::new() };
     let ula = ula_prefix(entropy()?);
     let mut registry = cx.registry.lock();
     let id = match requested {
@@ -93,9 +96,6 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
     }
     let holder = id.holder()?;
     let spec = id.spec();
-    if let Some(network) = registry.networks.values().find(|n| has_pool(n, &id)) {
-        return Err(pool_in_use(&id, &network.name));
-    }
     registry
         .addresses
         .allocator_mut()
@@ -111,6 +111,19 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
         return Err(error);
     }
     Ok(Pool { id, gateway: None })
+}
+
+/// Returns the subnets that a default pool must avoid, in addition to those of networks and pending pools.
+fn unavailable_subnets(cx: &Context) -> Result<Vec<IpNet>, Error> {
+    let placeholders = networks_of(cx, Runtime::Docker).into_iter().flat_map(|network| network.placeholders);
+    Ok(host_prefixes(cx)?.into_iter().chain(placeholders.map(|pool| pool.subnet)).collect())
+}
+
+/// Returns the next free default IPv4 subnet, without reserving it.
+pub(super) fn default_ipv4_subnet(cx: &Context) -> Result<IpNet, Error> {
+    let avoid = unavailable_subnets(cx)?;
+    let next = cx.registry.lock().addresses.allocator().next_default_global_v4(&avoid);
+    next.map_err(Error::ipam_in("failed to choose a default subnet"))
 }
 
 /// Releases a pending pool. Does nothing if the pool belongs to a network.
@@ -165,6 +178,11 @@ pub(crate) fn request_container_address(
     let Some(network) = network_of_pool(cx, id) else {
         return reserve_in_pending_pool(cx, id, address, false);
     };
+    // While it creates a network that may join this one, Docker requests the auxiliary addresses in the same way.
+    let is_pending = cx.registry.lock().runtimes.pools().contains_key(&id.to_string());
+    if let Some(address) = address.filter(|address| is_pending && is_reserved(&network, *address)) {
+        return cidr(address, id.subnet.prefix_len());
+    }
     let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
     let reserve = || reserve_address(cx, managers, runtime, &network.id, request, candidates);
     let reserved = retry_after_store_startup(cx, reserve)?;
@@ -271,17 +289,6 @@ fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<P
 
 fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {
     IpNet::new(address, length).map_err(|error| Error::Invalid(ErrorCode::InvalidSubnet, error.to_string()))
-}
-
-/// Builds the error for a pool that already belongs to `network`.
-fn pool_in_use(id: &PoolId, network: &Name) -> Error {
-    Error::Conflict(
-        ErrorCode::SubnetOverlap,
-        format!(
-            "subnet {id} is already used by network {network}; hint: to share the subnet, give each network its own \
-             --ip-range; to use the existing network, add --ipam-opt network={network} -o network={network}"
-        ),
-    )
 }
 
 #[cfg(test)]

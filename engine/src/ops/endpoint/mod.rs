@@ -2,6 +2,7 @@
 
 pub(crate) mod detach;
 pub(crate) mod evicted;
+pub(crate) mod failover;
 pub(crate) mod links;
 pub(crate) mod offline_ipam;
 pub(crate) mod outbox;

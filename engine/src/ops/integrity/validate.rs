@@ -2,7 +2,7 @@
 
 use crate::gossip::read_key;
 use crate::managers::set::validate_manager_record;
-use crate::ops::docker::network;
+use crate::ops::docker::binding;
 use crate::records::cluster::outbox;
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::pools::PendingPool;
@@ -47,7 +47,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::SANDBOXES => matches_key(read::<Sandbox>(key, value)?.id.as_str()),
         sticky::PREVIOUS_ASSIGNMENTS => schema::read::<sticky::PreviousAssignment>(key, value).map(drop),
         schema::HANDOFFS => matches_key(read::<Handoff>(key, value)?.endpoint.as_str()),
-        network::PREFIX | schema::NETWORK_HOLDS => read::<Binding>(key, value).map(drop),
+        binding::PREFIX | schema::NETWORK_HOLDS => read::<Binding>(key, value).map(drop),
         schema::PENDING_UPDATES => read::<Vec<Network>>(key, value).map(drop),
         schema::EVICTED => matches_key(read::<Endpoint>(key, value)?.id.as_str()),
         schema::PENDING_POOLS => read::<PendingPool>(key, value).map(drop),

@@ -28,12 +28,17 @@ pub(crate) fn remove_network(cx: &Context, managers: &Managers, reference: &str)
     };
     match reason.map_or_else(|| cx.records.remote_hold(&network), |reason| Ok(Some(reason)))? {
         Some(reason) => Err(Error::Conflict(ErrorCode::NetworkInUse, reason)),
-        None => force_remove_network(cx, managers, network.id.as_str()),
+        None => remove(cx, managers, network.id.as_str(), false),
     }
 }
 
 /// Removes a network even if a runtime's network depends on it. Still fails if it has endpoints.
 pub(crate) fn force_remove_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
+    remove(cx, managers, reference, true)
+}
+
+/// Removes a network that has no endpoints. Unless `force` is set, fails if another host's runtime uses it.
+pub(crate) fn remove(cx: &Context, managers: &Managers, reference: &str, force: bool) -> Result<NetworkView, Error> {
     let network = cx.registry.lock().network(reference)?.clone();
     await_endpoints(cx, &network);
     drain_outbox_for_removal(cx, managers, &network.id);
@@ -65,11 +70,17 @@ pub(crate) fn force_remove_network(cx: &Context, managers: &Managers, reference:
         return Err(error);
     }
     // A runtime that holds one of these reservations gets an error when it creates the endpoint.
-    if let Err(error) = release_network_reservations(cx, &network.id).and_then(|()| cx.records.fence_network(&network))
+    if let Err(error) =
+        release_network_reservations(cx, &network.id).and_then(|()| cx.records.fence_network(&network, force))
     {
         cx.registry.lock().networks.enter(&network.id, Phase::Ready);
-        cx.intents.clear(Subject::Network(network.id))?;
-        return Err(error);
+        // If another host deleted the record in the meantime, the watch ignored that, so finish the removal here.
+        let is_race = error.conflicting_key().is_some() || error.code() == ErrorCode::NetworkInUse;
+        if !(is_race && cx.store.get(&schema::network_key(&network.id)).is_ok_and(|record| record.is_none())) {
+            cx.intents.clear(Subject::Network(network.id))?;
+            return Err(error);
+        }
+        cx.registry.lock().networks.enter(&network.id, Phase::Removing);
     }
     teardown_network(cx, managers, &network, &parents)?;
     cx.events.emit(EventKind::NetworkRemove, network.id.as_str(), network.name.as_str(), &[]);
@@ -112,7 +123,7 @@ pub(crate) fn prune_networks(cx: &Context, managers: &Managers) -> Result<Pruned
             pruned.kept.push(reason);
             continue;
         }
-        match force_remove_network(cx, managers, network.id.as_str()) {
+        match remove(cx, managers, network.id.as_str(), false) {
             Ok(view) => pruned.removed.push(view.name),
             // A concurrent request attached to the network or removed it.
             Err(Error::Conflict(..) | Error::NotFound { .. }) => {}

@@ -7,6 +7,7 @@ use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::link::sweep_handoff;
 use crate::ops::docker::pending_pools::sweep_pools;
+use crate::ops::docker::release::{collect_networks, finish_removals};
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::evicted::sweep_evicted;
 use crate::ops::endpoint::reservations::sweep_claims;
@@ -26,6 +27,9 @@ use model::{Endpoint, FindingCode, LinkName, ProvisionedLink};
 pub(crate) fn gc(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
     // Clean up locally first, so that interfaces are removed before their addresses are released.
     let local = collect_local(cx, managers, dry_run);
+    if !dry_run {
+        collect_networks(cx, managers);
+    }
     let orphans = collect_orphans(cx, dry_run)?;
     let invalid = collect_invalid(cx, managers, dry_run)?;
     local.map(|local| local.into_iter().chain(orphans).chain(invalid).collect())
@@ -45,6 +49,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec
     done.extend(sweep_pools(cx, dry_run)?);
     if !dry_run {
         sweep_evicted(cx)?;
+        finish_removals(cx, managers);
     }
     let running: Vec<_> = cx.registry.lock().sandboxes.running().cloned().collect();
     if !dry_run {
@@ -119,6 +124,7 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
 pub(super) fn audit(cx: &Context, managers: &Managers) {
     let mut collected = collect_local(cx, managers, false);
     if cx.records.take_due_sweep() {
+        collect_networks(cx, managers);
         collected = collect_orphans(cx, false).and(collected);
     }
     if let Err(error) = collected {

@@ -7,8 +7,9 @@ use crate::host::drift::host_drift;
 use crate::managers::dns::check::check_names;
 use crate::managers::set::Managers;
 use crate::managers::wireguard::check::hosts_behind_nat;
+use crate::ops::docker::binding::check_plugin;
 use crate::ops::docker::link::check_handoff;
-use crate::ops::docker::network::check_plugin;
+use crate::ops::docker::naming::check_conflicts;
 use crate::ops::endpoint::evicted::check_evicted;
 use crate::ops::integrity::scan::invalid_record_findings;
 use crate::ops::network::rollout::check_updates;
@@ -88,6 +89,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(check_updates(cx));
     found.extend(check_evicted(cx)?);
     found.extend(check_plugin(cx));
+    found.extend(check_conflicts(cx));
     let behind_nat = hosts_behind_nat(&managers.wireguard, cx);
     let is_expected = |f: &Finding| f.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&f.name);
     found.extend(check_hosts(cx).into_iter().filter(|finding| !is_expected(finding)));

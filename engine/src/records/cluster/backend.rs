@@ -130,8 +130,8 @@ impl Records for ClusterRecords {
         registry.networks.set_revision(&network.id, revision.max(known));
     }
 
-    fn fence_network(&self, network: &Network) -> Result<(), Error> {
-        fence_network(self, network)
+    fn fence_network(&self, network: &Network, force: bool) -> Result<(), Error> {
+        fence_network(self, network, force)
     }
 
     fn submit_network_removal(&self, network: &Network, _parents: &[ProvisionedLink]) -> Pending {

@@ -1,6 +1,7 @@
 //! Stops other hosts from attaching to a network that is being removed.
 
 use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::holds::remote_hold;
 use crate::records::cluster::outage::{map_store_error, store_failed, store_outage};
 use crate::registry::{in_use, network_record};
 use crate::schema::rewrite::rewritten;
@@ -9,8 +10,9 @@ use model::{ErrorCode, Network};
 
 /// Marks `network` as being removed, so that concurrent attaches fail.
 ///
-/// If the network has endpoints, clears the mark and fails with `NetworkInUse`.
-pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
+/// If the network has endpoints or, without `force`, another host's hold, clears the mark and fails with
+/// `NetworkInUse`. A joining host writes its hold and then looks for the mark, so at least one of the two backs off.
+pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network, force: bool) -> Result<(), Error> {
     if let Some(reason) = store_outage(cluster) {
         return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
     }
@@ -29,7 +31,8 @@ pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network) -> Resu
     }
     let marked = cluster.store.commit(schema::mark_network(network, &entry)).map_err(failed())?;
     let joined = cluster.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id)).map_err(failed())?.0;
-    if joined.is_empty() {
+    let held = if force { None } else { remote_hold(cluster, network)? };
+    if joined.is_empty() && held.is_none() {
         return Ok(());
     }
     cluster.store.commit(schema::unmark_network(&entry, marked.revision)).map_err(failed())?;
@@ -38,5 +41,5 @@ pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network) -> Resu
     let registry = cluster.registry.lock();
     let reason = in_use::describe(&registry, network, &endpoints.iter().collect::<Vec<_>>());
     let fallback = || format!("network {} has active endpoints ({})", network.name, joined.len());
-    Err(Error::Conflict(ErrorCode::NetworkInUse, reason.unwrap_or_else(fallback)))
+    Err(Error::Conflict(ErrorCode::NetworkInUse, reason.or(held).unwrap_or_else(fallback)))
 }

@@ -38,8 +38,7 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
             .iter()
             .filter_map(|(name, id)| Some((Runtime::Podman, id, &registry.networks.named(name)?.id)));
         let binding = |(engine, id, network): (Runtime, &String, &NetworkId)| {
-            let binding = Binding { engine, id: id.clone(), network: network.clone(), name: None };
-            (key(network, &cluster.this_host.id), binding)
+            (key(network, &cluster.this_host.id), Binding::new(engine, id, network))
         };
         defined.chain(bound).map(binding).collect()
     };

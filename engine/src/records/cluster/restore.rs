@@ -63,6 +63,17 @@ fn try_restore_endpoint(
 ) -> Result<bool, Error> {
     let failed = |error| Error::store("restore endpoint", &endpoint.id)(error);
     let fallback = Name::of_endpoint(&endpoint.id);
+    if has_failed_over(cluster, network, &endpoint) {
+        tracing::warn!(
+            endpoint = %endpoint.display_name(),
+            "detaching endpoint because its address failed over to another host"
+        );
+        // Detach even if the note for `trunkline check` cannot be saved.
+        let note = Txn::new().put(format!("{}{}/", schema::EVICTED, endpoint.id), schema::json(&endpoint));
+        drop(cluster.local.commit(note));
+        release_record(cluster, &endpoint).map_err(failed)?;
+        return detach(&endpoint.id).map(|()| true);
+    }
     loop {
         match restore_endpoint_keys(cluster, network, &endpoint).map_err(failed)? {
             RestoreOutcome::Intact => return Ok(true),
@@ -104,6 +115,16 @@ fn try_restore_endpoint(
             }
         }
     }
+}
+
+/// Returns whether a later endpoint on another host has taken over an IP address or the MAC address of `endpoint`.
+fn has_failed_over(cluster: &ClusterRecords, network: &Network, endpoint: &Endpoint) -> bool {
+    let own = &endpoint.ep_iface;
+    let is_successor = |other: &&Endpoint| {
+        let has_address = other.ep_iface.addresses().any(|address| own.addresses().any(|own| own == address));
+        other.created > endpoint.created && (has_address || endpoint.static_mac && other.ep_iface.mac == own.mac)
+    };
+    network.settings.failover && cluster.registry.lock().remote.on(&network.id).iter().any(is_successor)
 }
 
 /// Writes the missing keys of an endpoint (record, name and claims) and of its network.

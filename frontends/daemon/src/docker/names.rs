@@ -1,7 +1,7 @@
 //! Copies the names of containers and networks from Docker's API to the engine.
 //!
-//! Names are optional: if Docker's API is absent or does not respond, containers start without them, and
-//! [`super::watch`] adds them later.
+//! If Docker's API is absent or does not respond, containers start without their names, and [`super::watch`] adds them
+//! later. Only a network that may join another one needs its name first.
 
 use crate::docker::client::{Client, Event};
 use crate::docker::starting::StartingContainers;
@@ -9,6 +9,7 @@ use engine::{BoundNetwork, Engine};
 use model::Runtime::Docker;
 use model::{Container, Name};
 use std::io::{self, ErrorKind};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 
@@ -42,7 +43,7 @@ impl DockerNames {
     }
 
     /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
-    pub(super) fn network_name(&self, network: &BoundNetwork) -> io::Result<Option<Name>> {
+    pub(super) fn read_network_name(&self, network: &BoundNetwork) -> io::Result<Option<Name>> {
         if network.name.is_some() {
             return Ok(network.name.clone());
         }
@@ -71,13 +72,7 @@ impl DockerNames {
     fn identify(&self, networks: &[BoundNetwork], decides_address: bool) -> io::Result<Vec<Container>> {
         let mut named = Vec::new();
         for network in networks {
-            let Some(name) = self.network_name(network)? else { continue };
-            // This may be the last chance to rename the network, because it is about to get an endpoint.
-            if network.needs_name
-                && let Err(error) = self.engine.name_network(Docker, &network.id, &name)
-            {
-                tracing::info!(network = %name, %error, "failed to record the Docker network's name; will retry");
-            }
+            let Some(name) = self.read_network_name(network)? else { continue };
             named.push(BoundNetwork { name: Some(name), ..network.clone() });
         }
         if named.is_empty() { Ok(Vec::new()) } else { self.starting.find(&self.client, &named, decides_address) }
@@ -100,6 +95,14 @@ impl DockerNames {
 }
 
 impl docker::Lookup for DockerNames {
+    fn is_available(&self) -> bool {
+        UnixStream::connect(&self.client.socket).is_ok()
+    }
+
+    fn network_name(&self, network: &BoundNetwork) -> Option<Name> {
+        self.try_lookup(|| self.read_network_name(network))
+    }
+
     fn network_created(&self) {
         let _ = self.watcher.send(Message::DockerActive);
     }

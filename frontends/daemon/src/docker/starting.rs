@@ -117,6 +117,7 @@ mod tests {
             name: Container::field("my-lan"),
             needs_name: false,
             pools: Vec::new(),
+            placeholders: Vec::new(),
             has_previous_addresses: true,
             attached: Container::field("attached").into_iter().collect(),
         };

@@ -5,6 +5,7 @@
 
 use crate::docker::client::{self, Event};
 use crate::docker::names::{DockerNames, Message};
+use model::ErrorCode;
 use model::Runtime::Docker;
 use std::collections::VecDeque;
 use std::io;
@@ -131,12 +132,22 @@ impl Work {
         networks
     }
 
+    /// Applies the names of new networks. A network that fails does not hold up the others.
     fn name_networks(&self) -> io::Result<()> {
+        let mut result = Ok(());
         for network in self.names.engine.networks_of(Docker).iter().filter(|network| network.needs_name) {
-            let Some(name) = self.names.network_name(network)? else { continue };
-            self.names.engine.name_network(Docker, &network.id, &name).map_err(io::Error::other)?;
+            let Some(name) = self.names.read_network_name(network)? else { continue };
+            match self.names.engine.name_network(Docker, &network.id, &name) {
+                // Retrying does not resolve a conflict. It is reported again whenever a container starts.
+                Err(error) if error.code() == ErrorCode::NetworkMismatch => {
+                    if network.name.is_none() {
+                        tracing::warn!(network = %name, %error, "Docker network conflicts with another network");
+                    }
+                }
+                named => result = result.and(named.map_err(io::Error::other)),
+            }
         }
-        Ok(())
+        result
     }
 
     /// Connects to Docker and starts a thread that forwards its events.

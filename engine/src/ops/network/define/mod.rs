@@ -24,6 +24,7 @@ use crate::registry::runtime_networks::{label, with_cni_siblings};
 use model::update::Definition;
 use model::view::NetworkCreated;
 use model::{ErrorCode, Name, Network, NetworkSpec, Resolved, Runtime};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of checks for a network that is being created or removed concurrently.
@@ -102,6 +103,23 @@ pub(crate) fn ensure_network(
 pub(crate) fn plan_definition(cx: &Context, spec: &NetworkSpec) -> Result<Action, Error> {
     let (spec, resolved) = resolve(cx, spec)?;
     choose_action(cx, &spec, &resolved)
+}
+
+/// Checks that a Docker network, which never changes an existing network, can join `network` with the definition
+/// `spec`. Fails with the first difference.
+pub(crate) fn check_joinable(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
+    let (spec, resolved) = resolve(cx, spec)?;
+    let definition = Definition::new(&resolved.subnets, &BTreeMap::new(), &spec.options);
+    // After an update, definitions are expected to differ.
+    let updatable = || updatable_difference(network, &definition).filter(|_| network.history.generation == 0);
+    fixed_difference(cx, network, &resolved)
+        .or_else(updatable)
+        .map_or(Ok(()), |found| Err(mismatch(network, Some(found))))
+}
+
+/// Marks `network` as trusted, because it matches the local definition `spec`.
+pub(crate) fn trust_definition(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
+    trust_local_definition(cx, network, &resolve(cx, spec)?.1)
 }
 
 /// Returns `network` as it would be after applying `definition`. Fails if the update would be rejected.

@@ -1,0 +1,169 @@
+//! Records which Trunkline network each of Docker's networks uses.
+//!
+//! A network that was created for a Docker network has that network's ID in the label `docker.network`. Every other
+//! Docker network has a *binding* in the local store (`engine-network/<runtime>/<id>/`), and a hold in the shared store.
+
+use crate::context::Context;
+use crate::events::EventKind;
+use crate::locks::Lock;
+use crate::registry::address_space::originates_from;
+use crate::registry::runtime_networks::{Binding, adopt_names, created_for, label};
+use crate::registry::updates::adopt_update;
+use crate::schema::access::commit_to;
+use crate::schema::rewrite::rewritten;
+use crate::{Error, ObjectKind, schema};
+use model::view::Finding;
+use model::{FindingCode, Network, Runtime};
+use store::{Entry, Txn};
+
+pub(crate) const PREFIX: &str = "engine-network/";
+
+fn key(runtime: Runtime, id: &str) -> String {
+    format!("{PREFIX}{runtime}/{id}/")
+}
+
+pub(super) fn find_binding(cx: &Context, runtime: Runtime, id: &str) -> Option<Binding> {
+    cx.registry.lock().runtimes.bindings().get(&(runtime, id.to_owned())).cloned()
+}
+
+/// Returns the Trunkline network that the runtime's network `id` maps to.
+pub(super) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
+    let registry = cx.registry.lock();
+    let found = match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
+        Some(binding) => registry.networks.get(&binding.network).filter(|n| registry.networks.is_ready(&n.id)),
+        None => created_for(&registry, runtime, id),
+    };
+    let hint = "; hint: the underlying Trunkline network was removed, so remove the Docker network with `docker \
+                network rm` and create it again";
+    found.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
+}
+
+/// Saves `binding` in the local store and the registry.
+pub(super) fn write_binding(cx: &Context, binding: Binding) -> Result<(), Error> {
+    let txn = Txn::new().put(key(binding.engine, &binding.id), schema::json(&binding));
+    commit_to(&*cx.local, "save the Docker mapping of network", binding.network.short(), txn)?;
+    cx.registry.lock().runtimes.bind(binding);
+    Ok(())
+}
+
+/// Deletes a binding and its hold.
+pub(super) fn delete_binding(cx: &Context, Binding { engine, id, .. }: &Binding) -> Result<(), Error> {
+    commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(*engine, id)))?;
+    cx.registry.lock().runtimes.unbind(*engine, id);
+    publish_holds(cx);
+    Ok(())
+}
+
+/// Saves a new binding to `network` and publishes its hold. Returns `false`, with nothing saved, if the network is
+/// being removed.
+pub(super) fn join_network(cx: &Context, network: &Network, binding: &Binding) -> Result<bool, Error> {
+    let _guard = cx.locks.take([Lock::Definition(network.name.to_string())]);
+    write_binding(cx, binding.clone())?;
+    publish_holds(cx);
+    // A host that removes the network marks its record and then looks for holds, so one of the two notices the other.
+    let is_marked = || read_record(cx, network).is_ok_and(|found| found.is_none_or(|(stored, _)| stored.in_delete));
+    let is_ready = cx.registry.lock().networks.is_ready(&network.id);
+    if !is_ready || cx.records.outage().is_none() && is_marked() {
+        return delete_binding(cx, binding).map(|()| false);
+    }
+    let attributes = [("engine", binding.engine.to_string()), ("engine_network", binding.id.clone())];
+    cx.events.emit(EventKind::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
+    Ok(true)
+}
+
+pub(super) fn publish_holds(cx: &Context) {
+    if let Err(error) = cx.records.publish_holds() {
+        tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
+    }
+}
+
+/// Reads the current record of `network`, which the registry may not have received yet.
+pub(super) fn read_record(cx: &Context, network: &Network) -> Result<Option<(Network, Entry)>, Error> {
+    if let Some(reason) = cx.records.outage() {
+        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
+    }
+    let key = schema::network_key(&network.id);
+    let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error));
+    let stored = stored.map_err(Error::store("read network", &network.name))?;
+    stored.map(|entry| Ok((schema::validate::network(&key, &entry.value)?, entry))).transpose()
+}
+
+/// Changes the name or the Docker labels of `network` with `edit`. Returns the updated network, or `None` if it was
+/// removed. Fails with a store conflict if another host changes the record or takes the name first.
+pub(super) fn rewrite_network(
+    cx: &Context,
+    network: &Network,
+    edit: impl FnOnce(&mut Network),
+) -> Result<Option<Network>, Error> {
+    let _guard = cx.locks.take([Lock::Network(network.id.clone())]);
+    let Some((before, stored)) = read_record(cx, network)?.filter(|(stored, _)| !stored.in_delete) else {
+        return Ok(None);
+    };
+    let (mut after, mut revision) = (before.clone(), stored.revision);
+    edit(&mut after);
+    if after != before {
+        let record = rewritten(&stored.value, &after);
+        let mut txn = Txn::new().unchanged(stored.key.clone(), stored.revision).put(stored.key, record);
+        if after.name != before.name {
+            let (old, new) = (schema::network_name_key(&before), schema::network_name_key(&after));
+            txn = txn.absent(new.clone()).put(new, after.id.as_str()).delete(old);
+        }
+        let committed = cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error));
+        revision = committed.map_err(Error::store("update network", &network.name))?.revision;
+    }
+    let updated = {
+        let mut registry = cx.registry.lock();
+        adopt_names(&mut registry, &after)?;
+        // Attaches are conditional on the revision that is confirmed below, so they must use that revision's settings.
+        adopt_update(&mut registry, &after);
+        registry.networks.get(&after.id).cloned()
+    };
+    Ok(updated.inspect(|updated| cx.records.confirm_network(updated, revision)))
+}
+
+/// Reports networks that Docker uses while the plugin is disabled, because their containers cannot start.
+pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
+    if cx.this_host.serves_docker {
+        return Vec::new();
+    }
+    let registry = cx.registry.lock();
+    let created_locally = |network: &Network| {
+        network.labels.contains_key(&label(Runtime::Docker)) && originates_from(network, cx.records.origin())
+    };
+    let is_bound =
+        |network: &Network| registry.runtimes.bindings().values().any(|binding| binding.network == network.id);
+    let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
+                   --docker`, or remove the Docker network";
+    registry
+        .ready_networks()
+        .filter(|n| created_locally(n) || is_bound(n))
+        .map(|n| Finding::new(FindingCode::DockerPluginDisabled, "network", &n.name, problem))
+        .collect()
+}
+
+pub(crate) fn load_bindings(cx: &Context) -> Result<(), Error> {
+    let mut all: Vec<Binding> = schema::list(cx.local.as_ref(), PREFIX)?;
+    // Earlier versions also saved Podman bindings. Skip them, because Podman does not report network removal.
+    all.retain(|binding| binding.engine == Runtime::Docker);
+    all.into_iter().for_each(|binding| cx.registry.lock().runtimes.bind(binding));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_host::TestHost;
+
+    #[test]
+    fn check_reports_docker_networks_when_plugin_is_disabled() {
+        let mut host = TestHost::new();
+        let network = host.network("macvlan", "n", &[("parent", "eth0")]);
+        host.attach_docker(&network);
+        host.network("macvlan", "ours", &[("parent", "eth0"), ("vlan", "5")]);
+        assert_eq!(check_plugin(&host.engine.cx), []);
+        host.serves_docker = false;
+        host.restart();
+        let reported: Vec<String> = check_plugin(&host.engine.cx).into_iter().map(|found| found.name).collect();
+        assert_eq!(reported, ["n"]);
+    }
+}

@@ -1,0 +1,169 @@
+//! Compares the definition of a Docker network with an existing network that it could join.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::dhcp::acquire::ipam_driver_error;
+use crate::ops::network::define::check_joinable;
+use crate::registry::pools::{PendingPool, PoolId};
+use crate::registry::runtime_networks::{
+    DEFAULT_POOLS_LABEL, DOCKER_IPAM_HINT, DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL, listed_pools, uses_docker_ipam,
+};
+use ipnet::IpNet;
+use model::{ErrorCode, Network, NetworkSpec, Subnet, option};
+use std::net::IpAddr;
+
+/// What a Docker network asks for.
+pub(super) struct Definition {
+    pub(super) spec: NetworkSpec,
+    /// The subnets in `spec` that Trunkline chose. Any subnet of the same family can take the place of one.
+    pub(super) chosen: Vec<IpNet>,
+    /// The pools that Docker was given for the subnets.
+    pub(super) pools: Vec<PoolId>,
+}
+
+impl Definition {
+    pub(super) fn new(spec: NetworkSpec, pools: &[PendingPool]) -> Self {
+        let chosen = pools.iter().filter(|pool| pool.is_default).map(|pool| pool.id.subnet).collect();
+        Self { spec, chosen, pools: pools.iter().map(|pool| pool.id).collect() }
+    }
+
+    /// Recovers the definition that a provisional network was created from.
+    pub(super) fn of_provisional(network: &Network) -> Self {
+        let mut network = network.clone();
+        network.subnets.retain(|subnet| !subnet.learnt);
+        if network.labels.get(DOCKER_PROVISIONAL_LABEL).is_none_or(|given| !given.contains(option::ENCRYPTED)) {
+            // The option came from the cluster's default, which does not apply to a network that already exists.
+            network.options.remove(option::ENCRYPTED);
+        }
+        // Each host reserves its own addresses on the parent interface, under that interface's name.
+        let is_given = |name: &String| network.parent.as_ref().is_none_or(|parent| !name.starts_with(parent.as_str()));
+        let aux = network.subnets.iter().flat_map(|subnet| &subnet.aux).filter(|(name, _)| is_given(name));
+        let aux_addresses = aux.map(|(name, address)| (name.clone(), address.to_string())).collect();
+        let given = listed_pools(&network, DOCKER_PROVISIONAL_LABEL);
+        let subnets = network.subnets.iter().map(|subnet| subnet.prefix);
+        Self {
+            spec: NetworkSpec { aux_addresses, labels: network.labels.clone(), ..model::update::spec_of(&network) },
+            chosen: subnets.filter(|prefix| given.iter().all(|pool| pool.subnet != *prefix)).collect(),
+            pools: listed_pools(&network, DEFAULT_POOLS_LABEL),
+        }
+    }
+
+    pub(super) fn subnets(&self) -> impl Iterator<Item = IpNet> {
+        self.spec.subnets.iter().filter_map(|subnet| subnet.parse().ok())
+    }
+
+    /// Returns the subnets that the user specified.
+    pub(super) fn given_subnets(&self) -> impl Iterator<Item = IpNet> {
+        self.subnets().filter(|subnet| !self.chosen.contains(subnet))
+    }
+
+    pub(super) fn uses_docker_ipam(&self) -> bool {
+        self.spec.labels.contains_key(DOCKER_IPAM_LABEL)
+    }
+
+    /// Returns the pools that Docker will name in its requests although `network` does not have them.
+    pub(super) fn placeholders(&self, network: &Network) -> Vec<PoolId> {
+        let own: Vec<PoolId> = network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).collect();
+        self.pools.iter().filter(|pool| !own.contains(pool)).copied().collect()
+    }
+
+    /// Checks that the Docker network can join `network` by name. Returns the definition, completed with the values
+    /// that it leaves open.
+    pub(super) fn check_join(&self, cx: &Context, network: &Network) -> Result<NetworkSpec, Error> {
+        self.check_ipam(network)?;
+        let mut spec = NetworkSpec { name: network.name.to_string(), ..self.spec.clone() };
+        let is_open = spec.subnets.is_empty() && network.settings.driver.is_overlay();
+        let mut open = network.subnets.iter().filter(|subnet| is_open && !subnet.is_ipv6()).collect::<Vec<_>>();
+        for chosen in &self.chosen {
+            let family: Vec<_> = network.subnets.iter().filter(|s| s.is_ipv6() == chosen.addr().is_ipv6()).collect();
+            if !family.is_empty() {
+                remove_subnet(&mut spec, *chosen);
+            }
+            open.extend(family);
+        }
+        spec.subnets.extend(open.iter().map(|subnet| subnet.prefix.to_string()));
+        // Docker does not reveal the ranges of its own IPAM driver.
+        let has_unknown_range = |s: &&Subnet| self.uses_docker_ipam() && self.subnets().any(|own| own == s.prefix);
+        open.extend(network.subnets.iter().filter(has_unknown_range));
+        spec.ip_ranges.retain(|_| !self.uses_docker_ipam());
+        spec.ip_ranges.extend(open.iter().flat_map(|subnet| &subnet.ranges).map(ToString::to_string));
+        check_joinable(cx, network, &spec).map(|()| spec)
+    }
+
+    /// Rejects an overlay whose addresses Docker's own IPAM driver would assign from a subnet of its choice.
+    ///
+    /// That driver starts with the same address on every host, and a network driver cannot change its choice
+    /// (`SetIPAddress` in libnetwork). It can work only with a subnet that the user divides among the hosts.
+    fn check_ipam(&self, network: &Network) -> Result<(), Error> {
+        let is_default = |subnet: IpNet| ipam::local_default_pools().iter().any(|pool| pool.has_block(&subnet));
+        let is_unusable = self.uses_docker_ipam() && self.subnets().any(is_default)
+            || uses_docker_ipam(network) && network.subnets.iter().any(|subnet| is_default(subnet.prefix));
+        if !is_unusable || !network.settings.driver.has_stored_peers() || self.spec.driver != "overlay" {
+            return Ok(());
+        }
+        let message = format!(
+            "cannot share overlay network {}, because Docker's default IPAM driver would assign the same addresses on \
+             every host; hint: {DOCKER_IPAM_HINT}",
+            network.name
+        );
+        Err(Error::Conflict(ErrorCode::NetworkMismatch, message))
+    }
+
+    /// Checks that the Docker network can use `network`, which it selects with `-o network`. Unlike a join by name,
+    /// this accepts omitted settings.
+    pub(super) fn check_selection(&self, network: &Network) -> Result<(), Error> {
+        let (name, kind, requested) = (&network.name, network.settings.driver.kind(), &self.spec.driver);
+        let mismatch = |message| Err(Error::Invalid(ErrorCode::NetworkMismatch, message));
+        if kind.to_string() != *requested {
+            return mismatch(format!(
+                "network {name} uses the {kind} driver, not {requested}; hint: use -d trunkline-{kind}"
+            ));
+        }
+        if network.settings.dhcp && !self.spec.subnets.is_empty() {
+            return Err(ipam_driver_error(name));
+        }
+        check_options(network, &self.spec)?;
+        let is_available = |subnet: &IpNet| {
+            let fits = |s: &Subnet| self.chosen.contains(subnet) && s.is_ipv6() == subnet.addr().is_ipv6();
+            network.subnets.iter().any(|s| s.prefix == *subnet || fits(s))
+        };
+        if let Some(subnet) = self.subnets().find(|subnet| !is_available(subnet)) {
+            let available: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
+            return mismatch(format!(
+                "Docker chose subnet {subnet}, but network {name} uses {}; hint: add --ipam-driver trunkline, and \
+                 either omit --subnet or specify one of the network's subnets",
+                available.join(", ")
+            ));
+        }
+        if let Some(range) = self.placeholders(network).iter().find_map(|pool| pool.range) {
+            return mismatch(format!("network {name} does not have the IP range {range}; hint: omit --ip-range"));
+        }
+        if self.spec.internal && !network.settings.internal {
+            return mismatch(format!("network {name} is not internal; hint: omit --internal"));
+        }
+        Ok(())
+    }
+}
+
+/// Removes `subnet` and its gateway from `spec`.
+pub(super) fn remove_subnet(spec: &mut NetworkSpec, subnet: IpNet) {
+    spec.subnets.retain(|own| *own != subnet.to_string());
+    spec.gateways.retain(|gateway| !gateway.parse::<IpAddr>().is_ok_and(|gateway| subnet.contains(&gateway)));
+}
+
+/// Rejects driver options that differ from those of the existing `network`, because they would have no effect.
+fn check_options(network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
+    let kind = network.settings.driver.kind();
+    let (requested, _) = option::normalize(kind, &spec.options)?;
+    let (mut configured, _) = option::normalize(kind, &option::from_stored(&network.options))?;
+    configured.insert("dns", network.settings.names.to_string());
+    let differs = |known: &&option::DriverOption| {
+        let current = configured.get(known.key).map(String::as_str).or(known.default);
+        requested.get(known.key).is_some_and(|value| !current.is_some_and(|current| known.values_match(value, current)))
+    };
+    let Some(option::DriverOption { key, .. }) = option::TABLE.iter().find(differs) else { return Ok(()) };
+    Err(Error::Invalid(
+        ErrorCode::NetworkMismatch,
+        format!("option {key} differs from the setting of the existing network {}; hint: omit -o {key}", network.name),
+    ))
+}

@@ -1,0 +1,196 @@
+//! Applies the name of a Docker network, which decides which Trunkline network it uses.
+//!
+//! A provisional network takes the name if it is free, and otherwise gives way to the network that has it. The store
+//! admits one owner of a name, so hosts that create a network concurrently agree on one of their provisional networks.
+
+use crate::context::Context;
+use crate::events::EventKind;
+use crate::locks::Lock;
+use crate::managers::Manager;
+use crate::managers::set::Managers;
+use crate::ops::docker::binding::{bound_network, find_binding, join_network, rewrite_network, write_binding};
+use crate::ops::docker::definition::Definition;
+use crate::ops::docker::network::retry_while_busy;
+use crate::ops::docker::release::release_created;
+use crate::ops::network::define::trust_definition;
+use crate::ops::runtime_names::{can_rename, networks_of};
+use crate::registry::runtime_networks::{Binding, BindingState, DOCKER_PROVISIONAL_LABEL, is_provisional, name_label};
+use crate::{Error, reference};
+use model::view::Finding;
+use model::{Container, ErrorCode, FindingCode, Name, Network, NetworkSpec, Runtime};
+
+/// What follows from a Docker network's name.
+enum Outcome {
+    /// The Docker network stays on its current network, which keeps its name.
+    Keep,
+    Rename(Name),
+    /// The Docker network moves to this network, which matches the definition.
+    Join(Box<(Network, NetworkSpec)>),
+    /// The outcome depends on an operation that is in progress.
+    Wait,
+}
+
+/// Records the name of the runtime's network `id`, and renames or joins the Trunkline network accordingly. Ignores
+/// unknown networks. Fails with `NetworkMismatch` if the name and the definition belong to different networks.
+///
+/// Returns the network if it was renamed. It must then be reconciled, because interface aliases contain its name.
+pub(crate) fn name_network(
+    cx: &Context,
+    managers: &Managers,
+    runtime: Runtime,
+    id: &str,
+    name: &Name,
+) -> Result<Option<Network>, Error> {
+    let _runtime_guard = cx.locks.take([Lock::EngineNetwork(runtime, id.to_owned())]);
+    let Ok(before) = bound_network(cx, runtime, id) else { return Ok(None) };
+    retry_while_busy(|| match try_name(cx, managers, runtime, id, name) {
+        Err(error) if error.conflicting_key().is_some() => Ok(None),
+        result => result.map(|is_done| is_done.then_some(())),
+    })?;
+    Ok(bound_network(cx, runtime, id).ok().filter(|after| after.id == before.id && after.name != before.name))
+}
+
+/// Makes one attempt to apply `name`. Returns `false` if it must be repeated.
+fn try_name(cx: &Context, managers: &Managers, runtime: Runtime, id: &str, name: &Name) -> Result<bool, Error> {
+    let Ok(network) = bound_network(cx, runtime, id) else { return Ok(true) };
+    let outcome = decide(cx, runtime, id, &network, name);
+    if let Some(known) = find_binding(cx, runtime, id) {
+        let is_confirmed = matches!(outcome, Ok(Outcome::Keep)) && known.state == BindingState::Tentative;
+        let state = if is_confirmed { BindingState::Confirmed } else { known.state };
+        let binding = Binding { name: Some(name.clone()), state, ..known.clone() };
+        if binding != known {
+            write_binding(cx, binding)?;
+        }
+        return Ok(!matches!(outcome?, Outcome::Wait));
+    }
+    match outcome {
+        Ok(Outcome::Keep) => rename(cx, managers, runtime, &network, name, None),
+        Ok(Outcome::Rename(to)) => rename(cx, managers, runtime, &network, name, Some(to)),
+        Ok(Outcome::Join(joined)) => {
+            let (target, spec) = *joined;
+            trust_definition(cx, &target, &spec)?;
+            let placeholders = Definition::of_provisional(&network).placeholders(&target);
+            let binding = Binding { name: Some(name.clone()), placeholders, ..Binding::new(runtime, id, &target.id) };
+            let has_joined = join_network(cx, &target, &binding)?;
+            if has_joined && let Err(error) = release_created(cx, managers, &network) {
+                tracing::warn!(network = %network.name, %error, "failed to remove a provisional network; will retry");
+            }
+            Ok(has_joined)
+        }
+        Ok(Outcome::Wait) => Ok(false),
+        // Record the name, so that `check` can report the conflict.
+        Err(conflict) => rename(cx, managers, runtime, &network, name, None).and(Err(conflict)),
+    }
+}
+
+/// Decides what happens to `network`, which the runtime's network `id` uses so far.
+fn decide(cx: &Context, runtime: Runtime, id: &str, network: &Network, name: &Name) -> Result<Outcome, Error> {
+    if let Some(binding) = find_binding(cx, runtime, id) {
+        return match binding.state {
+            BindingState::Tentative if is_provisional(network) => Ok(Outcome::Wait),
+            BindingState::Tentative if network.name != *name => Err(wrong_name(network, name)),
+            _ => Ok(Outcome::Keep),
+        };
+    }
+    let registry = cx.registry.lock();
+    if !can_rename(&registry, runtime, id, network) {
+        return Ok(Outcome::Keep);
+    }
+    let owner = registry.networks.named(name.as_str());
+    if let Some(owner) = owner.filter(|owner| is_provisional(network) && !is_other_lan(network, owner)).cloned() {
+        if !registry.networks.is_ready(&owner.id) || owner.in_delete {
+            return Ok(Outcome::Wait);
+        }
+        drop(registry);
+        let spec = Definition::of_provisional(network).check_join(cx, &owner)?;
+        return Ok(Outcome::Join(Box::new((owner, spec))));
+    }
+    if is_shared_overlay(cx, network) && is_provisional(network) {
+        reference::reject_id_as_name("network", name)?;
+    }
+    let suffixed = [cx.this_host.name.as_str(), network.id.short()].map(|suffix| format!("{name}-{suffix}"));
+    let mut choices = std::iter::once(name.clone()).chain(suffixed.iter().filter_map(|text| Container::field(text)));
+    let is_free = |name: &Name| {
+        registry.networks.named(name.as_str()).is_none() && reference::reject_id_as_name("network", name).is_ok()
+    };
+    Ok(choices.find(is_free).map_or(Outcome::Keep, Outcome::Rename))
+}
+
+/// Returns whether two macvlan or ipvlan networks describe different attachments to a LAN.
+///
+/// Hosts have their own interface names and LANs, and it is the LAN that connects their containers. Such networks
+/// therefore coexist even if Docker has the same name for them.
+fn is_other_lan(a: &Network, b: &Network) -> bool {
+    let pools = |n: &Network| -> Vec<_> {
+        n.subnets.iter().filter(|s| !s.learnt).map(|s| (s.prefix, s.ranges.clone())).collect()
+    };
+    let is_overlay = a.settings.driver.is_overlay() || b.settings.driver.is_overlay();
+    !is_overlay && (a.parent != b.parent || pools(a) != pools(b))
+}
+
+fn is_shared_overlay(cx: &Context, network: &Network) -> bool {
+    network.settings.driver.has_stored_peers() && cx.records.origin().is_some()
+}
+
+fn wrong_name(network: &Network, name: &Name) -> Error {
+    let other = &network.name;
+    let message = format!(
+        "Docker network {name} has the subnet or VNI of network {other}, but networks join only by name; hint: run \
+         `docker network rm {name}`, then create it with other settings, or with -o name={other} to join that network"
+    );
+    Error::Conflict(ErrorCode::NetworkMismatch, message)
+}
+
+/// Records the runtime's `name` for `network`, and renames the network if `to` is set.
+fn rename(
+    cx: &Context,
+    managers: &Managers,
+    runtime: Runtime,
+    network: &Network,
+    name: &Name,
+    to: Option<Name>,
+) -> Result<bool, Error> {
+    let renamed = rewrite_network(cx, network, |record| {
+        record.labels.insert(name_label(runtime), name.to_string());
+        if let Some(to) = to {
+            record.name = to;
+            record.labels.remove(DOCKER_PROVISIONAL_LABEL);
+        }
+    })?;
+    if let Some(renamed) = renamed.filter(|renamed| renamed.name != network.name) {
+        let attributes = [("previous", network.name.to_string())];
+        cx.events.emit(EventKind::NetworkRename, renamed.id.as_str(), renamed.name.as_str(), &attributes);
+        managers.host_access.reconcile(cx);
+    }
+    Ok(true)
+}
+
+/// Returns the network on which to create endpoints for the runtime's network `id`. Fails if that could still change,
+/// because the containers would end up on the wrong network.
+pub(super) fn settled_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
+    let network = bound_network(cx, runtime, id)?;
+    let is_pending = match find_binding(cx, runtime, id) {
+        Some(binding) => binding.state == BindingState::Tentative,
+        None => is_provisional(&network) && is_shared_overlay(cx, &network),
+    };
+    let has_endpoints = || cx.registry.lock().runtimes.handoffs().values().any(|handoff| handoff.network == id);
+    if !is_pending || has_endpoints() {
+        return Ok(network);
+    }
+    if let Some(reason) = cx.records.outage() {
+        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
+    }
+    let message = "the network cannot join other hosts yet, because its name could not be read from Docker's socket; \
+                   hint: try again, check the docker_socket setting, or recreate the network with -o name=NAME";
+    Err(Error::Conflict(ErrorCode::Busy, message.into()))
+}
+
+/// Reports the Docker networks on which containers cannot start, because they conflict with another network.
+pub(crate) fn check_conflicts(cx: &Context) -> Vec<Finding> {
+    let conflict = |id: &str, name: &Name| {
+        let error = decide(cx, Runtime::Docker, id, &bound_network(cx, Runtime::Docker, id).ok()?, name).err()?;
+        Some(Finding::new(FindingCode::NetworkDefinitionRejected, "network", name, error))
+    };
+    let pending = networks_of(cx, Runtime::Docker).into_iter().filter(|network| network.needs_name);
+    pending.filter_map(|network| conflict(&network.id, network.name.as_ref()?)).collect()
+}

@@ -1,0 +1,82 @@
+//! Moves static addresses away from failed hosts, on networks with the `failover` option.
+//!
+//! The new host deletes the record of the endpoint that has the address, and then attaches as usual. On a LAN, that
+//! includes the probe, which rejects the attach if the old container still answers. If the old host returns, it finds
+//! its record missing. It restores the record if the address is free, and otherwise detaches the endpoint.
+
+use crate::context::Context;
+use crate::events::EventKind;
+use crate::registry::Registry;
+use crate::registry::in_use::host_name;
+use crate::registry::request::mac_holder;
+use crate::registry::sticky::{departure, remember};
+use crate::schema::sticky;
+use crate::system::now;
+use crate::{Error, schema};
+use model::{Endpoint, MacAddr, Network};
+use std::net::IpAddr;
+
+/// Releases the endpoints on failed hosts that have one of `addresses` or `mac`, if `network` allows that.
+///
+/// Fails during a store outage, because this host cannot know whether its released addresses have moved.
+pub(crate) fn release_failed_holders(
+    cx: &Context,
+    network: &Network,
+    addresses: &[IpAddr],
+    mac: Option<MacAddr>,
+) -> Result<(), Error> {
+    if !network.settings.failover {
+        return Ok(());
+    }
+    if let Some(reason) = cx.records.outage() {
+        let reason = format!("{reason} (option failover prevents the reuse of addresses)");
+        return Err(Error::NoOfflineAddress { network: network.name.to_string(), reason });
+    }
+    // Hosts can reach one LAN through different networks, which share their claims.
+    let is_sibling = |other: &&Network| {
+        other.settings.failover && !schema::claim_prefixes(other).is_disjoint(&schema::claim_prefixes(network))
+    };
+    let siblings: Vec<Network> = cx.registry.lock().ready_networks().filter(is_sibling).cloned().collect();
+    for sibling in &siblings {
+        cx.records.watch_network(sibling)?;
+        let holders = failed_holders(&cx.registry.lock(), sibling, addresses, mac);
+        holders.iter().try_for_each(|holder| release(cx, sibling, holder))?;
+    }
+    Ok(())
+}
+
+fn failed_holders(registry: &Registry, network: &Network, addresses: &[IpAddr], mac: Option<MacAddr>) -> Vec<Endpoint> {
+    let has_mac = mac.and_then(|mac| mac_holder(registry, network, mac)).map(|(holder, _)| &holder.id);
+    let is_holder =
+        |e: &&Endpoint| has_mac == Some(&e.id) || e.ep_iface.addresses().any(|own| addresses.contains(&own.addr()));
+    let has_failed = |e: &&Endpoint| registry.hosts().get(&e.host).is_some_and(|host| host.failed);
+    registry.remote.on(&network.id).into_iter().filter(is_holder).filter(has_failed).cloned().collect()
+}
+
+/// Deletes the record and the claims of `holder`, unless its host has registered again.
+fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Error> {
+    // Remember the addresses, so that a container that specifies only some of them gets the others too.
+    let departure = departure(&cx.registry.lock(), network, holder, now());
+    let txn = schema::delete_endpoint(network, holder).absent(schema::host_key(&holder.host));
+    match cx.store.commit(sticky::add(txn, &network.id, departure.as_ref())) {
+        Ok(_) => {}
+        // The attach reports the address as in use if it still is.
+        Err(error) if error.is_conflict() => return Ok(()),
+        Err(error) => {
+            cx.records.report_failure(&error);
+            return Err(Error::store("take over the addresses of endpoint", holder.display_name())(error));
+        }
+    }
+    let host = {
+        let mut registry = cx.registry.lock();
+        registry.remote.remove(&holder.id);
+        for address in holder.ep_iface.addresses() {
+            registry.addresses.remove_remote_claim(&schema::claim_key(network, address.addr()));
+        }
+        departure.into_iter().for_each(|departure| remember(&mut registry, &network.id, departure));
+        host_name(&registry, &holder.host).unwrap_or_default()
+    };
+    let attributes = [("network", network.name.to_string()), ("host", host)];
+    cx.events.emit(EventKind::EndpointFailover, holder.id.as_str(), &holder.display_name(), &attributes);
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! Tests that Docker's networks join by name across hosts, and live as long as any host has them.
+
+use crate::assert_error;
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::spec;
+use model::Runtime::Docker;
+use model::{Container, ErrorCode, NetworkSpec};
+use std::collections::BTreeSet;
+use testkit::until;
+use trunkline_engine::{
+    DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL, Error, PoolRequest, RuntimeEndpoint, RuntimeNetwork,
+};
+
+const SUBNET: &str = "10.9.0.0/24";
+
+/// The arguments of `docker network create`. The name in `spec` is `-o name`.
+#[derive(Debug, Clone)]
+struct Create {
+    spec: NetworkSpec,
+    /// The subnets to request from Trunkline's IPAM driver. `4` and `6` stand for default subnets.
+    pools: &'static [&'static str],
+}
+
+fn overlay(pools: &'static [&'static str], options: &[(&str, &str)]) -> Create {
+    Create { spec: spec("overlay", "", &[], options), pools }
+}
+
+fn macvlan(pools: &'static [&'static str], options: &[(&str, &str)]) -> Create {
+    Create { spec: spec("macvlan", "", &[], &[&[("parent", "eth0")], options].concat()), pools }
+}
+
+impl Create {
+    fn with_name_option(mut self) -> Self {
+        self.spec.name = "app".into();
+        self
+    }
+
+    fn with_docker_ipam(mut self, subnet: &str) -> Self {
+        self.spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
+        self.spec.subnets.push(subnet.into());
+        self
+    }
+
+    /// Sends the requests that create a Docker network, whose ID is the host's name.
+    fn send(&self, host: &TestHost) -> Result<(), Error> {
+        let (engine, mut spec, mut pools) = (host.engine(), self.spec.clone(), Vec::new());
+        for pool in self.pools {
+            let subnet = pool.contains('/').then(|| (*pool).to_owned());
+            let pool = engine.request_pool(&PoolRequest { subnet, ipv6: *pool == "6", ..PoolRequest::default() })?.id;
+            spec.gateways.push(engine.request_address(Docker, &pool, None, true)?.addr().to_string());
+            spec.subnets.push(pool.subnet.to_string());
+            pools.push(pool);
+        }
+        spec.labels.extend(spec.name.is_empty().then(|| (DOCKER_PROVISIONAL_LABEL.into(), String::new())));
+        let bound = engine.bind_network(Docker, &RuntimeNetwork { id: host.name.clone(), existing: None, spec });
+        bound.map(drop).inspect_err(|_| pools.iter().for_each(|pool| engine.release_pool(pool).unwrap()))
+    }
+
+    /// Creates a Docker network and reports its name.
+    fn run(&self, host: &TestHost, name: &str) -> Result<(), Error> {
+        self.send(host)?;
+        host.engine().name_network(Docker, &host.name, &Container::field(name).unwrap())
+    }
+}
+
+fn start_container(host: &TestHost) -> Result<model::EndpointInterface, Error> {
+    host.engine().create_endpoint(Docker, &host.name, &host.name, &RuntimeEndpoint::default())
+}
+
+fn down(host: &TestHost) {
+    host.engine().unbind_network(Docker, &host.name).unwrap();
+}
+
+fn stored_names(cluster: &Cluster) -> Vec<String> {
+    let keys = cluster.server.keys();
+    keys.iter().filter_map(|key| Some(key.strip_prefix("network-name/")?.trim_end_matches('/').to_owned())).collect()
+}
+
+#[test]
+fn same_definition_gives_one_network_until_last_host_leaves() {
+    let cluster = Cluster::new(3);
+    for create in [
+        overlay(&["4"], &[]),
+        overlay(&["4", "6"], &[("mtu", "1400")]),
+        overlay(&[SUBNET, "fd00:9::/64"], &[]),
+        overlay(&[SUBNET, "6"], &[]),
+        overlay(&[], &[("vxlanid_list", "77")]),
+        overlay(&["4"], &[]).with_name_option(),
+        overlay(&[SUBNET], &[]).with_name_option(),
+        overlay(&[], &[]).with_docker_ipam(SUBNET),
+        macvlan(&["192.168.56.0/24"], &[]),
+        macvlan(&[], &[("host_access", "true")]).with_docker_ipam("192.168.56.0/24"),
+    ] {
+        for is_concurrent in [false, true] {
+            let up = |host| create.run(host, "app").and_then(|()| start_container(host)).unwrap();
+            std::thread::scope(|scope| {
+                for host in &cluster.hosts {
+                    if is_concurrent { drop(scope.spawn(move || up(host))) } else { drop(up(host)) }
+                }
+            });
+            assert_eq!(stored_names(&cluster), ["app"], "{create:?}");
+            let networks: BTreeSet<_> = cluster.records().into_iter().map(|endpoint| endpoint.network).collect();
+            assert_eq!((cluster.records().len(), networks.len()), (3, 1), "{create:?}");
+            if is_concurrent {
+                std::thread::scope(|scope| cluster.hosts.iter().for_each(|host| drop(scope.spawn(|| down(host)))));
+                // Hosts that leave at the same moment can each see the other, and leave the removal to the audit.
+                until!(cluster.hosts[0].engine().gc(false).is_ok() && stored_names(&cluster).is_empty());
+            } else {
+                for host in &cluster.hosts {
+                    assert_eq!(stored_names(&cluster), ["app"], "{create:?}");
+                    cluster.await_sync();
+                    down(host);
+                }
+                assert_eq!(stored_names(&cluster), [""; 0], "{create:?}");
+            }
+            until!(cluster.hosts.iter().all(|host| host.engine().networks().is_empty()));
+        }
+    }
+}
+
+#[test]
+fn conflicting_definition_is_rejected_with_difference() {
+    let cluster = Cluster::new(2);
+    let [first, second] = &cluster.hosts[..] else { unreachable!() };
+    let docker_ipam = |subnet| overlay(&[], &[]).with_docker_ipam(subnet);
+    for (existing, conflicting, difference) in [
+        (overlay(&["4"], &[]), overlay(&["4"], &[("mtu", "1400")]), "option mtu is unset, not 1400"),
+        (overlay(&["4"], &[]), overlay(&["4"], &[("dns", "false")]), "option dns is true, not false"),
+        (overlay(&["4"], &[]), overlay(&["4", "6"], &[]), "its subnets are"),
+        (overlay(&["4"], &[]), overlay(&[SUBNET], &[]), "not 10.9.0.0/24"),
+        (overlay(&["4"], &[]), overlay(&[SUBNET], &[]).with_name_option(), "not 10.9.0.0/24"),
+        (overlay(&[SUBNET], &[]), overlay(&[SUBNET], &[("peers", "lazy")]), "different settings"),
+        (overlay(&["4"], &[]), macvlan(&["192.168.56.0/24"], &[]), "its driver is overlay"),
+        (docker_ipam("172.18.0.0/16"), docker_ipam("172.18.0.0/16"), "--ipam-driver trunkline"),
+        (docker_ipam("172.18.0.0/16"), docker_ipam("172.19.0.0/16"), "--ipam-driver trunkline"),
+        (docker_ipam("172.18.0.0/16"), overlay(&["4"], &[]), "--ipam-driver trunkline"),
+    ] {
+        existing.run(first, "app").unwrap();
+        cluster.await_network("app");
+        let error = conflicting.run(second, "app").unwrap_err();
+        assert!(error.to_string().contains(difference), "{error}");
+        if conflicting.spec.driver == "overlay" {
+            start_container(second).unwrap_err();
+        }
+        let is_created = !second.engine().networks_of(Docker).is_empty();
+        assert_eq!(second.findings().iter().any(|found| found.contains(difference)), is_created, "{error}");
+        down(second);
+        assert_eq!(stored_names(&cluster), ["app"]);
+        down(first);
+        until!(cluster.hosts.iter().all(|host| host.engine().networks().is_empty()));
+    }
+}
+
+#[test]
+fn networks_never_join_by_definition_alone() {
+    let cluster = Cluster::new(2);
+    let [first, second] = &cluster.hosts[..] else { unreachable!() };
+    overlay(&[SUBNET], &[]).run(first, "app").unwrap();
+    cluster.await_network("app");
+    let error = overlay(&[SUBNET], &[]).run(second, "other").unwrap_err();
+    assert_error(&error, ErrorCode::NetworkMismatch, &["only by name", "-o name=app"]);
+    second.restart();
+    start_container(second).unwrap_err();
+    down(second);
+    // Containers wait for the name.
+    overlay(&["4"], &[]).send(second).unwrap();
+    assert_error(&start_container(second).unwrap_err(), ErrorCode::Busy, &["-o name=NAME"]);
+    overlay(&["4"], &[]).run(second, "other").unwrap();
+    start_container(second).unwrap();
+    assert_eq!(stored_names(&cluster), ["app", "other"]);
+}
+
+#[test]
+fn encryption_must_match_only_if_it_is_specified() {
+    let cluster = Cluster::new(2);
+    let [first, second] = &cluster.hosts[..] else { unreachable!() };
+    for (existing, default, requested, difference) in [
+        ("", false, Some(""), None),
+        ("", false, None, None),
+        ("", true, Some("false"), Some("it is encrypted")),
+        ("false", true, None, None),
+        ("false", true, Some(""), Some("it is not encrypted")),
+    ] {
+        first.engine().encryption().set_default(default).unwrap();
+        overlay(&["4"], &[("encrypted", existing)]).run(first, "app").unwrap();
+        cluster.await_network("app");
+        let options = Vec::from_iter(requested.map(|value| ("encrypted", value)));
+        let joined = overlay(&["4"], &options).run(second, "app");
+        match difference {
+            Some(difference) => assert_error(&joined.unwrap_err(), ErrorCode::NetworkMismatch, &[difference]),
+            None => joined.unwrap(),
+        }
+        down(second);
+        down(first);
+        until!(cluster.hosts.iter().all(|host| host.engine().networks().is_empty()));
+    }
+}
+
+#[test]
+fn networks_on_different_lans_keep_one_docker_name() {
+    let cluster = Cluster::new(2);
+    macvlan(&["192.168.56.0/24"], &[]).run(&cluster.hosts[0], "lan").unwrap();
+    macvlan(&["192.168.57.0/24"], &[]).run(&cluster.hosts[1], "lan").unwrap();
+    assert_eq!(stored_names(&cluster), ["lan-host2", "lan"]);
+}
+
+#[test]
+fn docker_removes_only_networks_that_it_created() {
+    let cluster = Cluster::new(1);
+    cluster.overlay("app", &[SUBNET], &[]);
+    overlay(&["4"], &[]).run(&cluster.hosts[0], "app").unwrap();
+    assert_eq!(start_container(&cluster.hosts[0]).unwrap().addr.unwrap().trunc().to_string(), SUBNET);
+    down(&cluster.hosts[0]);
+    cluster.hosts[0].engine().gc(false).unwrap();
+    assert_eq!(stored_names(&cluster), ["app"]);
+}
+
+#[test]
+fn audit_removes_network_after_outage_and_last_endpoint() {
+    let cluster = Cluster::new(2);
+    let [first, second] = &cluster.hosts[..] else { unreachable!() };
+    overlay(&["4"], &[]).run(first, "app").unwrap();
+    cluster.await_network("app");
+    second.attach("app", "guest").unwrap();
+    first.disconnect_store();
+    // Docker ignores the result.
+    first.engine().unbind_network(Docker, &first.name).ok();
+    first.reconnect_store();
+    first.restart();
+    first.engine().gc(false).unwrap();
+    assert_eq!(stored_names(&cluster), ["app"]);
+    second.detach("app", "guest").unwrap();
+    until!(first.engine().gc(false).is_ok() && stored_names(&cluster).is_empty());
+    cluster.assert_no_leaks();
+}
+
+#[test]
+fn host_access_address_avoids_first_address_of_docker_ipam() {
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    macvlan(&[], &[("host_access", "true")]).with_docker_ipam("192.168.56.0/24").run(host, "lan").unwrap();
+    let start = |address: &str| {
+        let request = RuntimeEndpoint { addr: address.parse().ok(), ..RuntimeEndpoint::default() };
+        host.engine().create_endpoint(Docker, &host.name, address, &request)
+    };
+    start("192.168.56.2/24").unwrap();
+    start("192.168.56.3/24").unwrap();
+    let error = start("192.168.56.252/24").unwrap_err();
+    assert_error(&error, ErrorCode::AddressInUse, &["host-access interface", "--ipam-driver trunkline"]);
+}
