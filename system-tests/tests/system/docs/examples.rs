@@ -51,9 +51,6 @@ fn compose_overlay_service_resolves_from_containers_and_the_lan() {
     let host = Node::with_package(&lan.host1);
     host.start_docker();
     configure(&host, "examples/config/dns.toml");
-    host.ok("trunkline network create -d overlay --subnet 10.10.0.0/24 -o dns=true app");
-    host.ok("docker network create -d trunkline-overlay -o network=app \
-             --ipam-driver trunkline --ipam-opt network=app app");
     compose_up(&host, "examples/compose/overlay.yaml");
 
     let address = host.ok("docker compose exec web hostname -i");
