@@ -70,7 +70,10 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
         let Some((network, _)) = networks.get(&endpoint.network) else { continue };
         create(&entry.key, schema::put_endpoint(network, &stored_endpoint(&endpoint), None))?;
     }
-    for prefix in [schema::HOST_ACCESS, schema::CLAIMS, sticky::PREVIOUS_ASSIGNMENTS] {
+    // Only the host that creates a cluster brings its default for encryption.
+    let is_new = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
+    let settings = is_new.then_some(schema::ENCRYPTION);
+    for prefix in [schema::HOST_ACCESS, schema::CLAIMS, sticky::PREVIOUS_ASSIGNMENTS].into_iter().chain(settings) {
         for Entry { key, value, .. } in ours.iter().filter(|entry| entry.key.starts_with(prefix)) {
             create(key, Txn::new().absent(key.clone()).put(key.clone(), value.clone()))?;
         }

@@ -1,5 +1,6 @@
 //! `trunkline cluster`, which creates and manages a cluster whose store Trunkline runs.
 
+mod encryption;
 mod recovery;
 mod status;
 mod wait;
@@ -34,6 +35,15 @@ pub(crate) enum Command {
     ///
     /// Run this on a voter or learner.
     Token(TokenArgs),
+    /// Change the cluster's settings
+    ///
+    /// This also works with your own etcd or Consul.
+    Update(encryption::UpdateArgs),
+    /// Replace this host's key for encrypted overlays
+    ///
+    /// Encrypted traffic pauses briefly, until the other hosts have read the new WireGuard key from the store. Keys are
+    /// also replaced automatically, after a reboot and every 30 days.
+    RotateKey(encryption::RotateArgs),
     /// Take this host out of the cluster
     ///
     /// The host becomes standalone. It keeps its containers, and the networks that it uses or created.
@@ -78,6 +88,9 @@ pub(crate) struct InitArgs {
     /// Lifetime of host certificates, which are renewed when half of it has passed [default: 365d]
     #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
     cert_expiry: Option<u64>,
+    /// Encrypt new overlays unless they are created with `-o encrypted=false`
+    #[arg(long)]
+    encrypted: bool,
     #[command(flatten)]
     output: TokenOutput,
 }
@@ -129,6 +142,8 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
             let request = TokenRequest { ttl_seconds: args.ttl, client_only: args.client_only };
             args.output.print("", &session.daemon()?.send(&call::create_token(&request))?)
         }
+        Command::Update(args) => encryption::update(args, session),
+        Command::RotateKey(args) => encryption::rotate_key(args, session),
         Command::Leave(args) => {
             switch(session, "Leaving the cluster", &call::leave_cluster(&LeaveRequest { force: args.force }))?;
             output::line("This host left the cluster and is now standalone.")
@@ -143,6 +158,9 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
 fn init(args: &InitArgs, session: &Session) -> Result<(), Error> {
     let request = InitRequest { advertise: args.address.advertise.clone(), cert_expiry_seconds: args.cert_expiry };
     let view = switch(session, "Starting the store", &call::init_cluster(&request))?;
+    if args.encrypted {
+        session.daemon()?.send(&call::set_encryption_default(true))?;
+    }
     let token = session.daemon()?.send(&call::create_token(&TokenRequest::default()))?;
     let address = view.hosts.iter().find_map(|host| host.address).map(|address| address.to_string());
     args.output.print(&format!("Created a cluster on {}.\n", address.unwrap_or_default()), &token)

@@ -39,7 +39,10 @@ trunkline dns --server corp.example=10.0.0.53 --server 192.168.1.1",
 trunkline cluster init
 
 # Use a specific interface for traffic between hosts
-trunkline cluster init --advertise eth1",
+trunkline cluster init --advertise eth1
+
+# Encrypt overlays by default
+trunkline cluster init --encrypted",
     ),
     (
         "cluster join",
@@ -64,6 +67,21 @@ trunkline cluster token
 
 # Create a short-lived token for a host that must not run the store
 trunkline cluster token --quiet --ttl 10m --client-only",
+    ),
+    (
+        "cluster update",
+        r"
+# Encrypt new overlays by default
+trunkline cluster update --encrypted
+
+# Encrypt only the overlays that are created with -o encrypted
+trunkline cluster update --encrypted=false",
+    ),
+    (
+        "cluster rotate-key",
+        r"
+# Replace this host's WireGuard key
+trunkline cluster rotate-key",
     ),
     (
         "cluster leave",

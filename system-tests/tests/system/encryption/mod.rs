@@ -4,4 +4,5 @@
 
 mod datapath;
 mod keys;
+mod managed;
 mod nat;

@@ -1,0 +1,32 @@
+//! `trunkline cluster update` and `trunkline cluster rotate-key`, which work with any kind of store.
+
+use crate::error::Error;
+use crate::output;
+use crate::session::Session;
+use api::call;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct UpdateArgs {
+    /// Encrypt new overlays unless they are created with `-o encrypted=false`
+    #[arg(long, value_name = "BOOL", required = true, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", action = clap::ArgAction::Set)]
+    encrypted: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RotateArgs {
+    /// Replace the key even if a peer's daemon is unreachable. That peer is cut off until its daemon returns
+    #[arg(short, long)]
+    force: bool,
+}
+
+pub(super) fn update(args: &UpdateArgs, session: &Session) -> Result<(), Error> {
+    let view = session.daemon()?.send(&call::set_encryption_default(args.encrypted))?;
+    let state = if view.default { "encrypted" } else { "not encrypted" };
+    output::line(&format!("New overlays are {state} by default. Existing networks are unchanged."))
+}
+
+pub(super) fn rotate_key(args: &RotateArgs, session: &Session) -> Result<(), Error> {
+    let view = session.daemon()?.send(&call::rotate_wireguard_key(args.force))?;
+    view.tunnel.map_or(Ok(()), |tunnel| output::line(&format!("This host's new public key is {}", tunnel.public_key)))
+}

@@ -1,0 +1,43 @@
+//! Encryption in a cluster that `cluster init` and `cluster join` create.
+
+use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::encrypted::Encrypted;
+use crate::fixtures::managed;
+use testkit::until;
+
+fn is_encrypted(cluster: &Cluster<'_>, host: usize, flags: &str, name: &str) -> bool {
+    cluster.ok(host, &format!("network create -d overlay {flags} {name}"));
+    cluster.ok(host, "network ls").lines().any(|line| line.contains(name) && line.contains("(encrypted)"))
+}
+
+#[test]
+fn default_is_set_by_the_cluster_and_not_by_joining_hosts() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &["--wireguard-go"]);
+    cluster.ok(1, "cluster update --encrypted=false");
+    cluster.ok(0, "cluster init --encrypted");
+    managed::join(&cluster, 1);
+    assert!(is_encrypted(&cluster, 1, "", "first"));
+    assert!(!is_encrypted(&cluster, 1, "-o encrypted=false", "second"));
+    cluster.ok(1, "cluster update --encrypted=false");
+    assert!(!is_encrypted(&cluster, 0, "", "third"));
+}
+
+#[test]
+fn tunnel_carries_over_into_a_cluster_and_drops_a_removed_host() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &["--wireguard-go"]);
+    cluster.ok(0, "cluster update --encrypted");
+    cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
+    let net = Encrypted::with_containers(cluster);
+    net.connect(0);
+    net.ok(0, "cluster init");
+    managed::join(&net, 1);
+    assert!(is_encrypted(&net, 1, "", "later"));
+    net.connect(1);
+    net.wait_for_traffic(0, 1);
+    assert_eq!(net.peer_keys(0), [net.public_key(1)]);
+
+    net.ok(0, "cluster remove --force h1");
+    until!(net.peer_keys(0).is_empty());
+}
