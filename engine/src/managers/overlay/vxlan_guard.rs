@@ -90,7 +90,7 @@ fn overlays_in_use(manager: &OverlayManager, cx: &Context, registry: &Registry) 
             continue;
         };
         if network.settings.encrypted {
-            // WireGuard authenticates its peers, which may be behind NAT. Its port needs only the guard from containers.
+            // WireGuard authenticates its peers, which may be behind NAT. Only keep containers off its port.
             policy.ports.insert(cx.this_host.wireguard.port);
             continue;
         }

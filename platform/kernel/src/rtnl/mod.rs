@@ -42,6 +42,7 @@ mod unreachable;
 mod vxlan_guard;
 mod watch;
 mod watch_overlay;
+mod watch_overlays;
 mod watch_rules;
 mod watched;
 mod wireguard;

@@ -10,6 +10,7 @@ use super::{
     notifications::{RECEIVE_BUFFER_BYTES, Received, filter_types, receive, set_buffer_size},
     socket::{Messages, NetlinkError, Socket},
     watch_overlay::OverlayWatcher,
+    watch_overlays::OverlayWatchers,
     watch_rules::RulesWatcher,
     watched::Watched,
 };
@@ -113,7 +114,7 @@ impl Watcher {
             sandboxes,
             addresses,
             rules,
-            overlays: Vec::new(),
+            overlays: OverlayWatchers::new().map_err(|error| Error::io("create an epoll instance", &error))?,
             debounce_until: None,
             debouncing: false,
             miss_backoff_until: None,
@@ -265,7 +266,7 @@ struct Listener {
     sandboxes: netlink_sys::Socket,
     addresses: netlink_sys::Socket,
     rules: Option<RulesWatcher>,
-    overlays: Vec<OverlayWatcher>,
+    overlays: OverlayWatchers,
     /// The time until which host link notifications are not read.
     debounce_until: Option<Instant>,
     /// Whether the debounce delay has started for the pending link notifications.
@@ -302,15 +303,12 @@ impl Listener {
             if host.get(4) == Some(&true) && self.rules.as_mut().is_some_and(|r| r.have_changed(&mut self.buffer)) {
                 self.publish(&KernelEvent::RulesChanged);
             }
-            // A command may have changed the overlay list and invalidated the ready flags, so poll again first.
-            if host.first() != Some(&true) {
-                self.read_overlays(overlays);
-            }
+            self.read_overlays(overlays);
         }
     }
 
-    /// Polls all descriptors and returns their ready flags in this order: the waker, the host sockets, and each
-    /// overlay's change and miss sockets.
+    /// Polls all descriptors and returns their ready flags in this order: the waker, the host sockets, and the
+    /// overlays' changes and misses.
     fn wait(&mut self, waker: &OwnedFd) -> Result<Vec<bool>, rustix::io::Errno> {
         let now = Instant::now();
         for pause in [&mut self.debounce_until, &mut self.miss_backoff_until] {
@@ -328,10 +326,9 @@ impl Listener {
         if let Some(rules) = &self.rules {
             ready.push(PollFd::from_borrowed_fd(rules.descriptor(), unless(rules_debounce)));
         }
-        for [changed, missed] in self.overlays.iter().map(OverlayWatcher::descriptors) {
-            ready.push(PollFd::from_borrowed_fd(changed, PollFlags::IN));
-            ready.push(PollFd::from_borrowed_fd(missed, misses));
-        }
+        let [changed, missed] = self.overlays.descriptors();
+        ready.push(PollFd::from_borrowed_fd(changed, PollFlags::IN));
+        ready.push(PollFd::from_borrowed_fd(missed, misses));
         let timeout =
             self.debounce_until.into_iter().chain(self.miss_backoff_until).chain(rules_debounce).min().map(|until| {
                 let left = until.saturating_duration_since(now);
@@ -346,8 +343,8 @@ impl Listener {
         let _ = rustix::io::read(waker, &mut [0; 8]);
         for command in mem::take(&mut *self.shared.commands.lock()) {
             match command {
-                Command::WatchOverlay(overlay) => self.overlays.push(overlay),
-                Command::UnwatchOverlay(id) => self.overlays.retain(|overlay| *overlay.id() != id),
+                Command::WatchOverlay(overlay) => self.overlays.add(overlay),
+                Command::UnwatchOverlay(id) => self.overlays.remove(&id),
                 Command::Stop => return false,
             }
         }
@@ -356,13 +353,12 @@ impl Listener {
 
     fn read_overlays(&mut self, ready: &[bool]) {
         let mut max_misses = 0;
-        for (overlay, ready) in self.overlays.iter_mut().zip(ready.chunks(2)) {
-            if ready.first() == Some(&true) {
-                overlay.read_changes(&mut self.buffer, &self.shared.publisher);
-            }
-            if ready.get(1) == Some(&true) {
-                max_misses = max_misses.max(overlay.read_misses(&mut self.buffer, &self.shared.publisher));
-            }
+        let (buffer, publisher) = (&mut self.buffer, &self.shared.publisher);
+        if ready.first() == Some(&true) {
+            self.overlays.with_changes(|overlay| overlay.read_changes(buffer, publisher));
+        }
+        if ready.get(1) == Some(&true) {
+            self.overlays.with_misses(|overlay| max_misses = max_misses.max(overlay.read_misses(buffer, publisher)));
         }
         if max_misses >= MISS_STORM_THRESHOLD {
             self.miss_backoff_until = Some(Instant::now() + MISS_BACKOFF);
