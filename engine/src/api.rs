@@ -360,7 +360,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Fails if the network with that name has different settings. If the store is unreachable, the caller should retry.
+    /// Fails if the network with that name has other settings. If the store is unreachable, the caller should retry.
     pub fn name_network(&self, runtime: Runtime, id: &str, name: &Name) -> Result<(), Error> {
         if let Some(renamed) = name_network(&self.cx, &self.managers, runtime, id, name)? {
             reconcile_network(&self.cx, &self.managers, &renamed);

@@ -76,8 +76,8 @@ pub(crate) fn release_hint(registry: &Registry, holder: &Endpoint) -> String {
             )
         }
         (false, false) => format!(
-            "; hint: the daemon on {name} is unreachable; if its containers are stopped, run `trunkline host rm --force \
-             {name}`"
+            "; hint: the daemon on {name} is unreachable; if its containers are stopped, run `trunkline host rm \
+             --force {name}`"
         ),
     }
 }

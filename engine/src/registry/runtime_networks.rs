@@ -18,7 +18,7 @@ pub(crate) fn runtime_name(registry: &Registry, runtime: Runtime, id: &str, netw
     }
 }
 
-/// Copies the name of `recorded`, and the labels that describe its use by Docker, to the registry's copy of the network.
+/// Copies the name of `recorded`, and the labels that describe its use by Docker, to the registry.
 ///
 /// Fails without changing anything if another network has the name.
 pub(crate) fn adopt_names(registry: &mut Registry, recorded: &Network) -> Result<(), Error> {

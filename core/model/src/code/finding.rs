@@ -61,7 +61,7 @@ codes! {
             "An endpoint's interface is missing from its container.",
             "Restart the container if the daemon does not recreate the interface.";
         EndpointEvicted = "endpoint_evicted",
-            "A running container lost its interface because this host was removed or its address moved to another host.",
+            "A running container lost its interface because this host was removed or its address failed over.",
             "Restart the container, or connect it to the network again.";
         InterfaceModified = "interface_modified",
             "An endpoint's interface was reconfigured inside the container.",

@@ -1,7 +1,7 @@
 //! Records which Trunkline network each of Docker's networks uses.
 //!
 //! A network that was created for a Docker network has that network's ID in the label `docker.network`. Every other
-//! Docker network has a *binding* in the local store (`engine-network/<runtime>/<id>/`), and a hold in the shared store.
+//! Docker network has a *binding* in the local store (`engine-network/<runtime>/<id>/`) and a hold in the shared one.
 
 use crate::context::Context;
 use crate::events::EventKind;
