@@ -10,18 +10,18 @@ mod lab;
 mod results;
 mod targets;
 
-use crate::{Error, daemon};
+use crate::{Error, daemon, density};
 use clap::ValueEnum;
 use results::Results;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The arguments of `scale`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Parts to measure; the saved results of the other parts are kept
-    #[arg(long, value_name = "PART", value_delimiter = ',', default_value = "daemons,engines")]
+    #[arg(long, value_name = "PART", value_delimiter = ',', default_value = "daemons,engines,host")]
     only: Vec<Part>,
     /// Numbers of hosts to measure with real daemons
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "10,25,50,100", value_parser = host_count())]
@@ -32,6 +32,8 @@ pub(crate) struct Args {
     /// Number of endpoints on each engine
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=200))]
     endpoints_per_engine: u16,
+    #[command(flatten)]
+    host: density::Sizes,
     /// Duration of each idle period, in seconds
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
@@ -49,6 +51,8 @@ enum Part {
     Daemons,
     /// Engines on the fake kernel, without gossip
     Engines,
+    /// One daemon with many endpoints or networks
+    Host,
     /// Measure nothing, and draw the saved results again
     Charts,
 }
@@ -70,6 +74,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         results.merge(match part {
             Part::Daemons => daemons::measure(&ascending(&args.daemons), idle, &program()?)?,
             Part::Engines => engines::measure(&ascending(&args.engines), args.endpoints_per_engine.into(), idle)?,
+            Part::Host => measure_host(&args.host, &program()?)?,
             Part::Charts => continue,
         });
         results.save(&path)?;
@@ -83,6 +88,14 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         targets::table(&results),
         args.output.display()
     ))
+}
+
+fn measure_host(sizes: &density::Sizes, program: &Path) -> Result<Results, Error> {
+    let mut results = Results::default();
+    for (name, points) in density::measure(sizes, program)? {
+        points.into_iter().for_each(|(size, value)| results.add(name, size, value));
+    }
+    Ok(results)
 }
 
 fn ascending(sizes: &[u16]) -> Vec<usize> {
