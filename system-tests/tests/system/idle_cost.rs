@@ -1,6 +1,7 @@
 //! Counts the bytes that idle daemons receive from a large store, including keepalives, the audit and metrics scrapes.
 
 use crate::fixtures::cluster::Underlay;
+use crate::fixtures::managed;
 use model::request::{ConnectRequest, EndpointSpec, Target};
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -16,23 +17,34 @@ const PERIOD: Duration = Duration::from_secs(66);
 fn idle_hosts_read_little_from_etcd() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    assert_idle_reads(&underlay, &etcd.url());
+    assert_idle_reads(&start(&underlay, &etcd.url()), 2379);
 }
 
 #[test]
 fn idle_hosts_read_little_from_consul() {
     let underlay = Underlay::new(2);
     let consul = ConsulServer::start_with(underlay.site(0), ConsulOptions::default()).unwrap();
-    assert_idle_reads(&underlay, &consul.url());
+    assert_idle_reads(&start(&underlay, &consul.url()), 8500);
+}
+
+#[test]
+fn idle_hosts_read_little_from_managed_store() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token --client-only -q")));
+    assert_idle_reads(&cluster.daemons, 7948);
+}
+
+fn start<'h>(underlay: &'h Underlay, store: &str) -> Vec<TestDaemon<'h>> {
+    let start = |host: &'h Host| {
+        TestDaemon::start_with(host, &["--store", store, "--advertise", "eth0", "--host-name", host.name()]).unwrap()
+    };
+    underlay.hosts.iter().map(start).collect()
 }
 
 /// One host uses the network and the other does not. A single read of the network's endpoints would exceed the limit.
-fn assert_idle_reads(underlay: &Underlay, store: &str) {
-    let start = |host| {
-        let arguments = ["--store", store, "--advertise", "eth0", "--host-name", Host::name(host)];
-        TestDaemon::start_with(host, &arguments).unwrap()
-    };
-    let daemons: Vec<TestDaemon<'_>> = underlay.hosts.iter().map(start).collect();
+fn assert_idle_reads(daemons: &[TestDaemon<'_>], store_port: u16) {
     let network = ["network", "create", "-d", "overlay", "--internal", "--subnet", "10.9.0.0/24", "net"];
     until!(daemons[0].cli(network).unwrap().success());
     let mut client = api::Client::connect(&daemons[0].socket()).unwrap();
@@ -47,11 +59,13 @@ fn assert_idle_reads(underlay: &Underlay, store: &str) {
     // Let the watches deliver the last attach.
     std::thread::sleep(Duration::from_secs(2));
 
-    let counter = "table ip idle { chain in { type filter hook input priority 0; ip saddr 192.168.56.5 counter; }; }";
+    let counter = format!(
+        "table ip idle {{ chain in {{ type filter hook input priority 0; tcp sport {store_port} counter; }}; }}"
+    );
     let started = Instant::now();
-    underlay.hosts.iter().for_each(|host| drop(host.run("nft", [counter]).unwrap()));
+    daemons.iter().for_each(|daemon| drop(daemon.host().run("nft", [&counter]).unwrap()));
     while started.elapsed() < PERIOD {
-        for daemon in &daemons {
+        for daemon in daemons {
             let mut metrics = String::new();
             let socket = UnixStream::connect(daemon.socket()).unwrap();
             api::get(socket, "/metrics").unwrap().read_to_string(&mut metrics).unwrap();
@@ -59,11 +73,11 @@ fn assert_idle_reads(underlay: &Underlay, store: &str) {
         }
         std::thread::sleep(PERIOD / 6);
     }
-    for host in &underlay.hosts {
+    for host in daemons.iter().map(TestDaemon::host).rev() {
         let table = host.run("nft", ["list table ip idle"]).unwrap().stdout;
         let bytes: u64 = table.split_whitespace().skip_while(|word| *word != "bytes").nth(1).unwrap().parse().unwrap();
         let rate = bytes / started.elapsed().as_secs();
-        println!("{} reads {rate} B/s from {store}", host.name());
+        println!("{} reads {rate} B/s from port {store_port}", host.name());
         assert!((1..LIMIT).contains(&rate), "{} reads {rate} B/s", host.name());
     }
 }
