@@ -22,8 +22,11 @@ use store::{Endpoint, EtcdMember, LeaseId, Txn};
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between rounds while a change is in progress.
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between rounds otherwise. A change to the cluster's records also starts a round.
-const IDLE_INTERVAL: Duration = Duration::from_secs(4);
+/// Shortest and longest interval between rounds otherwise. It doubles while nothing changes, because each round opens
+/// new TLS connections. A change to the cluster's records also starts a round.
+const IDLE_INTERVALS: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(32));
+/// Interval at which the lock is renewed between rounds.
+const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 const LEASE_TTL: Duration = Duration::from_secs(12);
 /// Time after which a learner that does not respond is given up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,13 +35,31 @@ const ENLIST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn run(shared: &Shared) {
     let mut coordinator = Coordinator { shared, lease: None, scout: Scout::default(), silent: BTreeMap::new() };
     let (mut reporter, mut due) = (Reporter::default(), Instant::now());
+    let (mut renew_at, mut idle) = (due, Duration::ZERO);
     while shared.pause(TICK) {
         if shared.node.state().authority.is_none() {
             coordinator.resign();
-        } else if shared.node.store.health().reachable && (shared.view.take_changed() || Instant::now() >= due) {
+            continue;
+        }
+        if !shared.node.store.health().reachable {
+            (due, idle) = (Instant::now(), Duration::ZERO);
+            continue;
+        }
+        let has_changed = shared.view.take_changed();
+        if has_changed || Instant::now() >= due {
             let step = coordinator.round();
-            due = Instant::now() + if step == Ok(Step::Done) { IDLE_INTERVAL } else { BUSY_INTERVAL };
+            let is_done = step == Ok(Step::Done);
+            idle = if is_done && !has_changed { idle * 2 } else { Duration::ZERO };
+            idle = idle.clamp(IDLE_INTERVALS.0, IDLE_INTERVALS.1);
+            due = Instant::now() + if is_done { idle } else { BUSY_INTERVAL };
+            renew_at = Instant::now() + RENEW_INTERVAL;
             reporter.check("change the store's members", step.map(drop));
+        } else if Instant::now() >= renew_at {
+            renew_at = Instant::now() + RENEW_INTERVAL;
+            if coordinator.lead().is_err() {
+                // The next round tries again and reports the error.
+                due = Instant::now();
+            }
         }
     }
     coordinator.resign();
