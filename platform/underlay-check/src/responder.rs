@@ -22,14 +22,21 @@ const MAX_SESSIONS: usize = 16;
 /// Number of tests after which the next challenge request generates a new challenge.
 const MAX_TESTS_PER_CHALLENGE: usize = 4096;
 
-/// Accept, read and write timeout for the TCP transfer.
-const IO_TIMEOUT: Duration = Duration::from_secs(3);
+/// Accept, read and write timeout for the TCP transfer. It includes the time that the client needs to receive the
+/// response to its query and to create its end of the tunnel.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Standard Ethernet MTU in bytes.
 const ETHERNET_MTU: u32 = 1500;
 
 /// Interval between polls of a session's non-blocking sockets.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Maximum number of packets read at a time. The socket also receives overlay traffic, which may never pause.
+const MAX_PACKETS_PER_POLL: usize = 4096;
+
+/// Size in bytes of the largest IP packet.
+const MAX_PACKET_BYTES: usize = 65_536;
 
 /// Active sessions, shared with the threads that collect their probes.
 type Sessions = Arc<Mutex<Vec<Session>>>;
@@ -40,6 +47,20 @@ struct Session {
     /// Whether the transfer has been requested. Each session allows only one, to bound memory use.
     transfer_started: bool,
     received: BTreeSet<ReceivedProbe>,
+    /// The raw socket on which the probes arrive.
+    socket: OwnedFd,
+}
+
+impl Session {
+    /// Records the sizes of the probes that are queued on the socket.
+    fn collect(&mut self, buffer: &mut [u8]) {
+        let Start { from, port, nonce, .. } = self.request;
+        for _ in 0..MAX_PACKETS_PER_POLL {
+            let Ok((_, length)) = recv(&self.socket, &mut buffer[..], RecvFlags::empty()) else { return };
+            let size = packet::read(&buffer[..length.min(buffer.len())], from.is_ipv4(), port, nonce);
+            self.received.extend(size.map(|size| ReceivedProbe { size }));
+        }
+    }
 }
 
 /// A random challenge and the nonces already used with it, which together prevent replay.
@@ -67,8 +88,10 @@ impl Responder {
             Request::Start(request) => ready(self.start_session(&request)),
             Request::Transfer(nonce) => ready(self.transfer(local_vtep, nonce, open)),
             Request::Results(nonce) => {
-                let sessions = self.sessions.lock();
-                let session = sessions.iter().find(|session| session.request.nonce == nonce)?;
+                let mut sessions = self.sessions.lock();
+                let session = sessions.iter_mut().find(|session| session.request.nonce == nonce)?;
+                // On a busy host, the collecting thread may not have run since the probes arrived.
+                session.collect(&mut vec![0; MAX_PACKET_BYTES]);
                 Some(encode_results(session.received.iter().copied()).into_bytes())
             }
         }
@@ -104,16 +127,17 @@ impl Responder {
         if !self.claim_nonce(request) {
             return Err(io::Error::other("test request has expired or is for another host"));
         }
-        let raw = open_raw_socket(request.from)?;
+        let socket = open_raw_socket(request.from)?;
         self.sessions.lock().push(Session {
             request: request.clone(),
             transfer_started: false,
             received: BTreeSet::new(),
+            socket,
         });
-        let (sessions, request) = (Arc::clone(&self.sessions), request.clone());
+        let (sessions, nonce) = (Arc::clone(&self.sessions), request.nonce);
         let started = thread::Builder::new().name("underlay-check".into()).spawn(move || {
-            collect_probes(&sessions, &request, &raw);
-            sessions.lock().retain(|session| session.request.nonce != request.nonce);
+            collect_probes(&sessions, nonce);
+            end_session(&sessions, nonce);
         });
         started.map(drop)
     }
@@ -138,9 +162,12 @@ impl Responder {
             let listener = TcpListener::bind(tunnel::responder_address())?;
             listener.set_nonblocking(true).map(|()| listener)
         })?;
-        let started = thread::Builder::new()
-            .name("underlay-echo".into())
-            .spawn(move || serve_transfer(&tunnel, &listener, nonce));
+        let sessions = Arc::clone(&self.sessions);
+        let started = thread::Builder::new().name("underlay-echo".into()).spawn(move || {
+            serve_transfer(&tunnel, &listener, nonce);
+            // The transfer is the last step, so the session's slot is free for another test.
+            end_session(&sessions, nonce);
+        });
         started.map(drop)
     }
 }
@@ -174,22 +201,21 @@ fn open_raw_socket(from: IpAddr) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Records the sizes of arriving probes until the session expires.
-fn collect_probes(sessions: &Sessions, request: &Start, raw: &OwnedFd) {
+/// Records the sizes of arriving probes until the session ends or expires.
+fn collect_probes(sessions: &Sessions, nonce: Nonce) {
     let deadline = Instant::now() + SESSION_LIFETIME;
-    let mut buffer = vec![0; 65_536];
+    let mut buffer = vec![0; MAX_PACKET_BYTES];
     while Instant::now() < deadline {
-        while let Ok((_, length)) = recv(raw, &mut buffer[..], RecvFlags::empty()) {
-            let ipv4 = request.from.is_ipv4();
-            let size = packet::read(&buffer[..length.min(buffer.len())], ipv4, request.port, request.nonce);
-            if let Some(size) = size
-                && let Some(session) = sessions.lock().iter_mut().find(|session| session.request.nonce == request.nonce)
-            {
-                session.received.insert(ReceivedProbe { size });
-            }
+        match sessions.lock().iter_mut().find(|session| session.request.nonce == nonce) {
+            Some(session) => session.collect(&mut buffer),
+            None => return,
         }
         thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn end_session(sessions: &Sessions, nonce: Nonce) {
+    sessions.lock().retain(|session| session.request.nonce != nonce);
 }
 
 /// Reads a nonce, a length and a payload, then echoes the payload. Stops reading after [`SESSION_LIFETIME`].
@@ -213,7 +239,10 @@ fn echo(mut stream: TcpStream, nonce: Nonce) {
                 more => filled += more,
             }
         }
-        stream.write_all(&bytes)
+        stream.write_all(&bytes)?;
+        // The data is only queued so far, and returning removes the tunnel. Wait until the client has read it and
+        // closed the connection.
+        stream.read(&mut [0]).map(drop)
     };
     if let Err(error) = work() {
         tracing::debug!(%error, "test transfer was interrupted");
