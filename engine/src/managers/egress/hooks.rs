@@ -149,6 +149,26 @@ mod tests {
     use crate::test_context::TestContext;
 
     #[test]
+    fn address_is_reused_before_its_previous_route_is_removed() {
+        let (fixture, manager) = (TestContext::new(), EgressManager::default());
+        let cx = &fixture.cx;
+        let network = fixture.add_network("overlay", &[]);
+        let address = fixture.endpoint(&network, 5).ep_iface;
+        for host in [5, 6] {
+            let mut endpoint = Endpoint { ep_iface: address.clone(), ..fixture.endpoint(&network, host) };
+            manager.prepare(cx, &network, &endpoint.attachment).unwrap();
+            manager.reserve(&cx.registry.lock(), &network, &mut endpoint).unwrap();
+            fixture.register(&endpoint);
+            manager.reconcile_endpoint(cx, &network, &endpoint).unwrap();
+            assert!(bridge_drift(&manager, cx).unwrap().is_none_or(|(_, ops)| {
+                !ops.iter().any(|op| matches!(op, plan::Op::AddRoute(_) | plan::Op::DelRoute(_)))
+            }));
+            // The detach has released the address, but has not called `teardown` yet.
+            fixture.unregister(&endpoint);
+        }
+    }
+
+    #[test]
     fn bridge_exists_while_an_endpoint_uses_it() {
         let (fixture, manager) = (TestContext::new(), EgressManager::default());
         let cx = &fixture.cx;

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::default_route_mtu;
+use crate::host::links::EXISTS;
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::bridge::{ensure_egress_bridge, inbound_routes};
 use crate::netns::netns_of;
@@ -46,5 +47,13 @@ pub(crate) fn repair_egress_link(
         return Ok(());
     }
     let routes: Vec<Op> = inbound_routes(cx, endpoint).into_iter().map(Op::AddRoute).collect();
-    cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &routes).map(drop).map_err(failed())
+    let add_routes = || cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &routes).map(drop);
+    match add_routes() {
+        // An address is released before the route of its previous endpoint is removed.
+        Err(error) if error.errno() == Some(EXISTS) => {
+            ensure_egress_bridge(manager, cx, true)?;
+            add_routes().map_err(failed())
+        }
+        added => added.map_err(failed()),
+    }
 }
