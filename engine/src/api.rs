@@ -45,6 +45,7 @@ use crate::ops::status::status;
 use crate::ops::view::hosts::{host_views, list_hosts};
 use crate::ops::view::objects::{get_network, get_sandbox, list_endpoints, list_networks, list_sandboxes};
 use crate::ops::view::parents::list_parents;
+use crate::records::cluster::epoch::ANNOUNCEMENT;
 use crate::registry::pools::PoolId;
 use crate::start::{start_engine, stop_engine};
 use ipnet::IpNet;
@@ -148,6 +149,11 @@ impl Engine {
     /// Returns whether the store is reachable.
     pub fn store_state(&self) -> StoreState {
         self.cx.records.store_state()
+    }
+
+    /// Returns the shared store's epoch, or `None` if this host has not reached a shared store.
+    pub fn store_epoch(&self) -> Option<model::view::StoreEpoch> {
+        self.cx.records.store_epoch()
     }
 
     /// Returns the runtime directory, under which `trunkline run` stores the output of detached commands.
@@ -614,10 +620,13 @@ impl Engine {
         dns_listeners(&self.cx)
     }
 
-    /// Handles an authenticated gossip event from another host. The event updates the peer tables only during a store
-    /// outage, because the store's watch otherwise delivers the same change.
+    /// Handles an authenticated gossip event from another host. An endpoint's event updates the peer tables only during
+    /// a store outage, because the store's watch otherwise delivers the same change.
     pub fn handle_gossip_event(&self, name: &str, payload: &[u8]) {
-        handle_gossip_event(&self.managers.overlay, &self.cx, name, payload)
+        match name {
+            ANNOUNCEMENT => self.cx.records.handle_announcement(payload),
+            _ => handle_gossip_event(&self.managers.overlay, &self.cx, name, payload),
+        }
     }
 
     /// Builds the response to a `peerlookup` query. Returns `None` if this host does not know the address.

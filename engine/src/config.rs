@@ -41,7 +41,8 @@ pub struct EngineConfig {
     /// milliseconds.
     pub runtime_grace_period: Duration,
     /// How long after startup an attach waits for the first response from the shared store. After a reboot the store
-    /// may come up last, and container runtimes do not retry a failed start.
+    /// may come up last, and container runtimes do not retry a failed start. This also limits how long an attach waits
+    /// for a leader election or for the recovery from a restore.
     pub store_startup_timeout: Duration,
     /// Interval between full comparisons of the records with the kernel, which supplement kernel notifications.
     pub audit_interval: Duration,

@@ -2,6 +2,7 @@
 
 pub(crate) mod code;
 
+use crate::outage::Outage;
 use code::{ObjectKind, ipam_error_code, kernel_error_code, model_error_code, plan_error_code, store_error_code};
 use model::ErrorCode;
 use std::path::PathBuf;
@@ -103,34 +104,32 @@ pub enum Error {
         /// The most similar existing name.
         nearest: String,
     },
-    /// A network cannot be created, changed or removed because the shared store is unreachable.
-    #[error("network {network}: the store is unreachable: {reason}; hint: try again when the store is available")]
+    /// A network cannot be created, changed or removed because the shared store is unusable.
+    #[error("network {network}: the store is {}: {reason}; hint: {}", .reason.state(), .reason.hint())]
     StoreUnreachable {
         /// The network name.
         network: String,
-        /// The store's last error.
-        reason: String,
+        /// Why the store cannot be used.
+        reason: Outage,
     },
-    /// The shared store is unreachable, and this host has no released address to reuse.
+    /// The shared store is unusable, and this host has no released address to reuse.
     #[error(
-        "network {network}: the store is unreachable and this host has no released IP address to reuse: {reason}; \
-         hint: try again when the store is available"
+        "network {network}: the store is {} and this host has no released IP address to reuse: {reason}; hint: {}",
+        .reason.state(), .reason.hint()
     )]
     NoOfflineAddress {
         /// The network name.
         network: String,
-        /// The store's last error.
-        reason: String,
+        /// Why the store cannot be used.
+        reason: Outage,
     },
-    /// A host cannot be removed because the shared store is unreachable.
-    #[error(
-        "failed to remove host {host}: the store is unreachable: {reason}; hint: try again when the store is available"
-    )]
+    /// A host cannot be removed because the shared store is unusable.
+    #[error("failed to remove host {host}: the store is {}: {reason}; hint: {}", .reason.state(), .reason.hint())]
     HostRemovalOffline {
         /// The name of the host to remove.
         host: String,
-        /// The store's last error.
-        reason: String,
+        /// Why the store cannot be used.
+        reason: Outage,
     },
     /// No lease was obtained from a DHCP server.
     #[error("network {network}: {reason}")]
@@ -205,9 +204,9 @@ impl Error {
                 ObjectKind::Process => ErrorCode::ProcessNotFound,
                 ObjectKind::Host => ErrorCode::HostNotFound,
             },
-            Self::StoreUnreachable { .. } | Self::NoOfflineAddress { .. } | Self::HostRemovalOffline { .. } => {
-                ErrorCode::StoreUnreachable
-            }
+            Self::StoreUnreachable { reason, .. }
+            | Self::NoOfflineAddress { reason, .. }
+            | Self::HostRemovalOffline { reason, .. } => reason.error_code(),
             Self::NoLease { .. } => ErrorCode::DhcpNoLease,
             Self::Forbidden(_) => ErrorCode::PermissionDenied,
             Self::Internal(_) => ErrorCode::Internal,
@@ -245,6 +244,14 @@ impl Error {
     /// Returns whether the network has no free IP address.
     pub(crate) fn is_network_full(&self) -> bool {
         matches!(self, Self::Ipam { source, .. } if matches!(**source, ipam::Error::Exhausted { .. }))
+    }
+
+    /// Returns whether the operation failed because the store could not be used, so that it may succeed later.
+    pub(crate) fn is_store_outage(&self) -> bool {
+        match self {
+            Self::Store { source, .. } => Outage::of(source).is_some(),
+            _ => matches!(self, Self::StoreUnreachable { .. } | Self::NoOfflineAddress { .. }),
+        }
     }
 
     /// Returns the key whose precondition failed, or `None` if this is not a transaction conflict.

@@ -52,6 +52,11 @@ pub(crate) enum EventKind {
     SandboxRemove,
     StoreUnreachable,
     StoreReachable,
+    StoreFull,
+    /// The store was restored or replaced, and this host is rewriting its records.
+    StoreRestored,
+    /// A restored copy has replaced the store that this host is connected to.
+    StoreStale,
 }
 
 impl EventKind {
@@ -87,6 +92,9 @@ impl EventKind {
             Self::SandboxRemove => ("sandbox", "remove"),
             Self::StoreUnreachable => ("store", "unreachable"),
             Self::StoreReachable => ("store", "reachable"),
+            Self::StoreFull => ("store", "full"),
+            Self::StoreRestored => ("store", "restored"),
+            Self::StoreStale => ("store", "stale"),
         }
     }
 
@@ -99,6 +107,9 @@ impl EventKind {
                 | Self::NetworkDegraded
                 | Self::HostFailed
                 | Self::StoreUnreachable
+                | Self::StoreFull
+                | Self::StoreRestored
+                | Self::StoreStale
         )
     }
 }

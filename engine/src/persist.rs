@@ -7,6 +7,7 @@ use crate::system::now;
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, ErrorCode, Handoff, Network, Stage};
 use std::collections::BTreeMap;
+use std::time::Instant;
 use store::Txn;
 
 /// Writes the record of an endpoint whose addresses a container runtime reserved earlier. `bound` maps the key of each
@@ -27,7 +28,9 @@ pub(crate) fn write_bound_endpoint(
         Ok(commit) => commit.revision,
         // The response was lost, so read the key to find out whether the commit succeeded.
         Err(error) if error.may_have_applied() => {
-            let found = cx.store.get(&schema::endpoint_key(endpoint)).map_err(failed())?;
+            let (started, read) = (Instant::now(), || cx.store.get(&schema::endpoint_key(endpoint)));
+            let found = read().or_else(|error| if cx.records.await_store(started) { read() } else { Err(error) });
+            let found = found.map_err(failed())?;
             found.ok_or_else(|| failed()(error))?.revision
         }
         Err(error) => return Err(failed()(error)),

@@ -12,6 +12,7 @@ use crate::managers::overlay::lazy::run_peer_lookups;
 use crate::managers::probe::addresses::schedule_probes;
 use crate::managers::set::Managers;
 use crate::ops::cluster::liveness::detect_failures;
+use crate::ops::cluster::maintenance::maintain_store;
 use crate::ops::cluster::registration::keep_registered;
 use crate::ops::cluster::sync::{load_shared, watch_store};
 use crate::ops::integrity::guard;
@@ -21,8 +22,9 @@ use crate::ops::reconcile::recover::recover;
 use crate::ops::reconcile::repair::ready_networks;
 use crate::ops::reconcile::watch::watch_kernel;
 use crate::records::Records;
+use crate::records::cluster::epoch::EpochState;
 use crate::records::cluster::reachability::Reachability;
-use crate::records::cluster::{ClusterRecords, clone_detection};
+use crate::records::cluster::{ClusterRecords, clone_detection, epoch_guard};
 use crate::records::local::LocalRecords;
 use crate::registry::Registry;
 use crate::registry::watch_scope::Subscription;
@@ -65,7 +67,6 @@ pub(crate) fn start_engine(
 pub(crate) fn stop_engine(cx: &Context, managers: &Managers) {
     cx.threads.stop();
     managers.iter().for_each(|manager| manager.stop());
-    cx.records.close();
     cx.events.close();
     cx.changes.close();
     cx.threads.join();
@@ -99,9 +100,11 @@ pub(crate) fn wire(
         // Intents do not survive a reboot, so an interrupted attach may have left records in the shared store.
         registry.lock().sweeps.request();
     }
+    let epoch = Arc::new(EpochState::load(&*local).map_err(Error::store("read", "the store's epoch"))?);
     let cluster = config.shared.clone().map(|shared| {
         Arc::new(ClusterRecords {
-            store: guard::wrap(shared),
+            store: guard::wrap(epoch_guard::wrap(shared, &epoch, &this_host.id)),
+            kernel: Arc::clone(&kernel),
             local: Arc::clone(&local),
             registry: Arc::clone(&registry),
             this_host: Arc::clone(&this_host),
@@ -109,6 +112,7 @@ pub(crate) fn wire(
             events: Arc::clone(&events),
             signal: Arc::clone(&threads.signal),
             reachability: Reachability::new(),
+            epoch,
             subscriptions,
         })
     });
@@ -171,6 +175,7 @@ fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>, audit_interval: Durat
     };
     spawn("store-watch", watch_store)?;
     spawn("lease", |cx, _, cluster| keep_registered(cx, cluster))?;
+    spawn("store-maintain", |cx, _, cluster| maintain_store(cx, cluster))?;
     spawn("judge", detect_failures)?;
     (0..LOOKUP_THREADS).try_for_each(|_| spawn("lookup", |cx, managers, _| run_peer_lookups(&managers.overlay, cx)))
 }

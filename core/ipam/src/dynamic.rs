@@ -14,6 +14,16 @@ use std::collections::BTreeMap;
 /// Without a limit, the history of an IPv6 subnet would grow with every endpoint ever created.
 pub(crate) const MAX_RELEASE_HISTORY: usize = 1 << 16;
 
+/// The order in which the never-used addresses of a range are allocated.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Order {
+    /// The lowest address first.
+    #[default]
+    Ascending,
+    /// The highest address first.
+    Descending,
+}
+
 /// A set of integers stored as disjoint, non-adjacent intervals.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Intervals {
@@ -77,10 +87,25 @@ impl Intervals {
         (candidate <= last).then_some(candidate)
     }
 
-    /// Returns the numbers within the bounds that are not in the set, in ascending order.
-    fn missing(&self, (first, last): Bounds) -> impl Iterator<Item = u128> {
-        let next = move |number: &u128| self.lowest_missing(number.checked_add(1)?, last);
-        std::iter::successors(self.lowest_missing(first, last), next)
+    /// Returns the highest number in `first..=last` that is not in the set.
+    fn highest_missing(&self, first: u128, last: u128) -> Option<u128> {
+        let candidate = match self.spans.range(..=last).next_back() {
+            Some((&f, &l)) if l >= last => f.checked_sub(1)?,
+            _ => last,
+        };
+        (candidate >= first).then_some(candidate)
+    }
+
+    /// Returns the numbers within the bounds that are not in the set.
+    fn missing(&self, (first, last): Bounds, order: Order) -> impl Iterator<Item = u128> {
+        let start = match order {
+            Order::Ascending => self.lowest_missing(first, last),
+            Order::Descending => self.highest_missing(first, last),
+        };
+        std::iter::successors(start, move |number| match order {
+            Order::Ascending => self.lowest_missing(number.checked_add(1)?, last),
+            Order::Descending => self.highest_missing(first, number.checked_sub(1)?),
+        })
     }
 
     /// Returns the number of intervals.
@@ -135,15 +160,15 @@ impl DynamicRange {
     }
 
     /// Returns the free addresses in allocation order. `used` contains all current and recently released addresses.
-    pub(crate) fn free(&self, used: &Intervals) -> impl Iterator<Item = u128> {
-        self.spans.iter().flat_map(|span| used.missing(*span)).chain(self.freed.values().copied())
+    pub(crate) fn free(&self, used: &Intervals, order: Order) -> impl Iterator<Item = u128> {
+        self.spans.iter().flat_map(move |span| used.missing(*span, order)).chain(self.freed.values().copied())
     }
 
     /// Returns the next address to allocate among those that are also in `limits`.
-    pub(crate) fn next_within(&self, used: &Intervals, limits: &[Bounds]) -> Option<u128> {
+    pub(crate) fn next_within(&self, used: &Intervals, limits: &[Bounds], order: Order) -> Option<u128> {
         let overlaps = limits.iter().flat_map(|a| self.spans.iter().map(|b| (a.0.max(b.0), a.1.min(b.1))));
         let released = self.freed.values().copied().filter(|number| is_in(limits, *number));
-        overlaps.flat_map(|span| used.missing(span)).chain(released).next()
+        overlaps.flat_map(|span| used.missing(span, order)).chain(released).next()
     }
 
     /// Returns the number of free addresses, saturating at `u128::MAX`.
@@ -197,9 +222,10 @@ mod tests {
         let mut used = Intervals::default();
         [0, 2, 3, 5].into_iter().for_each(|n| used.insert(n));
         let range = DynamicRange::new(vec![(9, 10), (0, 6)], 2, BTreeMap::from([(1, 5), (2, 3)]));
-        assert_eq!(Vec::from_iter(range.free(&used)), [9, 10, 1, 4, 6, 5, 3]);
+        assert_eq!(Vec::from_iter(range.free(&used, Order::Ascending)), [9, 10, 1, 4, 6, 5, 3]);
+        assert_eq!(Vec::from_iter(range.free(&used, Order::Descending)), [10, 9, 6, 4, 1, 5, 3]);
         assert_eq!(range.available(), 7);
-        let within = |first, last| range.next_within(&used, &[(first, last)]);
+        let within = |first, last| range.next_within(&used, &[(first, last)], Order::Ascending);
         assert_eq!([within(2, 8), within(2, 3), within(7, 8)], [Some(4), Some(3), None]);
     }
 

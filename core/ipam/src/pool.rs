@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use model::AddressRange;
 
 use crate::address::{Family, bounds, number};
-use crate::dynamic::{Bounds, DynamicRange, Intervals, MAX_RELEASE_HISTORY};
+use crate::dynamic::{Bounds, DynamicRange, Intervals, MAX_RELEASE_HISTORY, Order};
 use crate::spec::Role;
 use crate::{NetworkKey, PoolSpec};
 
@@ -313,20 +313,26 @@ impl<N: NetworkKey> Pool<N> {
     }
 
     /// Returns the next dynamic address without claiming it, or `None` if the range is exhausted.
-    pub(crate) fn next_dynamic(&self, network: &N, subnet: &IpNet) -> Option<IpAddr> {
+    pub(crate) fn next_dynamic(&self, network: &N, subnet: &IpNet, order: Order) -> Option<IpAddr> {
         let member = self.member(network, subnet)?;
-        member.range.free(&self.used).next().map(|n| self.family.address(n))
+        member.range.free(&self.used, order).next().map(|n| self.family.address(n))
     }
 
     /// Returns the next dynamic address that is also in `ranges`, without claiming it.
-    pub(crate) fn next_within(&self, network: &N, subnet: &IpNet, ranges: &[AddressRange]) -> Option<IpAddr> {
+    pub(crate) fn next_within(
+        &self,
+        network: &N,
+        subnet: &IpNet,
+        ranges: &[AddressRange],
+        order: Order,
+    ) -> Option<IpAddr> {
         let member = self.member(network, subnet)?;
-        member.range.next_within(&self.used, &spans(ranges)).map(|n| self.family.address(n))
+        member.range.next_within(&self.used, &spans(ranges), order).map(|n| self.family.address(n))
     }
 
     /// Returns up to `count` free addresses in allocation order.
-    pub(crate) fn upcoming(&self, network: &N, subnet: &IpNet, count: usize) -> Vec<IpAddr> {
-        let next = self.member(network, subnet).map(|member| member.range.free(&self.used).take(count));
+    pub(crate) fn upcoming(&self, network: &N, subnet: &IpNet, count: usize, order: Order) -> Vec<IpAddr> {
+        let next = self.member(network, subnet).map(|member| member.range.free(&self.used, order).take(count));
         next.into_iter().flatten().map(|n| self.family.address(n)).collect()
     }
 

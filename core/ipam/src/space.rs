@@ -9,6 +9,7 @@ use model::AddressRange;
 
 use crate::address::{number, overlap};
 use crate::defaults::{SplitPool, first_free, global_default_pools, local_default_pools, ula_pool};
+use crate::dynamic::Order;
 use crate::pool::Pool;
 use crate::{Counts, Error, ExternalDevice, Family, Holder, PoolSpec, Result};
 
@@ -45,6 +46,7 @@ pub struct AddressSpace<N> {
     /// The subnets of each network, in the order given.
     networks: BTreeMap<N, NetworkEntry>,
     external: ExternalDevices,
+    order: Order,
 }
 
 type PoolKey = (u32, IpNet);
@@ -67,7 +69,12 @@ impl NetworkEntry {
 
 impl<N> Default for AddressSpace<N> {
     fn default() -> Self {
-        AddressSpace { pools: BTreeMap::new(), networks: BTreeMap::new(), external: BTreeMap::new() }
+        AddressSpace {
+            pools: BTreeMap::new(),
+            networks: BTreeMap::new(),
+            external: BTreeMap::new(),
+            order: Order::default(),
+        }
     }
 }
 
@@ -75,6 +82,11 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// Creates an empty allocator.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets the order in which all networks allocate addresses that were never used.
+    pub fn set_order(&mut self, order: Order) {
+        self.order = order;
     }
 
     /// Atomically adds a network and its subnets. `specs` may be empty.
@@ -215,7 +227,7 @@ impl<N: NetworkKey> AddressSpace<N> {
     pub fn claim_dynamic_within(&mut self, network: &N, ranges: &[AddressRange]) -> Result<Claim> {
         let next = self.entry(network)?.pools().find_map(|(plan, subnet)| {
             let inside: Vec<AddressRange> = ranges.iter().copied().filter(|range| range.is_in(&subnet)).collect();
-            containing(&self.pools, plan, subnet.addr())?.1.next_within(network, &subnet, &inside)
+            containing(&self.pools, plan, subnet.addr())?.1.next_within(network, &subnet, &inside, self.order)
         });
         let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::V6 } else { Family::V4 };
         let exhausted = || Error::Exhausted { network: network.to_string(), family, ranges: ranges.to_vec() };
@@ -230,7 +242,7 @@ impl<N: NetworkKey> AddressSpace<N> {
         let mut all = Vec::new();
         for (plan, subnet) in self.entry(network)?.pools() {
             let Some((_, pool)) = containing(&self.pools, plan, subnet.addr()) else { continue };
-            let next = pool.upcoming(network, &subnet, count);
+            let next = pool.upcoming(network, &subnet, count, self.order);
             all.extend(next.into_iter().map(|address| Claim { address, subnet }));
         }
         Ok(all)
@@ -476,7 +488,7 @@ impl<N: NetworkKey> AddressSpace<N> {
     fn claim_from(&mut self, network: &N, keys: &[PoolKey]) -> Result<Claim> {
         for &(plan, subnet) in keys {
             let Some((_, pool)) = containing_mut(&mut self.pools, plan, subnet.addr()) else { continue };
-            if let Some(address) = pool.next_dynamic(network, &subnet) {
+            if let Some(address) = pool.next_dynamic(network, &subnet, self.order) {
                 pool.claim(network, &subnet, address);
                 return Ok(Claim { address, subnet });
             }

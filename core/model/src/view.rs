@@ -282,6 +282,9 @@ pub struct Status {
     pub store: String,
     /// Whether the store is reachable.
     pub store_state: StoreState,
+    /// The shared store's epoch. `None` with the embedded store, and until the shared store first responds.
+    #[serde(default)]
+    pub store_epoch: Option<StoreEpoch>,
     /// This host's registration in the store.
     pub host: Option<HostView>,
     /// Gossip members. Empty with the embedded store.
@@ -318,6 +321,55 @@ pub enum StoreState {
         /// Most recent error.
         reason: String,
     },
+    /// The store has reached its space quota. Existing networks and endpoints keep working.
+    Full {
+        /// Time when this host noticed.
+        since: Timestamp,
+        /// The store's error message.
+        reason: String,
+    },
+    /// The store was restored. No new IP addresses are allocated until the hosts have rewritten their records.
+    Recovering {
+        /// Time when this host noticed.
+        since: Timestamp,
+        /// The step that is in progress.
+        reason: String,
+    },
+    /// A restored copy has replaced the store, so this host neither reads nor changes it.
+    Stale {
+        /// Time when this host noticed.
+        since: Timestamp,
+        /// The epochs of both stores.
+        reason: String,
+    },
+}
+
+impl StoreState {
+    /// All values of [`Self::name`].
+    pub const NAMES: [&'static str; 5] = ["reachable", "unreachable", "full", "recovering", "stale"];
+
+    /// Returns the state's name, as in the `state` field of the API.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Reachable { .. } => "reachable",
+            Self::Unreachable { .. } => "unreachable",
+            Self::Full { .. } => "full",
+            Self::Recovering { .. } => "recovering",
+            Self::Stale { .. } => "stale",
+        }
+    }
+}
+
+/// A period in the life of a shared store. Each restore starts a new epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StoreEpoch {
+    /// The epoch's number, starting at 1.
+    pub number: u64,
+    /// Time when the restore was detected, or `None` if the store was never restored.
+    pub restored: Option<Timestamp>,
+    /// Number of hosts that have not rewritten their records since the restore.
+    pub late_hosts: usize,
 }
 
 /// The result of one connectivity test between this host and another.

@@ -104,6 +104,7 @@ pub fn store_error_code(error: &store::Error) -> ErrorCode {
     match error {
         Conflict { .. } => ErrorCode::StoreConflict,
         Unavailable { .. } | Unknown { .. } | Closed => ErrorCode::StoreUnreachable,
+        Full { .. } => ErrorCode::StoreFull,
         _ => ErrorCode::StoreError,
     }
 }

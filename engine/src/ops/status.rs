@@ -34,10 +34,12 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
         ((*module).to_owned(), health)
     };
     let modules = KERNEL_MODULES.iter().map(module).collect();
-    let (store_state, host) = (cx.records.store_state(), host_views(cx, &[]).into_iter().find(|host| host.this));
+    let host = host_views(cx, &[]).into_iter().find(|host| host.this);
     // Reuse `check`, so that both commands describe problems identically.
     let degraded = check(cx, managers)
         .unwrap_or_else(|error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)]);
+    // The check may have found that the store is full.
+    let (store_state, store_epoch) = (cx.records.store_state(), cx.records.store_epoch());
     let networks = ready_networks(cx).len();
     let encryption = Encryption::new(&managers.wireguard, cx).view();
     let registry = cx.registry.lock();
@@ -45,6 +47,7 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
         version: env!("CARGO_PKG_VERSION").into(),
         store: cx.this_host.store_name.clone(),
         store_state,
+        store_epoch,
         host,
         members: Vec::new(),
         networks,

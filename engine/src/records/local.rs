@@ -1,15 +1,17 @@
 //! Records of a single host, which are all in its embedded store.
 
+use crate::outage::Outage;
 use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, removed_at, store_health};
 use crate::registry::Registry;
 use crate::registry::outbox::OutboxEntry;
 use crate::schema::export::to_cluster_layout;
 use crate::{Error, schema};
-use model::view::StoreState;
+use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, HostId, Network, NetworkId, ProvisionedLink, Vni};
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Instant;
 use store::{Entry, Pending, Store};
 
 /// The [`Records`] of a host that is the only writer of its store.
@@ -26,7 +28,7 @@ impl LocalRecords {
 }
 
 impl Records for LocalRecords {
-    fn outage(&self) -> Option<String> {
+    fn outage(&self) -> Option<Outage> {
         None
     }
 
@@ -34,13 +36,25 @@ impl Records for LocalRecords {
         store_health(&*self.store)
     }
 
+    fn store_epoch(&self) -> Option<StoreEpoch> {
+        None
+    }
+
+    fn late_hosts(&self) -> Vec<HostId> {
+        Vec::new()
+    }
+
+    fn handle_announcement(&self, _payload: &[u8]) {}
+
+    fn report_outage(&self, _outage: Outage) {}
+
     fn report_failure(&self, _error: &store::Error) {}
 
     fn map_store_error(&self, _network: &str, error: Error) -> Error {
         error
     }
 
-    fn await_first_contact(&self) -> bool {
+    fn await_store(&self, _started: Instant) -> bool {
         false
     }
 
@@ -77,8 +91,6 @@ impl Records for LocalRecords {
     }
 
     fn reregister(&self) {}
-
-    fn close(&self) {}
 
     fn scope(&self) -> &'static str {
         "local"

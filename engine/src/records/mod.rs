@@ -11,6 +11,7 @@
 pub(crate) mod cluster;
 pub(crate) mod local;
 
+use crate::outage::Outage;
 use crate::registry::Registry;
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::sticky::remember;
@@ -18,7 +19,7 @@ use crate::schema::sticky;
 use crate::schema::sticky::Departure;
 use crate::system::now;
 use crate::{Error, schema};
-use model::view::StoreState;
+use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, Timestamp, Vni};
 use std::borrow::Cow;
 use std::time::Instant;
@@ -29,20 +30,33 @@ pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;
 
 /// Reads and writes the records of networks and endpoints, on a single host or in a cluster.
 pub(crate) trait Records: Send + Sync {
-    /// Returns why the store is unreachable, or `None` if it is reachable.
-    fn outage(&self) -> Option<String>;
+    /// Returns why the store cannot be used, or `None` if it can.
+    fn outage(&self) -> Option<Outage>;
 
     /// Returns the store's reachability for `status`.
     fn store_state(&self) -> StoreState;
 
-    /// Marks the store as unreachable if `error` means that it did not respond.
+    /// Returns the shared store's epoch, if this host has entered one.
+    fn store_epoch(&self) -> Option<StoreEpoch>;
+
+    /// Returns the hosts that have not rewritten their records since the shared store was restored.
+    fn late_hosts(&self) -> Vec<HostId>;
+
+    /// Handles another host's authenticated announcement of the store's epoch.
+    fn handle_announcement(&self, payload: &[u8]);
+
+    /// Makes sure that the store is listed again after `outage`, even if no operation fails during it.
+    fn report_outage(&self, outage: Outage);
+
+    /// Starts an outage if `error` means that the store cannot be used.
     fn report_failure(&self, error: &store::Error);
 
     /// Replaces an error caused by an outage with one that names `network` and suggests a retry.
     fn map_store_error(&self, network: &str, error: Error) -> Error;
 
-    /// Waits for a store that has not responded since startup. Returns whether a retry can succeed.
-    fn await_first_contact(&self) -> bool;
+    /// Waits for a store that is starting, electing a leader or recovering from a restore. Returns whether an operation
+    /// that began at `started` should be retried.
+    fn await_store(&self, started: Instant) -> bool;
 
     /// Returns the key that another host wrote first, if that caused `error`.
     fn contended_key<'a>(&self, error: &'a Error) -> Option<&'a str>;
@@ -70,9 +84,6 @@ pub(crate) trait Records: Send + Sync {
 
     /// Requests that this host's record be written again.
     fn reregister(&self);
-
-    /// Wakes the callers that are waiting for the store, for shutdown.
-    fn close(&self);
 
     /// Returns the `scope` that networks report in the API.
     fn scope(&self) -> &'static str;

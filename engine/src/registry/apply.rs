@@ -207,6 +207,9 @@ pub(crate) fn stale_records(registry: &Registry, local_host: &HostId, entries: &
         .filter(|e| {
             e.host == *local_host && !registry.endpoints.contains_key(&e.id) && !registry.outbox.has_departed(&e.id)
         })
+        // A container can be running although its local record is invalid or lost.
+        .filter(|e| !registry.may_be_skipped(&e.network, &e.id))
+        .filter(|e| !e.ep_iface.addresses().any(|address| registry.orphans.use_address(address.addr())))
         .filter_map(|e| Some(schema::delete_endpoint(networks.get(&e.network)?, &e)));
     let dead = networks.values().filter(|n| registry.sync.tombstone(&n.id).is_some());
     endpoints.chain(dead.map(schema::delete_network)).collect()

@@ -84,6 +84,7 @@ pub(crate) fn cluster_prefixes(local_host: &HostId, subscriptions: &[Subscriptio
         schema::removed_key(local_host),
         schema::GOSSIP_KEY.to_owned(),
         schema::ADDRESS_SPACE.to_owned(),
+        schema::epoch::PREFIX.to_owned(),
         schema::NETWORKS.to_owned(),
     ]
     .into_iter()

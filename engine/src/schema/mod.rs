@@ -10,10 +10,12 @@
 //! - `former/<nid>/<name>/` holds the addresses of a removed endpoint.
 //! - `host/<hid>/` is a host's leased registration, and `known-host/<hid>/` is its persistent record.
 //! - `removed-host/<hid>/` marks a host as evicted until that host has processed the eviction.
+//! - `epoch/`, `last-write/` and `host-epoch/<hid>/` identify the store and reveal a restore. See [`epoch`].
 //!
 //! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `outbox/` and `view/`.
 
 pub(crate) mod access;
+pub(crate) mod epoch;
 pub(crate) mod export;
 pub(crate) mod host_addresses;
 pub(crate) mod keys;

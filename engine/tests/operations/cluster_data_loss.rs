@@ -151,7 +151,7 @@ fn host_restores_records_deleted_while_it_was_offline() {
 }
 
 #[test]
-fn endpoint_is_detached_when_its_address_was_reassigned() {
+fn newer_endpoint_is_detached_when_an_address_was_assigned_twice() {
     let cluster = three_host_cluster();
     let [a, b, _] = &cluster.hosts[..] else { unreachable!() };
     let d0 = b.local_endpoints().remove(0);
@@ -163,11 +163,13 @@ fn endpoint_is_detached_when_its_address_was_reassigned() {
     cluster.server.delete(&keys.iter().filter(related).map(String::as_str).collect::<Vec<_>>());
     until("host a observes the change", || a.engine().endpoints().len() == 2);
     let requested = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
-    let c1 = a.attach_as("n", "c1", requested).unwrap();
+    a.attach_as("n", "c1", requested).unwrap();
     b.start();
-    until("the older endpoint is detached", || b.local_endpoints().is_empty() && b.links_in("d0").is_empty());
+    until("the newer endpoint is detached", || a.local_endpoints().len() == 1 && a.links_in("c1").is_empty());
+    assert!(a.engine().check().unwrap().iter().any(|found| found.code == model::FindingCode::EndpointEvicted));
+    a.kernel.destroy_namespace(&a.kernel_namespace("c1").unwrap());
     await_recovery(&cluster, 3);
-    assert!(cluster.hosts[2].has_peer("n", &c1));
+    assert!(cluster.hosts[2].has_peer("n", &d0) && b.links_in("d0").len() == 2);
     // If only the name was taken, the endpoint stays attached under a different name.
     let e0 = cluster.hosts[2].local_endpoints().remove(0);
     let keys = cluster.server.keys();

@@ -66,7 +66,7 @@ fn attach_waits_for_store_after_boot() {
         attached.join().unwrap().unwrap();
         claimed.join().unwrap().unwrap();
     });
-    // After the first successful connection, requests fail immediately during an outage.
+    // After the first successful connection, requests wait only as long as a leader election can take.
     a.disconnect_store();
     assert_eq!(a.attach("n", "c1").unwrap_err().kind(), Kind::Unavailable);
 }

@@ -24,7 +24,8 @@ const INVALID_FIELDS: &[(&str, &str, &str)] = &[
 ];
 
 /// Records that may go unreported, because startup rewrites them or any value will do.
-const SELF_HEALING: &[&str] = &["host-id/", "host/", "runs-in/", "gateway/", "address-space/", " view", "made-here/"];
+const SELF_HEALING: &[&str] =
+    &["epoch/", "last-write/", "host-id/", "host/", "runs-in/", "gateway/", "address-space/", " view", "made-here/"];
 
 /// A host with running containers and every kind of record.
 struct Host {
@@ -124,6 +125,8 @@ fn assert_survives(mut host: Host, label: &str, value: String) {
     println!("corrupting {label}");
     let key = host.write(label, value);
     host.fixture.reopen();
+    // A damaged epoch looks like a restore.
+    until("the store is usable", || host.fixture.engine.store_state().name() == "reachable");
     let reported = host.reported().contains(&key);
     assert!(reported || SELF_HEALING.iter().any(|part| label.contains(part)), "not reported: {case}");
     // Detaching the last valid endpoint must not tear down an overlay that an endpoint with an invalid record uses.

@@ -73,6 +73,9 @@ pub(crate) enum Error {
     /// Direct access to a store failed.
     #[error(transparent)]
     Store(#[from] store::Error),
+    /// The command needs a shared store, but none is configured.
+    #[error("no shared store is configured; hint: specify one with --store etcd://HOST:PORT or consul://HOST:PORT")]
+    NoSharedStore,
     /// A store import was rejected or interrupted.
     #[error("failed to import: {reason}")]
     Import { reason: String },
@@ -106,7 +109,9 @@ impl Error {
             Self::Store(error) => engine::store_error_code(error),
             Self::NeedsRoot { .. } => ErrorCode::PermissionDenied,
             Self::Switch(error) => error.code,
-            Self::Value { .. } | Self::NoLog { .. } | Self::NotConfirmed => ErrorCode::InvalidArgument,
+            Self::Value { .. } | Self::NoLog { .. } | Self::NotConfirmed | Self::NoSharedStore => {
+                ErrorCode::InvalidArgument
+            }
             Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {
                 ErrorCode::IoError
             }

@@ -5,7 +5,7 @@ use crate::session::Session;
 use crate::{listing, output};
 use api::call;
 use model::encryption::EncryptionView;
-use model::view::{Finding, Health, MemberView, Status, StoreState};
+use model::view::{Finding, Health, MemberView, Status, StoreEpoch, StoreState};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -42,6 +42,9 @@ fn text(status: &Status) -> String {
     if let Some(host) = &status.host {
         let vtep = host.vtep.map_or_else(|| "none".into(), |vtep| vtep.to_string());
         lines.insert(2, format!("Host:        {} ({}), VTEP {vtep}", host.name, host.id.short()));
+    }
+    if let Some(StoreEpoch { number, restored: Some(restored), .. }) = &status.store_epoch {
+        lines.insert(2, format!("Restored:    {restored} (epoch {number})"));
     }
     for (name, health) in &status.modules {
         match health {
@@ -81,8 +84,11 @@ fn store(state: &StoreState) -> String {
     match state {
         StoreState::Reachable { since } => format!("reachable since {since}"),
         // The hint is printed with the store's finding.
-        StoreState::Unreachable { since, reason } => {
-            format!("unreachable since {since}: {}", model::split_hint(reason).0)
+        StoreState::Unreachable { since, reason }
+        | StoreState::Full { since, reason }
+        | StoreState::Recovering { since, reason }
+        | StoreState::Stale { since, reason } => {
+            format!("{} since {since}: {}", state.name(), model::split_hint(reason).0)
         }
     }
 }

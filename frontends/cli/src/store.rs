@@ -1,4 +1,4 @@
-//! `trunkline store export` and `trunkline store import`, which back up and migrate shared records.
+//! `trunkline store`, which backs up, migrates and recovers shared records.
 
 use crate::error::Error;
 use crate::output;
@@ -22,6 +22,17 @@ pub(crate) enum Command {
     /// This command writes to the store directly, so stop the daemon before you import into the embedded store. If the
     /// store already contains other records, pass `--merge` or `--replace`.
     Import(ImportArgs),
+    /// Make a shared store the cluster's current store
+    ///
+    /// Hosts refuse a store that another copy has replaced. This command starts a new epoch in the store, so that they
+    /// accept it, rewrite their records to it, and refuse all other copies. Stop the other copies first.
+    Promote(PromoteArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    store: StoreFlags,
 }
 
 #[derive(Debug, clap::Args)]
@@ -57,7 +68,15 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
     match command {
         Command::Export(args) => export(args, session),
         Command::Import(args) => import(args),
+        Command::Promote(args) => promote(args),
     }
+}
+
+fn promote(args: &PromoteArgs) -> Result<u8, Error> {
+    let config = config(&args.store)?.filter(|config| config.path().is_none()).ok_or(Error::NoSharedStore)?;
+    ::daemon::promote_store(config.open()?.as_ref())?;
+    output::line("store promoted; hosts start a new epoch when they connect to it")?;
+    Ok(0)
 }
 
 fn export(args: &ExportArgs, session: &Session) -> Result<u8, Error> {

@@ -284,7 +284,9 @@ async fn remove_host(State(app): State<App>, path: Reference, RawQuery(query): R
             true => engine.force_remove_host(&reference)?,
             false => engine.remove_host(&reference)?,
         };
-        if let Some(membership) = &app.membership {
+        // Gossip identifies members by name, which the host's replacement may have taken.
+        let is_name_free = engine.cached_hosts().iter().all(|host| host.name != removed.name);
+        if let Some(membership) = app.membership.as_ref().filter(|_| is_name_free) {
             membership.force_leave(&removed.name);
         }
         Ok(removed)

@@ -120,10 +120,18 @@ impl Metrics {
     }
 
     fn collect_store(&self, engine: &Engine, scrape: &mut Scrape) {
-        let reachable = matches!(engine.store_state(), StoreState::Reachable { .. });
+        let state = engine.store_state();
+        let states = StoreState::NAMES.map(|name| ([("state", name)], u32::from(name == state.name())));
+        scrape.add("trunkline_store_state", "The store's current state (1) and all others (0).", labeled_gauge(states));
+        if let Some(epoch) = engine.store_epoch() {
+            scrape.gauge("trunkline_store_epoch", "The shared store's epoch. Each restore increases it.", epoch.number);
+            let help = "Number of hosts that have not rewritten their records since the store was restored.";
+            scrape.gauge("trunkline_store_late_hosts", help, epoch.late_hosts);
+        }
+        let reachable = matches!(state, StoreState::Reachable { .. });
         scrape.gauge(
             "trunkline_store_reachable",
-            "Whether the store is reachable (1) or not (0).",
+            "Whether the store is reachable and usable (1) or not (0).",
             u32::from(reachable),
         );
         scrape.add(

@@ -226,6 +226,9 @@ impl Redact for StoreState {
         match self {
             Self::Reachable { since } => Self::Reachable { since },
             Self::Unreachable { since, .. } => Self::Unreachable { since, reason: REDACTED.into() },
+            Self::Full { since, .. } => Self::Full { since, reason: REDACTED.into() },
+            Self::Recovering { since, .. } => Self::Recovering { since, reason: REDACTED.into() },
+            Self::Stale { since, .. } => Self::Stale { since, reason: REDACTED.into() },
         }
     }
 }
@@ -237,6 +240,7 @@ impl Redact for Status {
             // Keep only the scheme, because the rest of the URL contains server addresses, usernames or paths.
             store: self.store.split(':').next().unwrap_or_default().into(),
             store_state: self.store_state.redact(),
+            store_epoch: self.store_epoch,
             host: self.host.map(Redact::redact),
             members: Vec::new(),
             networks: self.networks,

@@ -146,6 +146,13 @@ pub enum Error {
         /// The reason no result was received.
         reason: String,
     },
+    /// The store has reached its space quota and rejects writes until an operator frees space. etcd may have applied
+    /// the transaction that exceeded the quota (`quotaApplierV3` in its `apply.go`).
+    #[error("{reason}")]
+    Full {
+        /// The error message from the server.
+        reason: String,
+    },
     /// A simulated crash of the calling process. Only `fake::FaultyStore` returns this.
     #[error("killed by fault injection")]
     Killed,
@@ -167,7 +174,7 @@ impl Error {
 
     /// Returns whether the transaction may have been applied despite the error.
     pub fn may_have_applied(&self) -> bool {
-        matches!(self, Error::Unknown { .. } | Error::Killed)
+        matches!(self, Error::Unknown { .. } | Error::Full { .. } | Error::Killed)
     }
 }
 

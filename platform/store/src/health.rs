@@ -13,4 +13,6 @@ pub struct Health {
     pub endpoint: String,
     /// The reason the store is unreachable. `None` if it is reachable or the first attempt has not finished.
     pub error: Option<String>,
+    /// The store's revision as of the latest response, or `None` if the backend does not track it.
+    pub revision: Option<u64>,
 }

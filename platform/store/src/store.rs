@@ -46,6 +46,30 @@ pub trait Store: fmt::Debug + Send + Sync {
 
     /// Returns the optional features and limits of this backend.
     fn capabilities(&self) -> Capabilities;
+
+    /// Returns the maintenance operations of a store that runs on servers. A wrapper must forward this call.
+    fn maintenance(&self) -> Option<&dyn Maintenance> {
+        None
+    }
+}
+
+/// Operations on the servers of a remote store. Those that concern space do nothing on Consul, which has no quota and
+/// keeps no history.
+pub trait Maintenance {
+    /// Fails with [`Error::Full`] if the store rejects writes because of its space quota. Changes no key.
+    fn check_space(&self) -> Result<(), Error>;
+
+    /// Returns whether the store still has the history of more than `revisions` revisions.
+    fn retains(&self, revisions: u64) -> Result<bool, Error>;
+
+    /// Discards all history except the last `keep` revisions, and returns whether it did.
+    ///
+    /// Compaction affects every key on the server. It is therefore skipped if a key exists outside this store's prefix,
+    /// because the software that wrote it may depend on history.
+    fn compact(&self, keep: u64) -> Result<bool, Error>;
+
+    /// Disconnects from the current server, and prefers the other configured servers from now on.
+    fn switch_server(&self);
 }
 
 /// The features and limits that differ between backends.

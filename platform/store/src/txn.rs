@@ -36,13 +36,19 @@ pub enum Condition {
     Exists(String),
     /// The key must have been last written at this revision.
     Revision(String, u64),
+    /// The key must exist and have been last written at this revision or later.
+    ///
+    /// A key's revision never decreases, so this detects a restored store. Consul has no such comparison and reads the
+    /// key just before it commits.
+    NotOlder(String, u64),
 }
 
 impl Condition {
     /// Returns the key that the condition tests.
     pub fn key(&self) -> &str {
         match self {
-            Condition::Absent(key) | Condition::Exists(key) | Condition::Revision(key, _) => key,
+            Condition::Absent(key) | Condition::Exists(key) => key,
+            Condition::Revision(key, _) | Condition::NotOlder(key, _) => key,
         }
     }
 
@@ -52,6 +58,7 @@ impl Condition {
             Condition::Absent(_) => found.is_none(),
             Condition::Exists(_) => found.is_some(),
             Condition::Revision(_, revision) => found == Some(*revision),
+            Condition::NotOlder(_, revision) => found >= Some(*revision),
         }
     }
 }
@@ -62,6 +69,7 @@ impl fmt::Display for Condition {
             Condition::Absent(key) => write!(f, "{key} must not exist"),
             Condition::Exists(key) => write!(f, "{key} must exist"),
             Condition::Revision(key, revision) => write!(f, "{key} must be at revision {revision}"),
+            Condition::NotOlder(key, revision) => write!(f, "{key} must be at revision {revision} or later"),
         }
     }
 }
@@ -124,6 +132,13 @@ impl Txn {
     #[must_use]
     pub fn unchanged(mut self, key: impl Into<String>, revision: u64) -> Txn {
         self.conditions.push(Condition::Revision(key.into(), revision));
+        self
+    }
+
+    /// Requires that `key` was last written at `revision` or later.
+    #[must_use]
+    pub fn not_older(mut self, key: impl Into<String>, revision: u64) -> Txn {
+        self.conditions.push(Condition::NotOlder(key.into(), revision));
         self
     }
 

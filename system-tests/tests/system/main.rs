@@ -46,6 +46,7 @@ mod runtimes;
 mod runtimes_crash;
 mod serf_agent;
 mod several_addresses;
+mod store_disasters;
 mod store_login;
 mod underlay;
 mod upgrade;

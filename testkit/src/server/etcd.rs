@@ -135,6 +135,13 @@ impl<'h> EtcdServer<'h> {
         self.launch()
     }
 
+    /// Stops the server and starts it again without any data.
+    pub fn wipe(&mut self) -> Result<(), Error> {
+        self.stop()?;
+        fs::remove_dir_all(self.data()).map_err(Error::io("remove etcd's data"))?;
+        self.launch()
+    }
+
     fn data(&self) -> PathBuf {
         self.server.directory().join("data")
     }

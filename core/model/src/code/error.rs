@@ -153,6 +153,15 @@ codes! {
         StoreUnreachable = "store_unreachable",
             "The store is unreachable or could not complete the request.",
             "Check `trunkline status` and the store's servers or disk, then try again.";
+        StoreFull = "store_full",
+            "etcd has reached its space quota and rejects all changes.",
+            "Compact and defragment etcd, then clear its alarm. The hint in the message has the commands.";
+        StoreRecovering = "store_recovering",
+            "The shared store was restored, and the hosts are rewriting their records.",
+            "Try again in 30 seconds.";
+        StoreStale = "store_stale",
+            "This host is connected to a store that a restored copy has replaced.",
+            "Stop the old store's servers, and connect this host to the current store.";
         StoreConflict = "store_conflict",
             "The request conflicts with data in the store.",
             "Try again. If the error persists, run `trunkline check`.";

@@ -136,6 +136,27 @@ codes! {
         HostHeartbeatMissing = "host_heartbeat_missing",
             "Another host is registered in the store, but no gossip is received from it.",
             "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.";
+        HostNotResynced = "host_not_resynced",
+            "A host has not rewritten its records since the shared store was restored.",
+            "Connect its daemon to the store. If the host is permanently gone, run `trunkline host rm`.";
+        DuplicateHostName = "duplicate_host_name",
+            "Several running hosts have the same name, so gossip cannot tell them apart.",
+            "Give each host a unique `host_name` and restart its daemon.";
+        DuplicateHostAddress = "duplicate_host_address",
+            "Several running hosts advertise the same IP address, so overlay traffic cannot reach all of them.",
+            "Set `advertise` on each host to an interface with a unique address, and restart its daemon.";
+        StoreFull = "store_full",
+            "etcd has reached its space quota and rejects all changes.",
+            "Compact and defragment etcd, then clear its alarm. The hint in the message has the commands.";
+        StoreNotCompacted = "store_not_compacted",
+            "etcd's history is not being compacted, so etcd will eventually fill up.",
+            "Start etcd with `--auto-compaction-retention=1h`.";
+        StoreRecovering = "store_recovering",
+            "The shared store was restored, and the hosts are rewriting their records.",
+            "Wait up to 30 seconds.";
+        StoreStale = "store_stale",
+            "This host is connected to a store that a restored copy has replaced.",
+            "Stop the old store's servers, and connect this host to the current store.";
         StoreUnreachable = "store_unreachable",
             "The shared store is unreachable.",
             "Check that etcd or Consul is running and reachable from this host.";

@@ -80,7 +80,7 @@ pub(super) fn start_route_change(
 /// Returns the reason why the endpoint cannot be renumbered now, if any.
 pub(super) fn renumber_blocker(cx: &Context, endpoint: &Endpoint) -> Option<String> {
     if let Some(reason) = cx.records.outage() {
-        return Some(format!("the store is unreachable: {reason}"));
+        return Some(format!("the store is {}: {reason}", reason.state()));
     }
     if handoff_stage(cx, &endpoint.id).is_some_and(|stage| stage != Stage::Live) {
         return Some("the container runtime is still setting up the endpoint".into());

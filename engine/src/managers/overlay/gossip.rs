@@ -69,8 +69,7 @@ pub(crate) fn handle_gossip_event(manager: &OverlayManager, cx: &Context, name: 
     let Some(reason) = cx.records.outage().filter(|_| Some(hint.vtep) != cx.this_host.vtep()) else { return };
     // The store client can detect an outage before any operation times out. Reporting it here guarantees a later
     // resync, which discards the peers learned from gossip.
-    let operation = "reach";
-    cx.records.report_failure(&store::Error::Unavailable { operation, object: "the store".into(), reason });
+    cx.records.report_outage(reason);
     update_peers(manager, cx, |tables, registry| {
         let network = registry.networks.get(&hint.network).filter(|n| n.settings.driver.has_stored_peers());
         let host = host_at(registry, hint.vtep);

@@ -38,8 +38,8 @@ pub(super) fn rotate(manager: &WireguardManager, cx: &Context, state: &mut Tunne
         return Err(rejected("this host has no endpoint on an encrypted overlay, and creates a new key for the next"));
     };
     if let Some(reason) = cx.records.outage() {
-        let message = format!("cannot replace the WireGuard key: the store is unreachable: {reason}");
-        return Err(Error::Conflict(ErrorCode::StoreUnreachable, message));
+        let message = format!("cannot replace the WireGuard key: the store is {}: {reason}", reason.state());
+        return Err(Error::Conflict(reason.error_code(), message));
     }
     // Traffic would stop while a write waits for a store that has just failed, so try a read first.
     let reached = cx.store.get(&host_key(&cx.this_host.id)).inspect_err(|error| cx.records.report_failure(error));

@@ -12,6 +12,7 @@ use crate::ops::attach::prepare::{acquire_addresses, prepare};
 use crate::ops::attach::reserve::{Reservation, reserve};
 use crate::ops::attach::retry::{AttachFailure, Retry, classify_failure};
 use crate::ops::attach::{HandoffRequest, Workload};
+use crate::ops::endpoint::outbox::{OutageRetry, flush_network_outbox};
 use crate::ops::endpoint::permission::authorize_target;
 use crate::ops::endpoint::target::locate;
 use crate::ops::network::define::{ensure_network, labeled};
@@ -71,7 +72,7 @@ pub(crate) fn attach(
     workload: &Workload,
 ) -> Result<EndpointView, Error> {
     let (mut priority, mut retries) = (0, 0);
-    let mut first_conflict = None;
+    let (mut first_conflict, mut outage) = (None, OutageRetry::start());
     loop {
         let AttachFailure { error, retry } = match try_attach(cx, managers, network, workload, priority) {
             Ok(view) => return Ok(view),
@@ -86,9 +87,12 @@ pub(crate) fn attach(
             Retry::AddressConflict
                 if retries < MAX_RETRIES
                     && first_conflict.get_or_insert_with(Instant::now).elapsed() < CONFLICT_TIMEOUT => {}
-            _ if retries == 0
-                && matches!(error, Error::NoOfflineAddress { .. })
-                && cx.records.await_first_contact() => {}
+            Retry::StoreOutage if outage.wait(cx) => {
+                // The failed commit may have been applied. Its removal is queued, and must free the name and addresses.
+                let id = cx.registry.lock().network(network)?.id.clone();
+                flush_network_outbox(cx, managers, &id);
+                continue;
+            }
             _ if retries == 0 && error.is_network_full() => free_abandoned(&managers.probe, cx, network),
             _ => {
                 let name = cx.registry.lock().network(network).map(|network| network.name.to_string());
@@ -137,10 +141,13 @@ fn try_attach(
     if rollback.is_ok() && cx.records.contended_key(&error) == Some(&schema::network_key(&network.id)) {
         return Err(AttachFailure { error, retry: Retry::StoreConflict });
     }
+    if rollback.is_err() {
+        return Err(AttachFailure { error, retry: Retry::Never });
+    }
     // A retry cannot replace addresses that the runtime has chosen.
     let lost_claim = cx.records.contended_key(&error).and_then(schema::parse_claim);
     let can_replace = |handoff: &HandoffRequest| lost_claim.is_some() && handoff.assigned.addresses().next().is_none();
-    if rollback.is_err() || !workload.handoff.as_ref().is_none_or(can_replace) {
+    if !workload.handoff.as_ref().is_none_or(can_replace) {
         return Err(error.into());
     }
     Err(classify_failure(cx, &workload.request, &reservation, error))

@@ -20,6 +20,8 @@ pub(super) enum Retry {
     StoreConflict,
     /// Retry with another address, because a device answered the final probe or the MAC address is in use.
     AddressConflict,
+    /// Retry if the store becomes usable soon, as it does after a leader election.
+    StoreOutage,
 }
 
 pub(super) struct AttachFailure {
@@ -29,7 +31,7 @@ pub(super) struct AttachFailure {
 
 impl From<Error> for AttachFailure {
     fn from(error: Error) -> Self {
-        Self { error, retry: Retry::Never }
+        Self { retry: if error.is_store_outage() { Retry::StoreOutage } else { Retry::Never }, error }
     }
 }
 

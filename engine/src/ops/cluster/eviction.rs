@@ -26,7 +26,7 @@ use store::{Entry, Txn};
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     let view = find_host(cx, reference)?;
     // Probe a failed host again, because the outage may have been temporary.
-    let is_reachable = || view.status == Standing::Failed && view.vtep.is_some_and(|vtep| answers_probe(cx, vtep));
+    let is_reachable = || view.status == Standing::Failed && answers_probe(cx, &view.id);
     if view.status == Standing::Unknown || is_reachable() {
         return Err(Error::Conflict(
             ErrorCode::HostActive,
@@ -42,8 +42,31 @@ pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Err
 
 fn find_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     let hosts = list_hosts(cx);
+    let namesakes: Vec<&HostView> = hosts.iter().filter(|host| host.name == reference).collect();
+    if namesakes.len() > 1 {
+        return find_predecessor(&namesakes);
+    }
     let all = hosts.iter().map(|host| (host.id.as_str(), host.name.as_str(), host));
     Ok(reference::find(ObjectKind::Host, reference, all, "; hint: list hosts with `trunkline host ls`")?.clone())
+}
+
+/// Chooses among hosts with the same name. A host that is alive cannot be removed, so the name refers to another one.
+fn find_predecessor(namesakes: &[&HostView]) -> Result<HostView, Error> {
+    let down: Vec<&&HostView> = namesakes.iter().filter(|host| host.status != Standing::Alive && !host.this).collect();
+    if let [host] = down[..] {
+        return Ok((*host).clone());
+    }
+    let describe =
+        |host: &&HostView| format!("{} at {}", host.id.short(), reference::display_or_empty(host.vtep.as_ref()));
+    let all: Vec<String> = namesakes.iter().map(describe).collect();
+    Err(Error::Conflict(
+        if down.is_empty() { ErrorCode::HostActive } else { ErrorCode::HostConflict },
+        format!(
+            "several hosts have that name ({}); hint: wait until `trunkline host ls` no longer lists the host as \
+             alive, then specify its ID",
+            all.join(", ")
+        ),
+    ))
 }
 
 /// Removes a host whose daemon is down, even if its containers may still be running.
@@ -93,6 +116,7 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
         }
     }
     let txn = Txn::new().absent(schema::host_key(&view.id)).delete(schema::known_key(&view.id));
+    let txn = txn.delete(schema::epoch::host_key(&view.id));
     let txn = txn.delete(wireguard::record::host_key(&view.id));
     // The removed host knows the gossip key, so the same transaction replaces it.
     commit_release(cx, &view, put_new_gossip_key(txn.put(tombstone_key, schema::json(&removal)))?)?;

@@ -10,13 +10,13 @@ use crate::managers::egress::bridge::refresh_egress_rules;
 use crate::managers::overlay::limits::mtu_findings;
 use crate::managers::set::Managers;
 use crate::managers::wireguard::check::probe_peer;
+use crate::ops::view::duplicates::{duplicate_findings, namesake, was_rebuilt};
 use crate::ops::view::hosts::is_alive_in_gossip;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::reachability::ConnectionState;
 use crate::registry::hosts::HostState;
 use crate::system::now;
 use model::{Host, HostId};
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Minimum interval between liveness checks.
@@ -35,6 +35,8 @@ pub(super) fn host_changed(cx: &Context, managers: &Managers, id: &HostId) {
             restore_host(cx, managers, id);
             cx.events.emit(EventKind::HostRegister, id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
             warn_of_mtu(cx, host);
+            let duplicates = duplicate_findings(&cx.registry.lock(), Some(host));
+            duplicates.iter().for_each(|finding| tracing::warn!(host = %finding.name, "{}", finding.message()));
         }
         Some(_) => cx.events.emit(EventKind::HostUnknown, id.as_str(), &host.name, &[]),
     }
@@ -62,7 +64,9 @@ fn check_liveness(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
         others.filter(overdue).map(|h| h.host.clone()).collect()
     };
     for host in suspects {
-        if is_alive_in_gossip(cx, &host.name) || is_reachable(cx, managers, &host) {
+        // Gossip identifies members by name, so it cannot vouch for a host whose name another host has taken.
+        let has_name = namesake(&cx.registry.lock(), &host).is_none();
+        if has_name && is_alive_in_gossip(cx, &host.name) || is_reachable(cx, managers, &host) {
             continue;
         }
         mark_host_failed(cx, managers, &host);
@@ -89,11 +93,15 @@ fn probe_failed_host(cx: &Context, managers: &Managers) {
 
 /// Returns whether `host` responds at its VTEP or, as a host behind NAT can only do, through the WireGuard tunnel.
 fn is_reachable(cx: &Context, managers: &Managers, host: &Host) -> bool {
-    answers_probe(cx, host.vtep) || probe_peer(&managers.wireguard, cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
+    answers_probe(cx, &host.id) || probe_peer(&managers.wireguard, cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
 }
 
-/// Returns whether `vtep` responds to a probe. Returns `true` if the probe cannot be sent.
-pub(super) fn answers_probe(cx: &Context, vtep: IpAddr) -> bool {
+/// Returns whether a host's VTEP responds to a probe. Returns `true` if the probe cannot be sent.
+pub(super) fn answers_probe(cx: &Context, id: &HostId) -> bool {
+    let registry = cx.registry.lock();
+    let host = registry.hosts().get(id).map(|known| &known.host).filter(|host| !was_rebuilt(&registry, host));
+    let Some(vtep) = host.map(|host| host.vtep) else { return false };
+    drop(registry);
     cx.kernel.probe(vtep, PROBE_TIMEOUT).unwrap_or_else(|error| {
         tracing::warn!(%vtep, %error, "failed to probe the VTEP; keeping its endpoints");
         true

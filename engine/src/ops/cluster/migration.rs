@@ -180,7 +180,7 @@ fn has_host_access_addresses(cx: &Context, network: &NetworkId, addresses: &[IpA
 /// the shared store appear restored and bring deleted networks back.
 pub(crate) fn delete_snapshot(cx: &Context) -> Result<(), Error> {
     let exists = |key: &str| cx.local.get(key).map(|found| found.is_some()).map_err(Error::store("read", key));
-    if !exists(COMPLETE)? && !exists(SNAPSHOT_REVISION)? {
+    if !exists(COMPLETE)? && !exists(SNAPSHOT_REVISION)? && !exists(schema::epoch::KNOWN)? {
         return Ok(());
     }
     let (snapshot, _) = cx.local.list(SNAPSHOT).map_err(Error::store("list", SNAPSHOT))?;
@@ -189,6 +189,6 @@ pub(crate) fn delete_snapshot(cx: &Context) -> Result<(), Error> {
         commit_to(&*cx.local, "delete", "the cached snapshot of the shared store", txn)?;
     }
     // Delete the markers last, so that the next startup resumes an interrupted cleanup.
-    let txn = Txn::new().delete(COMPLETE).delete(SNAPSHOT_REVISION);
+    let txn = Txn::new().delete(COMPLETE).delete(SNAPSHOT_REVISION).delete(schema::epoch::KNOWN);
     commit_to(&*cx.local, "delete", "the cached snapshot of the shared store", txn)
 }

@@ -1,8 +1,11 @@
 //! The background work of a cluster member: watching the store, registering this host and checking the others.
 
+mod epoch;
 pub(crate) mod eviction;
 pub(crate) mod liveness;
+pub(crate) mod maintenance;
 pub(crate) mod migration;
+mod recovery;
 pub(crate) mod registration;
 mod resync;
 pub(crate) mod sync;

@@ -8,74 +8,111 @@ use crate::ops::endpoint::detach::detach;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::restore::restore_lost_endpoint;
 use crate::records::cluster::snapshot::network_record;
-use crate::registry::watch_scope::Listed;
 use crate::registry::{Registry, apply};
 use crate::schema;
 use crate::schema::network::updated_network_json;
-use model::{Endpoint, Network};
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use crate::schema::rewrite::rewritten;
+use crate::schema::{epoch, validate};
+use model::{Endpoint, EndpointId, HostId, Network};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use store::{Entry, Txn};
 
 /// Maximum time that the store watcher blocks before it checks for shutdown and periodic work.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Returns whether the store was restored from a backup or replaced.
-pub(super) fn is_replaced(cx: &Context, listed: &Listed) -> bool {
-    listed.revision < cx.registry.lock().sync.revision() || is_wiped(cx, &listed.entries)
+/// The entries of a listing, by key.
+type Index<'a> = BTreeMap<&'a str, &'a Entry>;
+
+fn index(entries: &[Entry]) -> Index<'_> {
+    entries.iter().map(|entry| (entry.key.as_str(), entry)).collect()
 }
 
-/// Returns whether the store was wiped, which shows as the loss of the address space key that is never deleted.
-fn is_wiped(cx: &Context, entries: &[Entry]) -> bool {
-    cx.registry.lock().addresses.revision().is_some() && !entries.iter().any(|e| e.key == schema::ADDRESS_SPACE)
-}
-
-/// Rewrites this host's missing records and deletes the obsolete ones that a restore brought back. Conflicting records
-/// from other hosts win. The caller must retry on error.
+/// Rewrites this host's missing records and deletes the obsolete ones that a restore brought back. The caller must
+/// retry on error.
 pub(super) fn restore_local_records(
     cx: &Context,
     managers: &Managers,
     cluster: &ClusterRecords,
     entries: &[Entry],
 ) -> Result<(), store::Error> {
-    let present: BTreeSet<&str> = entries.iter().map(|e| e.key.as_str()).collect();
-    let removed = is_removed(cx, cluster, entries)?;
+    let stored = index(entries);
     let (networks, endpoints, stale_records) = {
         let registry = cx.registry.lock();
-        let local = registry
-            .endpoints
-            .values()
-            .filter(|e| !registry.endpoints.is_changing(&e.id) && !registry.outbox.is_queued(&e.id));
-        let endpoints: Vec<_> =
-            local.filter_map(|e| Some((registry.networks.get(&e.network)?.clone(), e.clone()))).collect();
+        // An attach in progress holds its endpoint's lock while it waits for the store.
+        let ready = registry.endpoints.keys().filter(|id| !registry.endpoints.is_changing(id));
+        let endpoints: Vec<EndpointId> = ready.cloned().collect();
         // Every host tries to restore each network, and the first write wins.
         let networks: Vec<_> = registry.ready_networks().cloned().collect();
-        (networks, endpoints, apply::stale_records(&registry, &cx.this_host.id, entries))
+        let mut stale_records = apply::stale_records(&registry, &cx.this_host.id, entries);
+        stale_records.extend(superseded_networks(&registry, entries));
+        (networks, endpoints, stale_records)
     };
     for txn in stale_records {
         check_restore("previously deleted record", cx.store.commit(txn))?;
     }
-    for network in networks.iter().filter(|n| !present.contains(schema::network_key(&n.id).as_str())) {
+    for network in networks.iter().filter(|n| !stored.contains_key(schema::network_key(&n.id).as_str())) {
         let txn = schema::put_network_record(network, network_record(cluster, network), None);
         check_restore(network.name.as_str(), cx.store.commit(txn))?;
     }
     for txn in networks.iter().filter_map(|network| restore_update(network, entries)) {
         check_restore("network update", cx.store.commit(txn))?;
     }
-    for (network, endpoint) in
-        endpoints.iter().filter(|(_, e)| !removed && !present.contains(schema::endpoint_key(e).as_str()))
-    {
-        let txn = schema::put_endpoint(network, &cx.records.stored_form(endpoint), None);
-        check_restore(&endpoint.display_name(), cx.store.commit(txn))?;
+    if is_removed(cx, cluster, entries)? {
+        return Ok(());
     }
-    for txn in missing_host_access_records(&managers.host_access, cx, &present).into_iter().filter(|_| !removed) {
+    for id in &endpoints {
+        if !restore_uncontested(cx, id, &stored)? {
+            restore_lost_endpoint(cluster, id, &|id| detach(cx, managers, id));
+        }
+    }
+    for txn in missing_host_access_records(&managers.host_access, cx, &stored.keys().copied().collect()) {
         check_restore("host access addresses", cx.store.commit(txn))?;
     }
-    if is_wiped(cx, entries) {
-        let txn = Txn::new().absent(schema::ADDRESS_SPACE).put(schema::ADDRESS_SPACE, cx.this_host.id.as_str());
-        check_restore("address space", cx.store.commit(txn))?;
-    }
     Ok(())
+}
+
+/// Returns transactions that delete the networks from the backup whose name or VNI a later network has taken. This
+/// needs no tombstone, which a restart would have lost.
+fn superseded_networks(registry: &Registry, entries: &[Entry]) -> Vec<Txn> {
+    let started = entries.iter().find(|entry| entry.key == epoch::CURRENT).map_or(0, |entry| entry.revision);
+    let from_backup = entries.iter().filter(|e| e.key.starts_with(schema::NETWORKS) && e.revision < started);
+    let from_backup = from_backup.filter_map(|entry| validate::network(&entry.key, &entry.value).ok());
+    let is_superseded = |old: &Network| {
+        let collides = |new: &&Network| new.name == old.name || new.vni.is_some() && new.vni == old.vni;
+        // A network with endpoints cannot have been removed, so it is the later one.
+        let mut later = registry.ready_networks().filter(collides).filter(|n| !registry.endpoints.on(&n.id).is_empty());
+        !registry.networks.contains_key(&old.id) && later.next().is_some()
+    };
+    from_backup.filter(is_superseded).map(|old| schema::delete_network(&old)).collect()
+}
+
+/// Writes a local endpoint's missing or outdated record. Returns `false` if its name or a claim needs attention.
+fn restore_uncontested(cx: &Context, id: &EndpointId, stored: &Index<'_>) -> Result<bool, store::Error> {
+    let _guard = cx.locks.endpoint(id);
+    let known = {
+        let registry = cx.registry.lock();
+        registry
+            .endpoint_with_network(id)
+            .filter(|_| !registry.endpoints.is_changing(id) && !registry.outbox.is_queued(id))
+    };
+    let Some((network, endpoint)) = known else { return Ok(true) };
+    let (endpoint, name) = (cx.records.stored_form(&endpoint), endpoint.display_name());
+    let Some(record) = stored.get(schema::endpoint_key(&endpoint).as_str()) else {
+        return check_restore(&name, cx.store.commit(schema::put_endpoint(&network, &endpoint, None)));
+    };
+    let claims = |of: &Endpoint| of.ep_iface.addresses().map(|a| schema::claim_key(&network, a.addr())).collect();
+    let owned = |key: &String| stored.get(key.as_str()).filter(|entry| entry.value.ends_with(id.as_str().as_bytes()));
+    let current: BTreeSet<String> = claims(&endpoint);
+    if let Some(old) = validate::endpoint(&record.key, &record.value).ok().filter(|old| *old != *endpoint) {
+        // DHCP may have changed the addresses since the backup was made.
+        let txn =
+            Txn::new().unchanged(&record.key, record.revision).put(&record.key, rewritten(&record.value, &*endpoint));
+        let released = &claims(&old) - &current;
+        let release = |txn: Txn, claim: &&Entry| txn.unchanged(&claim.key, claim.revision).delete(&claim.key);
+        check_restore(&name, cx.store.commit(released.iter().filter_map(owned).fold(txn, release)))?;
+    }
+    Ok(current.iter().chain([&schema::endpoint_name_key(&endpoint)]).all(|key| owned(key).is_some()))
 }
 
 /// Builds the transaction that rewrites `network` if the store was restored to a time before its last update.
@@ -88,70 +125,75 @@ fn restore_update(network: &Network, entries: &[Entry]) -> Option<Txn> {
     is_older.then(|| Txn::new().unchanged(key.clone(), entry.revision).put(key, record()))
 }
 
-/// Restores the cached endpoints of hosts that have not registered again since the store was replaced. Their containers
-/// may be running without a daemon, so their addresses must stay allocated.
-pub(super) fn restore_absent_hosts(cx: &Context) -> Result<(), store::Error> {
-    if cx.threads.is_stopping() {
-        return Ok(());
-    }
-    let (entries, _) = cx.store.list("")?;
-    let present: BTreeSet<&str> = entries.iter().map(|e| e.key.as_str()).collect();
-    let has = |key: String| present.contains(key.as_str());
-    let held: Vec<_> = {
-        let registry = cx.registry.lock();
-        let absent = |id| !has(schema::host_key(id)) && !has(schema::removed_key(id));
-        let lost = registry.remote.values().filter(|e| absent(&e.host) && !has(schema::endpoint_key(e)));
-        let with_host = |e: &Endpoint| {
-            Some((registry.networks.get(&e.network)?.clone(), registry.hosts().get(&e.host)?.host.clone(), e.clone()))
-        };
-        lost.filter_map(with_host).collect()
-    };
-    for (network, host, endpoint) in held {
-        // `trunkline host rm` needs this record to find the host.
+/// Rewrites the permanent records of the hosts that joined after the backup was made, so that all hosts wait for them.
+pub(super) fn restore_hosts(cx: &Context, entries: &[Entry]) -> Result<(), store::Error> {
+    let stored = index(entries);
+    let hosts: Vec<_> = cx.registry.lock().hosts().values().map(|known| known.host.clone()).collect();
+    for host in hosts.iter().filter(|host| !stored.contains_key(schema::known_key(&host.id).as_str())) {
         let key = schema::known_key(&host.id);
-        let known = Txn::new().absent(key.clone()).put(key, schema::json(&host));
-        check_restore(&host.name, cx.store.commit(known))?;
-        let txn = schema::put_endpoint(&network, &endpoint, None);
-        check_restore(&endpoint.display_name(), cx.store.commit(txn))?;
+        let txn = Txn::new().absent(schema::removed_key(&host.id)).absent(&key).put(key, schema::json(host));
+        check_restore(&host.name, cx.store.commit(txn))?;
     }
     Ok(())
 }
 
-/// Replaces the cached revisions with those of the restored store, so that attaches succeed during the resync.
-pub(super) fn reload_revisions(cx: &Context) -> Result<(), store::Error> {
-    let (entries, _) = cx.store.list("")?;
-    let revisions: std::collections::BTreeMap<&str, u64> =
-        entries.iter().map(|e| (e.key.as_str(), e.revision)).collect();
+/// Restores the cached endpoints of those `hosts` that have not started to rewrite their records. Their containers may
+/// be running without a connected daemon, so their addresses must stay allocated and reachable.
+pub(super) fn restore_cached_endpoints(
+    cx: &Context,
+    cluster: &ClusterRecords,
+    entries: &[Entry],
+    hosts: &BTreeSet<HostId>,
+) -> Result<(), store::Error> {
+    let stored = index(entries);
+    let mut lost: BTreeMap<HostId, Vec<Txn>> = BTreeMap::new();
+    let registry = cx.registry.lock();
+    let is_lost = |e: &&Endpoint| hosts.contains(&e.host) && !stored.contains_key(schema::endpoint_key(e).as_str());
+    for endpoint in registry.remote.values().filter(is_lost) {
+        let txn = registry.networks.get(&endpoint.network).map(|network| schema::put_endpoint(network, endpoint, None));
+        lost.entry(endpoint.host.clone()).or_default().extend(txn);
+    }
+    drop(registry);
+    let started = [true, false].map(|confirmed| epoch::host_value(cluster.epoch.id(), confirmed).into_bytes());
+    for (host, txns) in lost {
+        let key = epoch::host_key(&host);
+        let state = cx.store.get(&key)?;
+        if state.as_ref().is_some_and(|state| started.contains(&state.value)) {
+            continue;
+        }
+        for txn in txns {
+            let txn = match &state {
+                Some(state) => txn.unchanged(&key, state.revision),
+                None => txn.absent(&key),
+            };
+            check_restore("endpoint of another host", cx.store.commit(txn.exists(schema::known_key(&host))))?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the cached revisions with those in `entries`, which is a listing of the restored store.
+pub(super) fn reload_revisions(cx: &Context, entries: &[Entry]) {
+    let stored = index(entries);
     let mut registry = cx.registry.lock();
     let Registry { networks, endpoints, addresses, .. } = &mut *registry;
-    let now = |key: String| revisions.get(key.as_str()).copied();
+    let now = |key: String| stored.get(key.as_str()).map(|entry| entry.revision);
     networks.reset_revisions(|id| now(schema::network_key(id)));
     endpoints.reset_revisions(|endpoint| now(schema::endpoint_key(endpoint)));
     addresses.set_revision(now(schema::ADDRESS_SPACE.to_owned()));
-    Ok(())
 }
 
-/// Logs the outcome of restoring a record, and treats a conflict as success.
-fn check_restore(record: &str, outcome: Result<store::Commit, store::Error>) -> Result<(), store::Error> {
-    match outcome {
+/// Logs the outcome of restoring a record. Returns `false` after a conflict.
+fn check_restore(record: &str, outcome: Result<store::Commit, store::Error>) -> Result<bool, store::Error> {
+    match &outcome {
         Ok(commit) => tracing::warn!(record, revision = commit.revision, "resynchronized store record"),
         Err(error) if error.is_conflict() => {
-            tracing::info!(record, "record already exists or has changed in the store; nothing to restore")
+            tracing::info!(record, "record already exists or has changed in the store");
+            return Ok(false);
         }
-        Err(error) => {
-            tracing::warn!(record, %error, "failed to resynchronize store record");
-            return Err(error);
-        }
+        Err(error) => tracing::warn!(record, %error, "failed to resynchronize store record"),
     }
-    Ok(())
-}
-
-/// Waits one lease TTL for the other hosts to rewrite their records.
-pub(super) fn wait_for_peer_resync(cx: &Context) {
-    let until = Instant::now() + cx.this_host.lease_ttl;
-    while Instant::now() < until && !cx.threads.is_stopping() {
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    outcome.map(|_| true)
 }
 
 /// Retries writing the local endpoints whose records are missing from the store.

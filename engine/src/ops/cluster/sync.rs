@@ -7,13 +7,13 @@ use crate::host::addresses::local_host_record;
 use crate::locks::Lock;
 use crate::managers::overlay::lazy::prune_gossip_only_peers;
 use crate::managers::set::Managers;
+use crate::ops::cluster::epoch::{Standing, accept_listing, verify_epoch};
 use crate::ops::cluster::eviction::handle_eviction;
 use crate::ops::cluster::liveness::host_changed;
+use crate::ops::cluster::maintenance::update_allocation_order;
 use crate::ops::cluster::migration::{load_own_records, load_snapshot};
-use crate::ops::cluster::resync::{
-    POLL_INTERVAL, is_replaced, reload_revisions, restore_absent_hosts, restore_local_records, restore_lost_endpoints,
-    wait_for_peer_resync,
-};
+use crate::ops::cluster::recovery::recover_store;
+use crate::ops::cluster::resync::{POLL_INTERVAL, restore_lost_endpoints};
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::outbox::drain_outbox;
 use crate::ops::network::parent::chain_locks;
@@ -23,9 +23,11 @@ use crate::ops::network::teardown::teardown_local_network;
 use crate::ops::reconcile::intents::roll_back_stale_intents;
 use crate::ops::reconcile::recover::watch_sandboxes;
 use crate::ops::reconcile::repair::reconcile_all;
+use crate::outage::Outage;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::gossip_key::ensure_gossip_key;
 use crate::records::cluster::locators::renew_locators;
+use crate::records::cluster::outage::set_outage;
 use crate::records::cluster::outbox::load_outbox;
 use crate::records::cluster::reachability::WatchScope;
 use crate::records::cluster::restore::{restore_lost_endpoint, restore_lost_network};
@@ -70,8 +72,7 @@ pub(crate) fn watch_store(cx: &Context, managers: &Managers, cluster: &ClusterRe
                 backoff = INITIAL_BACKOFF;
             }
             Err(error) => {
-                cx.records.report_failure(&error);
-
+                Outage::of(&error).into_iter().for_each(|outage| set_outage(cluster, outage));
                 std::thread::sleep(store::jitter(backoff));
                 backoff = (backoff * 2).min(MAX_BACKOFF);
             }
@@ -82,21 +83,17 @@ pub(crate) fn watch_store(cx: &Context, managers: &Managers, cluster: &ClusterRe
 /// Loads the shared store and returns a watch for later changes. Returns `None` if the store was replaced and must be
 /// listed again.
 fn list_shared(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<Option<Watch>, store::Error> {
+    match verify_epoch(cx, cluster)? {
+        Standing::Current => {}
+        Standing::NeedsResync => recover_store(cx, managers, cluster)?,
+        Standing::Stale => {
+            cx.threads.signal.wait(cx.threads.signal.wakes(), MAX_BACKOFF.min(cx.this_host.lease_ttl / 3));
+            return Ok(None);
+        }
+    }
     let mut scope = cluster.reachability.scope();
     let (listed, watch) = start_watch(cluster, &mut scope)?;
-    if is_replaced(cx, &listed) {
-        drop(scope);
-        let (entries, revision) = cx.store.list("")?;
-        tracing::warn!(revision, "shared store was restored or replaced; rewriting this host's records");
-        // A host that has just started rejects attaches with this reason until the resync finishes.
-        let reason = "the store was restored or replaced, and hosts are rewriting their records";
-        cluster.reachability.explain(reason);
-        restore_local_records(cx, managers, cluster, &entries)?;
-        reload_revisions(cx)?;
-        // Keep the other hosts' endpoints in the peer tables while those hosts rewrite their records.
-        wait_for_peer_resync(cx);
-        restore_absent_hosts(cx)?;
-        cx.registry.lock().sync.set_revision(0);
+    if !accept_listing(cx, cluster, &listed)? {
         return Ok(None);
     }
     let first = cx.registry.lock().sync.first_pending();
@@ -140,6 +137,7 @@ fn apply_listing(
         // Recovery applies the updates. Until then, the new snapshot must not be the only trace of them.
         changes.updated.drain(..).for_each(|network| defer_update(cx, &network));
     }
+    update_allocation_order(cx);
     let notify = || cx.events.emit(EventKind::StoreReachable, "", &cx.this_host.store_name, &[]);
     let reconnected = cluster.reachability.mark_reachable(notify);
     run_sync_actions(cx, managers, cluster, changes);
@@ -211,6 +209,9 @@ fn poll_watch(
     let last = batch.events.iter().rev().find(|e| e.key == schema::ADDRESS_SPACE);
     if last.is_some_and(|e| e.kind == store::EventKind::Delete) {
         // This key is deleted only when the store is wiped, so list the store to see what remains.
+        return Ok(None);
+    }
+    if batch.events.iter().any(|event| event.key.starts_with(schema::epoch::PREFIX)) {
         return Ok(None);
     }
 
@@ -316,12 +317,15 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
         cx.records.report_failure(&error);
         tracing::warn!(%error, "shared store is unreachable; using the cached snapshot");
     };
-    match list_watched(cluster, |_, _| Ok(())) {
-        // Resyncing a restored store is slow, so leave it to the watcher thread and use the snapshot until then.
-        Ok(listed) if is_replaced(cx, &listed) => {}
-        Ok(listed) => apply_listing(cx, managers, cluster, &listed, None).unwrap_or_else(report_outage),
-        Err(error) => report_outage(error),
-    }
+    let load = || -> Result<(), store::Error> {
+        // Recovering from a restore is slow, so leave it to the watcher thread and use the snapshot until then.
+        if verify_epoch(cx, cluster)? != Standing::Current {
+            return Ok(());
+        }
+        let listed = list_watched(cluster, |_, _| Ok(()))?;
+        if accept_listing(cx, cluster, &listed)? { apply_listing(cx, managers, cluster, &listed, None) } else { Ok(()) }
+    };
+    load().unwrap_or_else(report_outage);
     Ok(())
 }
 

@@ -19,7 +19,7 @@ use crate::ops::endpoint::offline_ipam::reserve_offline;
 use crate::ops::endpoint::outbox::flush_network_outbox;
 use crate::registry::allocate::{claim_address, claim_if_contended};
 use crate::registry::docker_assignments::docker_assignment;
-use crate::registry::reserved_addresses::{AddressRequest, ReservedAddress, owner};
+use crate::registry::reserved_addresses::{AddressRequest, ReservedAddress, owner, read_owner};
 use crate::schema::sticky::PreviousAssignment;
 use crate::system::now;
 use crate::{Error, schema};
@@ -166,16 +166,14 @@ fn try_claim(
         None => Txn::new().exists(network_key.clone()),
     };
     let txn = txn.absent(key.clone());
-    let committed = cx.store.commit(txn.put(key.clone(), owner(runtime, &cx.this_host.id, since)));
-    let outcome =
-        committed.inspect_err(|e| cx.records.report_failure(e)).map_err(Error::store("claim", claimed.address));
+    let outcome = commit_claim(cx, txn, &key, &owner(runtime, &cx.this_host.id, since));
+    let outcome = outcome.map_err(Error::store("claim", claimed.address));
     let mut registry = cx.registry.lock();
     match outcome {
-        Ok(commit) => {
+        Ok(revision) => {
             let (network, address) = (network.id, claimed.address);
             let fixed = matches!(request, AddressRequest::Address(_));
-            let claim =
-                ReservedAddress { network, address, revision: commit.revision, since, fixed, container_name: None };
+            let claim = ReservedAddress { network, address, revision, since, fixed, container_name: None };
             registry.addresses.reserve(key, claim);
             Ok(Some(claimed.cidr()))
         }
@@ -204,6 +202,24 @@ fn try_claim(
             }
         }
     }
+}
+
+/// Writes `owner` to the claim `key` if the conditions of `txn` hold, and returns the claim's revision.
+fn commit_claim(cx: &Context, txn: Txn, key: &str, owner: &str) -> Result<u64, store::Error> {
+    let error = match cx.store.commit(txn.put(key, owner)) {
+        Ok(commit) => return Ok(commit.revision),
+        Err(error) => error,
+    };
+    cx.records.report_failure(&error);
+    // An earlier attempt of this host may have been applied although its response was lost.
+    let is_ours = |claim: &store::Entry| {
+        read_owner(&claim.value).is_some_and(|(host, _)| host == cx.this_host.id)
+            && !cx.registry.lock().addresses.reserved().contains_key(key)
+    };
+    let is_doubtful = error.may_have_applied()
+        || matches!(&error, store::Error::Conflict { condition, .. } if condition.key() == key);
+    let claim = is_doubtful.then(|| cx.store.get(key).ok().flatten()).flatten();
+    claim.filter(is_ours).map(|claim| claim.revision).ok_or(error)
 }
 
 /// Renews and returns this host's unused reservation of `address`, if there is one. A runtime repeats its request if it

@@ -10,6 +10,7 @@ use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
 use crate::ops::docker::address::reserve_address;
 use crate::ops::docker::pending_pools::{claim_static, drop_pool, network_of_pool, save_pool};
+use crate::ops::endpoint::outbox::OutageRetry;
 use crate::ops::endpoint::reservations::release_reservation;
 use crate::ops::runtime_names::networks_of;
 use crate::registry::pools::{PendingPool, PoolId, ula_prefix};
@@ -21,17 +22,6 @@ use ipnet::IpNet;
 use model::{Container, ErrorCode, Network, Runtime};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-
-/// Runs `operation`. If it fails because the store has not responded since startup, waits for the store and retries
-/// once.
-///
-/// After a reboot the store may start last, and runtimes try to start their containers only once.
-fn retry_after_store_startup<T>(cx: &Context, operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-    match operation() {
-        Err(Error::NoOfflineAddress { .. }) if cx.records.await_first_contact() => operation(),
-        result => result,
-    }
-}
 
 /// A container runtime's request for an address pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -184,8 +174,13 @@ pub(crate) fn request_container_address(
         return cidr(address, id.subnet.prefix_len());
     }
     let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
-    let reserve = || reserve_address(cx, managers, runtime, &network.id, request, candidates);
-    let reserved = retry_after_store_startup(cx, reserve)?;
+    let mut outage = OutageRetry::start();
+    let reserved = loop {
+        match reserve_address(cx, managers, runtime, &network.id, request, candidates) {
+            Err(error) if error.is_store_outage() && outage.wait(cx) => {}
+            result => break result.map_err(|error| cx.records.map_store_error(network.name.as_str(), error))?,
+        }
+    };
     // The later endpoint request does not name the container.
     if let [container] = candidates
         && let Some(claim) = cx.registry.lock().addresses.reservation_mut(&schema::claim_key(&network, reserved.addr()))

@@ -1,4 +1,5 @@
-//! Reports running containers that lost their endpoints when this host was removed from the cluster.
+//! Reports running containers that lost their endpoints because this host was removed from the cluster, or
+//! because an older endpoint on another host had the same address.
 //!
 //! The endpoints are not attached again, because their addresses may now belong to other containers and the container
 //! runtime would not learn of new ones.
@@ -42,8 +43,8 @@ fn lost_network(cx: &Context, evicted: &Endpoint) -> Option<Name> {
 pub(crate) fn check_evicted(cx: &Context) -> Result<Vec<Finding>, Error> {
     let finding = |endpoint: &Endpoint| {
         let problem = format!(
-            "container was disconnected from network {} when this host was removed from the cluster; hint: restart the \
-             container, or connect it again",
+            "container was disconnected from network {} because this host was removed from the cluster or another \
+             host has its IP address; hint: restart the container, or connect it again",
             lost_network(cx, endpoint)?
         );
         Some(Finding::new(FindingCode::EndpointEvicted, "endpoint", endpoint.display_name(), problem))

@@ -6,6 +6,7 @@
 
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::outage::Outage;
 use crate::registry::Registry;
 use crate::registry::in_use::host_name;
 use crate::registry::request::mac_holder;
@@ -29,7 +30,7 @@ pub(crate) fn release_failed_holders(
         return Ok(());
     }
     if let Some(reason) = cx.records.outage() {
-        let reason = format!("{reason} (option failover prevents the reuse of addresses)");
+        let reason = Outage::new(reason.cause, format!("{reason} (option failover prevents the reuse of addresses)"));
         return Err(Error::NoOfflineAddress { network: network.name.to_string(), reason });
     }
     // Hosts can reach one LAN through different networks, which share their claims.

@@ -1,4 +1,4 @@
-//! Flushes the endpoint changes that were queued during a store outage.
+//! Flushes the endpoint changes that were queued during a store outage, and waits for short outages.
 
 use crate::context::Context;
 use crate::locks::Lock;
@@ -6,6 +6,29 @@ use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::offline_ipam::release_offline_reservations;
 use model::NetworkId;
+use std::time::Instant;
+
+/// Maximum number of retries after store outages. A store that rejects every write looks like a series of short ones.
+const MAX_OUTAGE_RETRIES: u32 = 4;
+
+/// Decides whether an operation that failed because of a store outage is retried. Container runtimes try to start a
+/// container only once, so a leader election or a store that boots last must not fail it.
+pub(crate) struct OutageRetry {
+    started: Instant,
+    retries: u32,
+}
+
+impl OutageRetry {
+    pub(crate) fn start() -> Self {
+        Self { started: Instant::now(), retries: 0 }
+    }
+
+    /// Waits for the store if the outage is likely to be short. Returns whether to retry.
+    pub(crate) fn wait(&mut self, cx: &Context) -> bool {
+        self.retries += 1;
+        self.retries <= MAX_OUTAGE_RETRIES && cx.records.await_store(self.started)
+    }
+}
 
 /// Releases a network's offline reservations and flushes its queued changes. This must precede the network's removal,
 /// because the store still lists the detached endpoints.

@@ -6,13 +6,14 @@ use crate::managers::probe::addresses::{exclude_used_addresses, filter_unprobed}
 use crate::managers::set::Managers;
 use crate::registry::request::{EndpointRequest, mac_holder};
 use crate::registry::sticky::{is_leased, previous_assignment, previous_mac, restorable_assignment};
+use crate::schema::epoch::MAX_SHARED_OPERATIONS;
 use crate::schema::sticky;
 use crate::schema::sticky::{Holder, PREVIOUS_ASSIGNMENTS, PreviousAssignment};
 use crate::{Error, schema};
 use model::{Endpoint, MacAddr, Network, NetworkId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use store::{Entry, MAX_OPERATIONS, Txn};
+use store::{Entry, Txn};
 
 /// Probes the LAN for an endpoint's previous addresses, and excludes those that another device now uses. A container
 /// that restarts immediately skips the probe.
@@ -98,7 +99,7 @@ pub(crate) fn delete_orphaned_sticky_records(cx: &Context, entries: &[Entry]) ->
 
 fn remove_records<'a>(cx: &Context, entries: impl Iterator<Item = &'a Entry>) -> Result<(), store::Error> {
     let keys: Vec<&String> = entries.map(|entry| &entry.key).collect();
-    keys.chunks(MAX_OPERATIONS).try_for_each(|batch| {
+    keys.chunks(MAX_SHARED_OPERATIONS).try_for_each(|batch| {
         let txn = batch.iter().fold(Txn::new(), |txn, key| txn.delete(key.as_str()));
         cx.store.commit(txn).map(drop)
     })

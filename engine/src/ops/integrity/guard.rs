@@ -93,6 +93,10 @@ impl Store for Guarded {
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
     }
+
+    fn maintenance(&self) -> Option<&dyn store::Maintenance> {
+        self.0.maintenance()
+    }
 }
 
 #[cfg(test)]

@@ -15,9 +15,11 @@ use crate::ops::integrity::scan::invalid_record_findings;
 use crate::ops::network::rollout::check_updates;
 use crate::ops::orphans;
 use crate::ops::orphans::{check_orphaned_links, check_unknown_links};
+use crate::ops::reconcile::check_store::{check_late_hosts, check_space};
 use crate::ops::reconcile::claims::{ClaimSource, check_claims, check_orphans};
 use crate::ops::reconcile::intents::{interrupted_operation, stale_intents};
 use crate::ops::reconcile::repair::{dependency_problem, endpoint_drift, parent_plans, ready_networks};
+use crate::ops::view::duplicates::duplicate_findings;
 use crate::ops::view::hosts::check_hosts;
 use crate::persist::handoff_stage;
 use model::FindingCode;
@@ -34,7 +36,8 @@ pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, E
 }
 
 fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
-    let mut found = check_host(cx, managers)?;
+    let mut found = Vec::from_iter(check_space(cx));
+    found.extend(check_host(cx, managers)?);
     found.extend(invalid_record_findings(cx)?);
     found.extend(check_orphans(cx)?);
     found.extend(check_names(&managers.dns, cx)?);
@@ -93,6 +96,8 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     let behind_nat = hosts_behind_nat(&managers.wireguard, cx);
     let is_expected = |f: &Finding| f.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&f.name);
     found.extend(check_hosts(cx).into_iter().filter(|finding| !is_expected(finding)));
+    found.extend(check_late_hosts(cx));
+    found.extend(duplicate_findings(&cx.registry.lock(), None));
     found.extend(managers.findings(|manager| manager.check(cx))?);
     found.extend(check_claims(cx, managers, claims)?);
     found.extend(unknown_links(cx)?);

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod check;
 pub(crate) mod check_network;
+mod check_store;
 mod claims;
 pub(crate) mod intents;
 pub(crate) mod recover;

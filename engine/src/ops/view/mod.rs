@@ -1,5 +1,6 @@
 //! Builds the read-only views that the API returns.
 
+pub(crate) mod duplicates;
 pub(crate) mod hosts;
 pub(crate) mod objects;
 pub(crate) mod parents;

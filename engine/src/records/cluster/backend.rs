@@ -1,10 +1,11 @@
 //! Implements [`Records`] for a cluster.
 
+use crate::outage::{Cause, Outage};
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::fence::fence_network;
 use crate::records::cluster::holds::{remote_hold, sync_holds};
 use crate::records::cluster::local_copies::{delete_local_copy, save_local_copy, stored_endpoint};
-use crate::records::cluster::outage::{map_store_error, store_failed, store_outage};
+use crate::records::cluster::outage::{await_store, map_store_error, start_outage, store_failed, store_outage};
 use crate::records::cluster::outbox::{flush, queue_departure, update};
 use crate::records::cluster::reachability::ConnectionState;
 use crate::records::cluster::snapshot::cache_network;
@@ -15,24 +16,50 @@ use crate::registry::outbox::{OfflineReservation, OutboxEntry};
 use crate::schema::access::commit_to;
 use crate::schema::origin::{delete_origin_marker, put_origin_marker};
 use crate::{Error, schema};
-use model::view::StoreState;
+use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, HostId, Network, NetworkId, ProvisionedLink, Vni};
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 use store::{Entry, Pending, Txn};
 
 impl Records for ClusterRecords {
-    fn outage(&self) -> Option<String> {
+    fn outage(&self) -> Option<Outage> {
         store_outage(self)
     }
 
     fn store_state(&self) -> StoreState {
         match self.reachability.state() {
-            ConnectionState::Unreachable { since, reason, .. } => {
-                StoreState::Unreachable { since: timestamp_of(since), reason }
-            }
+            ConnectionState::Unreachable { since, outage, .. } => outage.into_state(timestamp_of(since)),
             ConnectionState::Reachable { .. } => store_health(&*self.store),
         }
+    }
+
+    fn store_epoch(&self) -> Option<StoreEpoch> {
+        let epoch = self.epoch.known()?.epoch;
+        let restored = (epoch.number > 1).then_some(epoch.started);
+        Some(StoreEpoch { number: epoch.number.into(), restored, late_hosts: self.late_hosts().len() })
+    }
+
+    fn late_hosts(&self) -> Vec<HostId> {
+        let late = self.epoch.lock().late.clone();
+        let registry = self.registry.lock();
+        late.into_iter().filter(|host| registry.hosts().contains_key(host)).collect()
+    }
+
+    fn handle_announcement(&self, payload: &[u8]) {
+        if !self.epoch.receive(payload) {
+            return;
+        }
+        // The store watcher finds out whether the new epoch is in this host's store or in another one.
+        start_outage(self, Outage::new(Cause::Unreachable, "another host reports that the store was restored"));
+        if let Err(error) = self.epoch.save(&*self.local) {
+            tracing::error!(%error, "failed to save the store's epoch; will retry");
+        }
+    }
+
+    fn report_outage(&self, outage: Outage) {
+        start_outage(self, outage);
     }
 
     fn report_failure(&self, error: &store::Error) {
@@ -43,8 +70,8 @@ impl Records for ClusterRecords {
         map_store_error(self, network, error)
     }
 
-    fn await_first_contact(&self) -> bool {
-        self.reachability.await_first_contact(self.this_host.store_startup_timeout)
+    fn await_store(&self, started: Instant) -> bool {
+        await_store(self, started)
     }
 
     fn contended_key<'a>(&self, error: &'a Error) -> Option<&'a str> {
@@ -88,10 +115,6 @@ impl Records for ClusterRecords {
     fn reregister(&self) {
         self.reachability.unregistered.store(true, Ordering::SeqCst);
         self.signal.wake();
-    }
-
-    fn close(&self) {
-        self.reachability.close();
     }
 
     fn scope(&self) -> &'static str {

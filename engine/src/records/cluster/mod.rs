@@ -2,25 +2,31 @@
 
 mod backend;
 pub(crate) mod clone_detection;
+mod conflict;
+pub(crate) mod epoch;
+pub(crate) mod epoch_guard;
 mod fence;
 pub(crate) mod gossip_key;
 mod holds;
 pub(crate) mod local_copies;
 pub(crate) mod locators;
-mod outage;
+pub(crate) mod outage;
 pub(crate) mod outbox;
 pub(crate) mod reachability;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
+pub(crate) mod verdict;
 pub(crate) mod watch;
 
 use crate::events::EventLog;
 use crate::locks::Locks;
+use crate::records::cluster::epoch::EpochState;
 use crate::records::cluster::reachability::Reachability;
 use crate::registry::Registry;
 use crate::registry::watch_scope::Subscription;
 use crate::this_host::ThisHost;
 use crate::threads::Signal;
+use kernel::Kernel;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use store::Store;
@@ -29,6 +35,7 @@ use store::Store;
 pub(crate) struct ClusterRecords {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) local: Arc<dyn Store>,
+    pub(crate) kernel: Arc<dyn Kernel>,
     pub(crate) registry: Arc<Mutex<Registry>>,
     pub(crate) this_host: Arc<ThisHost>,
     pub(crate) locks: Arc<Locks>,
@@ -36,6 +43,7 @@ pub(crate) struct ClusterRecords {
     /// Wakes the thread that keeps this host registered.
     pub(crate) signal: Arc<Signal>,
     pub(crate) reachability: Reachability,
+    pub(crate) epoch: Arc<EpochState>,
     /// The store prefixes that managers want watched.
     pub(crate) subscriptions: Vec<Subscription>,
 }

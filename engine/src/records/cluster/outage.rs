@@ -1,46 +1,90 @@
-//! Detects and reports outages of the shared store.
+//! Detects and reports outages of the shared store, and waits for the short ones to end.
 
 use crate::Error;
 use crate::events::EventKind;
+use crate::outage::{Cause, Outage};
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::reachability::ConnectionState;
+use std::time::{Duration, Instant};
 
-/// Returns why the shared store is unreachable, or `None` if it is reachable.
-pub(super) fn store_outage(cluster: &ClusterRecords) -> Option<String> {
-    match cluster.reachability.state() {
-        ConnectionState::Unreachable { reason, .. } => Some(reason),
-        ConnectionState::Reachable { .. } => {
-            // The store client probes its servers, so it can detect an outage before an operation times out.
-            let health = cluster.store.health();
-            (!health.reachable).then(|| health.error.unwrap_or_else(|| "no response".into()))
+/// How long after the start of an outage an attach keeps waiting. With default settings, etcd and Consul need 1 to 10
+/// seconds to replace a leader, and the store client spends up to 5 of them on its own retries.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
+/// Interval between checks for the end of an outage.
+const WAIT_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Returns the state of the connection, which includes outages that only the store client has noticed so far.
+fn connection_state(cluster: &ClusterRecords) -> ConnectionState {
+    let state = cluster.reachability.state();
+    let ConnectionState::Reachable { .. } = state else { return state };
+    // The store client probes its servers, so it can detect an outage before an operation times out.
+    let health = cluster.store.health();
+    if health.reachable {
+        return state;
+    }
+    let outage = Outage::new(Cause::Unreachable, health.error.as_deref().unwrap_or("no response"));
+    ConnectionState::Unreachable { since: health.since, outage, awaiting_first_contact: false }
+}
+
+/// Returns why the calling thread cannot use the shared store, or `None` if it can.
+pub(super) fn store_outage(cluster: &ClusterRecords) -> Option<Outage> {
+    match connection_state(cluster) {
+        ConnectionState::Unreachable { outage, .. } if !cluster.epoch.is_resyncing_thread() => Some(outage),
+        _ => None,
+    }
+}
+
+/// Waits for the end of an outage that is likely to be short, for an operation that began at `started`. Returns whether
+/// the store is usable.
+pub(super) fn await_store(cluster: &ClusterRecords, started: Instant) -> bool {
+    let timeout = cluster.this_host.store_startup_timeout;
+    while started.elapsed() < timeout {
+        let ConnectionState::Unreachable { since, outage, awaiting_first_contact } = connection_state(cluster) else {
+            return true;
+        };
+        let is_short = match outage.cause {
+            Cause::Unreachable => since.elapsed() < if awaiting_first_contact { timeout } else { ELECTION_TIMEOUT },
+            Cause::Recovering => true,
+            Cause::Full | Cause::Stale => false,
+        };
+        if !is_short || !cluster.signal.wait(cluster.signal.wakes(), WAIT_INTERVAL) {
+            break;
         }
     }
+    false
 }
 
 /// Replaces an error caused by a store outage with one that names `network`. Returns other errors unchanged.
 pub(super) fn map_store_error(cluster: &ClusterRecords, network: &str, error: Error) -> Error {
     let Error::Store { source, .. } = &error else { return error };
-    let unanswered = matches!(**source, store::Error::Unavailable { .. } | store::Error::Unknown { .. });
-    if !unanswered || store_outage(cluster).is_none() {
-        return error;
-    }
+    let Some((own, current)) = Outage::of(source).zip(store_outage(cluster)) else { return error };
     let name = cluster.registry.lock().network(network).map_or_else(|_| network.to_owned(), |n| n.name.to_string());
-    Error::StoreUnreachable { network: name, reason: source.to_string() }
+    Error::StoreUnreachable { network: name, reason: if current.cause == Cause::Unreachable { own } else { current } }
 }
 
-/// Marks the shared store as unreachable if `error` means that it did not respond.
+/// Starts an outage if `error` means that the shared store cannot be used.
 ///
-/// Only the store watcher marks it reachable again, because the watcher must then run the deferred work.
+/// Only the store watcher ends an outage, because the watcher must then run the deferred work.
 pub(super) fn store_failed(cluster: &ClusterRecords, error: &store::Error) {
-    if !matches!(error, store::Error::Unavailable { .. } | store::Error::Unknown { .. }) {
-        return;
-    }
-    cluster.reachability.mark_unreachable(error, || {
-        cluster.events.emit(
-            EventKind::StoreUnreachable,
-            "",
-            &cluster.this_host.store_name,
-            &[("reason", error.to_string())],
-        );
-    });
+    Outage::of(error).into_iter().for_each(|outage| start_outage(cluster, outage));
+}
+
+/// Starts an outage. If one is in progress, replaces its reason unless that has a more specific cause.
+pub(super) fn start_outage(cluster: &ClusterRecords, outage: Outage) {
+    cluster.reachability.mark_unreachable(outage, false, |outage| notify(cluster, outage));
+}
+
+/// Starts an outage, or replaces the one in progress. The store watcher calls this with the result of its diagnosis.
+pub(crate) fn set_outage(cluster: &ClusterRecords, outage: Outage) {
+    cluster.reachability.mark_unreachable(outage, true, |outage| notify(cluster, outage));
+}
+
+fn notify(cluster: &ClusterRecords, outage: &Outage) {
+    let kind = match outage.cause {
+        Cause::Unreachable => EventKind::StoreUnreachable,
+        Cause::Full => EventKind::StoreFull,
+        Cause::Recovering => EventKind::StoreRestored,
+        Cause::Stale => EventKind::StoreStale,
+    };
+    cluster.events.emit(kind, "", &cluster.this_host.store_name, &[("reason", outage.reason.clone())]);
 }

@@ -1,9 +1,10 @@
 //! Tracks whether the shared store is reachable, and the work requested from the store watcher.
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use crate::outage::{Cause, Outage};
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use store::Scope;
 
 /// The state of the connection to the shared store.
@@ -14,8 +15,7 @@ pub(crate) enum ConnectionState {
     },
     Unreachable {
         since: Instant,
-        /// The most recent error.
-        reason: String,
+        outage: Outage,
         /// Whether the store has not responded since the daemon started.
         awaiting_first_contact: bool,
     },
@@ -30,8 +30,6 @@ pub(crate) type WatchScope<'a> = MutexGuard<'a, Option<Arc<dyn Scope>>>;
 #[derive(Debug)]
 pub(crate) struct Reachability {
     state: Mutex<ConnectionState>,
-    /// Notified when the store becomes reachable and at shutdown.
-    connected: Condvar,
     /// The handle for adding prefixes to the active watch, if there is one.
     scope: Mutex<Option<Arc<dyn Scope>>>,
     /// Whether the outbox needs to be flushed.
@@ -46,14 +44,13 @@ pub(crate) struct Reachability {
 
 impl Reachability {
     pub(crate) fn new() -> Self {
-        let reason = "not contacted yet".to_owned();
+        let outage = Outage::new(Cause::Unreachable, "not contacted yet");
         Self {
             state: Mutex::new(ConnectionState::Unreachable {
                 since: Instant::now(),
-                reason,
+                outage,
                 awaiting_first_contact: true,
             }),
-            connected: Condvar::new(),
             scope: Mutex::default(),
             flush_pending: AtomicBool::new(false),
             relist: AtomicBool::new(false),
@@ -95,56 +92,31 @@ impl Reachability {
         let changed = matches!(*state, ConnectionState::Unreachable { .. });
         if changed {
             *state = ConnectionState::Reachable { since: Instant::now() };
-            self.connected.notify_all();
             notify();
         }
         changed
     }
 
-    /// Waits for the store's first response, until `timeout` after startup. Returns whether the store is reachable.
-    pub(crate) fn await_first_contact(&self, timeout: Duration) -> bool {
-        let mut state = self.state.lock();
-        let remaining = match &*state {
-            ConnectionState::Unreachable { since, awaiting_first_contact: true, .. } => {
-                timeout.saturating_sub(since.elapsed())
-            }
-            _ => Duration::ZERO,
-        };
-        let awaiting_first_contact = |state: &mut ConnectionState| {
-            matches!(state, ConnectionState::Unreachable { awaiting_first_contact: true, .. })
-        };
-        self.connected.wait_while_for(&mut state, awaiting_first_contact, remaining);
-        matches!(*state, ConnectionState::Reachable { .. })
-    }
-
-    /// Wakes the threads that are waiting for the store's first response, for shutdown.
-    pub(crate) fn close(&self) {
-        if let ConnectionState::Unreachable { awaiting_first_contact, .. } = &mut *self.state.lock() {
-            *awaiting_first_contact = false;
-        }
-        self.connected.notify_all();
-    }
-
-    /// Replaces the reason reported for the current outage. Does nothing if the store is reachable.
-    pub(crate) fn explain(&self, cause: &str) {
-        let mut state = self.state.lock();
-        if let ConnectionState::Unreachable { reason, .. } = &mut *state {
-            cause.clone_into(reason);
+    /// Returns the cause of the current outage, if there is one.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        match &*self.state.lock() {
+            ConnectionState::Unreachable { outage, .. } => Some(outage.cause),
+            ConnectionState::Reachable { .. } => None,
         }
     }
 
-    /// Marks the store as unreachable. If it was reachable, calls `notify` under the lock.
-    pub(crate) fn mark_unreachable(&self, cause: &store::Error, notify: impl FnOnce()) {
+    /// Marks the store as unusable. Keeps a current cause other than [`Cause::Unreachable`] unless `overrule` is set.
+    /// Calls `notify` under the lock if the cause changes.
+    pub(crate) fn mark_unreachable(&self, outage: Outage, overrule: bool, notify: impl FnOnce(&Outage)) {
         let mut state = self.state.lock();
-        let (since, awaiting_first_contact, changed) = match &*state {
-            ConnectionState::Unreachable { since, awaiting_first_contact, .. } => {
-                (*since, *awaiting_first_contact, false)
+        match &mut *state {
+            ConnectionState::Unreachable { outage: current, .. }
+                if !overrule && current.cause != Cause::Unreachable => {}
+            ConnectionState::Unreachable { outage: current, .. } if current.cause == outage.cause => *current = outage,
+            _ => {
+                notify(&outage);
+                *state = ConnectionState::Unreachable { since: Instant::now(), outage, awaiting_first_contact: false };
             }
-            ConnectionState::Reachable { .. } => (Instant::now(), false, true),
-        };
-        *state = ConnectionState::Unreachable { since, reason: cause.to_string(), awaiting_first_contact };
-        if changed {
-            notify();
         }
     }
 }
@@ -154,6 +126,7 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
     use std::sync::mpsc::channel;
+    use std::time::Duration;
 
     #[test]
     fn notifications_stay_ordered_when_callback_is_slow() {
@@ -161,7 +134,7 @@ mod tests {
         let notify = |event| events.lock().unwrap().push(event);
         assert!(shared.mark_reachable(|| notify("first")));
         assert!(!shared.mark_reachable(|| notify("again")));
-        let error = store::Error::Closed;
+        let outage = Outage::new(Cause::Unreachable, "no response");
         let (sender, receiver) = channel();
         std::thread::scope(|scope| {
             let shared = &shared;
@@ -169,7 +142,7 @@ mod tests {
                 receiver.recv().unwrap();
                 shared.mark_reachable(|| notify("reconnected"))
             });
-            shared.mark_unreachable(&error, || {
+            shared.mark_unreachable(outage, false, |_| {
                 sender.send(()).unwrap();
                 // Give the other thread time to overtake this notification if the lock does not prevent it.
                 std::thread::sleep(Duration::from_millis(50));

@@ -1,11 +1,12 @@
 //! Restores records of local endpoints that are missing from the shared store, without interrupting traffic.
 //!
-//! An endpoint is detached only if its address was reassigned or this host was evicted. `host rm` records an eviction
-//! in `removed-host/<hid>/`, and the evicted host deletes that key after releasing its resources.
+//! An endpoint is detached only if an older endpoint has its address or this host was evicted. `host rm` records an
+//! eviction in `removed-host/<hid>/`, and the evicted host deletes that key after releasing its resources.
 
 use crate::events::EventKind;
 use crate::records::Detach;
 use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::conflict::displace_holder;
 use crate::records::cluster::local_copies::{endpoint_record, save_local_copy};
 use crate::records::cluster::outage::store_failed;
 use crate::records::cluster::snapshot::network_record;
@@ -52,9 +53,9 @@ pub(crate) fn restore_lost_endpoint(cluster: &ClusterRecords, id: &EndpointId, d
     }
 }
 
-/// Restores an endpoint, renaming it if its name is taken and detaching it if its address is taken.
+/// Restores an endpoint, renaming it if its name is taken and detaching it if an older endpoint has its address.
 ///
-/// Returns `false` if this host was evicted.
+/// Returns `false` if this host was evicted, or if other hosts kept taking the keys.
 fn try_restore_endpoint(
     cluster: &ClusterRecords,
     network: &Network,
@@ -64,17 +65,9 @@ fn try_restore_endpoint(
     let failed = |error| Error::store("restore endpoint", &endpoint.id)(error);
     let fallback = Name::of_endpoint(&endpoint.id);
     if has_failed_over(cluster, network, &endpoint) {
-        tracing::warn!(
-            endpoint = %endpoint.display_name(),
-            "detaching endpoint because its address failed over to another host"
-        );
-        // Detach even if the note for `trunkline check` cannot be saved.
-        let note = Txn::new().put(format!("{}{}/", schema::EVICTED, endpoint.id), schema::json(&endpoint));
-        drop(cluster.local.commit(note));
-        release_record(cluster, &endpoint).map_err(failed)?;
-        return detach(&endpoint.id).map(|()| true);
+        return evict(cluster, &endpoint, detach);
     }
-    loop {
+    for _ in 0..MAX_ATTEMPTS {
         match restore_endpoint_keys(cluster, network, &endpoint).map_err(failed)? {
             RestoreOutcome::Intact => return Ok(true),
             RestoreOutcome::Evicted => return Ok(false),
@@ -85,6 +78,9 @@ fn try_restore_endpoint(
                 cluster.events.emit(EventKind::EndpointAssert, endpoint.id.as_str(), &endpoint.display_name(), &[]);
                 return Ok(true);
             }
+            RestoreOutcome::Taken(key)
+                if (key == schema::endpoint_name_key(&endpoint) || schema::parse_claim(&key).is_some())
+                    && displace_holder(cluster, network, &endpoint, &key).map_err(failed)? => {}
             RestoreOutcome::Taken(key) if key == schema::endpoint_name_key(&endpoint) && endpoint.name != fallback => {
                 tracing::warn!(
                     endpoint = %endpoint.name, new_name = %fallback,
@@ -96,13 +92,7 @@ fn try_restore_endpoint(
                 }
             }
             RestoreOutcome::Taken(key) if schema::parse_claim(&key).is_some() => {
-                tracing::warn!(
-                    endpoint = %endpoint.display_name(), key,
-                    "detaching endpoint because its IP address was reassigned"
-                );
-                // Leave the claims, which now belong to another endpoint.
-                release_record(cluster, &endpoint).map_err(failed)?;
-                return detach(&endpoint.id).map(|()| true);
+                return evict(cluster, &endpoint, detach);
             }
             RestoreOutcome::Taken(key) => {
                 return Err(Error::Conflict(
@@ -115,6 +105,17 @@ fn try_restore_endpoint(
             }
         }
     }
+    Ok(false)
+}
+
+/// Detaches an endpoint whose address belongs to another endpoint now, and leaves the claims to that one.
+fn evict(cluster: &ClusterRecords, endpoint: &Endpoint, detach: Detach<'_>) -> Result<bool, Error> {
+    tracing::warn!(endpoint = %endpoint.display_name(), "detaching endpoint because another one has its address");
+    // Detach even if the note for `trunkline check` cannot be saved.
+    let note = Txn::new().put(format!("{}{}/", schema::EVICTED, endpoint.id), schema::json(endpoint));
+    drop(cluster.local.commit(note));
+    release_record(cluster, endpoint).map_err(Error::store("release endpoint", &endpoint.id))?;
+    detach(&endpoint.id).map(|()| true)
 }
 
 /// Returns whether a later endpoint on another host has taken over an IP address or the MAC address of `endpoint`.

@@ -237,6 +237,12 @@ systemctl start trunkline
 trunkline store import --merge --store etcd://192.168.1.5:2379 backup.jsonl",
     ),
     (
+        "store promote",
+        r"
+# Go back to the old etcd after its replacement was lost
+trunkline store promote --store etcd://192.168.1.5:2379",
+    ),
+    (
         "events",
         r"
 # Watch one network

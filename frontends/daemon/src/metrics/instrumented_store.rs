@@ -98,6 +98,10 @@ impl Store for InstrumentedStore {
     fn capabilities(&self) -> Capabilities {
         self.store.capabilities()
     }
+
+    fn maintenance(&self) -> Option<&dyn store::Maintenance> {
+        self.store.maintenance()
+    }
 }
 
 #[cfg(test)]

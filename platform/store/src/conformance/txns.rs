@@ -29,12 +29,18 @@ pub(super) fn conditions(store: &dyn Store) {
     };
     let key = || "k".to_owned();
     conflict(Txn::new().exists("k"), Condition::Exists(key()), None);
+    conflict(Txn::new().not_older("k", 1), Condition::NotOlder(key(), 1), None);
     conflict(Txn::new().unchanged("k", 1), Condition::Revision(key(), 1), None);
     let created = store.commit(Txn::new().absent("k").put("k", "1")).unwrap().revision;
     conflict(Txn::new().absent("k"), Condition::Absent(key()), Some(created));
     conflict(Txn::new().unchanged("k", created + 1), Condition::Revision(key(), created + 1), Some(created));
     let set = store.commit(Txn::new().exists("k").unchanged("k", created).put("k", "2")).unwrap().revision;
     conflict(Txn::new().unchanged("k", created), Condition::Revision(key(), created), Some(set));
+    conflict(Txn::new().not_older("k", set + 1), Condition::NotOlder(key(), set + 1), Some(set));
+    // The first condition holds, so the second one is reported.
+    for revision in [created, set] {
+        conflict(Txn::new().not_older("k", revision).absent("k"), Condition::Absent(key()), Some(set));
+    }
     assert_eq!(value(store, "k").as_deref(), Some(&b"2"[..]));
     // A condition can test a key that the transaction does not modify.
     store.commit(Txn::new().unchanged("k", set).put("other", "")).unwrap();

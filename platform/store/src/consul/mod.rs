@@ -18,7 +18,7 @@ use crate::prefix::{INTERNAL_MARKER, Prefix};
 use crate::remote::credential::Credential;
 use crate::remote::net::Tls;
 use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender};
-use crate::{Capabilities, Commit, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn};
+use crate::{Capabilities, Commit, Condition, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn};
 use http::{Response, Server, escape};
 use responses::{Pair, TxnResponse};
 use txn::Rejection;
@@ -102,6 +102,15 @@ impl Consul {
         let (pairs, _) = self.pairs(&server.get(&path).await?)?;
         Ok(pairs.into_iter().next())
     }
+
+    /// Reads the key of `condition`, and fails with [`Error::Conflict`] if the condition does not hold.
+    async fn check(&self, server: &Server, condition: &Condition) -> Result<(), RequestError> {
+        let found = self.find(server, condition.key()).await.map_err(into_retryable)?.map(|pair| pair.modify_index);
+        if condition.holds(found) {
+            return Ok(());
+        }
+        Err(RequestError::Final(Error::Conflict { condition: condition.clone(), found }))
+    }
 }
 
 fn entry(key: String, pair: &Pair) -> Result<Entry, RequestError> {
@@ -147,6 +156,9 @@ impl Protocol for Consul {
     }
 
     async fn commit(&self, server: &Server, txn: &Txn, fence: &str) -> Result<Outcome, RequestError> {
+        for condition in txn.conditions.iter().filter(|condition| matches!(condition, Condition::NotOlder(..))) {
+            self.check(server, condition).await?;
+        }
         let encoded = txn::encode(txn, &self.prefix, fence);
         for _ in 0..MAX_COMMIT_ATTEMPTS {
             let response = server.put("/v1/txn", encoded.body.clone()).await?;
@@ -166,11 +178,8 @@ impl Protocol for Consul {
                 Rejection::Other(reason) => return Err(RequestError::Denied(reason)),
                 Rejection::Condition(i) => txn.conditions.get(i),
             };
-            let Some(condition) = condition.cloned() else { continue };
-            let found = self.find(server, condition.key()).await.map_err(into_retryable)?;
-            let found = found.map(|pair| pair.modify_index);
-            if !condition.holds(found) {
-                return Err(RequestError::Final(Error::Conflict { condition, found }));
+            if let Some(condition) = condition {
+                self.check(server, condition).await?;
             }
         }
         Err(RequestError::Retryable("transaction conflicted with concurrent writes on every attempt".to_owned()))
@@ -213,7 +222,7 @@ impl Protocol for Consul {
     }
 }
 
-/// Makes a lost response retryable. Used for the read after a rejected transaction, when nothing can have been applied.
+/// Makes a lost response retryable. Used for the reads of a commit, when nothing can have been applied.
 fn into_retryable(error: RequestError) -> RequestError {
     if let RequestError::Lost(reason) = error { RequestError::Retryable(reason) } else { error }
 }

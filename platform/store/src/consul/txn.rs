@@ -55,7 +55,7 @@ pub(super) fn encode(txn: &Txn, prefix: &Prefix, fence: &str) -> Encoded {
                 new.insert(key);
                 add(purpose, "check-not-exists", key, Value::Null);
             }
-            Condition::Exists(_) => add(purpose, "get", key, Value::Null),
+            Condition::Exists(_) | Condition::NotOlder(..) => add(purpose, "get", key, Value::Null),
             Condition::Revision(_, revision) => add(purpose, "check-index", key, json!({ "Index": revision })),
         }
     }

@@ -65,6 +65,12 @@ pub(super) struct RangeResponse {
 }
 
 #[derive(PartialEq, Message)]
+pub(super) struct CompactionRequest {
+    #[prost(uint64, tag = "1")]
+    pub(super) revision: u64,
+}
+
+#[derive(PartialEq, Message)]
 pub(super) struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub(super) key: Vec<u8>,

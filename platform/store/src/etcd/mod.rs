@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod database;
 mod grpc;
 mod messages;
+mod space;
 mod txn;
 mod watch;
 
@@ -26,6 +27,7 @@ const PAGE_SIZE: u64 = 5000;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
@@ -240,6 +242,18 @@ impl Protocol for Etcd {
     fn revisions(&self) -> &RevisionTracker {
         &self.revisions
     }
+
+    async fn check_space(&self, channel: &Channel) -> Result<(), RequestError> {
+        space::check_space(channel, &self.prefix).await
+    }
+
+    async fn retains(&self, channel: &Channel, revisions: u64) -> Result<bool, RequestError> {
+        space::retains(channel, &self.prefix, revisions).await
+    }
+
+    async fn compact(&self, channel: &Channel, keep: u64) -> Result<bool, RequestError> {
+        space::compact(channel, &self.prefix, keep).await
+    }
 }
 
 fn is_put(change: &Change) -> bool {
@@ -282,6 +296,7 @@ fn request_error(failure: Failure) -> RequestError {
             RequestError::Retryable(reason)
         }
         RESOURCE_EXHAUSTED if reason.contains("too many requests") => RequestError::Retryable(reason),
+        RESOURCE_EXHAUSTED if reason.contains("database space exceeded") => RequestError::Final(Error::Full { reason }),
         INVALID_ARGUMENT if reason.contains("revision of auth store is old") => RequestError::Retryable(reason),
         INVALID_ARGUMENT | PERMISSION_DENIED | RESOURCE_EXHAUSTED | FAILED_PRECONDITION | OUT_OF_RANGE
         | UNIMPLEMENTED => RequestError::Denied(reason),

@@ -33,6 +33,7 @@ fn compare(condition: &Condition, prefix: &Prefix) -> Compare {
         Condition::Exists(_) => (CompareResult::Greater, CompareTarget::Create, 0),
         Condition::Revision(_, 0) => (CompareResult::Equal, CompareTarget::Mod, NO_MATCH),
         Condition::Revision(_, revision) => (CompareResult::Equal, CompareTarget::Mod, *revision),
+        Condition::NotOlder(_, revision) => (CompareResult::Greater, CompareTarget::Mod, revision.saturating_sub(1)),
     };
     let key = prefix.full(condition.key()).into_bytes();
     Compare { result: result.into(), target: target.into(), key, create_revision: 0, mod_revision }

@@ -118,7 +118,13 @@ impl Redb {
             history: Arc::new(History::new(opened.revision)),
             leases: Leases::default(),
             counters: Counters::default(),
-            health: Mutex::new(Health { reachable: true, since: Instant::now(), endpoint: name.clone(), error: None }),
+            health: Mutex::new(Health {
+                reachable: true,
+                since: Instant::now(),
+                endpoint: name.clone(),
+                error: None,
+                revision: None,
+            }),
         });
         let writes = Arc::new(WriteQueue::new(Arc::clone(&shared), opened.journal, reopen));
         let thread = std::thread::Builder::new().name("store-writer".to_owned());

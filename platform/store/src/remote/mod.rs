@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::backoff::reconnect_delay;
-use crate::{Capabilities, Commit, Entry, Error, Health, LeaseId, Pending, Servers, Store, Txn, Watch};
+use crate::{Capabilities, Commit, Entry, Error, Health, LeaseId, Maintenance, Pending, Servers, Store, Txn, Watch};
 use driver::Driver;
 use fence::Fence;
 use lanes::Lanes;
@@ -113,6 +113,18 @@ pub(crate) trait Protocol: Send + Sync + Sized + 'static {
         sender: &Sender,
     ) -> impl Future<Output = RequestError> + Send;
     fn revisions(&self) -> &RevisionTracker;
+    /// Implements [`Maintenance::check_space`].
+    fn check_space(&self, _conn: &Self::Conn) -> impl Future<Output = Result<(), RequestError>> + Send {
+        async { Ok(()) }
+    }
+    /// Implements [`Maintenance::retains`].
+    fn retains(&self, _conn: &Self::Conn, _revisions: u64) -> impl Future<Output = Result<bool, RequestError>> + Send {
+        async { Ok(false) }
+    }
+    /// Implements [`Maintenance::compact`].
+    fn compact(&self, _conn: &Self::Conn, _keep: u64) -> impl Future<Output = Result<bool, RequestError>> + Send {
+        async { Ok(false) }
+    }
 }
 
 /// A [`Store`] backed by a cluster of servers.
@@ -394,7 +406,42 @@ impl<P: Protocol> Store for Remote<P> {
     }
 
     fn health(&self) -> Health {
-        self.inner.pool.health()
+        Health { revision: Some(self.inner.protocol.revisions().highest()), ..self.inner.pool.health() }
+    }
+
+    fn maintenance(&self) -> Option<&dyn Maintenance> {
+        Some(self)
+    }
+}
+
+impl<P: Protocol> Maintenance for Remote<P> {
+    fn check_space(&self) -> Result<(), Error> {
+        self.call("check", "free space", |protocol, member| async move { protocol.check_space(&member.conn).await })
+    }
+
+    fn retains(&self, revisions: u64) -> Result<bool, Error> {
+        self.call(
+            "check",
+            "history",
+            move |protocol, member| async move { protocol.retains(&member.conn, revisions).await },
+        )
+    }
+
+    fn compact(&self, keep: u64) -> Result<bool, Error> {
+        self.call(
+            "compact",
+            "history",
+            move |protocol, member| async move { protocol.compact(&member.conn, keep).await },
+        )
+    }
+
+    fn switch_server(&self) {
+        let inner = Arc::clone(&self.inner);
+        // Without a connection, there is no server to avoid.
+        let _ = self.driver.call(async move {
+            inner.pool.member().await.iter().for_each(|member| inner.pool.avoid(member));
+            Ok(())
+        });
     }
 }
 

@@ -49,6 +49,8 @@ pub(crate) struct Pool<P: Protocol> {
     timeout: Duration,
     current: tokio::sync::Mutex<Option<Arc<Member<P::Conn>>>>,
     health: Mutex<Health>,
+    /// The server that is used only if no other one responds.
+    avoided: Mutex<Option<Endpoint>>,
     /// Wakes [`Pool::supervise`] when a connection fails.
     failed: Notify,
 }
@@ -56,9 +58,18 @@ pub(crate) struct Pool<P: Protocol> {
 impl<P: Protocol> Pool<P> {
     pub(super) fn new(protocol: Arc<P>, endpoints: Vec<Endpoint>, timeout: Duration) -> Pool<P> {
         let names: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
-        let health = Health { reachable: false, since: Instant::now(), endpoint: names.join(","), error: None };
+        let health =
+            Health { reachable: false, since: Instant::now(), endpoint: names.join(","), error: None, revision: None };
         let current = tokio::sync::Mutex::new(None);
-        Pool { protocol, endpoints, timeout, current, health: Mutex::new(health), failed: Notify::new() }
+        Pool {
+            protocol,
+            endpoints,
+            timeout,
+            current,
+            health: Mutex::new(health),
+            avoided: Mutex::default(),
+            failed: Notify::new(),
+        }
     }
 
     /// Returns the current server. Fails immediately if the store has been unreachable for longer than the operation
@@ -96,9 +107,15 @@ impl<P: Protocol> Pool<P> {
     /// Connects to all servers concurrently and returns the first that responds.
     async fn race(&self) -> Result<Member<P::Conn>, RequestError> {
         let mut attempts = JoinSet::new();
-        for endpoint in self.endpoints() {
+        let (endpoints, avoided) = (self.endpoints(), self.avoided.lock().clone());
+        let avoided = avoided.filter(|_| endpoints.len() > 1);
+        for endpoint in endpoints {
             let (protocol, limit) = (Arc::clone(&self.protocol), self.server_timeout());
+            let is_avoided = avoided.as_ref() == Some(&endpoint);
             attempts.spawn(async move {
+                if is_avoided {
+                    sleep(limit / 2).await;
+                }
                 let timed_out = || RequestError::Retryable(format!("no response within {limit:?}"));
                 let outcome = timeout(limit, protocol.connect(&endpoint)).await.unwrap_or_else(|_| Err(timed_out()));
                 (endpoint, outcome)
@@ -123,6 +140,12 @@ impl<P: Protocol> Pool<P> {
     pub(crate) fn fail(&self, member: &Member<P::Conn>, reason: &str) {
         member.failed.send_if_modified(|failed| failed.replace(reason.to_owned()).is_none());
         self.failed.notify_one();
+    }
+
+    /// Disconnects from `member`, and gives the other servers a head start from now on.
+    pub(super) fn avoid(&self, member: &Member<P::Conn>) {
+        *self.avoided.lock() = Some(member.endpoint.clone());
+        self.fail(member, "switching to another server");
     }
 
     /// Probes the current server and reconnects as needed, which keeps the health status current. Never returns.

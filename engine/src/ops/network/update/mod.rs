@@ -20,6 +20,7 @@ use crate::registry::request::unsupported;
 use crate::registry::runtime_networks::adopt_names;
 use crate::registry::updates::adopt_update;
 use crate::schema::access::commit_to;
+use crate::schema::epoch::MAX_SHARED_OPERATIONS;
 use crate::schema::network::updated_network_json;
 use crate::schema::origin::put_origin_marker;
 use crate::schema::validate;
@@ -28,7 +29,7 @@ use crate::{Error, schema};
 use ipam::{AddressSpace, Family, PoolSpec};
 use model::update::{NetworkUpdate, NetworkUpdated, changes};
 use model::{ErrorCode, Name, NameKind, Network, NetworkId};
-use store::{Entry, MAX_OPERATIONS, Txn};
+use store::{Entry, Txn};
 
 /// The maximum number of attempts when other hosts write the record concurrently.
 const MAX_ATTEMPTS: u32 = 64;
@@ -216,7 +217,7 @@ fn write_record(cx: &Context, old: &Network, new: &Network, entry: &Entry) -> Re
     let txn = Txn::new().unchanged(entry.key.clone(), entry.revision).put(entry.key.clone(), record);
     // Another host may have claimed one of the addresses since this host's watch last reported.
     let claims = newly_reserved(old, new).into_iter().map(|address| schema::claim_key(new, address));
-    let committed = cx.store.commit(claims.take(MAX_OPERATIONS - 2).fold(txn, Txn::absent));
+    let committed = cx.store.commit(claims.take(MAX_SHARED_OPERATIONS - 2).fold(txn, Txn::absent));
     let committed = committed.inspect_err(|error| cx.records.report_failure(error));
     committed.map(|commit| commit.revision).map_err(Error::store("update network", &new.name)).map_err(|error| {
         match error.conflicting_key().and_then(schema::parse_claim) {

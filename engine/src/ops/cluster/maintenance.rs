@@ -1,0 +1,102 @@
+//! Periodic work on the shared store that is independent of the watch. Its cost does not depend on the cluster's size.
+
+use crate::context::Context;
+use crate::ops::cluster::epoch::announce_epoch;
+use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::epoch::epoch_changed;
+use ipam::Order;
+use std::time::{Duration, Instant};
+
+/// Number of checks for new writes per lease period. A check reads one key, and only if the store's revision has moved.
+const CHECKS_PER_LEASE: u32 = 30;
+/// Number of revisions that compaction keeps, which is about 30 MB of history. A host that falls further behind lists
+/// the store again.
+const KEPT_REVISIONS: u64 = 20_000;
+
+/// Runs a task at most once per interval.
+pub(super) struct Periodic(pub(super) Instant);
+
+impl Periodic {
+    pub(super) fn is_due(&mut self, interval: Duration) -> bool {
+        let is_due = self.0.elapsed() >= interval;
+        if is_due {
+            self.0 = Instant::now();
+        }
+        is_due
+    }
+}
+
+/// Tracks how far the store has come, announces its epoch and compacts its history, until shutdown.
+pub(crate) fn maintain_store(cx: &Context, cluster: &ClusterRecords) {
+    let (signal, ttl) = (&cx.threads.signal, cx.this_host.lease_ttl);
+    let [mut check, mut save, mut announce, mut compact] = [(); 4].map(|()| Periodic(Instant::now()));
+    let mut revision = None;
+    while signal.wait(signal.wakes(), ttl / CHECKS_PER_LEASE) {
+        let is_usable = cx.records.outage().is_none();
+        if is_usable && check.is_due(ttl / CHECKS_PER_LEASE) {
+            follow_writes(cx, cluster, &mut revision);
+        }
+        if !save.is_due(ttl / 3) {
+            continue;
+        }
+        save_epoch(cx, cluster);
+        // Removing a late host does not change the epoch's keys.
+        update_allocation_order(cx);
+        let Some(is_complete) = leads_cluster(cx).filter(|_| is_usable) else { continue };
+        // A host that uses an earlier store is missing from this one.
+        if announce.is_due(ttl * 4) || !is_complete {
+            announce_epoch(cx, cluster);
+        }
+        if compact.is_due(ttl * 4) {
+            compact_history(cx);
+        }
+    }
+    save_epoch(cx, cluster);
+}
+
+/// Remembers the store's last write, so that its loss is noticed. A watch is not enough, because it covers only some
+/// networks and does not report that the store was replaced.
+fn follow_writes(cx: &Context, cluster: &ClusterRecords, checked: &mut Option<u64>) {
+    let revision = cx.store.health().revision;
+    if revision.is_some() && revision == *checked {
+        return;
+    }
+    match cluster.epoch.follow(&*cx.store) {
+        Ok(true) => *checked = revision,
+        Ok(false) => cx.records.report_failure(&epoch_changed("read")),
+        Err(error) => tracing::debug!(%error, "failed to read the store's last write; will retry"),
+    }
+}
+
+fn save_epoch(cx: &Context, cluster: &ClusterRecords) {
+    if let Err(error) = cluster.epoch.save(&*cx.local) {
+        tracing::warn!(%error, "failed to save the store's epoch; will retry");
+    }
+}
+
+/// Allocates from the top of each range while a host has not rewritten its records. That host's lost addresses are
+/// among the lowest free ones, because it allocated them from the bottom.
+pub(super) fn update_allocation_order(cx: &Context) {
+    let order = if cx.records.late_hosts().is_empty() { Order::Ascending } else { Order::Descending };
+    cx.registry.lock().addresses.allocator_mut().set_order(order);
+}
+
+/// Returns whether all hosts are registered, or `None` unless this host is the registered one with the lowest ID.
+fn leads_cluster(cx: &Context) -> Option<bool> {
+    let has_late_hosts = !cx.records.late_hosts().is_empty();
+    let registry = cx.registry.lock();
+    let lowest = registry.hosts().values().find(|known| known.missing_since.is_none())?;
+    let is_complete = || !has_late_hosts && registry.hosts().values().all(|known| known.missing_since.is_none());
+    (lowest.host.id == cx.this_host.id).then(is_complete)
+}
+
+fn compact_history(cx: &Context) {
+    let Some(servers) = cx.store.maintenance() else { return };
+    // Let the history grow to twice the size first, so that compaction is rare.
+    match servers.retains(2 * KEPT_REVISIONS).and_then(|is_long| Ok(is_long && servers.compact(KEPT_REVISIONS)?)) {
+        Ok(true) => tracing::info!(kept_revisions = KEPT_REVISIONS, "compacted the store's history"),
+        Ok(false) => {}
+        // A user who is limited to a prefix lacks the permission. `trunkline check` reports a history that is too long.
+        Err(error) => tracing::debug!(%error, "failed to compact the store's history"),
+    }
+}

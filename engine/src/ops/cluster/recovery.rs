@@ -1,0 +1,135 @@
+//! Holds back allocations after a restore, until the hosts have rewritten their records.
+//!
+//! Each host rewrites its records and then confirms that under `host-epoch/`. The first host that finds all known hosts
+//! confirmed, or has waited for [`HOLD_LEASES`] lease periods, opens the epoch. Until then every host treats the store
+//! as unusable, so it keeps forwarding to the endpoints that it knew before the restore.
+
+use crate::context::Context;
+use crate::managers::set::Managers;
+use crate::ops::cluster::epoch::{announce_epoch, late_hosts};
+use crate::ops::cluster::maintenance::Periodic;
+use crate::ops::cluster::resync::{reload_revisions, restore_cached_endpoints, restore_hosts, restore_local_records};
+use crate::ops::endpoint::outbox::drain_outbox;
+use crate::outage::{Cause, Outage};
+use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::epoch::epoch_changed;
+use crate::records::cluster::local_copies::SNAPSHOT_REVISION;
+use crate::records::cluster::outage::set_outage;
+use crate::registry::in_use::host_name;
+use crate::schema;
+use crate::schema::epoch::{self, HOST_EPOCHS, OPEN};
+use model::HostId;
+use std::collections::BTreeSet;
+use std::time::Instant;
+use store::{Entry, Txn};
+
+/// Maximum duration of the hold, in lease periods.
+const HOLD_LEASES: u32 = 2;
+/// Number of checks per lease period in a small cluster. Each check lists one key per host.
+const CHECKS_PER_LEASE: u32 = 60;
+/// Number of hosts for which the interval between checks grows by one step.
+const HOSTS_PER_STEP: usize = 50;
+/// Maximum number of hosts that `trunkline status` names.
+const MAX_NAMES: usize = 5;
+
+/// Rewrites this host's records, and waits until allocation may resume. The caller must retry on error.
+pub(super) fn recover_store(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<(), store::Error> {
+    set_outage(cluster, Outage::new(Cause::Recovering, "this host is rewriting its records"));
+    cluster.epoch.lock().resyncing = Some(std::thread::current().id());
+    let outcome = resync(cx, managers, cluster).and_then(|entries| hold(cx, cluster, &entries));
+    cluster.epoch.lock().resyncing = None;
+    outcome?;
+    reload_revisions(cx, &cx.store.list("")?.0);
+    cx.registry.lock().sync.set_revision(0);
+    cx.local.commit(Txn::new().put(SNAPSHOT_REVISION, "0"))?;
+    cluster.epoch.update(cluster.epoch.id(), |known| known.synced = true);
+    cluster.epoch.save(&*cx.local)
+}
+
+/// Rewrites and confirms this host's records. Returns the store's entries from before that.
+fn resync(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<Vec<Entry>, store::Error> {
+    // From here on, no other host writes cached endpoints of this one, so the listing has all the obsolete ones.
+    put_own_state(cx, cluster, false)?;
+    cx.records.reregister();
+    let (entries, _) = cx.store.list("")?;
+    reload_revisions(cx, &entries);
+    restore_hosts(cx, &entries)?;
+    restore_local_records(cx, managers, cluster, &entries)?;
+    drain_outbox(cx, managers);
+    restore_cached_endpoints(cx, cluster, &entries, &failed_hosts(cx))?;
+    put_own_state(cx, cluster, true)?;
+    Ok(entries)
+}
+
+fn put_own_state(cx: &Context, cluster: &ClusterRecords, confirmed: bool) -> Result<(), store::Error> {
+    cluster.epoch.lock().has_confirmed = confirmed;
+    let value = epoch::host_value(cluster.epoch.id(), confirmed);
+    cx.store.commit(Txn::new().put(epoch::host_key(&cx.this_host.id), value)).map(drop)
+}
+
+/// Returns the hosts that had failed before the restore, and are not worth waiting for.
+fn failed_hosts(cx: &Context) -> BTreeSet<HostId> {
+    cx.registry.lock().hosts().values().filter(|known| known.failed).map(|known| known.host.id.clone()).collect()
+}
+
+/// Waits until the epoch is open. `entries` is the listing that showed which records were lost.
+fn hold(cx: &Context, cluster: &ClusterRecords, entries: &[Entry]) -> Result<(), store::Error> {
+    let (started, limit, failed) = (Instant::now(), cx.this_host.lease_ttl * HOLD_LEASES, failed_hosts(cx));
+    let mut pending = list_hosts(cx, schema::KNOWN_HOSTS, |_| true)?;
+    let steps = u32::try_from(1 + pending.len() / HOSTS_PER_STEP).unwrap_or(u32::MAX).min(CHECKS_PER_LEASE / 4);
+    let (interval, mut has_helped) = (cx.this_host.lease_ttl / CHECKS_PER_LEASE * steps, false);
+    let (value, mut announce) = (epoch::host_value(cluster.epoch.id(), true), Periodic(started));
+    loop {
+        if !cluster.epoch.follow(&*cx.store)? {
+            return Err(epoch_changed("recover"));
+        }
+        let open = cx.store.get(OPEN)?;
+        let confirmed = list_hosts(cx, HOST_EPOCHS, |entry| entry.value == value.as_bytes())?;
+        pending.retain(|host| !confirmed.contains(host));
+        if confirmed.first() == Some(&cx.this_host.id) && announce.is_due(cx.this_host.lease_ttl / 6) {
+            announce_epoch(cx, cluster);
+        }
+        let is_over = started.elapsed() >= limit;
+        if is_over || pending.is_subset(&failed) {
+            // The hosts that have confirmed may have added hosts that joined after the backup was made.
+            pending = &list_hosts(cx, schema::KNOWN_HOSTS, |_| true)? - &confirmed;
+        }
+        // Do this halfway, so that it precedes the opening by a host that noticed the restore earlier.
+        if !has_helped && (open.is_some() || started.elapsed() >= limit / 2) {
+            restore_cached_endpoints(cx, cluster, entries, &pending)?;
+            has_helped = true;
+        }
+        let txn = match open.map(|open| (late_hosts(&open), open.revision)) {
+            Some((mut late, revision)) => match late.remove(&cx.this_host.id) {
+                true => Txn::new().unchanged(OPEN, revision).put(OPEN, schema::json(&late)),
+                false => return Ok(()),
+            },
+            None if is_over || pending.is_subset(&failed) => Txn::new().absent(OPEN).put(OPEN, schema::json(&pending)),
+            None => {
+                set_outage(cluster, Outage::new(Cause::Recovering, describe_wait(cx, &(&pending - &failed))));
+                if !cx.threads.signal.wait(cx.threads.signal.wakes(), interval) {
+                    return Err(store::Error::Closed);
+                }
+                continue;
+            }
+        };
+        match cx.store.commit(txn) {
+            Err(error) if !error.is_conflict() => return Err(error),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the IDs of the hosts whose key under `prefix` satisfies `filter`.
+fn list_hosts(cx: &Context, prefix: &str, filter: impl Fn(&Entry) -> bool) -> Result<BTreeSet<HostId>, store::Error> {
+    let id = |entry: Entry| entry.key.strip_prefix(prefix)?.trim_end_matches('/').parse().ok();
+    Ok(cx.store.list(prefix)?.0.into_iter().filter(filter).filter_map(id).collect())
+}
+
+fn describe_wait(cx: &Context, hosts: &BTreeSet<HostId>) -> String {
+    let registry = cx.registry.lock();
+    let name = |id: &HostId| host_name(&registry, id).unwrap_or_else(|| id.short().into());
+    let names: Vec<String> = hosts.iter().take(MAX_NAMES).map(name).collect();
+    let more = if hosts.len() > MAX_NAMES { format!(" and {} more", hosts.len() - MAX_NAMES) } else { String::new() };
+    format!("waiting for the records of {}{more}", names.join(", "))
+}

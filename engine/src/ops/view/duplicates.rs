@@ -1,0 +1,66 @@
+//! Finds hosts that have the same name or the same underlay address.
+
+use crate::registry::Registry;
+use model::view::Finding;
+use model::{FindingCode, Host};
+use std::collections::BTreeMap;
+
+fn registered(registry: &Registry) -> impl Iterator<Item = &Host> {
+    registry.hosts().values().filter(|known| known.missing_since.is_none()).map(|known| &known.host)
+}
+
+/// Returns another registered host that has the name of `host`.
+pub(crate) fn namesake<'a>(registry: &'a Registry, host: &Host) -> Option<&'a Host> {
+    registered(registry).find(|other| other.id != host.id && other.name == host.name)
+}
+
+/// Returns whether a registered host has taken over the name and the address of `host`, and so answers its probes.
+///
+/// A daemon that only lost its state also gets a new ID, but the containers of the old ID may still be running.
+pub(crate) fn was_rebuilt(registry: &Registry, host: &Host) -> bool {
+    namesake(registry, host).is_some_and(|new| {
+        new.vtep == host.vtep && host.runs_in.as_ref().zip(new.runs_in.as_ref()).is_some_and(|(old, new)| old != new)
+    })
+}
+
+/// Groups the registered hosts by `key`, and returns the groups that have several members.
+fn duplicates<'a, K: Ord>(
+    registry: &'a Registry,
+    of: Option<&'a Host>,
+    key: impl Fn(&'a Host) -> K,
+) -> impl Iterator<Item = (K, Vec<&'a Host>)> {
+    let mut groups: BTreeMap<K, Vec<&Host>> = BTreeMap::new();
+    for host in registered(registry).filter(|host| of.is_none_or(|of| key(of) == key(host))) {
+        groups.entry(key(host)).or_default().push(host);
+    }
+    groups.into_iter().filter(|(_, hosts)| hosts.len() > 1)
+}
+
+/// Reports the names and addresses that several registered hosts share: those of the host `of`, or all.
+pub(crate) fn duplicate_findings(registry: &Registry, of: Option<&Host>) -> Vec<Finding> {
+    let list = |hosts: &[&Host], detail: fn(&Host) -> String| {
+        hosts.iter().map(|host| format!("{} ({})", detail(host), host.id.short())).collect::<Vec<_>>().join(", ")
+    };
+    let names = duplicates(registry, of, |host| &host.name).map(|(name, hosts)| {
+        let problem = format!(
+            "several hosts have the same name, so gossip cannot tell them apart: {}; hint: give each host a unique \
+             --host-name",
+            list(&hosts, |host| host.vtep.to_string())
+        );
+        Finding::new(FindingCode::DuplicateHostName, "host", name, problem)
+    });
+    // Hosts behind different NATs may have the same private address, which encrypted overlays do not use.
+    let mut overlays = registry.ready_networks().filter(|network| network.settings.driver.is_overlay()).peekable();
+    let is_harmless = overlays.peek().is_some() && overlays.all(|network| network.settings.encrypted);
+    let addresses =
+        duplicates(registry, of, |host| host.vtep).filter(|(vtep, _)| !is_harmless && !vtep.is_unspecified());
+    let addresses = addresses.map(|(vtep, hosts)| {
+        let problem = format!(
+            "several hosts advertise the same address {vtep}, so overlay traffic cannot reach all of them: {}; hint: \
+             set --advertise on each host to an interface with a unique address",
+            list(&hosts, |host| host.name.clone())
+        );
+        Finding::new(FindingCode::DuplicateHostAddress, "host", vtep, problem)
+    });
+    names.chain(addresses).collect()
+}

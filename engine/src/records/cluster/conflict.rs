@@ -1,0 +1,99 @@
+//! Decides which of two endpoints keeps an IP address or a name after the shared store has lost a record.
+//!
+//! The endpoint that was created first keeps a contested address. Only its own host knows whether an endpoint is still
+//! running, because a restore brings back records of endpoints that were removed long ago. A host therefore never gives
+//! way to a record whose host has not confirmed it in the current epoch. It deletes that record instead. If the other
+//! endpoint is running, its host notices the deletion and applies the same rules.
+
+use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::local_copies::endpoint_record;
+use crate::registry::reserved_addresses::read_owner;
+use crate::schema;
+use crate::schema::{epoch, validate};
+use kernel::SandboxPath;
+use model::{Endpoint, Network};
+use store::{Entry, Txn};
+
+/// Returns whether `mine` must give up its address for `holder`, if both are running.
+fn yields_to(network: &Network, mine: &Endpoint, holder: &Endpoint) -> bool {
+    let is_holder_older = (holder.created, &holder.id) < (mine.created, &mine.id);
+    // The purpose of failover is to move an address to a later endpoint.
+    is_holder_older != network.settings.failover
+}
+
+/// Takes over `key`, which is a claim or the name of `mine`, if `mine` has the better right to it. Returns `false` if
+/// the holder keeps the key, and `true` if the caller should check the endpoint's keys again.
+pub(super) fn displace_holder(
+    cluster: &ClusterRecords,
+    network: &Network,
+    mine: &Endpoint,
+    key: &str,
+) -> Result<bool, store::Error> {
+    let Some(contested) = cluster.store.get(key)? else { return Ok(true) };
+    if !is_running(cluster, mine) {
+        return Ok(false);
+    }
+    let is_claim = schema::parse_claim(key).is_some();
+    let mut txn = if read_owner(&contested.value).is_some() {
+        // No container uses a reserved address yet, and the runtime's attempt to start one will fail.
+        Txn::new().unchanged(key, contested.revision)
+    } else {
+        let Some((holder, record)) = find_holder(cluster, &contested)? else { return Ok(false) };
+        // A name is not worth disturbing a running endpoint, because `mine` can continue under another one.
+        let holder_wins = !is_claim || yields_to(network, mine, &holder);
+        if holder_wins && is_confirmed(cluster, &holder)? {
+            return Ok(false);
+        }
+        tracing::warn!(endpoint = %mine.display_name(), from = %holder.display_name(), key, "taking back a store key");
+        delete_holder(cluster, &holder, &record)?
+    };
+    // Write the key and its record in the same transaction, or the other host could write its own back first.
+    txn.changes.retain(|change| change.key() != key);
+    let owner = if is_claim { format!("endpoint {}", mine.id) } else { mine.id.to_string() };
+    let txn = txn.absent(schema::removed_key(&mine.host)).put(key, owner);
+    match cluster.store.commit(txn.put(schema::endpoint_key(mine), endpoint_record(cluster, mine))) {
+        Err(error) if !error.is_conflict() => Err(error),
+        _ => Ok(true),
+    }
+}
+
+/// Returns whether the endpoint's namespace exists. Returns `true` if that cannot be determined.
+fn is_running(cluster: &ClusterRecords, endpoint: &Endpoint) -> bool {
+    let sandbox = SandboxPath { path: endpoint.attachment.path.clone(), id: endpoint.attachment.namespace.clone() };
+    sandbox.id == cluster.this_host.namespace || !matches!(cluster.kernel.sandbox_exists(&sandbox), Ok(false))
+}
+
+/// Returns whether the endpoint's host has removed its obsolete records in the current epoch.
+fn is_confirmed(cluster: &ClusterRecords, endpoint: &Endpoint) -> Result<bool, store::Error> {
+    if endpoint.host == cluster.this_host.id {
+        return Ok(cluster.registry.lock().endpoints.contains_key(&endpoint.id));
+    }
+    let confirmed = epoch::host_value(cluster.epoch.id(), true);
+    Ok(cluster.store.get(&epoch::host_key(&endpoint.host))?.is_some_and(|found| found.value == confirmed.as_bytes()))
+}
+
+/// Returns the endpoint that a claim or name key refers to, and its record.
+fn find_holder(cluster: &ClusterRecords, key: &Entry) -> Result<Option<(Endpoint, Entry)>, store::Error> {
+    let suffix = format!("/{}/", String::from_utf8_lossy(&key.value).rsplit(' ').next().unwrap_or_default());
+    // The holder of a claim can be on any network of the same LAN.
+    let record = cluster.store.list(schema::ENDPOINTS)?.0.into_iter().find(|record| record.key.ends_with(&suffix));
+    Ok(record.and_then(|record| Some((validate::endpoint(&record.key, &record.value).ok()?, record))))
+}
+
+/// Builds a transaction that deletes an endpoint's record, and the name and claims that it still owns.
+///
+/// Without the record, the endpoint's host cannot delete the keys after they have changed owner.
+fn delete_holder(cluster: &ClusterRecords, holder: &Endpoint, record: &Entry) -> Result<Txn, store::Error> {
+    let network = cluster.store.get(&schema::network_key(&holder.network))?;
+    let network: Option<Network> = network.and_then(|entry| validate::network(&entry.key, &entry.value).ok());
+    let claims = network.iter().flat_map(|n| holder.ep_iface.addresses().map(|a| schema::claim_key(n, a.addr())));
+    let mut txn = Txn::new().unchanged(&record.key, record.revision).delete(&record.key);
+    for key in claims.chain([schema::endpoint_name_key(holder)]) {
+        if let Some(found) =
+            cluster.store.get(&key)?.filter(|found| found.value.ends_with(holder.id.as_str().as_bytes()))
+        {
+            txn = txn.unchanged(&key, found.revision).delete(key);
+        }
+    }
+    Ok(txn)
+}

@@ -1,0 +1,108 @@
+//! Wraps the shared store so that no transaction succeeds on a store that was restored or replaced.
+//!
+//! The conditions are part of the transaction, so they also hold if this host has not noticed the change yet.
+
+use crate::records::cluster::epoch::{EpochState, epoch_changed};
+use crate::schema;
+use crate::schema::epoch::{self, CURRENT, LAST_WRITE, MAX_SHARED_OPERATIONS};
+use model::HostId;
+use std::sync::Arc;
+use std::time::Duration;
+use store::{Capabilities, Change, Entry, Error, Health, LeaseId, Maintenance, Pending, Store, Txn, Watch};
+
+#[derive(Debug)]
+struct Guarded {
+    store: Arc<dyn Store>,
+    epoch: Arc<EpochState>,
+    /// This host's key under `host-epoch/`.
+    host_key: String,
+}
+
+/// Makes the transactions on `store` conditional on the epoch that this host knows.
+pub(crate) fn wrap(store: Arc<dyn Store>, epoch: &Arc<EpochState>, host: &HostId) -> Arc<dyn Store> {
+    Arc::new(Guarded { store, epoch: Arc::clone(epoch), host_key: epoch::host_key(host) })
+}
+
+fn is_allocation(change: &Change) -> bool {
+    [schema::CLAIMS, schema::ENDPOINTS, schema::NETWORKS].iter().any(|prefix| change.key().starts_with(prefix))
+}
+
+impl Store for Guarded {
+    fn submit(&self, txn: Txn) -> Pending {
+        let allocates = txn.changes.iter().any(is_allocation);
+        let starts_epoch = txn.changes.iter().any(|change| change.key() == CURRENT);
+        let state = self.epoch.lock();
+        let Some(known) = state.known.as_ref().filter(|_| !starts_epoch) else {
+            drop(state);
+            return self.store.submit(txn);
+        };
+        let is_held = !known.synced && state.resyncing != Some(std::thread::current().id());
+        if known.announced.is_some() || allocates && is_held {
+            return Pending::ready(Err(epoch_changed("write")));
+        }
+        let (progress, confirmed) = (known.progress, known.synced || state.has_confirmed);
+        drop(state);
+        if txn.conditions.len() + txn.changes.len() > MAX_SHARED_OPERATIONS {
+            let reason = format!("more than {MAX_SHARED_OPERATIONS} operations");
+            return Pending::ready(Err(Error::Invalid { object: "transaction".into(), reason }));
+        }
+        // The first failed condition is reported, and a restore explains any other conflict.
+        let mut guarded = Txn::new().unchanged(CURRENT, progress.created).not_older(LAST_WRITE, progress.last_write);
+        guarded.conditions.extend(txn.conditions);
+        guarded.changes = txn.changes;
+        if allocates {
+            guarded = guarded.put(LAST_WRITE, progress.id.to_string());
+            guarded = guarded.put(&self.host_key, epoch::host_value(progress.id, confirmed));
+        }
+        let epoch = Arc::clone(&self.epoch);
+        self.store.submit(guarded).then(move |outcome| match outcome {
+            Err(Error::Conflict { condition, .. }) if [CURRENT, LAST_WRITE].contains(&condition.key()) => {
+                Err(epoch_changed("write"))
+            }
+            Ok(commit) if allocates => {
+                epoch.update(progress.id, |known| {
+                    known.progress.last_write = known.progress.last_write.max(commit.revision);
+                    known.own_write = known.own_write.max(commit.revision);
+                });
+                Ok(commit)
+            }
+            outcome => outcome,
+        })
+    }
+
+    fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
+        self.store.get(key)
+    }
+
+    fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error> {
+        self.store.list(prefix)
+    }
+
+    fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
+        self.store.watch(prefix, after)
+    }
+
+    fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
+        self.store.grant(ttl)
+    }
+
+    fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
+        self.store.keep_alive(lease)
+    }
+
+    fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        self.store.revoke(lease)
+    }
+
+    fn health(&self) -> Health {
+        self.store.health()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.store.capabilities()
+    }
+
+    fn maintenance(&self) -> Option<&dyn Maintenance> {
+        self.store.maintenance()
+    }
+}

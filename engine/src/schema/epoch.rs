@@ -1,0 +1,104 @@
+//! The keys that identify a shared store and show whether it has lost writes.
+//!
+//! A store's revision does not reveal a restore, because `etcdutl snapshot restore --bump-revision` and Consul both
+//! continue at a higher one. The revision of a key that is never deleted does: it goes back. Every transaction that
+//! changes an allocation therefore also rewrites [`LAST_WRITE`] and its host's key under [`HOST_EPOCHS`]. No host
+//! watches these keys.
+
+use model::{HostId, Timestamp};
+use serde::{Deserialize, Serialize};
+use store::{Store, Txn};
+
+/// Prefix of the keys that every host watches.
+pub(crate) const PREFIX: &str = "epoch/";
+/// The store's [`Epoch`]. It is written once per epoch.
+pub(crate) const CURRENT: &str = "epoch/current/";
+/// Exists once hosts may allocate in the current epoch. The value lists the hosts that have not resynchronized yet.
+pub(crate) const OPEN: &str = "epoch/open/";
+/// An operator's request to start a new epoch.
+pub(crate) const PROMOTE: &str = "epoch/promote/";
+/// Rewritten with every allocation in the cluster. The value is the ID of the epoch.
+pub(crate) const LAST_WRITE: &str = "last-write/";
+/// Prefix of the keys that are rewritten with every allocation of one host. See [`host_value`].
+pub(crate) const HOST_EPOCHS: &str = "host-epoch/";
+/// Local store key of the [`KnownEpoch`].
+pub(crate) const KNOWN: &str = "known-epoch/";
+
+/// Maximum number of operations in a transaction on the shared store, before the epoch's own are added.
+pub(crate) const MAX_SHARED_OPERATIONS: usize = store::MAX_OPERATIONS - 4;
+
+/// A period in which a store has lost no write. Each restore starts a new epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Epoch {
+    /// A random ID that all epochs of a cluster share.
+    pub(crate) cluster: u64,
+    pub(crate) number: u32,
+    /// A random ID, which distinguishes two copies that were restored independently.
+    pub(crate) id: u64,
+    pub(crate) started: Timestamp,
+    /// Whether an operator asked for this epoch.
+    pub(crate) promoted: bool,
+    /// The most recent earlier epochs, oldest first.
+    pub(crate) replaced: Vec<Progress>,
+}
+
+/// An epoch's number and ID. Of two stores, the one with the higher rank is the current one.
+pub(crate) type Rank = (u32, u64);
+
+impl Epoch {
+    pub(crate) fn rank(&self) -> Rank {
+        (self.number, self.id)
+    }
+}
+
+/// How far a store has come in an epoch. A copy that is behind in any respect was restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The ID of the epoch.
+    pub(crate) id: u64,
+    /// The revision of [`CURRENT`]. It changes if the keys are copied to another store.
+    pub(crate) created: u64,
+    /// The revision of [`LAST_WRITE`].
+    pub(crate) last_write: u64,
+    /// The revision of the store, or 0 if it is unknown.
+    pub(crate) revision: u64,
+}
+
+impl Progress {
+    /// Returns whether a store at this point has every write that it had at `earlier`.
+    pub(crate) fn includes(&self, earlier: &Self) -> bool {
+        (self.id, self.created) == (earlier.id, earlier.created)
+            && self.last_write >= earlier.last_write
+            && self.revision >= earlier.revision
+    }
+}
+
+/// The latest epoch that this host has entered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownEpoch {
+    pub(crate) epoch: Epoch,
+    pub(crate) progress: Progress,
+    /// The revision of this host's key under [`HOST_EPOCHS`], or 0 if it has none.
+    pub(crate) own_write: u64,
+    /// Whether this host has finished rewriting its records in this epoch.
+    pub(crate) synced: bool,
+    /// A later epoch that another host has announced.
+    pub(crate) announced: Option<Rank>,
+}
+
+pub(crate) fn host_key(host: &HostId) -> String {
+    format!("{HOST_EPOCHS}{host}/")
+}
+
+/// Returns the value of a host's key. A host *confirms* that all its records in the store describe running endpoints.
+pub(crate) fn host_value(epoch: u64, confirmed: bool) -> String {
+    if confirmed { epoch.to_string() } else { format!("{epoch} resyncing") }
+}
+
+/// Asks the hosts to accept `store` as their current store, and to refuse all other copies of it from then on.
+///
+/// # Errors
+/// Fails if the store cannot be written.
+pub fn promote_store(store: &dyn Store) -> Result<(), store::Error> {
+    store.commit(Txn::new().put(PROMOTE, "")).map(drop)
+}
