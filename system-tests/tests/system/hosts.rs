@@ -129,6 +129,9 @@ fn metrics_are_served_on_unix_socket_and_tcp() {
     let daemon = TestDaemon::start_with(&host, &arguments).unwrap();
     let get = |url: &str| underlay.hosts[0].run("curl", ["-fsS", url]).unwrap().stdout;
     until!(get("http://192.168.56.99:9100/metrics").contains("trunkline_hosts{state=\"alive\"} 3\n"));
+    for sample in ["store_state{state=\"reachable\"} 1", "store_state{state=\"full\"} 0", "store_epoch 1"] {
+        until!(get("http://192.168.56.99:9100/metrics").contains(&format!("trunkline_{sample}\n")));
+    }
     let other = underlay.hosts[0].output("curl", ["-fsS", "http://192.168.56.99:9100/v1/status"]).unwrap();
     assert!(!other.success(), "the metrics port exposes the API: {other}");
     let socket = cluster.daemons[0].socket().display().to_string();
