@@ -175,16 +175,17 @@ fn encryption_must_match_only_if_it_is_specified() {
     let cluster = Cluster::new(2);
     let [first, second] = &cluster.hosts[..] else { unreachable!() };
     for (existing, default, requested, difference) in [
-        ("", false, Some(""), None),
+        ("", false, Some(("encrypted", "")), None),
         ("", false, None, None),
-        ("", true, Some("false"), Some("it is encrypted")),
+        ("", true, Some(("encrypted", "false")), Some("it is encrypted")),
         ("false", true, None, None),
-        ("false", true, Some(""), Some("it is not encrypted")),
+        ("false", true, Some(("encrypted", "")), Some("it is not encrypted")),
+        ("false", false, Some(("secure", "")), Some("it is not encrypted")),
     ] {
         first.engine().encryption().set_default(default).unwrap();
         overlay(&["4"], &[("encrypted", existing)]).run(first, "app").unwrap();
         cluster.await_network("app");
-        let options = Vec::from_iter(requested.map(|value| ("encrypted", value)));
+        let options = Vec::from_iter(requested);
         let joined = overlay(&["4"], &options).run(second, "app");
         match difference {
             Some(difference) => assert_error(&joined.unwrap_err(), ErrorCode::NetworkMismatch, &[difference]),

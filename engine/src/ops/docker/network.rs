@@ -27,7 +27,7 @@ use crate::registry::runtime_networks::{
     Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name, label,
 };
 use ipnet::IpNet;
-use model::option::ENCRYPTED;
+use model::option::{ENCRYPTED, canonical_key};
 use model::view::NetworkCreated;
 use model::{AddressRange, ErrorCode, Network, NetworkSpec, Runtime};
 use std::net::IpAddr;
@@ -165,7 +165,8 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
     }
     spec.labels.insert(label(*runtime), (*id).to_owned());
     if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
-        let encrypted = definition.spec.options.contains_key(ENCRYPTED).then(|| ENCRYPTED.to_owned());
+        let is_given = definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED);
+        let encrypted = is_given.then(|| ENCRYPTED.to_owned());
         *given = definition.given_subnets().map(|s| s.to_string()).chain(encrypted).collect::<Vec<_>>().join(" ");
     }
     if !definition.chosen.is_empty() {
