@@ -2,7 +2,7 @@
 //!
 //! Both directions are idempotent and change nothing in the kernel. The next engine to start adopts the records.
 
-use crate::ops::docker::network;
+use crate::ops::docker::binding;
 use crate::records::cluster::local_copies::{COMPLETE, stored_endpoint};
 use crate::records::cluster::outbox;
 use crate::registry::runtime_networks::Binding;
@@ -97,7 +97,7 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
     let uncached = |entry: &Entry| Some(Entry { key: entry.key.strip_prefix(SNAPSHOT)?.to_owned(), ..entry.clone() });
     let cached: Vec<Entry> = all.iter().filter_map(uncached).collect();
     let own: Vec<_> = endpoints(&cached).filter(|(endpoint, _)| endpoint.host == host).collect();
-    let bindings = all.iter().filter(|entry| entry.key.starts_with(network::PREFIX));
+    let bindings = all.iter().filter(|entry| entry.key.starts_with(binding::PREFIX));
     let bound: BTreeSet<NetworkId> =
         bindings.filter_map(|entry| Some(schema::read::<Binding>(&entry.key, &entry.value).ok()?.network)).collect();
     let mut desired = BTreeMap::new();
