@@ -10,6 +10,9 @@ use model::{Endpoint, EndpointId, ErrorCode, MacAddr, Network};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
 use std::time::Duration;
 
+/// The number of local endpoints above which repeated announcements would dominate the cost of an attach.
+const CROWDED_HOST: usize = 64;
+
 /// `EADDRINUSE`, returned for a duplicate MAC address (macvlan, `macvlan_open`) or IP address (ipvlan,
 /// `ipvlan_addr4_validator_event`) on one parent. It can be transient, because a deleted namespace keeps its interfaces
 /// for about 20 ms.
@@ -144,13 +147,19 @@ pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, lin
     // Routed interfaces do not use ARP, so there are no neighbor caches to update.
     let silent = network.settings.driver.is_routed();
     if let (Some(mac), false, 1..) = (link.mac, silent, advertise.count) {
+        // The kernel copies each broadcast to all local endpoints. Only the LAN can lose one, so a crowded host
+        // repeats it only there. An overlay with stored peers carries no broadcasts to other hosts.
+        let is_crowded = cx.registry.lock().endpoints.len() > CROWDED_HOST;
+        let is_bridged = network.settings.driver == model::Driver::Macvlan { mode: model::MacvlanMode::Bridge };
+        let parent = network.parent.as_ref().filter(|_| is_crowded && is_bridged);
         cx.kernel.announce(Announcement {
             sandbox,
             link: link.name.clone(),
             index: link.index,
             mac,
             addresses: endpoint.ep_iface.addresses().map(|a| a.addr()).collect(),
-            count: advertise.count,
+            count: if is_crowded && network.settings.driver.has_stored_peers() { 1 } else { advertise.count },
+            repeat_from: parent.and_then(|parent| cx.kernel.host_link(parent).ok()?).map(|parent| parent.index),
             interval: Duration::from_millis(advertise.interval_ms.into()),
         });
     }

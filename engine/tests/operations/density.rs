@@ -133,6 +133,17 @@ fn restart_cost_is_linear() {
 }
 
 #[test]
+fn crowded_host_announces_to_its_own_endpoints_once() {
+    for (network, repeats_on_lan) in [(NETWORKS[0], false), (NETWORKS[2], true)] {
+        let fixture = with_network(network);
+        (0..MANY).for_each(|n| add_endpoint(&fixture, n));
+        let rounds = Vec::from_iter(fixture.kernel().announced().iter().map(|a| (a.count, a.repeat_from.is_some())));
+        assert_eq!(rounds.first(), Some(&(3, false)), "{network:?}");
+        assert_eq!(rounds.last(), Some(if repeats_on_lan { &(3, true) } else { &(1, false) }), "{network:?}");
+    }
+}
+
+#[test]
 fn vxlan_allowlist_follows_cluster_members() {
     let (cluster, _) = Cluster::with_two_endpoints();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };

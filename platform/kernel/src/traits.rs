@@ -70,6 +70,9 @@ pub struct Announcement {
     pub count: u32,
     /// The interval between rounds.
     pub interval: Duration,
+    /// The index of the host interface that sends all rounds but the first, if not the link itself. A macvlan link's
+    /// parent reaches the same LAN, but the kernel does not copy its frames to every other link on it.
+    pub repeat_from: Option<u32>,
 }
 
 /// The interface through which the host sends probes or DHCP messages to a LAN.

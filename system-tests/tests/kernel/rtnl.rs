@@ -659,25 +659,29 @@ fn address_announcements_reach_the_lan() {
         let peer = kernel.host_link(&"eth9p".parse().unwrap()).unwrap().unwrap();
         let capture = capture(peer.index);
         let addresses = vec!["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()];
-        kernel.announce(Announcement {
-            sandbox: sandbox.path.clone(),
-            link: "eth0".into(),
-            index,
-            mac,
-            addresses: addresses.clone(),
-            count: 3,
-            interval: Duration::from_millis(20),
-        });
-        let mut counts = [0; 2];
-        while counts != [3, 3] {
-            let mut bytes = [0; 2048];
-            let (length, _) = rustix::net::recv(&capture, &mut bytes, rustix::net::RecvFlags::empty()).unwrap();
-            let Some(frame) = packet::Frame::parse(&bytes[..length]) else { continue };
-            for (count, address) in counts.iter_mut().zip(&addresses) {
-                *count += usize::from(
-                    frame.to_string()
-                        == packet::Frame::parse(&packet::announcement(mac, *address)).unwrap().to_string(),
-                );
+        let parent = kernel.host_link(&"eth9".parse().unwrap()).unwrap().unwrap();
+        for repeat_from in [None, Some(parent.index)] {
+            kernel.announce(Announcement {
+                sandbox: sandbox.path.clone(),
+                link: "eth0".into(),
+                index,
+                mac,
+                addresses: addresses.clone(),
+                count: 3,
+                interval: Duration::from_millis(20),
+                repeat_from,
+            });
+            let mut counts = [0; 2];
+            while counts != [3, 3] {
+                let mut bytes = [0; 2048];
+                let (length, _) = rustix::net::recv(&capture, &mut bytes, rustix::net::RecvFlags::empty()).unwrap();
+                let Some(frame) = packet::Frame::parse(&bytes[..length]) else { continue };
+                for (count, address) in counts.iter_mut().zip(&addresses) {
+                    *count += usize::from(
+                        frame.to_string()
+                            == packet::Frame::parse(&packet::announcement(mac, *address)).unwrap().to_string(),
+                    );
+                }
             }
         }
         // Announcing in a destroyed sandbox does nothing.
@@ -691,6 +695,7 @@ fn address_announcements_reach_the_lan() {
             addresses,
             count: 1,
             interval: Duration::ZERO,
+            repeat_from: None,
         });
     });
 }

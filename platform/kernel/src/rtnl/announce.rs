@@ -145,7 +145,8 @@ impl Shared {
 
     /// Sends one round. Returns `None` after the last round, or if the sandbox or link no longer exists.
     fn round(&self, mut due: Pending) -> Option<Pending> {
-        match send_all(&due.announcement, &due.boot) {
+        let parent = due.announcement.repeat_from.filter(|_| due.rounds_left < due.announcement.count);
+        match send_all(&due.announcement, parent, &due.boot) {
             Ok(Some(socket)) => self.closers.run(move || drop(socket)),
             Ok(None) => return None,
             Err(error) => {
@@ -160,14 +161,20 @@ impl Shared {
     }
 }
 
-/// Sends one frame per address and returns the open packet socket. Returns `None` if the link does not exist.
-fn send_all(announcement: &Announcement, boot: &str) -> Result<Option<OwnedFd>, Error> {
+/// Sends one frame per address, from `parent` if it is set, and returns the open packet socket. Returns `None` if the
+/// link does not exist.
+fn send_all(announcement: &Announcement, parent: Option<u32>, boot: &str) -> Result<Option<OwnedFd>, Error> {
+    // With protocol 0, a packet socket receives nothing.
+    let open = |family, kind| {
+        socket_with(family, kind, SocketFlags::CLOEXEC, None).map_err(|errno| Error::io("open socket", &errno.into()))
+    };
     let namespace = Namespace::sandbox(&announcement.sandbox, boot)?;
     let socket = {
         let _guard = namespace.enter()?;
-        // With protocol 0, the socket receives nothing.
-        let opened = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None);
-        opened.map_err(|errno| Error::io("open packet socket", &errno.into()))?
+        match parent {
+            Some(_) => open(AddressFamily::INET, SocketType::DGRAM)?,
+            None => open(AddressFamily::PACKET, SocketType::RAW)?,
+        }
     };
     // Skip a link that was deleted or renamed. Look it up by index, because an unknown name makes the kernel try to
     // load a module of that name (dev_ioctl.c, `dev_load`).
@@ -175,6 +182,10 @@ fn send_all(announcement: &Announcement, boot: &str) -> Result<Option<OwnedFd>, 
     if index_to_name(&socket, index).ok().as_deref() != Some(announcement.link.as_str()) {
         return Ok(None);
     }
+    let (socket, index) = match parent {
+        Some(parent) => (open(AddressFamily::PACKET, SocketType::RAW)?, parent),
+        None => (socket, index),
+    };
     for address in &announcement.addresses {
         send(&socket, index, &packet::announcement(announcement.mac, *address));
     }
