@@ -33,7 +33,7 @@ pub(super) fn measure(sizes: &[usize], idle: Duration, program: &Path) -> Result
         cluster.grow(size, program)?;
         cluster.attach(existing)?;
         add("rejected_txns_per_concurrent_attach", cluster.measure_race()?);
-        cluster.settle()?;
+        cluster.wait_until_converged()?;
         cluster.measure_idle(idle, &mut add)?;
         cluster.measure_restart(&mut add)?;
     }
@@ -47,7 +47,7 @@ impl Cluster<'_> {
             let arguments = ["--store", &store, "--advertise", "eth0", "--host-name", host.name()];
             self.daemons.push(TestDaemon::start_program_with(host, program, &arguments)?);
         }
-        self.settle()?;
+        self.wait_until_converged()?;
         if existing == 0 {
             let (name, driver, subnets) = (NETWORK.into(), "overlay".into(), vec!["10.9.0.0/16".into()]);
             let spec = NetworkSpec { name, driver, subnets, ..NetworkSpec::default() };
@@ -101,12 +101,12 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Kills all daemons, starts them again, and measures the average cost until the cluster has settled.
+    /// Kills all daemons, starts them again, and measures the average cost until the cluster has converged.
     fn measure_restart(&mut self, add: &mut impl FnMut(&str, f64)) -> Result<(), Error> {
         self.daemons.iter_mut().try_for_each(|daemon| daemon.kill9().map(drop))?;
         let before: f64 = self.lab.store_bytes()?.iter().sum();
         self.daemons.iter_mut().try_for_each(TestDaemon::launch)?;
-        self.settle()?;
+        self.wait_until_converged()?;
         let read = self.lab.store_bytes()?.iter().sum::<f64>() - before;
         add("restart_read_kb", read / 1000.0 / self.daemons.len() as f64);
         add("restart_cpu_ms", self.average_cpu_ms());
@@ -114,7 +114,7 @@ impl Cluster<'_> {
     }
 
     /// Waits until every host sees all others and has no gossip queued.
-    fn settle(&self) -> Result<(), Error> {
+    fn wait_until_converged(&self) -> Result<(), Error> {
         let hosts = self.daemons.len() as f64;
         self.await_all("trunkline_hosts{state=\"alive\"}", hosts)?;
         self.await_all("trunkline_gossip_members{state=\"alive\"}", hosts)?;

@@ -104,7 +104,7 @@ impl Cluster<'_> {
             }
             self.members.push((engine, machine));
         }
-        self.settle()
+        self.wait_until_converged()
     }
 
     /// Attaches `count` endpoints on each host from number `first` on.
@@ -123,7 +123,7 @@ impl Cluster<'_> {
             }
             Ok(())
         })?;
-        self.settle()
+        self.wait_until_converged()
     }
 
     fn measure_idle(&self, idle: Duration, add: &mut impl FnMut(&str, f64)) -> Result<(), Error> {
@@ -158,7 +158,7 @@ impl Cluster<'_> {
     }
 
     /// Waits until every engine knows all hosts and its own network.
-    fn settle(&self) -> Result<(), Error> {
+    fn wait_until_converged(&self) -> Result<(), Error> {
         for (engine, machine) in &self.members {
             let alive = || engine.cached_hosts().iter().filter(|host| host.status == HostState::Alive).count();
             wait_until(&format!("h{} is up to date", machine.number), || {
