@@ -20,7 +20,7 @@ pub(super) struct DefaultRecord {
     pub(super) encrypted: bool,
 }
 
-/// What other hosts need to add a host as a peer.
+/// The public key and endpoint that a host publishes for its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HostRecord {
     pub(super) key: PublicKey,
