@@ -141,7 +141,7 @@ fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscri
             return Ok(());
         }
         // Send listeners before records, because a container can send queries as soon as it starts.
-        sync_listeners(stream, source, &mut sent, &mut warned)?;
+        sync_listeners(stream, source, &subscriber, &mut sent, &mut warned)?;
         update.iter().try_for_each(|update| send(stream, update, &[]))?;
         batches += 1;
         if update.is_empty() || is_applied(stream, batches)? {
@@ -172,13 +172,15 @@ fn is_applied(mut stream: &UnixStream, batch: u64) -> io::Result<bool> {
 fn sync_listeners(
     stream: &UnixStream,
     source: &Source,
+    subscriber: &DnsSubscriber,
     sent: &mut BTreeSet<DnsListener>,
     warned: &mut BTreeSet<SocketAddr>,
 ) -> io::Result<()> {
     let host_addresses = source.host_addresses.iter().map(|at| (host_listener(*at), Netns::Host));
-    let now: Vec<(DnsListener, Netns)> = host_addresses.chain(source.engine.dns_listeners()).collect();
+    let now: Vec<(DnsListener, Netns)> = host_addresses.chain(subscriber.listeners()).collect();
     let current: BTreeSet<&DnsListener> = now.iter().map(|(listener, _)| listener).collect();
-    let removed: Vec<DnsListener> = sent.iter().filter(|listener| !current.contains(listener)).cloned().collect();
+    let is_removed = |listener: &&DnsListener| subscriber.covers(listener) && !current.contains(listener);
+    let removed: Vec<DnsListener> = sent.iter().filter(is_removed).cloned().collect();
     for listener in removed {
         sent.remove(&listener);
         send(stream, &DnsUpdate::ListenerGone(listener), &[])?;

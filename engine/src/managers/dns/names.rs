@@ -9,6 +9,7 @@ use kernel::{Netns, SandboxPath};
 use model::dns::DnsListener;
 use model::view::NameView;
 use model::{Endpoint, Network};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// Returns the names and addresses of the endpoints on all hosts, oldest first.
@@ -33,10 +34,21 @@ pub(crate) fn list_names(cx: &Context) -> Vec<NameView> {
 
 /// Returns the addresses on which the DNS server must listen, each with its network namespace.
 pub(crate) fn dns_listeners(cx: &Context) -> Vec<(DnsListener, Netns)> {
+    listeners_of(cx, None)
+}
+
+/// Like [`dns_listeners`], but skips the known networks that `names` does not list, if it is set.
+pub(super) fn listeners_of(cx: &Context, names: Option<&BTreeSet<String>>) -> Vec<(DnsListener, Netns)> {
     let networks: Vec<_> = {
         let registry = cx.registry.lock();
         let is_local = |n: &&Network| n.settings.names && registry.endpoints.count_on(&n.id) > 0;
-        registry.ready_networks().filter(is_local).cloned().collect()
+        match names {
+            Some(names) => {
+                let named = names.iter().filter_map(|name| registry.networks.named(name));
+                named.filter(|n| registry.networks.is_ready(&n.id)).filter(is_local).cloned().collect()
+            }
+            None => registry.ready_networks().filter(is_local).cloned().collect(),
+        }
     };
     let mut listeners = Vec::new();
     for network in networks {

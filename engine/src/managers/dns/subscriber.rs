@@ -1,7 +1,7 @@
 //! Streams endpoint records to the DNS server.
 
 use crate::context::Context;
-use crate::managers::dns::names::ready_endpoints;
+use crate::managers::dns::names::{listeners_of, ready_endpoints};
 use crate::managers::dns::records::{ObservedAddresses, dns_endpoint};
 use crate::managers::dns::{CONNECTED_MARKER, DnsManager};
 use crate::netns::netns_of;
@@ -10,7 +10,7 @@ use crate::registry::change::Change;
 use crate::system::now;
 use ipnet::IpNet;
 use kernel::Netns;
-use model::dns::{DnsEndpoint, DnsUpdate};
+use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
 use model::{Endpoint, EndpointId, Network, NetworkId, Settings};
 use plan::LinkTag;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +39,10 @@ pub struct DnsSubscriber {
     /// The polled records and settings as of the last poll.
     records: BTreeMap<EndpointId, DnsEndpoint>,
     settings: BTreeMap<NetworkId, Settings>,
+    /// The network of each local endpoint, which the registry no longer has after a detach.
+    networks: BTreeMap<EndpointId, String>,
+    /// The networks whose local endpoints changed in the latest batch. `None` after a snapshot or a poll.
+    affected: Option<BTreeSet<String>>,
 }
 
 impl DnsSubscriber {
@@ -57,6 +61,8 @@ impl DnsSubscriber {
             observed: BTreeMap::new(),
             records: BTreeMap::new(),
             settings: BTreeMap::new(),
+            networks: BTreeMap::new(),
+            affected: None,
         }
     }
 
@@ -68,6 +74,8 @@ impl DnsSubscriber {
             self.poll();
             let registry = self.cx.registry.lock();
             self.cursor = Some(self.cx.changes.cursor());
+            let located = |id: &EndpointId| Some((id.clone(), local_network(&registry, id)?));
+            self.networks = registry.endpoints.keys().filter_map(located).collect();
             let all = ready_endpoints(&registry).filter_map(|endpoint| self.record(&registry, endpoint));
             return Some(all.map(DnsUpdate::Endpoint).chain([DnsUpdate::Complete]).collect());
         };
@@ -77,16 +85,37 @@ impl DnsSubscriber {
         };
         let mut changed: BTreeSet<EndpointId> =
             self.cx.changes.read(cursor, timeout)?.into_iter().filter_map(endpoint_id).collect();
-        if self.last_poll.elapsed() >= POLL_INTERVAL {
+        let is_poll_due = self.last_poll.elapsed() >= POLL_INTERVAL;
+        if is_poll_due {
             changed.extend(self.poll());
         }
         let registry = self.cx.registry.lock();
+        let mut affected = BTreeSet::new();
+        for id in &changed {
+            affected.extend(self.networks.remove(id));
+            if let Some(network) = local_network(&registry, id) {
+                affected.insert(network.clone());
+                self.networks.insert(id.clone(), network);
+            }
+        }
+        self.affected = (!is_poll_due).then_some(affected);
         let update = |id| {
             let local = registry.endpoints.get(&id).filter(|_| !registry.endpoints.is_changing(&id));
             let record = local.or_else(|| registry.remote.get(&id)).and_then(|e| self.record(&registry, e));
             record.map_or(DnsUpdate::EndpointGone(id), DnsUpdate::Endpoint)
         };
         Some(changed.into_iter().map(update).collect())
+    }
+
+    /// Returns the listeners that the latest batch may have changed, each with its network namespace. This keeps the
+    /// cost of an attach independent of the number of networks. Every poll covers all listeners.
+    pub fn listeners(&self) -> Vec<(DnsListener, Netns)> {
+        listeners_of(&self.cx, self.affected.as_ref())
+    }
+
+    /// Returns whether [`Self::listeners`] includes `listener` if it still exists.
+    pub fn covers(&self, listener: &DnsListener) -> bool {
+        self.affected.as_ref().zip(listener.network.as_ref()).is_none_or(|(names, name)| names.contains(name))
     }
 
     /// Records that the DNS server has applied all updates so far, which lets the waiting attaches return.
@@ -155,6 +184,11 @@ fn is_ipv6_only_lan(network: &Network) -> bool {
     plan::dns::on_lan(network).is_some_and(|server| server.is_ipv6())
 }
 
+/// Returns the name of the network of a local endpoint.
+fn local_network(registry: &Registry, id: &EndpointId) -> Option<String> {
+    Some(registry.networks.get(&registry.endpoints.get(id)?.network)?.name.to_string())
+}
+
 impl Drop for DnsSubscriber {
     fn drop(&mut self) {
         let mut subscribers = self.manager.subscribers.lock();
@@ -197,6 +231,26 @@ mod tests {
         assert_eq!(poll(&mut subscriber), (vec![], 1));
         host.engine.stop();
         assert_eq!(subscriber.next(Duration::ZERO), None);
+    }
+
+    #[test]
+    fn batch_covers_only_the_listeners_of_changed_networks() {
+        let host = TestHost::new();
+        let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dns", "true")]);
+        let endpoint = host.attach(&network, "a");
+        let mut subscriber = host.engine.subscribe_names();
+        poll(&mut subscriber);
+        let listener = subscriber.listeners().remove(0).0;
+        let mut next_batch = || {
+            subscriber.last_poll = Instant::now() + Duration::from_secs(60);
+            poll(&mut subscriber);
+            (subscriber.covers(&listener), subscriber.listeners().len())
+        };
+        assert_eq!(next_batch(), (false, 0));
+        host.detach(&endpoint);
+        assert_eq!(next_batch(), (true, 0));
+        host.attach(&network, "b");
+        assert_eq!(next_batch(), (true, 2));
     }
 
     #[test]
