@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use store::{Entry, Txn};
 use testkit::until;
-use trunkline_engine::{Gossip, RuntimeEndpoint, RuntimeNetwork, promote_store};
+use trunkline_engine::{Engine, Gossip, RuntimeEndpoint, RuntimeNetwork, promote_store};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
@@ -48,6 +48,25 @@ impl Gossip for Recorder {
     }
     fn query(&self, _: &str, _: &[u8], _: Duration) -> Option<Vec<u8>> {
         None
+    }
+}
+
+/// Delivers queries to one other host.
+struct Peer(Arc<Engine>);
+
+impl std::fmt::Debug for Peer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Peer")
+    }
+}
+
+impl Gossip for Peer {
+    fn user_event(&self, _: &str, _: &[u8]) {}
+    fn is_alive(&self, _: &str) -> bool {
+        true
+    }
+    fn query(&self, _: &str, payload: &[u8], _: Duration) -> Option<Vec<u8>> {
+        self.0.answer_peer_lookup(payload)
     }
 }
 
@@ -117,6 +136,9 @@ fn address_of_late_host_is_not_allocated_again() {
         let epoch = other.engine().status().store_epoch.unwrap();
         assert!(epoch.number == 2 && epoch.restored.is_some() && epoch.late_hosts == 1, "{disaster:?}: {epoch:?}");
         assert!(codes(other).contains(&FindingCode::HostNotResynced), "{disaster:?}");
+        other.engine().attach_gossip(Box::new(Peer(owner.engine())));
+        let error = other.attach_as("n", "thief", at(&running)).unwrap_err();
+        assert_error(&error, ErrorCode::AddressInUse, &[&owner.name]);
         owner.reconnect_store();
         assert_healthy(&cluster, &[&running, &new]);
     }

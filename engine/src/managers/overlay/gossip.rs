@@ -1,5 +1,6 @@
 //! Exchanges overlay peers over [`crate::gossip`], so that overlays keep working during a store outage.
 
+use crate::Error;
 use crate::context::Context;
 use crate::gossip::{PEER_LOOKUP, PeerEvent, event_name, parse_peer_event};
 use crate::managers::overlay::OverlayManager;
@@ -7,7 +8,7 @@ use crate::managers::overlay::peers::update_peers;
 use crate::managers::overlay::tables::{GossipSequence, PeerSource, PeerTables, vxlan};
 use crate::registry::Registry;
 use ipnet::IpNet;
-use model::{Endpoint, HostId, MacAddr, Network, NetworkId};
+use model::{Endpoint, ErrorCode, Host, HostId, MacAddr, Network, NetworkId};
 use plan::{Peer, PeerEntry};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -125,6 +126,28 @@ pub(super) fn lookup_peer(
             vec![PeerEntry::Neighbour { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
         })
         .unwrap_or_default()
+}
+
+/// Fails if a host that has not rewritten its records since a restore uses one of `addresses`, which the store would
+/// consider free. Blocks for up to [`LOOKUP_TIMEOUT`] per address, but only while such a host is alive in gossip.
+///
+/// On a LAN, the probe for address conflicts serves this purpose.
+pub(crate) fn reject_unrecorded_addresses(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Result<(), Error> {
+    let is_needed = !addresses.is_empty() && network.settings.driver.has_stored_peers();
+    let Some(gossip) = cx.gossip.get().filter(|_| is_needed) else { return Ok(()) };
+    let host = |id: &HostId| cx.registry.lock().hosts().get(id).map(|known| known.host.clone());
+    let late: Vec<Host> =
+        cx.records.late_hosts().iter().filter_map(host).filter(|h| gossip.is_alive(&h.name)).collect();
+    for address in addresses.iter().filter(|_| !late.is_empty()) {
+        let response = gossip.query(PEER_LOOKUP, format!("{} {address}", network.id).as_bytes(), LOOKUP_TIMEOUT);
+        let vtep = response.and_then(|response| parse_lookup_response(&response)).map(|(_, vtep)| vtep);
+        if let Some(owner) = late.iter().find(|host| Some(host.vtep) == vtep) {
+            let (network, owner) = (&network.name, &owner.name);
+            let message = format!("network {network}: address {address} is already in use on another host ({owner})");
+            return Err(Error::Conflict(ErrorCode::AddressInUse, message));
+        }
+    }
+    Ok(())
 }
 
 fn parse_lookup_response(response: &[u8]) -> Option<(MacAddr, IpAddr)> {

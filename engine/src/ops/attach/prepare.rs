@@ -6,6 +6,7 @@ use crate::host::links::reject_host_mac;
 use crate::managers::dhcp::acquire::{ipam_driver_error, obtain_lease};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::host_access::addresses::reject_host_access_address;
+use crate::managers::overlay::gossip::reject_unrecorded_addresses;
 use crate::managers::probe::addresses::{ensure_addresses_unused, probe_next, probe_vacant_addresses, reprobe_next};
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
@@ -127,6 +128,7 @@ pub(super) fn prepare(
         siblings.iter().try_for_each(|network| cx.records.watch_network(network))?;
     }
     release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
+    reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
     managers.deliver_changes(cx);
     managers.iter().try_for_each(|manager| manager.prepare(cx, &network, &workload.namespace))?;
     prepare_network(cx, managers, &network)?;
