@@ -180,7 +180,8 @@ mod tests {
         let (id, name, key) = (first.id.clone(), first.name.clone(), first.request.fingerprint().unwrap());
         let (serial, address) = (token(1, 0).serial, first.address);
         let host = Enrollment { serial, id, name, address, key, joined: 0, client_only: false, revoked };
-        let directory = Directory { generation: 0, version: 0, cert_lifetime: 60, members: Vec::new() };
+        let directory =
+            Directory { generation: 0, version: 0, cert_lifetime: 60, members: Vec::new(), key_holders: [].into() };
         let (host, directory) = (Signed::new(host, &authority).unwrap(), Signed::new(directory, &authority).unwrap());
         State::new(Phase::Joined, authority.cluster.certificate.clone(), authority.cluster, host, directory)
     }

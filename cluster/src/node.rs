@@ -52,7 +52,7 @@ pub(crate) struct Node {
     /// Lock order: `process`, then `state`.
     process: Mutex<Process>,
     state: Mutex<Arc<State>>,
-    /// A member's server certificate. It is issued at each start and never saved in the state file.
+    /// A member's certificate for the cluster port. It is issued at each start and never saved in the state file.
     server_identity: Mutex<Option<Identity>>,
     engine: Mutex<Option<Attached>>,
     /// Set while this host asks to be removed, and must therefore stay away from the store.
@@ -200,6 +200,12 @@ impl Node {
         self.server_identity.lock().clone().unwrap_or_else(|| self.state().identity.clone())
     }
 
+    /// Refers to a member, and not to a revoked certificate of the same host.
+    pub(crate) fn member(&self, member: &Member) -> Result<Remote> {
+        Ok(self.remote(&member.id, member.address)?.with_serial(member.serial))
+    }
+
+    /// Refers to any certificate of a host, even a revoked one. Use it only to exchange signed records.
     pub(crate) fn remote(&self, id: &HostId, address: IpAddr) -> Result<Remote> {
         let state = self.state();
         Remote::host(&state.ca, &state.identity, id, address)
@@ -229,7 +235,7 @@ impl Node {
         let mut must_start = process.applied.is_none();
         if process.applied.as_ref() != Some(&inputs) {
             process.etcd.configure(&inputs.settings()?)?;
-            *self.server_identity.lock() = Some(inputs.server.clone());
+            *self.server_identity.lock() = Some(authority.member_identity(&state.directory.subject(&state.host))?);
         }
         if revoked > self.state().enforced {
             let position = state.directory.members.iter().take_while(|other| *other != member).count() as u32;
@@ -238,7 +244,11 @@ impl Node {
                 tracing::info!("restarting etcd to disconnect removed hosts");
                 (process.applied, process.restart_at, must_start) = (None, None, true);
                 process.etcd.stop()?;
-                self.update(|state| state.enforced = revoked)?;
+                // The member that removed the host did not wait for this restart before it replaced the gossip key.
+                self.update(|state| {
+                    state.enforced = revoked;
+                    state.must_rotate |= restart == Restart::Staggered;
+                })?;
             }
         }
         if must_start {

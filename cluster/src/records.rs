@@ -16,6 +16,7 @@ use crate::trust::signed::Record;
 use crate::{PEER_PORT, STORE_PORT};
 use model::HostId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use store::Endpoint;
 
@@ -49,6 +50,8 @@ pub(crate) struct Directory {
     pub(crate) cert_lifetime: u64,
     /// The members, in the order in which they were added.
     pub(crate) members: Vec<Member>,
+    /// The current and former members, which have all been given the CA keys.
+    pub(crate) key_holders: BTreeSet<Serial>,
 }
 
 impl Record for Directory {
@@ -66,7 +69,8 @@ impl Directory {
 
     /// Returns the next version, with different members.
     pub(crate) fn with_members(&self, members: Vec<Member>) -> Self {
-        Self { version: self.version + 1, members, ..*self }
+        let key_holders = self.key_holders.iter().copied().chain(members.iter().map(|member| member.serial)).collect();
+        Self { version: self.version + 1, members, key_holders, ..*self }
     }
 
     pub(crate) fn subject(&self, host: &Enrollment) -> Subject {

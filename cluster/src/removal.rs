@@ -1,7 +1,8 @@
 //! Removes a host from the cluster. This runs on a member, also for a host that leaves by itself.
 //!
 //! The order matters. A voter gives up its vote first, so that the store keeps its quorum. The host then loses its
-//! access, and only after that does the engine replace the keys that the host knew.
+//! access, and only after that does the engine replace the keys that the host knew. The revocation does not depend on
+//! the store, because the host may have disabled it.
 
 use crate::control::{News, Request};
 use crate::error::{Error, Result};
@@ -9,50 +10,66 @@ use crate::node::{Node, Restart};
 use crate::records::{self, Enrollment, Member};
 use crate::system::{in_parallel, retry};
 use crate::trust::signed::Signed;
-use model::view::{HostState, HostView};
+use model::view::HostState;
 use model::{ErrorCode, HostId};
 use std::time::Duration;
 use store::Txn;
 
 /// Time limit for each step that waits for etcd.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time for the engine to reconnect to the store after the members have restarted.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time for a connected daemon to notice that it is no longer registered.
+const REREGISTER_TIME: Duration = Duration::from_secs(5);
 /// Time for a restarted etcd to serve requests again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Removes the host that `reference` names, and returns warnings.
 pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<Vec<String>> {
     node.state().require_authority("remove")?;
-    let state = node.load_roster().map_err(no_quorum)?;
+    let state = node.load_roster().unwrap_or_else(|_| node.state());
     let views = node.engine()?.0.hosts();
-    // A host that the engine still lists may be left over from a removal that was interrupted.
-    let known = state.hosts().map(|host| (&host.id, &host.name)).chain(views.iter().map(|view| (&view.id, &view.name)));
-    let id = find(reference, known.collect(), &state.host.id)?;
-    let is_in_use = |view: &&HostView| view.id == id && view.endpoints > 0 && view.status != HostState::Failed;
-    if let Some(HostView { name, .. }) = views.iter().find(is_in_use).filter(|_| !force) {
+    // Any host can write the engine's records, so they count only if the roster has no such host.
+    let (id, name) = match find(reference, state.hosts().map(|host| (&host.id, &host.name)).collect(), &state.host.id) {
+        Err(error) if error.code == ErrorCode::HostNotFound => {
+            find(reference, views.iter().map(|view| (&view.id, &view.name)).collect(), &state.host.id)
+        }
+        found => found,
+    }?;
+    if !force && views.iter().any(|view| view.id == *id && view.endpoints > 0 && view.status != HostState::Failed) {
         let hint = "run `trunkline cluster leave` on that host, or use --force to release their addresses";
         return Err(Error::new(
             ErrorCode::HostActive,
             format!("host {name} may have running containers; hint: {hint}"),
         ));
     }
-    let Some(host) = state.hosts().find(|host| host.id == id) else { return release(node, &id).map(|()| Vec::new()) };
-    let mut warnings = expel(node, host)?;
-    if state.directory.member(host.serial).is_some() {
-        let hint = "if it was lost or compromised, replace the CA as described in the cluster guide";
-        warnings.push(format!("host {} had the cluster's CA keys; hint: {hint}", host.name));
+    let mut warnings = match state.hosts().find(|host| host.id == *id) {
+        Some(host) => expel(node, host)?,
+        None => release(node, id, name).map(|()| Vec::new())?,
+    };
+    let enrollments = || state.roster.values().filter(|host| host.id == *id);
+    let hint = "hint: if it was lost or compromised, replace the CA as described in the cluster guide";
+    if enrollments().any(|host| state.directory.key_holders.contains(&host.serial)) {
+        warnings.push(format!("host {name} has had the cluster's CA keys; {hint}"));
+    } else if enrollments().next().is_none() {
+        warnings.push(format!("no certificate of host {name} is known, so none was revoked; {hint}"));
     }
     Ok(warnings)
 }
 
-fn find(reference: &str, mut hosts: Vec<(&HostId, &String)>, this: &HostId) -> Result<HostId> {
+type Named<'h> = (&'h HostId, &'h String);
+
+fn find<'h>(reference: &str, mut hosts: Vec<Named<'h>>, this: &HostId) -> Result<Named<'h>> {
     hosts.retain(|(id, name)| [id.as_str(), id.short(), name].contains(&reference));
+    // A host could have taken another's ID as its name.
+    if hosts.iter().any(|(id, _)| id.as_str() == reference) {
+        hosts.retain(|(id, _)| id.as_str() == reference);
+    }
     let is_this = hosts.iter().any(|(id, _)| *id == this);
     // After a recovery, a replacement can have the same name as the host that it replaces.
-    let mut others: Vec<&HostId> = hosts.into_iter().map(|(id, _)| id).filter(|id| *id != this).collect();
-    others.sort();
-    others.dedup();
-    let (code, message) = match others[..] {
-        [id] => return Ok(id.clone()),
+    hosts.retain(|(id, _)| *id != this);
+    let (code, message) = match hosts[..] {
+        [host] => return Ok(host),
         [] if is_this => (ErrorCode::HostActive, "is the local host; hint: run `trunkline cluster leave`"),
         [] => (ErrorCode::HostNotFound, "not found; hint: list hosts with `trunkline cluster status`"),
         _ => (ErrorCode::InvalidArgument, "is ambiguous; hint: use its ID from `trunkline cluster status`"),
@@ -64,23 +81,31 @@ fn find(reference: &str, mut hosts: Vec<(&HostId, &String)>, this: &HostId) -> R
 pub(crate) fn expel(node: &Node, host: &Enrollment) -> Result<Vec<String>> {
     // This host can lose its own membership along the way, if the cluster shrinks to a single voter.
     let authority = node.state().require_authority("remove")?.clone();
-    ensure_quorum_without(node, host)?;
-    let lease = node.store.grant(STEP_TIMEOUT).map_err(|error| no_quorum(error.into()))?;
-    let revoked = || {
-        node.store.commit(Txn::new().put_leased(records::key(records::DEPARTING, host.serial), "", lease))?;
-        await_departure(node, host)?;
-        let revocation = Signed::new(Enrollment { revoked: true, ..host.clone() }, &authority)?;
-        let txn = || Txn::new().put(records::key(records::HOSTS, host.serial), revocation.to_bytes());
-        retry(STEP_TIMEOUT, || Ok(node.store.commit(txn())?))?;
-        node.update(|state| state.merge_host(revocation.clone())).map(|()| revocation)
-    };
-    let revocation = revoked();
-    // If this fails, the lease expires by itself.
-    let _ = node.store.revoke(lease);
-    let warnings = disconnect(node, &revocation?);
-    release(node, &host.id)?;
+    let seat = || node.state().directory.member(host.serial).map(|member| member.voter);
+    // A learner also departs first if it can, because it might be promoted at any moment.
+    let departure = seat().map(|_| depart(node, host)).transpose();
+    if let (Err(error), Some(true)) = (&departure, seat()) {
+        return Err(error.clone());
+    }
+    let revocation = Signed::new(Enrollment { revoked: true, ..host.clone() }, &authority)?;
+    node.update(|state| state.merge_host(revocation.clone()))?;
+    let warnings = disconnect(node, &revocation);
+    release(node, &host.id, &host.name).map_err(|error| {
+        let (name, hint) = (&host.name, "check `trunkline cluster status`, then remove the host again");
+        let message = format!("revoked the access of {name}, but failed to release its resources: {}", error.cause());
+        Error::new(error.code, format!("{message}; hint: {hint}"))
+    })?;
     tracing::info!(host = host.name, "removed a host from the cluster");
     Ok(warnings)
+}
+
+/// Has the coordinator remove a member from etcd. The marker keeps it from being added again until it is revoked.
+fn depart(node: &Node, host: &Enrollment) -> Result<()> {
+    ensure_quorum_without(node, host)?;
+    let lease = node.store.grant(STEP_TIMEOUT + RESTART_TIMEOUT).map_err(|error| no_quorum(error.into()))?;
+    node.store.commit(Txn::new().put_leased(records::key(records::DEPARTING, host.serial), "", lease))?;
+    // If the revocation of the lease fails, it expires by itself.
+    await_departure(node, host).inspect_err(|_| drop(node.store.revoke(lease)))
 }
 
 /// Fails if `host` is a voter whose vote the store needs, because another voter is down.
@@ -117,7 +142,7 @@ fn disconnect(node: &Node, revocation: &Signed<Enrollment>) -> Vec<String> {
     let news = News { directory: Some(state.directory.raw().clone()), revocation: Some(revocation.raw().clone()) };
     let deliver = |member: &Member| match member.serial == state.host.serial {
         true => apply(node, news.clone()),
-        false => node.remote(&member.id, member.address)?.call(&Request::Update(news.clone()), STEP_TIMEOUT),
+        false => node.member(member)?.call(&Request::Update(news.clone()), STEP_TIMEOUT),
     };
     let warning = |member: &Member| {
         let error = deliver(member).err()?;
@@ -144,17 +169,37 @@ pub(crate) fn apply(node: &Node, news: News) -> Result<()> {
 }
 
 /// Runs the ordinary host removal, which releases the host's addresses and rotates the gossip key.
-fn release(node: &Node, id: &HostId) -> Result<()> {
-    retry(STEP_TIMEOUT, || {
-        let (engine, forget) = node.engine()?;
-        engine::transfer::expire_host(&*node.store, id)?;
-        match engine.force_remove_host(id.as_str()) {
-            Ok(host) => forget(&host.name),
-            // The host never finished joining.
-            Err(error) if error.code() == ErrorCode::HostNotFound => {}
-            Err(error) => return Err(error.into()),
-        }
-        Ok(())
+fn release(node: &Node, id: &HostId, name: &str) -> Result<()> {
+    let (engine, forget) = node.engine()?;
+    retry(RELEASE_TIMEOUT, || {
+        engine::unregister_host(&*node.store, id)?;
+        engine.release_host(id, name)?;
+        release_strays(node)
+    })?;
+    // A replacement with the same name must stay in the gossip cluster.
+    if !node.state().hosts().any(|host| host.name == name) {
+        forget(name);
+    }
+    Ok(())
+}
+
+/// Releases the records of hosts that have no access, because a removed host can leave records under any ID.
+pub(crate) fn release_strays(node: &Node) -> Result<()> {
+    // A host is enrolled before it writes a record, so the roster must be read second.
+    let (mut strays, state) = (engine::record_owners(&*node.store)?, node.load_roster()?);
+    // After a recovery, the roster can lack a host whose containers are running.
+    let is_accounted_for = |id: &HostId| state.directory.generation == 0 || state.roster.values().any(|h| h.id == *id);
+    strays.retain(|id| is_accounted_for(id) && !state.hosts().any(|host| host.id == *id));
+    if strays.is_empty() {
+        return Ok(());
+    }
+    strays.iter().try_for_each(|id| engine::unregister_host(&*node.store, id))?;
+    std::thread::sleep(REREGISTER_TIME);
+    let (engine, _) = node.engine()?;
+    strays.iter().try_for_each(|id| match engine.release_host(id, id.short()) {
+        // A host with a valid certificate has changed its ID, for example because it lost its embedded store.
+        Err(error) if error.code() == ErrorCode::HostActive => Ok(()),
+        outcome => Ok(outcome?),
     })
 }
 

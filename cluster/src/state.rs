@@ -96,6 +96,8 @@ pub(crate) struct State {
     pub(crate) data_of: Option<u32>,
     /// The number of revocations when etcd last started. Hosts that were revoked since may still be connected.
     pub(crate) enforced: usize,
+    /// Whether a removed host may have read the current gossip key through this host's etcd.
+    pub(crate) must_rotate: bool,
 }
 
 impl State {
@@ -118,6 +120,7 @@ impl State {
             roster,
             data_of: None,
             enforced: 0,
+            must_rotate: false,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::managers::overlay::peer_view::list_peers;
 use crate::managers::set::Managers;
 use crate::managers::wireguard::handle::Encryption;
 use crate::ops::attach::pipeline::connect_for;
-use crate::ops::cluster::eviction::{force_remove_host, remove_host};
+use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
 use crate::ops::cluster::registration::set_address;
 use crate::ops::docker::endpoint::{
     JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint,
@@ -602,6 +602,15 @@ impl Engine {
     /// Fails if the host does not exist, is the local host or has a running daemon, or if the store is unreachable.
     pub fn force_remove_host(&self, reference: &str) -> Result<HostView, Error> {
         force_remove_host(&self.cx, reference)
+    }
+
+    /// Removes a host that is not registered, even if it has deleted its own host record.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the host is registered, or if the store is unreachable.
+    pub fn release_host(&self, id: &model::HostId, name: &str) -> Result<(), Error> {
+        release_host(&self.cx, id, name)
     }
 
     /// Changes this host's underlay address, for example after a DHCP renewal. Publishes the address to the cluster and

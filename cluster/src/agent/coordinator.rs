@@ -205,6 +205,6 @@ impl Coordinator<'_> {
     /// Sends a learner the CA keys, with which it starts its etcd.
     fn enlist(&self, state: &State, authority: &Authority, member: &Member) -> Result<()> {
         let request = Request::Enlist { directory: state.directory.raw().clone(), authority: authority.clone() };
-        self.shared.node.remote(&member.id, member.address)?.call(&request, ENLIST_TIMEOUT)
+        self.shared.node.member(member)?.call(&request, ENLIST_TIMEOUT)
     }
 }

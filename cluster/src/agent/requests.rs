@@ -63,6 +63,10 @@ impl Handler for Requests {
         tls::server(&self.node.state().ca, &self.node.server_identity())
     }
 
+    fn is_member(&self, address: IpAddr) -> bool {
+        self.node.state().directory.members.iter().any(|member| member.address == address)
+    }
+
     fn handle(&self, caller: Option<Serial>, request: Request) -> Result<Value> {
         let (node, state) = (&*self.node, self.node.state());
         let revocation = caller.and_then(|serial| state.roster.get(&serial)).filter(|host| host.revoked);

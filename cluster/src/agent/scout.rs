@@ -96,7 +96,7 @@ impl Scout {
 /// Checks that a host can run etcd, and that connections work in both directions. A host behind NAT fails this.
 fn probe(shared: &Shared, state: &State, host: &Enrollment, address: IpAddr) -> Result<()> {
     let request = Request::Probe { directory: state.directory.raw().clone(), etcd: Version::installed()? };
-    shared.node.remote(&host.id, address)?.call::<()>(&request, REQUEST_TIMEOUT)?;
+    shared.node.remote(&host.id, address)?.with_serial(host.serial).call::<()>(&request, REQUEST_TIMEOUT)?;
     [STORE_PORT, PEER_PORT].into_iter().try_for_each(|port| connect(address, port).map(drop))
 }
 

@@ -9,7 +9,7 @@ use crate::node::{Node, Restart};
 use crate::records::Member;
 use crate::system::{in_parallel, now};
 use crate::trust::authority::{Identity, SigningRequest, generate_key};
-use crate::{admission, backup};
+use crate::{admission, backup, removal};
 use model::HostId;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -45,6 +45,7 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
     let (mut listen, mut etcd) = (Task::new("open the cluster port", 1), Task::new("run etcd", 0));
     let (mut renewal, mut search) = (Task::new("renew the certificate", 5), Task::new("find the store", 5));
     let (mut snapshot, mut tokens) = (Task::new("take a snapshot", 60), Task::new("delete expired tokens", 86_400));
+    let mut rotation = Task::new("complete the removal of a host", 2);
     while shared.pause(TICK) {
         listen.run(|| port.maintain());
         etcd.run(|| node.sync_etcd(Restart::Staggered));
@@ -57,6 +58,12 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
             search.run(|| {
                 locate(node);
                 Ok(())
+            });
+        } else if state.must_rotate {
+            rotation.run(|| {
+                removal::release_strays(node)?;
+                engine::rotate_gossip_key(&*node.store)?;
+                node.update(|state| state.must_rotate = false)
             });
         } else if state.authority.is_some() {
             snapshot.run(|| backup::snapshot_if_due(node));
@@ -73,7 +80,7 @@ fn renew(node: &Node) -> Result<()> {
     }
     let key = generate_key()?;
     let request = SigningRequest::new(&key)?;
-    let ask = |m: &Member| node.remote(&m.id, m.address)?.call(&Request::Renew(request.clone()), REQUEST_TIMEOUT);
+    let ask = |m: &Member| node.member(m)?.call(&Request::Renew(request.clone()), REQUEST_TIMEOUT);
     let certificate = match &state.authority {
         Some(authority) => authority.host_certificate(&state.directory.subject(&state.host), &request)?,
         None => first_response(&state.other_members(), ask)?,

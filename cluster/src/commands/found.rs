@@ -30,7 +30,7 @@ pub(super) fn init(cluster: &Cluster, advertised: Advertised, cert_lifetime: Opt
             "a certificate's lifetime must be from 1 minute to 30 years",
         ));
     }
-    let directory = Directory { generation: 0, version: 0, cert_lifetime, members: Vec::new() };
+    let directory = Directory { generation: 0, version: 0, cert_lifetime, members: Vec::new(), key_holders: [].into() };
     new_state(cluster, Authority::generate()?, directory, advertised)?.save(&cluster.paths)
 }
 

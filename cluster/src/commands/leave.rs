@@ -54,7 +54,5 @@ fn request_removal(node: &Node) -> Result<Vec<String>> {
     }
     // A host that saw its own removal in the store would detach its containers.
     node.set_detached(true)?;
-    first_response(&state.other_members(), |member| {
-        node.remote(&member.id, member.address)?.call(&Request::Leave, REMOVAL_TIMEOUT)
-    })
+    first_response(&state.other_members(), |member| node.member(member)?.call(&Request::Leave, REMOVAL_TIMEOUT))
 }

@@ -16,7 +16,7 @@ const TRAFFIC: &str = "Running containers stay connected";
 
 /// Describes a standalone host, or one that uses an external store.
 pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
-    let quorum = !matches!(engine.store_state(), StoreState::Unreachable { .. });
+    let quorum = matches!(engine.store_state(), StoreState::Reachable { .. });
     let summary = match (is_external, quorum) {
         (false, _) => "This host is not in a cluster. Create one with `trunkline cluster init`, or join one with \
                        `trunkline cluster join TOKEN`."
@@ -26,7 +26,7 @@ pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
                          host can fail without affecting the others."
                 .to_owned()
         }
-        (true, false) => format!("The external store is unreachable. {TRAFFIC}, but new ones cannot be attached."),
+        (true, false) => format!("The external store is unavailable; see `trunkline status`. {TRAFFIC}."),
     };
     let host = |view: HostView| ClusterHost {
         id: view.id,
@@ -64,6 +64,13 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         }
         false => tolerance(&hosts, quorum),
     };
+    let strays = views.iter().filter(|view| quorum && !state.hosts().any(|host| host.id == view.id)).map(|view| {
+        let (name, id) = (&view.name, view.id.short());
+        format!(
+            "host {name} has records but no known certificate; hint: have it join again, or run `trunkline cluster \
+             remove {id}`"
+        )
+    });
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
     ClusterView {
         mode: ClusterMode::Managed,
@@ -72,10 +79,12 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         quorum,
         failures_tolerated: Some(tolerated),
         summary,
-        settled: quorum && is_settled(&state, &presence, &hosts),
+        settled: quorum
+            && !matches!(engine.store_state(), StoreState::Recovering { .. })
+            && is_settled(&state, &presence, &hosts),
         hosts,
         certificate_expires: Some(timestamp(expiry)),
-        warnings: warnings(&state, engine, expiry),
+        warnings: warnings(&state, engine, expiry).into_iter().chain(strays).collect(),
         ..ClusterView::default()
     }
 }
@@ -151,6 +160,7 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
             format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {remedy}")
         }
         Some(1..) => "The cluster survives the loss of any one host.".to_owned(),
+        None => format!("This host is connected to the store, but {lost} did not accept a new connection."),
         _ if !down.is_empty() => format!(
             "The store on {lost} is unreachable, so the cluster does not survive the loss of {voters}. If {lost} is \
              gone for good, run `trunkline cluster remove {lost}`."
@@ -171,6 +181,11 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
 
 fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {
     let mut warnings = Vec::new();
+    if let StoreState::Full { reason, .. } | StoreState::Recovering { reason, .. } | StoreState::Stale { reason, .. } =
+        engine.store_state()
+    {
+        warnings.push(reason);
+    }
     if expiry <= now() {
         warnings.push("this host's certificate has expired; hint: check its clock, or leave and join again".to_owned());
     } else if expiry - now() < state.directory.cert_lifetime / 4 {

@@ -14,14 +14,11 @@ use std::fs::{self, File};
 use std::io::BufReader;
 use std::net::Ipv4Addr;
 use std::time::Duration;
+use store::EtcdMember;
 use store::transfer::{self, ImportMode};
-use store::{EtcdMember, Txn};
 
 /// Time for a new etcd to serve requests.
 const START_TIMEOUT: Duration = Duration::from_secs(45);
-
-/// The key with which the engines are told to start a new store epoch, so that they reject the old store for good.
-const PROMOTE_KEY: &str = "epoch/promote/";
 
 /// Returns the node if the host is in a cluster, and the error if the pending command failed.
 pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Node>, Option<Error>)> {
@@ -81,7 +78,8 @@ fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool)
         let (store, path) = (cluster.connect(address)?, node.paths.seed());
         let seed = BufReader::new(File::open(&path).map_err(Error::io("read", &path))?);
         transfer::import(&*store, ImportMode::Replace { replaced: |_| true }, seed)?;
-        store.commit(Txn::new().put(PROMOTE_KEY, ""))?;
+        // The engines then start a new epoch, and reject the old store for good.
+        engine::promote_store(&*store)?;
         // The next start makes etcd listen on the advertised address.
         node.with_etcd(Etcd::stop)?;
     }

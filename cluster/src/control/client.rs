@@ -4,8 +4,8 @@ use crate::CLUSTER_PORT;
 use crate::control::Request;
 use crate::control::stream::{Timed, receive, send};
 use crate::error::{Error, Result};
-use crate::trust::authority::{Identity, MEMBER_NAME, host_name};
-use crate::trust::tls;
+use crate::trust::authority::{Details, Identity, MEMBER_NAME, host_name};
+use crate::trust::{Serial, tls};
 use model::{ErrorCode, HostId};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, ClientConnection, StreamOwned};
@@ -23,23 +23,29 @@ const MAX_RESPONSE_BYTES: u32 = 32 << 20;
 pub(crate) struct Remote {
     address: IpAddr,
     name: String,
+    serial: Option<Serial>,
     config: Arc<ClientConfig>,
 }
 
 impl Remote {
     /// Refers to the host `id`. Both sides authenticate with their certificates.
     pub(crate) fn host(ca: &str, identity: &Identity, id: &HostId, address: IpAddr) -> Result<Self> {
-        Ok(Self { address, name: host_name(id), config: tls::client(ca, identity)?.into() })
+        Ok(Self { address, name: host_name(id), serial: None, config: tls::client(ca, identity)?.into() })
     }
 
     /// Refers to any member of the cluster whose CA has the hash `ca_hash`. The caller stays anonymous.
     pub(crate) fn member(ca_hash: [u8; 32], address: IpAddr) -> Result<Self> {
-        Ok(Self { address, name: MEMBER_NAME.to_owned(), config: tls::joining_client(ca_hash)?.into() })
+        Ok(Self { address, name: MEMBER_NAME.to_owned(), serial: None, config: tls::joining_client(ca_hash)?.into() })
     }
 
     /// Refers to any member of this host's cluster. Both sides authenticate with their certificates.
     pub(crate) fn own_member(ca: &str, identity: &Identity, address: IpAddr) -> Result<Self> {
-        Ok(Self { address, name: MEMBER_NAME.to_owned(), config: tls::client(ca, identity)?.into() })
+        Ok(Self { address, name: MEMBER_NAME.to_owned(), serial: None, config: tls::client(ca, identity)?.into() })
+    }
+
+    /// Accepts only a certificate with this serial number.
+    pub(crate) fn with_serial(self, serial: Serial) -> Self {
+        Self { serial: Some(serial), ..self }
     }
 
     /// Sends a request and waits up to `limit` for the response. Nothing is sent before the host has been verified.
@@ -47,6 +53,16 @@ impl Remote {
         let name = ServerName::try_from(self.name.clone()).map_err(Error::internal("configure TLS"))?;
         let connection = ClientConnection::new(Arc::clone(&self.config), name)?;
         let mut stream = StreamOwned::new(connection, Timed::new(connect(self.address, CLUSTER_PORT)?, limit));
+        while stream.conn.is_handshaking() {
+            stream.conn.complete_io(&mut stream.sock).map_err(|error| self.explain(&error))?;
+        }
+        let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
+        let found = certificate.and_then(|certificate| Details::from_der(certificate).ok()?.serial);
+        if self.serial.is_some_and(|expected| found != Some(expected)) {
+            let message =
+                format!("{} has a certificate from another time that the host was in the cluster", self.address);
+            return Err(Error::new(ErrorCode::ClusterUnreachable, message));
+        }
         let response = send(&mut stream, request).and_then(|()| receive(&mut stream, MAX_RESPONSE_BYTES));
         serde_json::from_slice::<Result<T>>(&response.map_err(|error| self.explain(&error))?)?
     }
@@ -99,4 +115,44 @@ pub(crate) fn first_response<H, T>(hosts: &[H], mut attempt: impl FnMut(&H) -> R
         }
     }
     Err(first.unwrap_or_else(|| Error::new(ErrorCode::ClusterUnreachable, "no other host runs the cluster's store")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::server::{Handler, Server};
+    use crate::trust::authority::{Authority, Subject};
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+    struct Counter(Authority, Identity, AtomicUsize);
+
+    impl Handler for Counter {
+        fn tls(&self) -> Result<rustls::ServerConfig> {
+            tls::server(&self.0.cluster.certificate, &self.1)
+        }
+
+        fn is_member(&self, _: IpAddr) -> bool {
+            false
+        }
+
+        fn handle(&self, _: Option<Serial>, _: Request) -> Result<serde_json::Value> {
+            Ok(self.2.fetch_add(1, SeqCst).into())
+        }
+    }
+
+    #[test]
+    fn request_is_not_sent_to_an_earlier_certificate_of_the_host() {
+        let [a, b, c] = crate::system::random().unwrap();
+        let (authority, address) = (Authority::generate().unwrap(), IpAddr::from([127, a | 1, b, c & 0x7f | 1]));
+        let old = Subject { id: HostId::from_entropy([1; 32]), serial: Serial::from_secret(b"old"), lifetime: 3600 };
+        let identity = authority.member_identity(&old).unwrap();
+        let host = Arc::new(Counter(authority, identity, AtomicUsize::new(0)));
+        let _server = Server::start(address, host.clone()).unwrap();
+        let call = |serial| {
+            let remote = Remote::host(&host.0.cluster.certificate, &host.1, &old.id, address).unwrap();
+            remote.with_serial(serial).call::<usize>(&Request::Locate, Duration::from_secs(60))
+        };
+        assert!(call(Serial::from_secret(b"new")).is_err());
+        assert_eq!(call(old.serial), Ok(0));
+    }
 }

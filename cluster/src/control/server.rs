@@ -10,7 +10,7 @@ use model::ErrorCode;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -26,6 +26,9 @@ const MAX_CONNECTIONS_PER_ADDRESS: usize = 8;
 pub(crate) trait Handler: Send + Sync + 'static {
     /// Returns the TLS configuration for a new connection.
     fn tls(&self) -> Result<ServerConfig>;
+
+    /// Returns whether `address` is that of a member, which strangers must not be able to crowd out.
+    fn is_member(&self, address: IpAddr) -> bool;
 
     /// Handles a request. `caller` is the serial number of the client's verified certificate, if it sent one.
     fn handle(&self, caller: Option<Serial>, request: Request) -> Result<serde_json::Value>;
@@ -74,10 +77,12 @@ struct Permit {
 }
 
 impl Permit {
-    fn acquire(clients: &Arc<Mutex<Vec<IpAddr>>>, client: IpAddr) -> Option<Self> {
+    fn acquire(clients: &Arc<Mutex<Vec<IpAddr>>>, client: IpAddr, is_member: bool) -> Option<Self> {
+        // Any local user can choose among all loopback addresses.
+        let client = if client.is_loopback() { Ipv4Addr::LOCALHOST.into() } else { client };
         let mut open = clients.lock();
         let from_client = open.iter().filter(|other| **other == client).count();
-        (open.len() < MAX_CONNECTIONS && from_client < MAX_CONNECTIONS_PER_ADDRESS).then(|| {
+        ((is_member || open.len() < MAX_CONNECTIONS) && from_client < MAX_CONNECTIONS_PER_ADDRESS).then(|| {
             open.push(client);
             Self { clients: Arc::clone(clients), client }
         })
@@ -98,7 +103,9 @@ fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
     loop {
         match listener.accept() {
             Ok((socket, client)) => {
-                let Some(permit) = Permit::acquire(&clients, client.ip()) else { continue };
+                let Some(permit) = Permit::acquire(&clients, client.ip(), handler.is_member(client.ip())) else {
+                    continue;
+                };
                 let handler = Arc::clone(handler);
                 // If the thread cannot start, the connection is closed.
                 let _ = thread::Builder::new().name("cluster-request".into()).spawn(move || {
@@ -126,4 +133,22 @@ fn serve(socket: TcpStream, handler: &dyn Handler) -> io::Result<()> {
         serde_json::from_slice(&request).map_err(Error::from).and_then(|request| handler.handle(caller, request));
     stream.sock.reset(RESPONSE_TIMEOUT);
     send(&mut stream, &response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strangers_cannot_take_a_members_connection() {
+        let clients = Arc::default();
+        let take = |network: u8| -> Vec<Permit> {
+            (0..=255).filter_map(|host| Permit::acquire(&clients, [network, 0, 0, host].into(), false)).collect()
+        };
+        let (local, remote) = (take(127), take(10));
+        assert_eq!((local.len(), local.len() + remote.len()), (MAX_CONNECTIONS_PER_ADDRESS, MAX_CONNECTIONS));
+        assert!(Permit::acquire(&clients, [192, 0, 2, 1].into(), true).is_some());
+        drop(remote);
+        assert!(!take(10).is_empty());
+    }
 }

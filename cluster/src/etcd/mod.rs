@@ -10,8 +10,10 @@ use crate::error::{Error, Result};
 use crate::system::{create_directory, ignore_missing, write_file};
 use model::ErrorCode;
 use process::{Account, Runner};
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use settings::Settings;
+use std::io::Read;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io, process::Command};
@@ -121,7 +123,13 @@ impl Etcd {
     /// Reads the records from the database of the stopped etcd.
     pub(crate) fn read_records(&self) -> Result<Vec<store::Entry>> {
         let path = self.directory.join("data/member/snap/db");
-        let file = fs::read(&path).map_err(Error::io("read", &path))?;
+        let read = || {
+            // etcd's user controls this path, and could make it a FIFO or a link to a device.
+            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            let (file, mut bytes) = (fs::File::from(rustix::fs::open(&path, flags, Mode::empty())?), Vec::new());
+            (&file).take(file.metadata()?.len()).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let file = read().map_err(Error::io("read", &path))?;
         Ok(store::read_etcd_database(&file, store::DEFAULT_PREFIX)?)
     }
 

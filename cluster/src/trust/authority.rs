@@ -3,10 +3,12 @@
 //! | Certificate | CA | Names | Holder |
 //! |---|---|---|---|
 //! | Host | Cluster | [`host_name`] | Every host |
-//! | Server | Cluster | [`host_name`], [`MEMBER_NAME`] and IP addresses | Members |
-//! | Peer | Peer | The member's IP address | Members |
+//! | Member | Cluster | [`host_name`] and [`MEMBER_NAME`] | A member's daemon |
+//! | Server | Cluster | IP addresses; it cannot authenticate a client | etcd |
+//! | Peer | Peer | The member's IP address | etcd |
 //!
 //! A host certificate has no IP address, so a client cannot pose as the store. The peer CA keeps it out of Raft.
+//! etcd's certificates name no host, so a compromised etcd cannot obtain the CA keys.
 
 use crate::error::{Error, Result};
 use crate::system::now;
@@ -31,6 +33,9 @@ pub(crate) const MAX_CLOCK_SKEW: u64 = 300;
 const BACKDATE: u64 = 3600;
 /// Lifetime of a CA, in seconds.
 pub(crate) const CA_LIFETIME: u64 = 30 * 365 * 86_400;
+
+type Usages = &'static [ExtendedKeyUsagePurpose];
+const MUTUAL: Usages = &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
 /// Returns the DNS name that identifies a host in its certificate. A label is too short for a whole ID.
 pub(crate) fn host_name(id: &HostId) -> String {
@@ -70,19 +75,19 @@ impl Identity {
         Ok(Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?)
     }
 
-    fn issue(&self, subject: &Subject, names: Vec<String>, key: &impl PublicKeyData) -> Result<String> {
+    fn issue(&self, subject: &Subject, names: Vec<String>, usages: Usages, key: &impl PublicKeyData) -> Result<String> {
         let mut params = params(subject.id.as_str(), names, subject.lifetime)?;
         params.serial_number = Some(subject.serial.number());
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages = usages.to_vec();
         Ok(params.signed_by(key, &self.issuer()?)?.pem())
     }
 
-    fn issue_with_key(&self, subject: &Subject, names: Vec<String>) -> Result<Self> {
+    fn issue_with_key(&self, subject: &Subject, names: Vec<String>, usages: Usages) -> Result<Self> {
         let key = new_key()?;
-        Ok(Self { certificate: self.issue(subject, names, &key)?, key: key.serialize_pem() })
+        Ok(Self { certificate: self.issue(subject, names, usages, &key)?, key: key.serialize_pem() })
     }
 
     /// Returns this CA's revocation list in DER format, the only one that every etcd version reads.
@@ -136,18 +141,23 @@ impl Authority {
 
     /// Issues a host certificate. Only the public key is taken from the request.
     pub(crate) fn host_certificate(&self, subject: &Subject, request: &SigningRequest) -> Result<String> {
-        self.cluster.issue(subject, vec![host_name(&subject.id)], &request.parse()?.public_key)
+        self.cluster.issue(subject, vec![host_name(&subject.id)], MUTUAL, &request.parse()?.public_key)
     }
 
-    /// Issues a member's certificate for etcd's client port and the cluster port.
+    /// Issues a member's certificate for the cluster port.
+    pub(crate) fn member_identity(&self, subject: &Subject) -> Result<Identity> {
+        self.cluster.issue_with_key(subject, vec![host_name(&subject.id), MEMBER_NAME.into()], MUTUAL)
+    }
+
+    /// Issues a member's certificate for etcd's client port.
     pub(crate) fn server_identity(&self, subject: &Subject, address: IpAddr) -> Result<Identity> {
-        let names = [host_name(&subject.id), MEMBER_NAME.into(), address.to_string(), Ipv4Addr::LOCALHOST.to_string()];
-        self.cluster.issue_with_key(subject, names.into())
+        let names = vec![address.to_string(), Ipv4Addr::LOCALHOST.to_string()];
+        self.cluster.issue_with_key(subject, names, &[ExtendedKeyUsagePurpose::ServerAuth])
     }
 
     /// Issues a member's certificate for etcd's peer port.
     pub(crate) fn peer_identity(&self, subject: &Subject, address: IpAddr) -> Result<Identity> {
-        self.peer.issue_with_key(subject, vec![address.to_string()])
+        self.peer.issue_with_key(subject, vec![address.to_string()], MUTUAL)
     }
 }
 

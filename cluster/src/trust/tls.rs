@@ -117,13 +117,13 @@ mod tests {
         let (ours, theirs) = (Authority::generate().unwrap(), Authority::generate().unwrap());
         let subject =
             Subject { id: model::HostId::from_entropy([1; 32]), serial: Serial::from_secret(b""), lifetime: 9 };
-        let member =
-            |authority: &Authority| authority.server_identity(&subject, [192, 0, 2, 1].into()).unwrap().certificate;
+        let member = |authority: &Authority| authority.member_identity(&subject).unwrap().certificate;
         let client = ours.host_certificate(&subject, &SigningRequest::new(&generate_key().unwrap()).unwrap()).unwrap();
         let verifier = PinnedCa { ca_hash: fingerprint(&ours.cluster.certificate).unwrap(), provider: provider() };
         for (case, certificate, chain, accepted) in [
             ("member", member(&ours), &ours, true),
             ("client of the same cluster", client, &ours, false),
+            ("etcd", ours.server_identity(&subject, [192, 0, 2, 1].into()).unwrap().certificate, &ours, false),
             ("other cluster", member(&theirs), &theirs, false),
             ("other cluster that sends our CA", member(&theirs), &ours, false),
         ] {

@@ -48,6 +48,8 @@ pub(crate) const CLAIMS: &str = "claim/";
 pub(crate) const VNIS: &str = "vni/";
 /// The cluster's default for encryption, and each host's WireGuard public key.
 pub(crate) const ENCRYPTION: &str = "encryption/";
+/// Whether new overlays are encrypted by default.
+pub(crate) const ENCRYPTION_DEFAULT: &str = "encryption/default/";
 pub(crate) const HOSTS: &str = "host/";
 pub(crate) const KNOWN_HOSTS: &str = "known-host/";
 pub(crate) const REMOVED_HOSTS: &str = "removed-host/";

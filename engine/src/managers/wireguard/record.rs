@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// The key of the [`DefaultRecord`].
-pub(super) const DEFAULT: &str = "encryption/default/";
+pub(super) const DEFAULT: &str = crate::schema::ENCRYPTION_DEFAULT;
 const HOSTS: &str = "encryption/host/";
 
 /// The cluster's default for overlays that are created without the `encrypted` option.

@@ -18,9 +18,10 @@ use crate::schema::access::{commit_to, stored_endpoints, stored_networks};
 use crate::schema::{NETWORK_HOLDS, Removal, sticky};
 use crate::system::{entropy, now};
 use crate::{Error, ObjectKind, reference, schema};
-use model::ErrorCode;
 use model::view::{HostState as Standing, HostView};
-use store::{Entry, Txn};
+use model::{ErrorCode, HostId};
+use std::collections::BTreeSet;
+use store::{Entry, Store, Txn};
 
 /// Removes a failed host from the cluster and releases its endpoints and addresses.
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
@@ -88,8 +89,36 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
             format!("host {} is still alive; hint: stop its daemon before removing it", view.name),
         ));
     }
+    release_host(cx, &view.id, &view.name).map(|()| view)
+}
+
+/// Returns every host that owns a record in a shared store, whether or not it has a host record.
+///
+/// # Errors
+/// Fails if the store cannot be read.
+pub fn record_owners(store: &dyn Store) -> Result<BTreeSet<HostId>, Error> {
+    let mut owners: BTreeSet<HostId> = stored_endpoints(store)?.into_iter().map(|endpoint| endpoint.host).collect();
+    for prefix in [schema::HOSTS, schema::KNOWN_HOSTS, schema::ENCRYPTION, schema::HOST_ACCESS] {
+        let (entries, _) = store.list(prefix).map_err(Error::store("list", prefix))?;
+        owners.extend(
+            entries.iter().filter_map(|entry| entry.key.trim_end_matches('/').rsplit('/').next()?.parse().ok()),
+        );
+    }
+    Ok(owners)
+}
+
+/// Deletes a host's registration without waiting for its lease. A daemon that is connected registers again at once.
+///
+/// # Errors
+/// Fails if the store cannot be written.
+pub fn unregister_host(store: &dyn Store, id: &HostId) -> Result<(), Error> {
+    commit_to(store, "unregister host", id.short(), Txn::new().delete(schema::host_key(id)))
+}
+
+/// Deletes everything that belongs to a host that is not registered, and replaces the gossip key.
+pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), Error> {
     if let Some(reason) = cx.records.outage() {
-        return Err(Error::HostRemovalOffline { host: view.name, reason });
+        return Err(Error::HostRemovalOffline { host: name.to_owned(), reason });
     }
     // Read from the store, because the registry may lag behind it.
     let (all, networks) = (stored_endpoints(&*cx.store)?, stored_networks(&*cx.store)?);
@@ -97,42 +126,42 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
     // If the host reconnects, this tombstone makes it detach its endpoints.
     let nonce = entropy::<16>()?.iter().map(|byte| format!("{byte:02x}")).collect();
     let removal = Removal { nonce, by: cx.this_host.name.clone(), at: now() };
-    let tombstone_key = schema::removed_key(&view.id);
-    for endpoint in all.into_iter().filter(|e| e.host == view.id) {
+    let tombstone_key = schema::removed_key(id);
+    for endpoint in all.into_iter().filter(|e| e.host == *id) {
         let Some(network) = networks.iter().find(|n| n.id == endpoint.network) else { continue };
         // Abort if the host has registered again.
-        let txn = schema::delete_endpoint(network, &endpoint).absent(schema::host_key(&view.id));
+        let txn = schema::delete_endpoint(network, &endpoint).absent(schema::host_key(id));
         let txn = txn.put(tombstone_key.clone(), schema::json(&removal));
         // Remember the addresses, so that containers restarted on other hosts get them again.
         let departure = departure(&cx.registry.lock(), network, &endpoint, now());
         let txn = sticky::add(txn, &network.id, departure.as_ref());
-        commit_release(cx, &view, txn)?;
+        commit_release(cx, id, name, txn)?;
         released.push(endpoint);
     }
-    release_host_access_for_host(cx, &view.id, &networks)?;
+    release_host_access_for_host(cx, id, &networks)?;
     for hold in cx.store.list(NETWORK_HOLDS).map_err(Error::store("list", NETWORK_HOLDS))?.0 {
-        if hold.key.ends_with(&format!("/{}/", view.id)) {
-            commit_release(cx, &view, Txn::new().delete(hold.key))?;
+        if hold.key.ends_with(&format!("/{id}/")) {
+            commit_release(cx, id, name, Txn::new().delete(hold.key))?;
         }
     }
-    let txn = Txn::new().absent(schema::host_key(&view.id)).delete(schema::known_key(&view.id));
-    let txn = txn.delete(schema::epoch::host_key(&view.id));
-    let txn = txn.delete(wireguard::record::host_key(&view.id));
+    let txn = Txn::new().absent(schema::host_key(id)).delete(schema::known_key(id));
+    let txn = txn.delete(schema::epoch::host_key(id));
+    let txn = txn.delete(wireguard::record::host_key(id));
     // The removed host knows the gossip key, so the same transaction replaces it.
-    commit_release(cx, &view, put_new_gossip_key(txn.put(tombstone_key, schema::json(&removal)))?)?;
-    cx.registry.lock().remove_host(&view.id);
+    commit_release(cx, id, name, put_new_gossip_key(txn.put(tombstone_key, schema::json(&removal)))?)?;
+    cx.registry.lock().remove_host(id);
     // Addresses that the host had reserved for Docker are now orphans.
     cx.registry.lock().sweeps.request();
-    cx.events.emit(EventKind::HostRemove, view.id.as_str(), &view.name, &[("endpoints", released.len().to_string())]);
-    Ok(view)
+    cx.events.emit(EventKind::HostRemove, id.as_str(), name, &[("endpoints", released.len().to_string())]);
+    Ok(())
 }
 
-fn commit_release(cx: &Context, host: &HostView, txn: Txn) -> Result<(), Error> {
-    let host_key = schema::host_key(&host.id);
-    match cx.store.commit(txn).map_err(Error::store("remove host", &host.name)) {
+fn commit_release(cx: &Context, id: &HostId, name: &str, txn: Txn) -> Result<(), Error> {
+    let host_key = schema::host_key(id);
+    match cx.store.commit(txn).map_err(Error::store("remove host", name)) {
         Err(error) if error.conflicting_key() == Some(host_key.as_str()) => Err(Error::Conflict(
             ErrorCode::HostActive,
-            format!("host {} has reconnected; hint: stop its daemon before removing it", host.name),
+            format!("host {name} has reconnected; hint: stop its daemon before removing it"),
         )),
         // The resource was released concurrently.
         Err(error) if error.conflicting_key().is_some() => Ok(()),

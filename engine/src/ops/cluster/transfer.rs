@@ -29,14 +29,6 @@ pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
     load_or_create_host_id(local)
 }
 
-/// Deletes a host's registration without waiting for its lease to expire, so that the host can be removed.
-///
-/// # Errors
-/// Fails if the store is unreachable.
-pub fn expire_host(shared: &dyn Store, host: &HostId) -> Result<(), Error> {
-    commit_to(shared, "unregister host", host.short(), Txn::new().delete(schema::host_key(host)))
-}
-
 /// Checks that the records of a standalone host can be added to a cluster that has the records `shared`.
 ///
 /// # Errors
@@ -70,9 +62,9 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
         let Some((network, _)) = networks.get(&endpoint.network) else { continue };
         create(&entry.key, schema::put_endpoint(network, &stored_endpoint(&endpoint), None))?;
     }
-    // Only the host that creates a cluster brings its default for encryption.
-    let is_new = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
-    let settings = is_new.then_some(schema::ENCRYPTION);
+    // The first host's settings become those of the cluster.
+    let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
+    let settings = is_first.then_some(schema::ENCRYPTION_DEFAULT);
     for prefix in [schema::HOST_ACCESS, schema::CLAIMS, sticky::PREVIOUS_ASSIGNMENTS].into_iter().chain(settings) {
         for Entry { key, value, .. } in ours.iter().filter(|entry| entry.key.starts_with(prefix)) {
             create(key, Txn::new().absent(key.clone()).put(key.clone(), value.clone()))?;
@@ -100,7 +92,8 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
     let bindings = all.iter().filter(|entry| entry.key.starts_with(binding::PREFIX));
     let bound: BTreeSet<NetworkId> =
         bindings.filter_map(|entry| Some(schema::read::<Binding>(&entry.key, &entry.value).ok()?.network)).collect();
-    let mut desired = BTreeMap::new();
+    let settings = cached.iter().filter(|entry| entry.key == schema::ENCRYPTION_DEFAULT);
+    let mut desired: BTreeMap<_, _> = settings.map(|entry| (entry.key.clone(), entry.value.clone())).collect();
     for (id, (network, entry)) in networks(&cached) {
         let own: Vec<_> = own.iter().filter(|(endpoint, _)| endpoint.network == id).collect();
         let is_creator = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(&host));

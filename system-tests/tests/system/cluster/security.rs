@@ -52,6 +52,41 @@ fn removal_closes_connections_and_revokes_every_certificate() {
 }
 
 #[test]
+fn hostile_host_cannot_evade_its_removal() {
+    let underlay = Underlay::new(3);
+    let mut cluster = voter_and_client(&underlay, "cluster init");
+    cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    let gossip_key = |cluster: &Cluster<'_>| etcdctl(cluster, 0, "get trunkline/v1/gossip-key/").stdout;
+    // h1 deletes its own records, so that the engine does not know it.
+    let (id, before) = (cluster.json(0, "cluster status")["hosts"][1]["id"].clone(), gossip_key(&cluster));
+    cluster.daemons[1].kill9().unwrap();
+    for kind in ["host", "known-host"] {
+        assert!(etcdctl(&cluster, 1, &format!("del trunkline/v1/{kind}/{}/", id.as_str().unwrap())).success());
+    }
+    // It also leaves a record under another ID.
+    let ghost = format!("trunkline/v1/encryption/host/{}/", "a".repeat(64));
+    assert!(etcdctl(&cluster, 1, &format!("put {ghost} key")).success());
+    cluster.ok(0, "cluster remove h1");
+    assert_eq!(etcdctl(&cluster, 0, &format!("get {ghost}")).stdout, "");
+    let after = gossip_key(&cluster);
+    assert!(!after.is_empty() && after != before);
+
+    // h2 locks everyone else out of the store.
+    for command in ["user add root:secret", "role add root", "user grant-role root root", "auth enable"] {
+        assert!(etcdctl(&cluster, 2, command).success(), "{command}");
+    }
+    assert!(etcdctl(&cluster, 2, "--user root:secret get x").success());
+    let mut removal = underlay.hosts[0].spawn(cluster.daemons[0].cli_command(["cluster", "remove", "h2"])).unwrap();
+    until!(cluster.ok(2, "cluster status").contains("was removed"));
+    removal.kill().and_then(|()| removal.wait()).unwrap();
+    cluster.daemons[0].kill9().unwrap();
+    cluster.daemons[0].launch().unwrap();
+    cluster.ok(0, "cluster recover --yes");
+    until!(etcdctl(&cluster, 0, "get x").success());
+    assert!(!etcdctl(&cluster, 2, "get x").success());
+}
+
+#[test]
 fn client_cannot_forge_or_erase_the_records_that_grant_access() {
     let underlay = Underlay::new(2);
     let cluster = voter_and_client(&underlay, "cluster init");
