@@ -29,7 +29,7 @@ pub(crate) fn create_token(node: &Node, request: &TokenRequest) -> Result<JoinTo
     if !(1..=MAX_TTL).contains(&ttl) {
         return Err(Error::new(ErrorCode::InvalidArgument, "a token's lifetime must be from 1 second to 365 days"));
     }
-    let members = state.seat().cloned().into_iter().chain(state.other_members());
+    let members = state.own_member().cloned().into_iter().chain(state.other_members());
     let addresses = members.map(|member| member.address).collect();
     let token = Token { ca_hash: fingerprint(&state.ca)?, secret: random()?, addresses };
     let (serial, expires) = (Serial::from_secret(&token.secret), now() + ttl);

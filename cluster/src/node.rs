@@ -2,7 +2,7 @@
 //!
 //! [`Node::update`] is the only way to change the state, and [`Node::sync_etcd`] derives etcd's state from it.
 
-use crate::control::News;
+use crate::control::ClusterUpdate;
 use crate::control::client::Remote;
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
@@ -55,7 +55,7 @@ pub(crate) struct Node {
     /// A member's certificate for the cluster port. It is issued at each start and never saved in the state file.
     server_identity: Mutex<Option<Identity>>,
     engine: Mutex<Option<Attached>>,
-    /// Set while this host asks to be removed, and must therefore stay away from the store.
+    /// Set while this host requests its own removal, during which it must not use the store.
     detached: AtomicBool,
     /// Set when the daemon stops or switches modes. Requests that are still in progress then change nothing.
     closed: AtomicBool,
@@ -101,7 +101,7 @@ impl Node {
         self.ensure_open()?;
         let mut next = State::clone(&current);
         change(&mut next);
-        if next.seat().is_none() {
+        if next.own_member().is_none() {
             next.authority = None;
         }
         if next != **current {
@@ -159,7 +159,7 @@ impl Node {
     }
 
     /// Adopts the valid directory and enrollments among `entries`.
-    pub(crate) fn absorb<'e>(&self, entries: impl IntoIterator<Item = &'e Entry>) -> Result<()> {
+    pub(crate) fn merge_entries<'e>(&self, entries: impl IntoIterator<Item = &'e Entry>) -> Result<()> {
         let (state, mut directories, mut hosts) = (self.state(), Vec::new(), Vec::new());
         for Entry { key, value, .. } in entries {
             if key == records::DIRECTORY && *value != state.directory.to_bytes() {
@@ -181,14 +181,14 @@ impl Node {
 
     /// Reads the enrollments from the store, and returns the state that includes them.
     pub(crate) fn load_roster(&self) -> Result<Arc<State>> {
-        self.absorb(&self.store.list(records::HOSTS)?.0).map(|()| self.state())
+        self.merge_entries(&self.store.list(records::HOSTS)?.0).map(|()| self.state())
     }
 
     /// Verifies and adopts records that another host sent.
-    pub(crate) fn learn(&self, news: News) -> Result<()> {
+    pub(crate) fn apply_update(&self, update: ClusterUpdate) -> Result<()> {
         let ca = &self.state().ca;
-        let directory = news.directory.map(|directory| directory.verify(ca)).transpose()?;
-        let revocation = news.revocation.map(|host| host.verify(ca)).transpose()?;
+        let directory = update.directory.map(|directory| directory.verify(ca)).transpose()?;
+        let revocation = update.revocation.map(|host| host.verify(ca)).transpose()?;
         self.update(|state| {
             directory.into_iter().for_each(|directory| state.merge_directory(directory));
             revocation.into_iter().for_each(|host| state.merge_host(host));
@@ -223,14 +223,14 @@ impl Node {
         let mut process = self.process.lock();
         self.ensure_open()?;
         let state = self.state();
-        let seat = state.seat().zip(state.authority.as_ref());
-        let (incarnation, revoked) = (seat.map(|(member, _)| member.incarnation), state.revoked().len());
+        let membership = state.own_member().zip(state.authority.as_ref());
+        let (incarnation, revoked) = (membership.map(|(member, _)| member.incarnation), state.revoked().len());
         if state.data_of != incarnation {
             if state.host.revoked { process.etcd.erase() } else { process.etcd.retire() }?;
             (process.applied, *self.server_identity.lock()) = (None, None);
             self.update(|state| (state.data_of, state.enforced) = (incarnation, revoked))?;
         }
-        let Some((member, authority)) = seat else { return Ok(()) };
+        let Some((member, authority)) = membership else { return Ok(()) };
         let inputs = inputs(&state, member, authority, process.applied.as_ref())?;
         let mut must_start = process.applied.is_none();
         if process.applied.as_ref() != Some(&inputs) {

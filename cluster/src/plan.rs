@@ -13,7 +13,7 @@ pub(crate) const VOTERS: usize = 3;
 
 /// The observed state of an etcd member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Seat {
+pub(crate) enum MemberState {
     Voter,
     /// A voter whose host is leaving, was removed or is unknown.
     DepartingVoter,
@@ -41,25 +41,26 @@ pub(crate) enum Step {
     Done,
 }
 
-/// Returns the next step for `seats`, which are ordered from oldest to newest.
+/// Returns the next step for `states`, which are ordered from oldest to newest.
 ///
 /// `has_candidate` returns whether a client could become a member. It is called only if the answer matters.
-pub(crate) fn next_step(seats: &[Seat], mut has_candidate: impl FnMut() -> bool) -> Step {
-    let find = |seat| seats.iter().rposition(|other| *other == seat);
-    let voters = seats.iter().filter(|seat| **seat == Seat::Voter).count();
-    let departing = find(Seat::DepartingVoter);
+pub(crate) fn next_step(states: &[MemberState], mut has_candidate: impl FnMut() -> bool) -> Step {
+    let find = |membership| states.iter().rposition(|other| *other == membership);
+    let voters = states.iter().filter(|membership| **membership == MemberState::Voter).count();
+    let departing = find(MemberState::DepartingVoter);
     // The last voter must first hand over to a successor.
-    if let Some(index) = departing.filter(|_| voters > 0).or(find(Seat::DepartingLearner)) {
+    if let Some(index) = departing.filter(|_| voters > 0).or(find(MemberState::DepartingLearner)) {
         return Step::Remove(index);
     }
-    let learner = [Seat::StalledLearner, Seat::PendingLearner, Seat::Learner].into_iter().find_map(find);
-    let newest_voter = find(Seat::Voter).map_or(Step::Done, Step::Remove);
-    match (learner.map(|index| (index, seats[index])), voters) {
+    let learner =
+        [MemberState::StalledLearner, MemberState::PendingLearner, MemberState::Learner].into_iter().find_map(find);
+    let newest_voter = find(MemberState::Voter).map_or(Step::Done, Step::Remove);
+    match (learner.map(|index| (index, states[index])), voters) {
         (Some((index, _)), VOTERS..) => Step::Remove(index),
-        (Some((_, Seat::PendingLearner)), _) => Step::Wait,
+        (Some((_, MemberState::PendingLearner)), _) => Step::Wait,
         // A second voter is added only on the way to a third.
         (Some(_), 1) if !has_candidate() => Step::Done,
-        (Some((index, Seat::Learner)), _) => Step::Promote(index),
+        (Some((index, MemberState::Learner)), _) => Step::Promote(index),
         (Some((index, _)), _) => Step::Remove(index),
         (None, VOTERS) => Step::Done,
         (None, 0..VOTERS) if has_candidate() => Step::Add,
@@ -70,14 +71,14 @@ pub(crate) fn next_step(seats: &[Seat], mut has_candidate: impl FnMut() -> bool)
 
 #[cfg(test)]
 mod tests {
-    use super::Seat::*;
+    use super::MemberState::*;
     use super::Step::*;
     use super::*;
 
     #[test]
     fn next_step_follows_the_table() {
         // The members, the step without a candidate, and the step with one.
-        let table: &[(&[Seat], Step, Step)] = &[
+        let table: &[(&[MemberState], Step, Step)] = &[
             (&[Voter], Done, Add),
             (&[Voter, PendingLearner], Wait, Wait),
             (&[Voter, Learner], Done, Promote(1)),
@@ -96,8 +97,8 @@ mod tests {
             (&[DepartingVoter, PendingLearner], Wait, Wait),
             (&[DepartingVoter, Voter], Remove(0), Remove(0)),
         ];
-        for (seats, alone, with_candidate) in table {
-            assert_eq!([false, true].map(|found| next_step(seats, || found)), [*alone, *with_candidate], "{seats:?}");
+        for (states, alone, with_candidate) in table {
+            assert_eq!([false, true].map(|found| next_step(states, || found)), [*alone, *with_candidate], "{states:?}");
         }
     }
 
@@ -106,19 +107,19 @@ mod tests {
         let all = [Voter, DepartingVoter, Learner, StalledLearner, DepartingLearner];
         let others = all.into_iter().flat_map(|a| all.into_iter().flat_map(move |b| all.map(|c| [a, b, c])));
         for (start, clients) in others.flat_map(|start| (0..3).map(move |clients| (start, clients))) {
-            let (mut seats, mut clients) = ([&[Voter][..], &start].concat(), clients);
+            let (mut states, mut clients) = ([&[Voter][..], &start].concat(), clients);
             let converged = (0..20).any(|_| {
-                match next_step(&seats, || clients > 0) {
-                    Add => (seats, clients) = ([&seats[..], &[Learner]].concat(), clients - 1),
-                    Promote(index) => seats[index] = Voter,
-                    Remove(index) => clients += usize::from(matches!(seats.remove(index), Voter | Learner)),
+                match next_step(&states, || clients > 0) {
+                    Add => (states, clients) = ([&states[..], &[Learner]].concat(), clients - 1),
+                    Promote(index) => states[index] = Voter,
+                    Remove(index) => clients += usize::from(matches!(states.remove(index), Voter | Learner)),
                     Wait | Done => return true,
                 }
-                assert!(seats.contains(&Voter), "{start:?}");
+                assert!(states.contains(&Voter), "{start:?}");
                 false
             });
-            let voters = seats.iter().filter(|seat| **seat == Voter).count();
-            assert!(converged && (voters == VOTERS || voters == 1 && clients == 0), "{start:?} ended as {seats:?}");
+            let voters = states.iter().filter(|membership| **membership == Voter).count();
+            assert!(converged && (voters == VOTERS || voters == 1 && clients == 0), "{start:?} ended as {states:?}");
         }
     }
 }

@@ -151,5 +151,5 @@ pub(crate) struct Presence {
     /// The generation of the store that the host follows.
     pub(crate) generation: u64,
     /// The reason that the coordinator could not make the host a member.
-    pub(crate) obstacle: Option<String>,
+    pub(crate) ineligible_reason: Option<String>,
 }

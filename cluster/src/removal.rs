@@ -4,7 +4,7 @@
 //! access, and only after that does the engine replace the keys that the host knew. The revocation does not depend on
 //! the store, because the host may have disabled it.
 
-use crate::control::{News, Request};
+use crate::control::{ClusterUpdate, Request};
 use crate::error::{Error, Result};
 use crate::node::{Node, Restart};
 use crate::records::{self, Enrollment, Member};
@@ -44,7 +44,7 @@ pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<Vec<St
         ));
     }
     let mut warnings = match state.hosts().find(|host| host.id == *id) {
-        Some(host) => expel(node, host)?,
+        Some(host) => remove_enrolled(node, host)?,
         None => release(node, id, name).map(|()| Vec::new())?,
     };
     let enrollments = || state.roster.values().filter(|host| host.id == *id);
@@ -61,7 +61,7 @@ type Named<'h> = (&'h HostId, &'h String);
 
 fn find<'h>(reference: &str, mut hosts: Vec<Named<'h>>, this: &HostId) -> Result<Named<'h>> {
     hosts.retain(|(id, name)| [id.as_str(), id.short(), name].contains(&reference));
-    // A host could have taken another's ID as its name.
+    // A host's name could be the ID of a different host.
     if hosts.iter().any(|(id, _)| id.as_str() == reference) {
         hosts.retain(|(id, _)| id.as_str() == reference);
     }
@@ -77,14 +77,14 @@ fn find<'h>(reference: &str, mut hosts: Vec<Named<'h>>, this: &HostId) -> Result
     Err(Error::new(code, format!("host {reference:?} {message}")))
 }
 
-/// Takes away a host's membership and access, releases its resources, and returns warnings.
-pub(crate) fn expel(node: &Node, host: &Enrollment) -> Result<Vec<String>> {
+/// Revokes a host's membership and access, releases its resources, and returns warnings.
+pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<String>> {
     // This host can lose its own membership along the way, if the cluster shrinks to a single voter.
     let authority = node.state().require_authority("remove")?.clone();
-    let seat = || node.state().directory.member(host.serial).map(|member| member.voter);
+    let membership = || node.state().directory.member(host.serial).map(|member| member.voter);
     // A learner also departs first if it can, because it might be promoted at any moment.
-    let departure = seat().map(|_| depart(node, host)).transpose();
-    if let (Err(error), Some(true)) = (&departure, seat()) {
+    let departure = membership().map(|_| depart(node, host)).transpose();
+    if let (Err(error), Some(true)) = (&departure, membership()) {
         return Err(error.clone());
     }
     let revocation = Signed::new(Enrollment { revoked: true, ..host.clone() }, &authority)?;
@@ -139,10 +139,11 @@ fn await_departure(node: &Node, host: &Enrollment) -> Result<()> {
 /// Has each member in turn close the connections of a revoked host. Returns a warning for each member that failed.
 fn disconnect(node: &Node, revocation: &Signed<Enrollment>) -> Vec<String> {
     let state = node.state();
-    let news = News { directory: Some(state.directory.raw().clone()), revocation: Some(revocation.raw().clone()) };
+    let update =
+        ClusterUpdate { directory: Some(state.directory.raw().clone()), revocation: Some(revocation.raw().clone()) };
     let deliver = |member: &Member| match member.serial == state.host.serial {
-        true => apply(node, news.clone()),
-        false => node.member(member)?.call(&Request::Update(news.clone()), STEP_TIMEOUT),
+        true => apply(node, update.clone()),
+        false => node.member(member)?.call(&Request::Update(update.clone()), STEP_TIMEOUT),
     };
     let warning = |member: &Member| {
         let error = deliver(member).err()?;
@@ -152,13 +153,13 @@ fn disconnect(node: &Node, revocation: &Signed<Enrollment>) -> Vec<String> {
     state.directory.members.iter().filter_map(warning).collect()
 }
 
-/// Applies news from another member. After a revocation, restarts etcd and waits until it has rejoined the others.
-pub(crate) fn apply(node: &Node, news: News) -> Result<()> {
-    let is_revocation = news.revocation.is_some();
-    node.learn(news)?;
+/// Applies an update from another member. After a revocation, restarts etcd and waits until it has rejoined the others.
+pub(crate) fn apply(node: &Node, update: ClusterUpdate) -> Result<()> {
+    let is_revocation = update.revocation.is_some();
+    node.apply_update(update)?;
     node.sync_etcd(if is_revocation { Restart::Now } else { Restart::Staggered })?;
     if is_revocation {
-        let is_back = || match node.state().seat().filter(|seat| seat.voter).map(Member::endpoint) {
+        let is_back = || match node.state().own_member().filter(|membership| membership.voter).map(Member::endpoint) {
             Some(server) => Ok(node.admin.members(&server).map(drop)?),
             None => Ok(()),
         };
@@ -174,7 +175,7 @@ fn release(node: &Node, id: &HostId, name: &str) -> Result<()> {
     retry(RELEASE_TIMEOUT, || {
         engine::unregister_host(&*node.store, id)?;
         engine.release_host(id, name)?;
-        release_strays(node)
+        release_orphans(node)
     })?;
     // A replacement with the same name must stay in the gossip cluster.
     if !node.state().hosts().any(|host| host.name == name) {
@@ -184,19 +185,19 @@ fn release(node: &Node, id: &HostId, name: &str) -> Result<()> {
 }
 
 /// Releases the records of hosts that have no access, because a removed host can leave records under any ID.
-pub(crate) fn release_strays(node: &Node) -> Result<()> {
+pub(crate) fn release_orphans(node: &Node) -> Result<()> {
     // A host is enrolled before it writes a record, so the roster must be read second.
-    let (mut strays, state) = (engine::record_owners(&*node.store)?, node.load_roster()?);
+    let (mut orphans, state) = (engine::record_owners(&*node.store)?, node.load_roster()?);
     // After a recovery, the roster can lack a host whose containers are running.
     let is_accounted_for = |id: &HostId| state.directory.generation == 0 || state.roster.values().any(|h| h.id == *id);
-    strays.retain(|id| is_accounted_for(id) && !state.hosts().any(|host| host.id == *id));
-    if strays.is_empty() {
+    orphans.retain(|id| is_accounted_for(id) && !state.hosts().any(|host| host.id == *id));
+    if orphans.is_empty() {
         return Ok(());
     }
-    strays.iter().try_for_each(|id| engine::unregister_host(&*node.store, id))?;
+    orphans.iter().try_for_each(|id| engine::unregister_host(&*node.store, id))?;
     std::thread::sleep(REREGISTER_TIME);
     let (engine, _) = node.engine()?;
-    strays.iter().try_for_each(|id| match engine.release_host(id, id.short()) {
+    orphans.iter().try_for_each(|id| match engine.release_host(id, id.short()) {
         // A host with a valid certificate has changed its ID, for example because it lost its embedded store.
         Err(error) if error.code() == ErrorCode::HostActive => Ok(()),
         outcome => Ok(outcome?),

@@ -154,7 +154,7 @@ impl State {
     }
 
     /// Returns this host's entry in the directory, or `None` if it is a client or was removed.
-    pub(crate) fn seat(&self) -> Option<&Member> {
+    pub(crate) fn own_member(&self) -> Option<&Member> {
         self.directory.member(self.host.serial).filter(|_| !self.host.revoked)
     }
 

@@ -3,12 +3,12 @@
 //! Each round observes etcd, publishes the result as the directory, and takes at most one step of the
 //! [plan](crate::plan). Any member can therefore continue where another one stopped.
 
-use crate::agent::scout::Scout;
+use crate::agent::discovery::Discovery;
 use crate::agent::{Reporter, Shared};
 use crate::control::Request;
 use crate::control::client::first_response;
 use crate::error::{Error, Result};
-use crate::plan::{Seat, Step, next_step};
+use crate::plan::{MemberState, Step, next_step};
 use crate::records::{self, Member};
 use crate::state::State;
 use crate::system::random;
@@ -30,10 +30,10 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 const LEASE_TTL: Duration = Duration::from_secs(12);
 /// Time after which a learner that does not respond is given up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-const ENLIST_TIMEOUT: Duration = Duration::from_secs(10);
+const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(shared: &Shared) {
-    let mut coordinator = Coordinator { shared, lease: None, scout: Scout::default(), silent: BTreeMap::new() };
+    let mut coordinator = Coordinator { shared, lease: None, discovery: Discovery::default(), silent: BTreeMap::new() };
     let (mut reporter, mut due) = (Reporter::default(), Instant::now());
     let (mut renew_at, mut idle) = (due, Duration::ZERO);
     while shared.pause(TICK) {
@@ -68,7 +68,7 @@ pub(super) fn run(shared: &Shared) {
 struct Coordinator<'s> {
     shared: &'s Shared,
     lease: Option<LeaseId>,
-    scout: Scout,
+    discovery: Discovery,
     /// The time since which each learner has not responded, by its etcd ID.
     silent: BTreeMap<u64, Instant>,
 }
@@ -112,7 +112,7 @@ impl Coordinator<'_> {
         }
         let (shared, node) = (self.shared, &self.shared.node);
         // A member that is missing from a stale directory would be removed.
-        node.absorb(&node.store.get(records::DIRECTORY)?)?;
+        node.merge_entries(&node.store.get(records::DIRECTORY)?)?;
         let state = node.state();
         let Some(authority) = &state.authority else { return Ok(Step::Done) };
         let (server, listed) = self.list_members(&state)?;
@@ -125,11 +125,11 @@ impl Coordinator<'_> {
         if observed != *members {
             return self.publish(&state, authority, observed).map(|()| Step::Wait);
         }
-        let seats: Vec<Seat> =
-            listed.iter().enumerate().map(|(n, etcd)| self.seat(&state, members.get(n), etcd)).collect();
+        let states: Vec<MemberState> =
+            listed.iter().enumerate().map(|(n, etcd)| self.member_state(&state, members.get(n), etcd)).collect();
         let mut candidate = None;
-        let step = next_step(&seats, || {
-            candidate = self.scout.find_candidate(shared, &state);
+        let step = next_step(&states, || {
+            candidate = self.discovery.find_candidate(shared, &state);
             candidate.is_some()
         });
         match (step, candidate) {
@@ -142,9 +142,9 @@ impl Coordinator<'_> {
             (Step::Promote(index), _) => node.admin.promote(&server, listed[index].id)?,
             (Step::Remove(index), _) => node.admin.remove(&server, listed[index].id)?,
             (Step::Wait, _) => {
-                members.iter().filter(|m| !m.voter).try_for_each(|m| self.enlist(&state, authority, m))?
+                members.iter().filter(|m| !m.voter).try_for_each(|m| self.add_member(&state, authority, m))?
             }
-            _ => self.scout.announce_recovery(shared, &state),
+            _ => self.discovery.announce_recovery(shared, &state),
         }
         Ok(step)
     }
@@ -165,26 +165,26 @@ impl Coordinator<'_> {
         Ok((server, listed))
     }
 
-    fn seat(&mut self, state: &State, member: Option<&Member>, etcd: &EtcdMember) -> Seat {
+    fn member_state(&mut self, state: &State, member: Option<&Member>, etcd: &EtcdMember) -> MemberState {
         let is_revoked = |member: &Member| state.roster.get(&member.serial).is_some_and(|host| host.revoked);
         let member = member.filter(|member| !is_revoked(member) && !self.shared.view.is_departing(member.serial));
         let member = match (member, etcd.is_learner) {
             (Some(member), true) => member,
-            (Some(_), false) => return Seat::Voter,
-            (None, true) => return Seat::DepartingLearner,
-            (None, false) => return Seat::DepartingVoter,
+            (Some(_), false) => return MemberState::Voter,
+            (None, true) => return MemberState::DepartingLearner,
+            (None, false) => return MemberState::DepartingVoter,
         };
         let has_started = !etcd.name.is_empty();
         if has_started && self.shared.node.admin.status(&member.endpoint()).is_ok_and(|status| status.has_leader) {
             self.silent.remove(&etcd.id);
-            return Seat::Learner;
+            return MemberState::Learner;
         }
         match self.silent.entry(etcd.id).or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT {
-            false => Seat::PendingLearner,
-            true if has_started => Seat::StalledLearner,
+            false => MemberState::PendingLearner,
+            true if has_started => MemberState::StalledLearner,
             true => {
-                self.scout.reject(self.shared, member.serial);
-                Seat::DepartingLearner
+                self.discovery.reject(self.shared, member.serial);
+                MemberState::DepartingLearner
             }
         }
     }
@@ -203,8 +203,8 @@ impl Coordinator<'_> {
     }
 
     /// Sends a learner the CA keys, with which it starts its etcd.
-    fn enlist(&self, state: &State, authority: &Authority, member: &Member) -> Result<()> {
-        let request = Request::Enlist { directory: state.directory.raw().clone(), authority: authority.clone() };
-        self.shared.node.member(member)?.call(&request, ENLIST_TIMEOUT)
+    fn add_member(&self, state: &State, authority: &Authority, member: &Member) -> Result<()> {
+        let request = Request::AddMember { directory: state.directory.raw().clone(), authority: authority.clone() };
+        self.shared.node.member(member)?.call(&request, ADD_MEMBER_TIMEOUT)
     }
 }

@@ -32,7 +32,7 @@ fn follow(shared: &Shared) -> Result<()> {
     let prefix = if initial.authority.is_some() { records::PREFIX } else { records::DIRECTORY };
     let (entries, revision) = node.store.list(prefix)?;
     let mut watch = node.store.watch(prefix, Some(revision))?;
-    node.absorb(&entries)?;
+    node.merge_entries(&entries)?;
     shared.view.replace(entries);
     announce(shared)?;
     let mut published: Option<Arc<State>> = None;
@@ -46,7 +46,7 @@ fn follow(shared: &Shared) -> Result<()> {
         }
         published = Some(state);
         if let Some(batch) = watch.recv_timeout(POLL_INTERVAL)? {
-            node.absorb(&shared.view.apply(batch.events))?;
+            node.merge_entries(&shared.view.apply(batch.events))?;
             published = None;
         }
     }
@@ -58,7 +58,8 @@ fn announce(shared: &Shared) -> Result<()> {
     let state = shared.node.state();
     let key = records::key(records::HOSTS, state.host.serial);
     write(shared, Txn::new().absent(key.clone()).put(key, state.host.to_bytes()))?;
-    let presence = Presence { address: shared.address, generation: state.directory.generation, obstacle: None };
+    let presence =
+        Presence { address: shared.address, generation: state.directory.generation, ineligible_reason: None };
     write(shared, Txn::new().put(records::key(records::PRESENCE, state.host.serial), serde_json::to_vec(&presence)?))
 }
 

@@ -1,10 +1,10 @@
 //! The background work of a host in a managed cluster.
 
 mod coordinator;
+mod discovery;
 mod follower;
+pub(crate) mod maintenance;
 mod requests;
-mod scout;
-pub(crate) mod upkeep;
 mod view;
 
 use crate::error::{Error, Result};
@@ -48,7 +48,7 @@ impl Agent {
         let mut agent = Self { shared: Arc::new(shared), threads: Vec::new() };
         // The port opens first, because the other hosts probe it as soon as the follower has announced this host.
         let port = requests::Port::open(&agent.shared.node, address);
-        agent.spawn("cluster-upkeep", move |shared| upkeep::run(shared, port))?;
+        agent.spawn("cluster-tasks", move |shared| maintenance::run(shared, port))?;
         agent.spawn("cluster-follow", follower::run)?;
         agent.spawn("cluster-members", coordinator::run)?;
         Ok(agent)

@@ -5,7 +5,7 @@
 
 use crate::control::client::connect;
 use crate::control::server::{Handler, Server, listen};
-use crate::control::{News, Request};
+use crate::control::{ClusterUpdate, Request};
 use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::node::{Node, Restart};
@@ -52,7 +52,7 @@ impl Port {
 struct Requests {
     node: Arc<Node>,
     address: IpAddr,
-    /// The sockets that stand in for etcd during a probe.
+    /// The sockets that listen on etcd's ports during a probe.
     port_test: Mutex<Option<(Instant, [TcpListener; 2])>>,
     /// Queues admissions, which would otherwise conflict in the store.
     admitting: Mutex<()>,
@@ -78,22 +78,22 @@ impl Handler for Requests {
             }
             (_, None, _) => return Err(Error::new(ErrorCode::PermissionDenied, "a host certificate is required")),
             (Request::Locate, _, Some(host)) => {
-                to_value(News { directory: None, revocation: Some(host.raw().clone()) })
+                to_value(ClusterUpdate { directory: None, revocation: Some(host.raw().clone()) })
             }
             (_, _, Some(_)) => {
                 return Err(Error::new(ErrorCode::HostRemoved, "this host was removed from the cluster"));
             }
             (Request::Locate, ..) => {
-                to_value(News { directory: Some(state.directory.raw().clone()), revocation: None })
+                to_value(ClusterUpdate { directory: Some(state.directory.raw().clone()), revocation: None })
             }
-            (Request::Update(news), ..) => to_value(removal::apply(node, news)?),
+            (Request::Update(update), ..) => to_value(removal::apply(node, update)?),
             (Request::Renew(request), Some(serial), _) => {
                 let (host, authority) = self.enrollment(serial)?;
                 to_value(authority.host_certificate(&state.directory.subject(&host), &request)?)
             }
-            (Request::Leave, Some(serial), _) => to_value(removal::expel(node, &self.enrollment(serial)?.0)?),
+            (Request::Leave, Some(serial), _) => to_value(removal::remove_enrolled(node, &self.enrollment(serial)?.0)?),
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
-            (Request::Enlist { directory, authority }, ..) => to_value(self.enlist(directory, authority)?),
+            (Request::AddMember { directory, authority }, ..) => to_value(self.add_member(directory, authority)?),
         }?)
     }
 }
@@ -110,9 +110,9 @@ impl Requests {
     /// Checks that this host can run etcd and reach the members.
     fn probe(&self, directory: Unverified, etcd: Version) -> Result<()> {
         // A host that has just lost its membership must first stop its old etcd.
-        removal::apply(&self.node, News { directory: Some(directory), revocation: None })?;
+        removal::apply(&self.node, ClusterUpdate { directory: Some(directory), revocation: None })?;
         let state = self.node.state();
-        if self.node.is_detached() || state.seat().is_some() {
+        if self.node.is_detached() || state.own_member().is_some() {
             return Err(Error::state("the host is leaving the cluster, or is already a member"));
         }
         let installed = Version::installed()?;
@@ -129,7 +129,7 @@ impl Requests {
         Ok(())
     }
 
-    fn enlist(&self, directory: Unverified, authority: Authority) -> Result<()> {
+    fn add_member(&self, directory: Unverified, authority: Authority) -> Result<()> {
         let ca = &self.node.state().ca;
         if !authority.belongs_to(ca) {
             return Err(Error::new(ErrorCode::PermissionDenied, "the CA key is not that of this cluster"));

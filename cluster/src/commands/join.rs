@@ -3,7 +3,7 @@
 use crate::commands::{Advertised, Cluster, already_joined};
 use crate::control::client::{Remote, connect, first_response};
 use crate::control::server::listen;
-use crate::control::{Admission, Application, News, Preview, Request};
+use crate::control::{Admission, Application, ClusterUpdate, Preview, Request};
 use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::node::Node;
@@ -67,7 +67,7 @@ pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Resu
     }
     let locate =
         |address: &_| Remote::own_member(&state.ca, &state.identity, *address)?.call(&Request::Locate, REQUEST_TIMEOUT);
-    node.learn(first_response::<_, News>(&token.addresses, locate)?)?;
+    node.apply_update(first_response::<_, ClusterUpdate>(&token.addresses, locate)?)?;
     node.state().require_access()?;
     node.finish(|state| state.advertise = advertised.choice.or(state.advertise.take()))
 }

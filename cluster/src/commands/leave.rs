@@ -18,7 +18,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) fn leave(cluster: &Cluster, node: &Node, force: bool) -> Result<Vec<String>> {
     let state = node.state();
     // Only a member knows all hosts.
-    let was_last = state.seat().is_some() && state.other_members().is_empty() && state.hosts().count() == 1;
+    let was_last = state.own_member().is_some() && state.other_members().is_empty() && state.hosts().count() == 1;
     // A clone has the certificate of the original, which must not be revoked.
     let is_clone = engine::transfer::host_id(&*cluster.local)? != state.host.id;
     let mut warnings = Vec::new();

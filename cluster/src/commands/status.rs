@@ -40,14 +40,22 @@ pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
     };
     let mode = if is_external { ClusterMode::External } else { ClusterMode::Standalone };
     let hosts = engine.cached_hosts().into_iter().filter(|_| is_external).map(host).collect();
-    ClusterView { mode, store: engine.status().store, quorum, summary, settled: true, hosts, ..ClusterView::default() }
+    ClusterView {
+        mode,
+        store: engine.status().store,
+        quorum,
+        summary,
+        converged: true,
+        hosts,
+        ..ClusterView::default()
+    }
 }
 
 pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
     let listed = node.store.health().reachable.then(|| node.store.list(records::PREFIX).ok()).flatten();
     let (quorum, entries) = (listed.is_some(), listed.unwrap_or_default().0);
     // The status then describes the state as it was last saved.
-    let _ = node.absorb(&entries);
+    let _ = node.merge_entries(&entries);
     let state = node.state();
     let presence = |entry: &store::Entry| {
         Some((records::serial(records::PRESENCE, &entry.key)?, serde_json::from_slice(&entry.value).ok()?))
@@ -64,7 +72,7 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         }
         false => tolerance(&hosts, quorum),
     };
-    let strays = views.iter().filter(|view| quorum && !state.hosts().any(|host| host.id == view.id)).map(|view| {
+    let orphans = views.iter().filter(|view| quorum && !state.hosts().any(|host| host.id == view.id)).map(|view| {
         let (name, id) = (&view.name, view.id.short());
         format!(
             "host {name} has records but no known certificate; hint: have it join again, or run `trunkline cluster \
@@ -79,12 +87,12 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         quorum,
         failures_tolerated: Some(tolerated),
         summary,
-        settled: quorum
+        converged: quorum
             && !matches!(engine.store_state(), StoreState::Recovering { .. })
-            && is_settled(&state, &presence, &hosts),
+            && is_converged(&state, &presence, &hosts),
         hosts,
         certificate_expires: Some(timestamp(expiry)),
-        warnings: warnings(&state, engine, expiry).into_iter().chain(strays).collect(),
+        warnings: warnings(&state, engine, expiry).into_iter().chain(orphans).collect(),
         ..ClusterView::default()
     }
 }
@@ -112,7 +120,9 @@ fn hosts(node: &Node, state: &State, presence: &BTreeMap<Serial, Presence>) -> V
         store_online: None,
         note: match presence.get(&host.serial) {
             _ if host.client_only => Some("joined with a client-only token".to_owned()),
-            presence => presence.filter(|_| members.len() < VOTERS).and_then(|presence| presence.obstacle.clone()),
+            presence => {
+                presence.filter(|_| members.len() < VOTERS).and_then(|presence| presence.ineligible_reason.clone())
+            }
         },
     };
     let clients = state.hosts().filter(|host| state.directory.member(host.serial).is_none()).map(|host| client(host));
@@ -122,9 +132,9 @@ fn hosts(node: &Node, state: &State, presence: &BTreeMap<Serial, Presence>) -> V
 }
 
 /// Returns whether the coordinator has nothing left to do.
-fn is_settled(state: &State, presence: &BTreeMap<Serial, Presence>, hosts: &[ClusterHost]) -> bool {
+fn is_converged(state: &State, presence: &BTreeMap<Serial, Presence>, hosts: &[ClusterHost]) -> bool {
     let is_waiting = |host: &Enrollment| match presence.get(&host.serial) {
-        Some(found) if found.generation == state.directory.generation => found.obstacle.is_none(),
+        Some(found) if found.generation == state.directory.generation => found.ineligible_reason.is_none(),
         _ => host.serial == state.host.serial,
     };
     let mut clients = state.hosts().filter(|host| !host.client_only && state.directory.member(host.serial).is_none());
@@ -163,7 +173,7 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         None => format!("This host is connected to the store, but {lost} did not accept a new connection."),
         _ if !down.is_empty() => format!(
             "The store on {lost} is unreachable, so the cluster does not survive the loss of {voters}. If {lost} is \
-             gone for good, run `trunkline cluster remove {lost}`."
+             gone permanently, run `trunkline cluster remove {lost}`."
         ),
         _ => {
             let recovery = match learners.first() {
@@ -191,7 +201,9 @@ fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {
     } else if expiry - now() < state.directory.cert_lifetime / 4 {
         warnings.push("this host's certificate could not be renewed; hint: see the daemon's log".to_owned());
     }
-    if let Some(Member { address, .. }) = state.seat().filter(|seat| Some(seat.address) != engine.vtep()) {
+    if let Some(Member { address, .. }) =
+        state.own_member().filter(|membership| Some(membership.address) != engine.vtep())
+    {
         let hint = "restore that address, or leave and join again. On the only voter, run `trunkline cluster recover`";
         warnings.push(format!("this host's etcd needs its former address {address}; hint: {hint}"));
     }

@@ -1,6 +1,6 @@
 //! Completes the saved phase while no engine is running. Every step can be repeated after a crash.
 
-use crate::agent::upkeep::locate;
+use crate::agent::maintenance::locate;
 use crate::commands::Cluster;
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
@@ -68,7 +68,7 @@ fn start(node: &Node) {
 /// Creates a new store.
 fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool) -> Result<()> {
     let state = node.state();
-    let (Some(member), Some(authority)) = (state.seat(), &state.authority) else {
+    let (Some(member), Some(authority)) = (state.own_member(), &state.authority) else {
         return Err(Error::state("this host is not in the directory of the store that it should create"));
     };
     node.sync_etcd(Restart::Now)?;
@@ -78,7 +78,7 @@ fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool)
         let (store, path) = (cluster.connect(address)?, node.paths.seed());
         let seed = BufReader::new(File::open(&path).map_err(Error::io("read", &path))?);
         transfer::import(&*store, ImportMode::Replace { replaced: |_| true }, seed)?;
-        // The engines then start a new epoch, and reject the old store for good.
+        // The engines then start a new epoch, and reject the old store permanently.
         engine::promote_store(&*store)?;
         // The next start makes etcd listen on the advertised address.
         node.with_etcd(Etcd::stop)?;

@@ -23,10 +23,10 @@ pub(crate) enum Request {
     Preview(Application),
     /// Uses the token. Returns an [`Admission`].
     Join(Application),
-    /// Returns the newest [`News`] for the caller.
+    /// Returns the newest [`ClusterUpdate`] for the caller.
     Locate,
-    /// Delivers [`News`], and returns once the host has applied it.
-    Update(News),
+    /// Delivers [`ClusterUpdate`], and returns once the host has applied it.
+    Update(ClusterUpdate),
     /// Asks a member for a new host certificate, which is returned in PEM format.
     Renew(SigningRequest),
     /// Asks a member to remove the caller from the cluster. Returns warnings.
@@ -35,7 +35,7 @@ pub(crate) enum Request {
     /// so that the caller can test them.
     Probe { directory: Unverified, etcd: Version },
     /// Makes the host a member.
-    Enlist { directory: Unverified, authority: Authority },
+    AddMember { directory: Unverified, authority: Authority },
 }
 
 /// A host's request to join.
@@ -72,7 +72,7 @@ pub(crate) struct Admission {
 
 /// Signed records for a host that may be unable to read them from the store.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct News {
+pub(crate) struct ClusterUpdate {
     pub(crate) directory: Option<Unverified>,
     /// The enrollment of a host that was removed.
     pub(crate) revocation: Option<Unverified>,

@@ -27,7 +27,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Returns the TLS configuration for a new connection.
     fn tls(&self) -> Result<ServerConfig>;
 
-    /// Returns whether `address` is that of a member, which strangers must not be able to crowd out.
+    /// Returns whether `address` is that of a member, which unauthenticated clients must not be able to crowd out.
     fn is_member(&self, address: IpAddr) -> bool;
 
     /// Handles a request. `caller` is the serial number of the client's verified certificate, if it sent one.
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_cannot_take_a_members_connection() {
+    fn unknown_hosts_cannot_take_a_members_connection() {
         let clients = Arc::default();
         let take = |network: u8| -> Vec<Permit> {
             (0..=255).filter_map(|host| Permit::acquire(&clients, [network, 0, 0, host].into(), false)).collect()

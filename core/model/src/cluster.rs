@@ -147,7 +147,7 @@ pub struct ClusterView {
     /// A description of the failures that the cluster survives, or of how to restore it.
     pub summary: String,
     /// Whether all hosts have their final roles.
-    pub settled: bool,
+    pub converged: bool,
     /// The hosts, sorted by name.
     pub hosts: Vec<ClusterHost>,
     /// Time when this host's certificate expires. It is renewed halfway through its lifetime.

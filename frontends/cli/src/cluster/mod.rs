@@ -173,7 +173,7 @@ fn join(args: &JoinArgs, session: &Session) -> Result<(), Error> {
     };
     let request = JoinRequest { token, advertise: args.address.advertise.clone() };
     switch(session, "Joining the cluster", &call::join_cluster(&request))?;
-    let view = wait::until_settled(session)?;
+    let view = wait::until_converged(session)?;
     for host in view.hosts.iter().filter(|host| host.this) {
         let note = host.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
         output::line(&format!("Joined the cluster as a {}{note}.", host.role))?;
@@ -185,7 +185,7 @@ fn remove(args: &RemoveArgs, session: &Session) -> Result<(), Error> {
     let (mut daemon, call) = (session.daemon()?, call::remove_cluster_host(&args.host, args.force));
     let outcome = with_progress("Revoking access", || daemon.send(&call))?;
     outcome.warnings.iter().for_each(|warning| output::warn(warning));
-    let view = wait::until_settled(session)?;
+    let view = wait::until_converged(session)?;
     output::line(&format!("Removed {}.", args.host))?;
     status::print_summary(&view)
 }

@@ -1,6 +1,6 @@
 //! `trunkline cluster backup` and `trunkline cluster recover`.
 
-use super::wait::{switch, until_settled, with_progress};
+use super::wait::{switch, until_converged, with_progress};
 use super::{AddressArgs, read_line, status};
 use crate::error::Error;
 use crate::output;
@@ -48,7 +48,7 @@ pub(super) fn recover(args: &RecoverArgs, session: &Session) -> Result<(), Error
     }
     let request = RecoverRequest { backup, advertise: args.address.advertise.clone(), voters_are_off: true };
     switch(session, "Rebuilding the store", &call::recover_cluster(&request))?;
-    let view = until_settled(session)?;
+    let view = until_converged(session)?;
     output::line("Recovered the store. Remove the hosts that will not return with `trunkline cluster remove`.")?;
     status::print_summary(&view)
 }

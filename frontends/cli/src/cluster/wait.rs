@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for the store's members to take their roles, which includes giving up on one that does not start.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The number of status requests that may fail while the daemon switches modes.
 const RETRIES: usize = 20;
 
@@ -45,11 +45,11 @@ pub(super) fn switch(session: &Session, activity: &str, request: &Call<Outcome>)
 }
 
 /// Waits until every host has its role. The daemons continue by themselves if that takes too long.
-pub(super) fn until_settled(session: &Session) -> Result<ClusterView, Error> {
+pub(super) fn until_converged(session: &Session) -> Result<ClusterView, Error> {
     let start = Instant::now();
-    let is_done = |view: &ClusterView| view.settled || start.elapsed() > SETTLE_TIMEOUT;
+    let is_done = |view: &ClusterView| view.converged || start.elapsed() > CONVERGE_TIMEOUT;
     let view = with_progress("Waiting for the store's members", || poll(session, is_done))?;
-    if !view.settled {
+    if !view.converged {
         output::warn("the store's members are still changing; hint: check `trunkline cluster status`");
     }
     Ok(view)

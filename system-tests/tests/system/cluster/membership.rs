@@ -25,7 +25,7 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     until!(cluster.cli(3, "run --rm --net net --ip 10.9.0.10 true").success());
 
     cluster.ok(1, "cluster leave");
-    until!(roles(&cluster, 3) == ["h2=voter", "h3=learner"] && cluster.json(3, "cluster status")["settled"] == true);
+    until!(roles(&cluster, 3) == ["h2=voter", "h3=learner"] && cluster.json(3, "cluster status")["converged"] == true);
     attach(&cluster, 3);
     reach(&cluster, 2, "c2", "10.9.0.13");
 

@@ -72,10 +72,10 @@ fn hostile_host_cannot_evade_its_removal() {
     assert!(!after.is_empty() && after != before);
 
     // h2 locks everyone else out of the store.
-    for command in ["user add root:secret", "role add root", "user grant-role root root", "auth enable"] {
+    for command in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"] {
         assert!(etcdctl(&cluster, 2, command).success(), "{command}");
     }
-    assert!(etcdctl(&cluster, 2, "--user root:secret get x").success());
+    assert!(!etcdctl(&cluster, 0, "get x").success());
     let mut removal = underlay.hosts[0].spawn(cluster.daemons[0].cli_command(["cluster", "remove", "h2"])).unwrap();
     until!(cluster.ok(2, "cluster status").contains("was removed"));
     removal.kill().and_then(|()| removal.wait()).unwrap();
@@ -122,7 +122,7 @@ fn client_cannot_forge_or_erase_the_records_that_grant_access() {
 }
 
 #[test]
-fn strangers_and_unprivileged_users_get_nothing() {
+fn unknown_hosts_and_unprivileged_users_get_nothing() {
     let underlay = Underlay::new(2);
     let cluster = managed::standalone(&underlay, &[]);
     cluster.ok(0, "cluster init");

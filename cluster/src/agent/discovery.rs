@@ -2,7 +2,7 @@
 
 use crate::agent::Shared;
 use crate::control::client::connect;
-use crate::control::{News, Request};
+use crate::control::{ClusterUpdate, Request};
 use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::records::{self, Enrollment, Presence};
@@ -25,19 +25,19 @@ const STALL_BACKOFF: Duration = Duration::from_secs(600);
 
 /// Remembers which hosts failed to respond.
 #[derive(Default)]
-pub(super) struct Scout {
+pub(super) struct Discovery {
     /// The time of each host's next attempt, and the last delay.
     backoff: BTreeMap<Serial, (Instant, Duration)>,
 }
 
-impl Scout {
+impl Discovery {
     /// Returns the longest-serving client that can run etcd, with its current address.
     pub(super) fn find_candidate(&mut self, shared: &Shared, state: &State) -> Option<(Enrollment, IpAddr)> {
         let eligible = state.hosts().filter(|host| !host.client_only && state.directory.member(host.serial).is_none());
         let present = eligible.filter(|host| !shared.view.is_departing(host.serial)).filter_map(|host| {
             let (presence, _) = shared.view.presence(host.serial)?;
-            // A host clears its obstacle when its daemon starts.
-            let is_due = presence.obstacle.is_none() || self.is_due(host.serial);
+            // A host clears the reason when its daemon starts.
+            let is_due = presence.ineligible_reason.is_none() || self.is_due(host.serial);
             (is_due && presence.generation == state.directory.generation)
                 .then(|| (Enrollment::clone(host), presence.address))
         });
@@ -47,7 +47,7 @@ impl Scout {
         let outcomes = in_parallel(&hosts, |(host, address)| probe(shared, state, host, *address));
         let mut found = None;
         for ((host, address), outcome) in hosts.into_iter().zip(outcomes) {
-            set_obstacle(shared, host.serial, outcome.as_ref().err().map(Error::cause));
+            set_reason(shared, host.serial, outcome.as_ref().err().map(Error::cause));
             match outcome {
                 Ok(()) => found = found.or(Some((host, address))),
                 Err(_) => self.postpone(host.serial),
@@ -59,7 +59,7 @@ impl Scout {
     /// Records that a host's etcd did not start, so that other candidates are tried first.
     pub(super) fn reject(&mut self, shared: &Shared, serial: Serial) {
         self.backoff.insert(serial, (Instant::now() + STALL_BACKOFF, MAX_BACKOFF));
-        set_obstacle(shared, serial, Some("its etcd failed to join the other members"));
+        set_reason(shared, serial, Some("its etcd failed to join the other members"));
     }
 
     /// Sends the directory to the hosts that do not follow the recovered store yet.
@@ -75,7 +75,8 @@ impl Scout {
             None => Some((host, host.address)),
         });
         let hosts: Vec<_> = behind.take(BATCH).collect();
-        let update = Request::Update(News { directory: Some(state.directory.raw().clone()), revocation: None });
+        let update =
+            Request::Update(ClusterUpdate { directory: Some(state.directory.raw().clone()), revocation: None });
         // A host confirms through its presence record.
         in_parallel(&hosts, |(host, address)| {
             shared.node.remote(&host.id, *address)?.call::<()>(&update, REQUEST_TIMEOUT)
@@ -101,13 +102,14 @@ fn probe(shared: &Shared, state: &State, host: &Enrollment, address: IpAddr) -> 
 }
 
 /// Publishes why a host is not a member, for `cluster status`. A failure only leaves that note out of date.
-fn set_obstacle(shared: &Shared, serial: Serial, obstacle: Option<&str>) {
-    let Some((presence, revision)) = shared.view.presence(serial).filter(|(p, _)| p.obstacle.as_deref() != obstacle)
+fn set_reason(shared: &Shared, serial: Serial, ineligible_reason: Option<&str>) {
+    let Some((presence, revision)) =
+        shared.view.presence(serial).filter(|(p, _)| p.ineligible_reason.as_deref() != ineligible_reason)
     else {
         return;
     };
-    let obstacle = obstacle.map(|text| text.chars().take(200).collect());
+    let ineligible_reason = ineligible_reason.map(|text| text.chars().take(200).collect());
     let (key, value) =
-        (records::key(records::PRESENCE, serial), serde_json::to_vec(&Presence { obstacle, ..presence }));
+        (records::key(records::PRESENCE, serial), serde_json::to_vec(&Presence { ineligible_reason, ..presence }));
     let _ = value.map(|value| shared.node.store.commit(Txn::new().unchanged(key.clone(), revision).put(key, value)));
 }

@@ -3,7 +3,7 @@
 use crate::agent::requests::Port;
 use crate::agent::{Reporter, Shared};
 use crate::control::client::first_response;
-use crate::control::{News, Request};
+use crate::control::{ClusterUpdate, Request};
 use crate::error::Result;
 use crate::node::{Node, Restart};
 use crate::records::Member;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of clients that a member asks for news, in addition to the other members.
+/// The number of clients that a member asks for updates, in addition to the other members.
 const CLIENTS_ASKED: usize = 4;
 
 /// A task that runs at most once per interval.
@@ -61,7 +61,7 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
             });
         } else if state.must_rotate {
             rotation.run(|| {
-                removal::release_strays(node)?;
+                removal::release_orphans(node)?;
                 engine::rotate_gossip_key(&*node.store)?;
                 node.update(|state| state.must_rotate = false)
             });
@@ -80,10 +80,10 @@ fn renew(node: &Node) -> Result<()> {
     }
     let key = generate_key()?;
     let request = SigningRequest::new(&key)?;
-    let ask = |m: &Member| node.member(m)?.call(&Request::Renew(request.clone()), REQUEST_TIMEOUT);
+    let request_from = |m: &Member| node.member(m)?.call(&Request::Renew(request.clone()), REQUEST_TIMEOUT);
     let certificate = match &state.authority {
         Some(authority) => authority.host_certificate(&state.directory.subject(&state.host), &request)?,
-        None => first_response(&state.other_members(), ask)?,
+        None => first_response(&state.other_members(), request_from)?,
     };
     node.update(|state| state.identity = Identity { certificate, key })?;
     tracing::info!("renewed this host's certificate");
@@ -99,10 +99,11 @@ pub(crate) fn locate(node: &Node) {
     let first = now() as usize % clients.len().max(1);
     clients.rotate_left(first);
     hosts.extend(clients.into_iter().take(CLIENTS_ASKED));
-    let ask =
-        |(id, address): &(HostId, IpAddr)| node.remote(id, *address)?.call::<News>(&Request::Locate, REQUEST_TIMEOUT);
-    for news in in_parallel(&hosts, ask).into_iter().flatten() {
-        if let Err(error) = node.learn(news) {
+    let request_from = |(id, address): &(HostId, IpAddr)| {
+        node.remote(id, *address)?.call::<ClusterUpdate>(&Request::Locate, REQUEST_TIMEOUT)
+    };
+    for update in in_parallel(&hosts, request_from).into_iter().flatten() {
+        if let Err(error) = node.apply_update(update) {
             tracing::debug!(%error, "ignoring a response from another host");
         }
     }
