@@ -91,7 +91,9 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
     node.update(|state| state.merge_host(revocation.clone()))?;
     let warnings = disconnect(node, &revocation);
     release(node, &host.id, &host.name).map_err(|error| {
-        let (name, hint) = (&host.name, "check `trunkline cluster status`, then remove the host again");
+        // The agent then releases the host as soon as the store works again.
+        let _ = node.update(|state| state.must_rotate = true);
+        let (name, hint) = (&host.name, "this is retried until the store works; check `trunkline cluster status`");
         let message = format!("revoked the access of {name}, but failed to release its resources: {}", error.cause());
         Error::new(error.code, format!("{message}; hint: {hint}"))
     })?;

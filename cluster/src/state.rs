@@ -96,7 +96,7 @@ pub(crate) struct State {
     pub(crate) data_of: Option<u32>,
     /// The number of revocations when etcd last started. Hosts that were revoked since may still be connected.
     pub(crate) enforced: usize,
-    /// Whether a removed host may have read the current gossip key through this host's etcd.
+    /// Whether a removed host may know the current gossip key, or still have records in the store.
     pub(crate) must_rotate: bool,
 }
 

@@ -66,6 +66,8 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
     };
     Version::installed()?;
     ensure_no_quorum(node, &state, backup.is_some())?;
+    // A backup can bring back the records of a removed host, and the gossip key that it knows.
+    let must_rotate = state.must_rotate || backup.is_some() && !state.revoked().is_empty();
     let backup = match backup {
         Some(backup) => Some(backup),
         // An earlier attempt failed after it had set aside the old data.
@@ -76,7 +78,7 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
             Some(backup)
         }
     };
-    let mut next = State::clone(&state);
+    let mut next = State { must_rotate, ..State::clone(&state) };
     if let Some(backup) = &backup {
         restore(&mut next, backup, &authority)?;
         write_file(&node.paths.seed(), backup.records.as_bytes(), None)?;
