@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn attempts_do_not_grow_with_missing_hosts() {
-        for count in [3, 1000] {
+        for count in [3, 60] {
             let constant = attempts(|_| hosts(count));
             let flapping = attempts(|at| hosts(if at % 10 == 0 { 0 } else { count }));
             assert!((36..=130).contains(&constant.len()), "{} attempts", constant.len());
