@@ -16,11 +16,15 @@ use crate::ops::network::teardown::remove_parents;
 use crate::ops::orphans::collect_orphaned_links;
 use crate::ops::reconcile::claims::collect_orphans;
 use crate::ops::reconcile::intents::{interrupted_operation, roll_back_all, stale_intents};
-use crate::ops::reconcile::repair::reconcile_all;
+use crate::ops::reconcile::repair::{reconcile_all, reconcile_selected};
 use crate::ops::sandbox::check_sandbox;
+use crate::registry::Registry;
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, LinkName, ProvisionedLink};
+use model::{Endpoint, FindingCode, LinkName, Network, ProvisionedLink};
+
+/// The number of healthy networks with local endpoints that one periodic audit inspects.
+const NETWORKS_PER_AUDIT: usize = 64;
 
 /// Removes orphaned resources, rolls back interrupted operations, and repairs or removes invalid records. With
 /// `dry_run`, only reports what it would do.
@@ -121,7 +125,9 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
 }
 
 /// Runs the periodic audit, which removes unused resources and repairs drift.
-pub(super) fn audit(cx: &Context, managers: &Managers) {
+///
+/// `round` counts the periodic audits, and selects the networks whose turn it is. `None` inspects all of them.
+pub(super) fn audit(cx: &Context, managers: &Managers, round: Option<usize>) {
     let mut collected = collect_local(cx, managers, false);
     if cx.records.take_due_sweep() {
         collect_networks(cx, managers);
@@ -134,12 +140,48 @@ pub(super) fn audit(cx: &Context, managers: &Managers) {
         tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
     }
 
-    reconcile_all(cx, managers);
+    match round {
+        Some(round) => reconcile_selected(cx, managers, |registry| networks_due(registry, round)),
+        None => reconcile_all(cx, managers),
+    }
+}
+
+/// Returns the networks to inspect in `round`. Kernel events report most drift at once, so the healthy networks that
+/// are in use take turns, which bounds the cost of an idle host.
+fn networks_due(registry: &Registry, round: usize) -> Vec<Network> {
+    let can_wait = |network: &&Network| {
+        let endpoints = registry.endpoints.on(&network.id);
+        !endpoints.is_empty()
+            && registry.networks.problem(&network.id).is_none()
+            && endpoints.iter().all(|endpoint| registry.endpoints.problem(&endpoint.id).is_none())
+    };
+    let (healthy, others): (Vec<_>, Vec<_>) = registry.ready_networks().partition(can_wait);
+    let turns = healthy.len().div_ceil(NETWORKS_PER_AUDIT).max(1);
+    healthy.into_iter().skip(round % turns).step_by(turns).chain(others).cloned().collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use super::{NETWORKS_PER_AUDIT, networks_due};
     use crate::test_host::TestHost;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn audits_take_turns_and_cover_every_network() {
+        let host = TestHost::new();
+        let count = NETWORKS_PER_AUDIT + 2;
+        for n in 0..count {
+            let (name, subnets) = (format!("n{n}"), vec![format!("10.1.{n}.0/24")]);
+            let spec =
+                model::NetworkSpec { name: name.clone(), driver: "overlay".into(), subnets, ..Default::default() };
+            host.engine.create_network(&spec).unwrap();
+            let network = host.engine.cx.registry.lock().network(&name).unwrap().clone();
+            host.attach(&network, &name);
+        }
+        let rounds = [0, 1].map(|round| networks_due(&host.engine.cx.registry.lock(), round));
+        assert!(rounds.iter().all(|due| due.len() <= NETWORKS_PER_AUDIT));
+        assert_eq!(rounds.iter().flatten().map(|network| &network.id).collect::<BTreeSet<_>>().len(), count);
+    }
 
     #[test]
     fn gc_dry_run_reports_all_stacked_unused_parents() {

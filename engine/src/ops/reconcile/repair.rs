@@ -36,13 +36,18 @@ struct HealthEvents {
 
 /// Reconciles the parent interfaces, each manager's resources, and then every network and its endpoints.
 pub(crate) fn reconcile_all(cx: &Context, managers: &Managers) {
+    reconcile_selected(cx, managers, |registry| registry.ready_networks().cloned().collect());
+}
+
+/// Works like [`reconcile_all`], but only for the networks that `select` returns.
+pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl FnOnce(&Registry) -> Vec<Network>) {
     refresh_unknown_links(cx);
     managers.deliver_changes(cx);
     repair_parents(cx);
     track_parents(cx);
     apply_pending_updates(cx, managers);
     managers.iter().for_each(|manager| manager.reconcile(cx));
-    let networks: Vec<Network> = ready_networks(cx);
+    let networks = select(&cx.registry.lock());
     for network in networks {
         reconcile_network(cx, managers, &network);
     }

@@ -51,7 +51,7 @@ fn retry_ports(cx: &Context, managers: &Managers) -> bool {
 
 /// Handles kernel events and runs the periodic audit, until shutdown.
 pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, audit_interval: Duration) {
-    let (mut audit_at, mut disconnected) = (Instant::now() + audit_interval, false);
+    let (mut audit_at, mut round, mut disconnected) = (Instant::now() + audit_interval, 0, false);
     // Startup recovery may have found published ports in use.
     let mut ports_at = Some(Instant::now() + PORT_RETRY_INTERVAL);
     loop {
@@ -76,8 +76,8 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
             }
         }
         if Instant::now() >= audit_at {
-            audit(cx, managers);
-            audit_at = Instant::now() + audit_interval;
+            audit(cx, managers, Some(round));
+            (audit_at, round) = (Instant::now() + audit_interval, round.wrapping_add(1));
         }
         if ports_at.is_none_or(|at| Instant::now() >= at) {
             ports_at = retry_ports(cx, managers).then(|| Instant::now() + PORT_RETRY_INTERVAL);
@@ -116,7 +116,7 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
         KernelEvent::Overrun => {
             tracing::warn!("kernel events were dropped; running a full resync");
             managers.probe.close_listeners(|_| true);
-            audit(cx, managers);
+            audit(cx, managers, None);
             // A dropped event may have been the deletion of a namespace whose ID has since been reused.
             watch_sandboxes(cx);
         }
