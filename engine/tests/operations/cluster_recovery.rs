@@ -222,6 +222,22 @@ fn older_container_keeps_address_that_was_assigned_twice() {
     assert_eq!(owner.links_in("c0").len(), 2);
 }
 
+/// The daemon is killed during a detach, after it released the address but before it deleted its local copy.
+#[test]
+fn interrupted_detach_does_not_displace_running_container() {
+    let cluster = Cluster::new(2);
+    let [previous, owner] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("n", NET, &[]);
+    let old = previous.attach("n", "old").unwrap();
+    let copy = previous.local.list("view/endpoint/").unwrap().0.remove(0);
+    previous.detach("n", "old").unwrap();
+    previous.stop();
+    previous.local.commit(Txn::new().put(copy.key, copy.value)).unwrap();
+    let running = attach(owner, "new", &at(&old));
+    previous.start();
+    assert_healthy(&cluster, &[&running]);
+}
+
 /// The backup assigns the address and the name to an older container, which was removed afterward.
 #[test]
 fn record_from_backup_does_not_displace_running_container() {

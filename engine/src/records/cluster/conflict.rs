@@ -10,8 +10,10 @@ use crate::records::cluster::local_copies::endpoint_record;
 use crate::registry::reserved_addresses::read_owner;
 use crate::schema;
 use crate::schema::{epoch, validate};
-use kernel::SandboxPath;
-use model::{Endpoint, Network};
+use ipnet::IpNet;
+use kernel::{Netns, SandboxPath};
+use model::{Endpoint, Network, Stage};
+use plan::LinkTag;
 use store::{Entry, Txn};
 
 /// Returns whether `mine` must give up its address for `holder`, if both are running.
@@ -57,10 +59,24 @@ pub(super) fn displace_holder(
     }
 }
 
-/// Returns whether the endpoint's namespace exists. Returns `true` if that cannot be determined.
-fn is_running(cluster: &ClusterRecords, endpoint: &Endpoint) -> bool {
+/// Returns whether a container is using the endpoint's addresses. Returns `true` if that cannot be determined.
+///
+/// The local copy alone does not show that, because an interrupted attach or detach leaves one behind.
+pub(super) fn is_running(cluster: &ClusterRecords, endpoint: &Endpoint) -> bool {
     let sandbox = SandboxPath { path: endpoint.attachment.path.clone(), id: endpoint.attachment.namespace.clone() };
-    sandbox.id == cluster.this_host.namespace || !matches!(cluster.kernel.sandbox_exists(&sandbox), Ok(false))
+    let stage = cluster.registry.lock().runtimes.handoffs().get(&endpoint.id).map(|handoff| handoff.stage);
+    if let Some(stage) = stage {
+        // The runtime moves and configures the interface, so its location may be unknown.
+        let exists = || {
+            sandbox.id == cluster.this_host.namespace || !matches!(cluster.kernel.sandbox_exists(&sandbox), Ok(false))
+        };
+        return !matches!(stage, Stage::Reserved | Stage::Returned) && exists();
+    }
+    let is_own = |address: &IpNet| endpoint.ep_iface.addresses().any(|own| own.addr() == address.addr());
+    match cluster.kernel.observe(&Netns::Sandbox(sandbox), Some(&[LinkTag::of(endpoint.id.as_str())])) {
+        Ok(links) => links.iter().flat_map(|link| &link.addresses).any(is_own),
+        Err(error) => !error.is_namespace_gone(),
+    }
 }
 
 /// Returns whether the endpoint's host has removed its obsolete records in the current epoch.

@@ -6,7 +6,7 @@
 use crate::events::EventKind;
 use crate::records::Detach;
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::conflict::displace_holder;
+use crate::records::cluster::conflict::{displace_holder, is_running};
 use crate::records::cluster::local_copies::{endpoint_record, save_local_copy};
 use crate::records::cluster::outage::store_failed;
 use crate::records::cluster::snapshot::network_record;
@@ -111,9 +111,11 @@ fn try_restore_endpoint(
 /// Detaches an endpoint whose address belongs to another endpoint now, and leaves the claims to that one.
 fn evict(cluster: &ClusterRecords, endpoint: &Endpoint, detach: Detach<'_>) -> Result<bool, Error> {
     tracing::warn!(endpoint = %endpoint.display_name(), "detaching endpoint because another one has its address");
-    // Detach even if the note for `trunkline check` cannot be saved.
-    let note = Txn::new().put(format!("{}{}/", schema::EVICTED, endpoint.id), schema::json(endpoint));
-    drop(cluster.local.commit(note));
+    if is_running(cluster, endpoint) {
+        // Detach even if the note for `trunkline check` cannot be saved.
+        let note = Txn::new().put(format!("{}{}/", schema::EVICTED, endpoint.id), schema::json(endpoint));
+        drop(cluster.local.commit(note));
+    }
     release_record(cluster, endpoint).map_err(Error::store("release endpoint", &endpoint.id))?;
     detach(&endpoint.id).map(|()| true)
 }

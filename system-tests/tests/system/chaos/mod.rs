@@ -127,6 +127,18 @@ fn run(cluster: &mut Cluster<'_>, containers: &mut [Container]) -> usize {
     })
 }
 
+/// Waits until a host has no findings other than a full pool, which the containers that are still attached can cause.
+fn await_healthy(cluster: &Cluster<'_>, host: usize) {
+    let mut last = None;
+    testkit::until(&format!("h{host} has no findings"), || {
+        let findings = cluster.json(host, "status")["degraded"].clone();
+        if last.replace(findings.clone()).as_ref() != Some(&findings) {
+            println!("h{host}: {findings}");
+        }
+        findings.as_array().unwrap().iter().all(|finding| finding["code"] == "pool_exhausted")
+    });
+}
+
 fn assert_connected(containers: &[Container]) {
     let attached: Vec<_> = containers.iter().filter(|container| container.address.is_some()).collect();
     for (index, sender) in attached.iter().enumerate() {
@@ -170,9 +182,7 @@ fn cluster_never_duplicates_loses_or_leaks_an_address() {
     println!("{attaches} acknowledged attaches");
     assert!(attaches > 0, "the faults prevented every attach, so the run proved nothing");
 
-    for host in 0..HOSTS {
-        until!(cluster.cli(host, "check").success());
-    }
+    (0..HOSTS).for_each(|host| await_healthy(&cluster, host));
     for container in containers.iter_mut().filter(|container| container.address.is_none()) {
         // Some attaches must fail, because the pools are too small.
         let _ = container.attach(EndpointSpec::default());
