@@ -78,7 +78,8 @@ fn runtimes_share_overlay_across_hosts() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let hosts = start_hosts(&underlay, &etcd);
-    network(&hosts, "overlay", "--internal", "10.40.0.0/24", "mixed");
+    // With DNS, the gateway could not change while containers run.
+    network(&hosts, "overlay", "--internal -o dns=false", "10.40.0.0/24", "mixed");
     let addresses = start_all(&hosts, "mixed");
     hosts[1].trunkline("network update --gateway 10.40.0.254 -o mtu=1300 mixed".split(' ')).unwrap();
     await_all(&hosts, &["link", "show", "eth0"], "mtu 1300");
