@@ -251,8 +251,32 @@ impl<'a> LinkEditor<'a> {
         }
         match (self.link.clone(), link.mtu) {
             (Some(created), Some(mtu)) if link.kind == LinkKind::Bridge => self.fix_mtu(&created, mtu, &operation),
+            (Some(created), _)
+                if matches!(link.kind, LinkKind::Veth(_)) && created.lower == Some(created.created.index) =>
+            {
+                self.recreate_with_other_index(&created, link, &name, &operation)
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Replaces a new veth pair whose ends have the same index in their namespaces. The kernel would delay its carrier
+    /// event, and so its first packets, by up to a second (net/core/link_watch.c, `linkwatch_urgent_event`).
+    fn recreate_with_other_index(
+        &mut self,
+        old: &Target,
+        link: &Link,
+        name: &str,
+        operation: &str,
+    ) -> Result<(), Error> {
+        self.delete(old)?;
+        // Both namespaces would assign the same next index, so choose one. If it is taken, accept the delay.
+        if self.create(link, name, Some(old.created.index.saturating_add(100)))?.is_err() {
+            self.create(link, name, None)?
+                .map_err(|error| new_link_error(error, link.kind.as_str(), operation.into()))?;
+        }
+        self.link = Some(self.find_created(link, operation)?.into());
+        Ok(())
     }
 
     /// Records the indexes of a new link and its veth peer, so that later calls find them without listing all links.
