@@ -284,6 +284,7 @@ pub struct LinkPlan {
 /// All operations in a list apply to one link: either the one created by `AddLink` or the one with the plan's tag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "a plan has only a few operations, and they are short-lived")]
 pub enum Op {
     /// Creates the link in its target namespace and leaves it down. Fails if the name is in use.
     AddLink(Link),

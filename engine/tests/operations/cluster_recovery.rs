@@ -35,9 +35,12 @@ impl Disaster {
     }
 }
 
+/// The name and payload of a gossip event.
+type UserEvent = (String, Vec<u8>);
+
 /// Records the events that a host broadcasts.
 #[derive(Debug, Default, Clone)]
-struct Recorder(Arc<Mutex<Vec<(String, Vec<u8>)>>>);
+struct Recorder(Arc<Mutex<Vec<UserEvent>>>);
 
 impl Gossip for Recorder {
     fn user_event(&self, name: &str, payload: &[u8]) {

@@ -28,7 +28,7 @@ fn vxlan_is_tracked_only_if_firewall_requires_it() {
         until!(cluster.cli(0, "exec c0 ping -c 1 -W 1 10.9.0.11").success());
         let before = underlay.hosts.iter().map(tracked_flows).collect::<Vec<_>>();
         let send = |port| UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"x", ("10.9.0.11", port)).unwrap();
-        sandbox.enter(|| (1..=FLOWS).map(send).count()).unwrap();
+        sandbox.enter(|| (1..=FLOWS).map(send).sum::<usize>()).unwrap();
         underlay.hosts.iter().zip(before).map(|(host, n)| tracked_flows(host).saturating_sub(n)).collect::<Vec<_>>()
     };
     // The store and gossip add a few entries of their own.

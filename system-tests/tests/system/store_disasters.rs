@@ -38,7 +38,10 @@ fn etcd_restore_with_higher_revision_is_detected() {
         let block = "table ip f { chain c { type filter hook output priority 0; tcp dport 2379 drop; }; }";
         underlay.hosts[0].run("nft", [block]).unwrap();
         server.restore(&snapshot).unwrap();
-        let last = (0..15).map(|_| server.ctl(&["put", "filler", "x", "-w", "json"]).unwrap()).last().unwrap();
+        for _ in 0..14 {
+            server.ctl(&["put", "filler", "x"]).unwrap();
+        }
+        let last = server.ctl(&["put", "filler", "x", "-w", "json"]).unwrap();
         let revision = serde_json::from_str::<serde_json::Value>(&last).unwrap()["header"]["revision"].to_string();
         server.ctl(&["compact", &revision]).unwrap();
         underlay.hosts[0].run("nft", ["delete table ip f"]).unwrap();
