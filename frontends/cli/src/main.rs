@@ -37,6 +37,7 @@ mod session;
 mod status;
 mod stop;
 mod store;
+mod style;
 mod template;
 mod version;
 
