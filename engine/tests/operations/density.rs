@@ -134,7 +134,9 @@ fn restart_cost_is_linear() {
 
 #[test]
 fn crowded_host_announces_to_its_own_endpoints_once() {
-    for (network, repeats_on_lan) in [(NETWORKS[0], false), (NETWORKS[2], true)] {
+    // By default, an overlay sends no announcements at all.
+    let overlay: (&str, Options) = ("overlay", &[("advertise_addr_nmsgs", "3")]);
+    for (network, repeats_on_lan) in [(overlay, false), (NETWORKS[2], true)] {
         let fixture = with_network(network);
         (0..MANY).for_each(|n| add_endpoint(&fixture, n));
         let rounds = Vec::from_iter(fixture.kernel().announced().iter().map(|a| (a.count, a.repeat_from.is_some())));
