@@ -46,7 +46,8 @@ const LIST: &str = "packages";
 const NEWEST: Rootfs = Rootfs {
     name: "engines-sid",
     suite: "sid",
-    packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps",
+    packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps,\
+               wireguard-go",
     extra: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
 };
 
