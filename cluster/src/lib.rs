@@ -8,9 +8,11 @@
 //! | `agent` | Background threads that follow the store, reconcile its membership and serve other hosts |
 //! | `admission`, `removal` | Add a host to the cluster, and revoke its access |
 //! | `node` | This host's part in the cluster, which it applies to etcd and the store client |
-//! | `backup`, `state`, `control` | The backup format, the state file and the protocol between hosts |
+//! | `backup`, `state`, `control` | The backup format, the state file and the protocols between hosts |
 //! | `records`, `plan` | The cluster's records in the store, and the pure membership policy |
 //! | `etcd`, `trust` | The etcd process, and certificates, signatures and join tokens |
+//!
+//! [`Queries`] lets hosts query each other on the same port, also if they use an external store.
 //!
 //! A *member* is a host that runs etcd, as a voter or a learner, and holds the CA keys. Every host can write to the
 //! store, so members sign the records that grant access. See `docs/decisions/managed-cluster.md`.
@@ -33,6 +35,7 @@ mod system;
 mod trust;
 
 pub use commands::{Advertised, Cluster, ManagedStore, Settings};
+pub use control::query::{Queries, Service, Sink};
 pub use error::Error;
 pub use state::is_configured;
 pub use trust::token::Token;

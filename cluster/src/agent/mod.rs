@@ -4,9 +4,11 @@ mod coordinator;
 mod discovery;
 mod follower;
 pub(crate) mod maintenance;
+mod queries;
 mod requests;
 mod view;
 
+use crate::control::query::Queries;
 use crate::error::{Error, Result};
 use crate::node::Node;
 use parking_lot::{Condvar, Mutex};
@@ -42,12 +44,12 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) fn start(node: Arc<Node>, address: IpAddr) -> Result<Self> {
+    pub(crate) fn start(node: Arc<Node>, address: IpAddr, queries: Arc<Queries>) -> Result<Self> {
         let shared =
             Shared { node, address, view: View::default(), stopping: Mutex::new(false), stopped: Condvar::new() };
         let mut agent = Self { shared: Arc::new(shared), threads: Vec::new() };
         // The port opens first, because the other hosts probe it as soon as the follower has announced this host.
-        let port = requests::Port::open(&agent.shared.node, address);
+        let port = requests::Port::open(&agent.shared.node, address, queries);
         agent.spawn("cluster-tasks", move |shared| maintenance::run(shared, port))?;
         agent.spawn("cluster-follow", follower::run)?;
         agent.spawn("cluster-members", coordinator::run)?;

@@ -4,6 +4,7 @@
 //! matter which host of the cluster delivers it.
 
 use crate::control::client::connect;
+use crate::control::query::Queries;
 use crate::control::server::{Handler, Server, listen};
 use crate::control::{ClusterUpdate, Request};
 use crate::error::{Error, Result};
@@ -32,9 +33,14 @@ pub(super) struct Port {
 
 impl Port {
     /// Tries to open the port. [`Port::maintain`] repeats the attempt and reports a failure.
-    pub(super) fn open(node: &Arc<Node>, address: IpAddr) -> Self {
-        let requests =
-            Requests { node: Arc::clone(node), address, port_test: Mutex::default(), admitting: Mutex::new(()) };
+    pub(super) fn open(node: &Arc<Node>, address: IpAddr, queries: Arc<Queries>) -> Self {
+        let requests = Requests {
+            node: Arc::clone(node),
+            address,
+            queries,
+            port_test: Mutex::default(),
+            admitting: Mutex::new(()),
+        };
         let mut port = Self { requests: Arc::new(requests), server: None };
         let _ = port.maintain();
         port
@@ -52,6 +58,7 @@ impl Port {
 struct Requests {
     node: Arc<Node>,
     address: IpAddr,
+    queries: Arc<Queries>,
     /// The sockets that listen on etcd's ports during a probe.
     port_test: Mutex<Option<(Instant, [TcpListener; 2])>>,
     /// Queues admissions, which would otherwise conflict in the store.
@@ -65,6 +72,10 @@ impl Handler for Requests {
 
     fn is_member(&self, address: IpAddr) -> bool {
         self.node.state().directory.members.iter().any(|member| member.address == address)
+    }
+
+    fn queries(&self) -> Option<&Queries> {
+        Some(&self.queries)
     }
 
     fn handle(&self, caller: Option<Serial>, request: Request) -> Result<Value> {

@@ -7,11 +7,13 @@
 mod found;
 mod join;
 mod leave;
+mod queries;
 mod status;
 mod switch;
 
 use crate::agent::Agent;
 use crate::backup::Backup;
+use crate::control::query::{Queries, Service};
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
 use crate::node::{Node, store_address, store_options};
@@ -76,6 +78,7 @@ pub struct Cluster {
     local: Arc<dyn Store>,
     node: Mutex<Option<Arc<Node>>>,
     agent: Mutex<Option<Agent>>,
+    queries: Mutex<Option<queries::Running>>,
     switch: Mutex<Switch>,
     request_switch: Box<dyn Fn() + Send + Sync>,
 }
@@ -96,6 +99,7 @@ impl Cluster {
             local,
             node: Mutex::default(),
             agent: Mutex::default(),
+            queries: Mutex::default(),
             switch: Mutex::default(),
             request_switch,
         }
@@ -117,18 +121,31 @@ impl Cluster {
         }))
     }
 
-    /// Starts the background threads if the host is in a managed cluster. `on_removed` receives the name of each host
-    /// that this host removes.
-    pub fn start(&self, engine: &Arc<Engine>, on_removed: impl Fn(&str) + Send + Sync + 'static) -> Result<()> {
-        let (Some(node), Some(address)) = (self.node.lock().clone(), engine.vtep()) else { return Ok(()) };
+    /// Starts serving queries with `service` if the store is shared, and the background threads of a managed cluster.
+    /// `on_removed` receives the name of each host that this host removes.
+    pub fn start(
+        &self,
+        engine: &Arc<Engine>,
+        shared: Option<Arc<dyn Store>>,
+        service: impl Service,
+        on_removed: impl Fn(&str) + Send + Sync + 'static,
+    ) -> Result<()> {
+        let node = self.node.lock().clone();
+        *self.queries.lock() = queries::start(self, node.as_ref(), engine, shared, Box::new(service))?;
+        let (Some(node), Some(address), Some(queries)) = (node, engine.vtep(), self.queries()) else { return Ok(()) };
         node.attach((Arc::clone(engine), Arc::new(on_removed)));
-        *self.agent.lock() = Some(Agent::start(node, address)?);
+        *self.agent.lock() = Some(Agent::start(node, address, queries)?);
         Ok(())
+    }
+
+    /// Returns the client for queries to other hosts, or `None` on a standalone host.
+    pub fn queries(&self) -> Option<Arc<Queries>> {
+        self.queries.lock().as_ref().map(|running| Arc::clone(&running.queries))
     }
 
     /// Stops the background threads. etcd keeps running.
     pub fn stop(&self) {
-        drop((self.agent.lock().take(), self.node.lock().take()));
+        drop((self.queries.lock().take(), self.agent.lock().take(), self.node.lock().take()));
     }
 
     /// Starts creating a cluster whose certificates last `cert_lifetime` seconds. Fails if etcd cannot run here.

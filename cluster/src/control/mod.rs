@@ -2,8 +2,10 @@
 //!
 //! A TLS connection carries one request and one response. Each is a JSON value, preceded by its length as four
 //! big-endian bytes. The response is a `Result` whose error is an [`Error`](crate::Error).
+//! A client that negotiates the [`query`] protocol uses that instead.
 
 pub(crate) mod client;
+pub(crate) mod query;
 pub(crate) mod server;
 mod stream;
 

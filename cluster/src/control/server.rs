@@ -2,6 +2,7 @@
 
 use crate::CLUSTER_PORT;
 use crate::control::Request;
+use crate::control::query::{self, Queries};
 use crate::control::stream::{Timed, receive, send};
 use crate::error::{Error, Result};
 use crate::trust::Serial;
@@ -29,6 +30,11 @@ pub(crate) trait Handler: Send + Sync + 'static {
 
     /// Returns whether `address` is that of a member, which unauthenticated clients must not be able to crowd out.
     fn is_member(&self, address: IpAddr) -> bool;
+
+    /// Returns the server for clients that negotiate the query protocol.
+    fn queries(&self) -> Option<&Queries> {
+        None
+    }
 
     /// Handles a request. `caller` is the serial number of the client's verified certificate, if it sent one.
     fn handle(&self, caller: Option<Serial>, request: Request) -> Result<serde_json::Value>;
@@ -109,10 +115,9 @@ fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
                 let handler = Arc::clone(handler);
                 // If the thread cannot start, the connection is closed.
                 let _ = thread::Builder::new().name("cluster-request".into()).spawn(move || {
-                    if let Err(error) = serve(socket, &*handler) {
+                    if let Err(error) = serve(socket, &*handler, permit) {
                         tracing::debug!(%client, %error, "request on the cluster port failed");
                     }
-                    drop(permit);
                 });
             }
             Err(error) if error.kind() == ErrorKind::InvalidInput => return,
@@ -122,10 +127,18 @@ fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
     }
 }
 
-fn serve(socket: TcpStream, handler: &dyn Handler) -> io::Result<()> {
-    let config = handler.tls().map_err(io::Error::other)?;
+fn serve(socket: TcpStream, handler: &dyn Handler, permit: Permit) -> io::Result<()> {
+    let mut config = handler.tls().map_err(io::Error::other)?;
+    config.alpn_protocols.extend(handler.queries().map(|_| query::PROTOCOL.to_vec()));
     let connection = ServerConnection::new(config.into()).map_err(io::Error::other)?;
     let mut stream = StreamOwned::new(connection, Timed::new(socket, REQUEST_TIMEOUT));
+    while stream.conn.is_handshaking() {
+        stream.conn.complete_io(&mut stream.sock)?;
+    }
+    if let Some(queries) = handler.queries().filter(|_| stream.conn.alpn_protocol().is_some()) {
+        // Queries have their own limits, so that they cannot crowd out renewals and removals.
+        return queries.serve(stream, permit);
+    }
     let request = receive(&mut stream, MAX_REQUEST_BYTES)?;
     let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
     let caller = certificate.and_then(|certificate| Details::from_der(certificate).ok()?.serial);

@@ -17,6 +17,10 @@ impl Timed {
         Self { socket, deadline: Instant::now() + limit }
     }
 
+    pub(super) fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+
     pub(super) fn reset(&mut self, limit: Duration) {
         self.deadline = Instant::now() + limit;
     }
@@ -48,9 +52,15 @@ impl Write for Timed {
 }
 
 pub(super) fn send(stream: &mut impl Write, message: &impl Serialize) -> io::Result<()> {
-    let body = serde_json::to_vec(message)?;
-    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes()[..], &body].concat())?;
+    send_bytes(stream, &[&serde_json::to_vec(message)?])
+}
+
+/// Writes `parts` as one message.
+pub(super) fn send_bytes(stream: &mut impl Write, parts: &[&[u8]]) -> io::Result<()> {
+    let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).map_err(io::Error::other)?;
+    let mut message = length.to_be_bytes().to_vec();
+    parts.iter().for_each(|part| message.extend_from_slice(part));
+    stream.write_all(&message)?;
     stream.flush()
 }
 

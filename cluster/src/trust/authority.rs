@@ -195,6 +195,8 @@ fn new_key() -> Result<KeyPair> {
 /// The fields of a certificate that this crate reads. They are not verified.
 pub(crate) struct Details {
     pub(crate) serial: Option<Serial>,
+    /// The host that the certificate was issued to.
+    pub(crate) host: Option<HostId>,
     /// Start of the validity period, as Unix time in seconds.
     pub(crate) not_before: u64,
     pub(crate) not_after: u64,
@@ -211,6 +213,7 @@ impl Details {
         let seconds = |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or_default();
         Ok(Self {
             serial: Serial::from_bytes(parsed.raw_serial()),
+            host: parsed.subject().iter_common_name().find_map(|name| name.as_str().ok()?.parse().ok()),
             not_before: seconds(parsed.validity().not_before),
             not_after: seconds(parsed.validity().not_after),
             public_key: parsed.public_key().subject_public_key.data.to_vec(),

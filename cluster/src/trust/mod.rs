@@ -1,6 +1,7 @@
 //! Certificates, signed records and join tokens.
 
 pub(crate) mod authority;
+pub(crate) mod self_signed;
 pub(crate) mod signed;
 pub(crate) mod tls;
 pub(crate) mod token;

@@ -21,7 +21,7 @@ pub(crate) fn server(ca: &str, identity: &Identity) -> Result<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
     // The chain includes the CA, because a joining host knows only its hash.
     let chain = vec![der(&identity.certificate)?, der(ca)?];
-    let mut config = builder.with_client_cert_verifier(clients).with_single_cert(chain, key(identity)?)?;
+    let mut config = builder.with_client_cert_verifier(clients).with_single_cert(chain, key(&identity.key)?)?;
     config.send_tls13_tickets = 0;
     Ok(config)
 }
@@ -30,7 +30,7 @@ pub(crate) fn server(ca: &str, identity: &Identity) -> Result<ServerConfig> {
 pub(crate) fn client(ca: &str, identity: &Identity) -> Result<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
     let builder = builder.with_root_certificates(roots(der(ca)?)?);
-    Ok(builder.with_client_auth_cert(vec![der(&identity.certificate)?], key(identity)?)?)
+    Ok(builder.with_client_auth_cert(vec![der(&identity.certificate)?], key(&identity.key)?)?)
 }
 
 /// Configures a client without a certificate, which trusts the CA whose SHA-256 hash is `ca_hash`.
@@ -40,7 +40,7 @@ pub(crate) fn joining_client(ca_hash: [u8; 32]) -> Result<ClientConfig> {
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -50,8 +50,8 @@ fn roots(ca: CertificateDer<'_>) -> std::result::Result<RootCertStore, rustls::E
     Ok(roots)
 }
 
-fn key(identity: &Identity) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).map_err(Error::internal("parse a private key"))
+pub(super) fn key(pem: &str) -> Result<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::internal("parse a private key"))
 }
 
 /// Verifies a server against the CA in its own chain that has the expected hash.

@@ -82,8 +82,9 @@ impl From<::cluster::Error> for ApiError {
 
         let status = match error.code {
             InvalidArgument | InvalidRequest | InvalidToken => StatusCode::BAD_REQUEST,
-            HostNotFound => StatusCode::NOT_FOUND,
-            Busy | ClusterUnreachable | StoreUnreachable => StatusCode::SERVICE_UNAVAILABLE,
+            PermissionDenied => StatusCode::FORBIDDEN,
+            HostNotFound | EndpointNotFound | NetworkNotFound => StatusCode::NOT_FOUND,
+            Busy | ClusterUnreachable | LimitExceeded | StoreUnreachable => StatusCode::SERVICE_UNAVAILABLE,
             Internal | IoError => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::CONFLICT,
         };

@@ -5,6 +5,7 @@
 //! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
 //! - `docker` and `cni` handle requests from container runtimes.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
+//! - `remote` sends typed queries to other hosts, and dispatches theirs.
 //! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
 
 #![forbid(unsafe_code)]
@@ -29,6 +30,7 @@ mod metrics;
 mod openapi;
 mod peer_checks;
 mod public;
+mod remote;
 mod response;
 mod sandbox_logs;
 mod serve;

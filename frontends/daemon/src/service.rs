@@ -7,7 +7,7 @@ use crate::gossip;
 use crate::listen::{self, Socket, SocketFile};
 use crate::metrics::{InstrumentedStore, Metrics};
 use crate::serve::{Limits, Server};
-use crate::{Error, dns_feed, docker, logs, public, sandbox_logs, vtep};
+use crate::{Error, dns_feed, docker, logs, public, remote, sandbox_logs, vtep};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
 use model::ResolvConf;
@@ -185,6 +185,8 @@ fn serve(
     if config.is_shared() && !managed.config.is_shared() {
         // Any host can become a member of the store.
         settings.closed_ports = vec![cluster::CLUSTER_PORT, cluster::STORE_PORT, cluster::PEER_PORT];
+    } else if config.is_shared() {
+        settings.closed_ports = vec![cluster::CLUSTER_PORT];
     }
     settings.host = HostConfig { name: config.host_name.clone(), vtep: resources.vtep, gossip: resources.gossip };
     settings.services = host_dns_servers();
@@ -200,6 +202,7 @@ fn serve(
         None => instrument(resources.local),
     };
     let kernel: Arc<dyn kernel::Kernel> = resources.kernel;
+    let shared = settings.shared.clone();
     let engine = Engine::open(settings, Arc::clone(&kernel), local)?;
     let (stop, stopping) = watch::channel(false);
     let source = dns_feed::Source {
@@ -218,7 +221,6 @@ fn serve(
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
     let members = membership.as_ref().map(Arc::downgrade).unwrap_or_default();
     let forget = move |host: &str| members.upgrade().into_iter().for_each(|members| members.force_leave(host));
-    managed.cluster.start(&engine, forget).inspect_err(|_| engine.stop())?;
     let app = App {
         engine: Arc::clone(&engine),
         membership,
@@ -227,6 +229,7 @@ fn serve(
         public: None,
         stopping,
     };
+    managed.cluster.start(&engine, shared, remote::Service(app.clone()), forget).inspect_err(|_| engine.stop())?;
     let exit = next_exit(signals, switch);
     let outcome = runtime.block_on(serve_until(exit, app, docker_names, stop, listeners, config));
     managed.cluster.stop();

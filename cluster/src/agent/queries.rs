@@ -1,0 +1,34 @@
+//! Authenticates queries with the certificates of a managed cluster.
+
+use crate::control::query::{Peer, Trust};
+use crate::error::{Error, Result};
+use crate::node::Node;
+use crate::trust::authority::Details;
+use crate::trust::{Serial, tls};
+use model::ErrorCode;
+use rustls::pki_types::CertificateDer;
+
+impl Trust for Node {
+    fn client(&self) -> Result<rustls::ClientConfig> {
+        let state = self.state();
+        state.require_access()?;
+        tls::client(&state.ca, &state.identity)
+    }
+
+    fn identify(&self, certificate: &CertificateDer<'_>) -> Option<Peer> {
+        let details = Details::from_der(certificate).ok()?;
+        Some(Peer { credential: details.serial?.to_string(), id: Some(details.host?) })
+    }
+
+    fn check_revocation(&self, peer: &Peer) -> Result<()> {
+        let state = self.state();
+        state.require_access()?;
+        // Only members have the whole roster. Other hosts rely on the deletion of the removed host's record.
+        match Serial::try_from(peer.credential.clone()).ok().and_then(|serial| state.roster.get(&serial)) {
+            Some(host) if host.revoked => {
+                Err(Error::new(ErrorCode::HostRemoved, format!("host {} was removed from the cluster", host.name)))
+            }
+            _ => Ok(()),
+        }
+    }
+}

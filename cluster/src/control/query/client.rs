@@ -1,0 +1,185 @@
+//! Sends a query to another host.
+
+use crate::CLUSTER_PORT;
+use crate::control::query::frame::{self, Kind, MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES};
+use crate::control::query::pool::Connection;
+use crate::control::query::{Host, PROTOCOL, Peer, Queries, Sink};
+use crate::control::stream::Timed;
+use crate::error::{Error, Result};
+use crate::trust::authority::host_name;
+use model::{ErrorCode, HostId};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+/// Number of new connections to try. A host closes a connection if it has too many handshakes in progress.
+const CONNECT_ATTEMPTS: u32 = 6;
+/// Delay before the second attempt. It doubles for each further one.
+const CONNECT_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The reason that a query failed.
+enum Failure {
+    /// The connection failed. The query can be repeated if the connection was merely closed.
+    Connection(io::Error),
+    Final(Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Connection(error)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Final(error)
+    }
+}
+
+impl Queries {
+    /// Sends the query `name` with the JSON value `body` to the host `id`, and returns its response as JSON.
+    ///
+    /// With a `sink`, the host may stream chunks first, and `timeout` restarts with each of them. The query is sent
+    /// again if the connection is closed before any response.
+    ///
+    /// # Errors
+    /// Fails with `cluster_unreachable` if the host does not respond within `timeout` or cannot be authenticated, and
+    /// with `unsupported` if it runs an older version. Other errors come from the host itself.
+    pub fn call(
+        &self,
+        id: &HostId,
+        name: &str,
+        body: &[u8],
+        timeout: Duration,
+        mut sink: Option<Sink<'_>>,
+    ) -> Result<Vec<u8>> {
+        let (host, request) = (self.target(id)?, [name.as_bytes(), b"\n", body].concat());
+        if request.len() > MAX_REQUEST_BYTES as usize {
+            return Err(Error::new(ErrorCode::RequestTooLarge, format!("{name} request exceeds the size limit")));
+        }
+        let (deadline, mut attempts) = (Instant::now() + timeout, 0);
+        loop {
+            let reused = self.pool.take(host.vtep).filter(|idle| self.check_server(&idle.peer, &host).is_ok());
+            attempts += u32::from(reused.is_none());
+            let connection = reused.map_or_else(|| self.connect(&host, deadline), Ok);
+            let outcome = connection.and_then(|mut connection| {
+                connection.stream.sock.reset(remaining(deadline)?);
+                let response = exchange(&mut connection, &host, &request, timeout, &mut sink)?;
+                self.pool.put(host.vtep, connection);
+                Ok(response)
+            });
+            match outcome {
+                Ok(response) => return response,
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Connection(error)) if !is_closed(&error) || attempts == CONNECT_ATTEMPTS => {
+                    return Err(unreachable(&host, &error));
+                }
+                Err(Failure::Connection(_)) => {
+                    let backoff = CONNECT_BACKOFF * (1 << attempts >> 1);
+                    std::thread::sleep(backoff.min(remaining(deadline).unwrap_or_default()));
+                }
+            }
+        }
+    }
+
+    fn target(&self, id: &HostId) -> Result<Host> {
+        let not_found = || format!("host {} not found; hint: list hosts with `trunkline host ls`", id.short());
+        match (self.find_host)(&|host| host.id == *id) {
+            None => Err(Error::new(ErrorCode::HostNotFound, not_found())),
+            Some(host) if host.credential.is_none() => Err(too_old(&host)),
+            Some(host) => Ok(host),
+        }
+    }
+
+    /// Opens a connection, and waits until the host has accepted this host's certificate.
+    fn connect(&self, host: &Host, deadline: Instant) -> std::result::Result<Connection, Failure> {
+        let mut config = self.trust.client()?;
+        config.alpn_protocols = vec![PROTOCOL.to_vec()];
+        let name = ServerName::try_from(host_name(&host.id)).map_err(Error::internal("configure TLS"))?;
+        let connection = ClientConnection::new(config.into(), name).map_err(Error::from)?;
+        let socket = TcpStream::connect_timeout(&SocketAddr::new(host.vtep, CLUSTER_PORT), remaining(deadline)?)?;
+        let mut stream = StreamOwned::new(connection, Timed::new(socket, remaining(deadline)?));
+        while stream.conn.is_handshaking() {
+            stream.conn.complete_io(&mut stream.sock)?;
+        }
+        if stream.conn.alpn_protocol() != Some(PROTOCOL) {
+            return Err(too_old(host).into());
+        }
+        let peer = self.identify(&stream.conn).ok_or_else(|| wrong_certificate(host))?;
+        self.check_server(&peer, host)?;
+        match frame::read(&mut stream, MAX_REQUEST_BYTES)? {
+            (Kind::Done, _) => Ok(Connection { stream, peer }),
+            (Kind::Failed, error) => Err(reported_by(host, frame::parse_error(&error)?).into()),
+            _ => Err(frame::unexpected().into()),
+        }
+    }
+
+    fn check_server(&self, peer: &Peer, host: &Host) -> Result<()> {
+        self.trust.check_revocation(peer)?;
+        if peer.is(host) { Ok(()) } else { Err(wrong_certificate(host)) }
+    }
+}
+
+/// Sends a request and reads the whole response. The connection can be reused unless the outer result is an error.
+fn exchange(
+    Connection { stream, .. }: &mut Connection,
+    host: &Host,
+    request: &[u8],
+    timeout: Duration,
+    sink: &mut Option<Sink<'_>>,
+) -> std::result::Result<Result<Vec<u8>>, Failure> {
+    frame::write(stream, Kind::Request, request)?;
+    let mut message = frame::read(stream, MAX_RESPONSE_BYTES)?;
+    while let ((Kind::Chunk, chunk), Some(sink)) = (&message, sink.as_mut()) {
+        let rejected = |error| format!("failed to process the response of host {}: {error}", host.name);
+        sink(chunk).map_err(|error| Error::new(ErrorCode::InvalidResponse, rejected(error)))?;
+        stream.sock.reset(timeout);
+        message = frame::read(stream, MAX_RESPONSE_BYTES).map_err(|error| unreachable(host, &error))?;
+    }
+    match message {
+        (Kind::Done, response) => Ok(Ok(response)),
+        (Kind::Failed, error) => Ok(Err(reported_by(host, frame::parse_error(&error)?))),
+        _ => Err(frame::unexpected().into()),
+    }
+}
+
+fn remaining(deadline: Instant) -> io::Result<Duration> {
+    deadline.checked_duration_since(Instant::now()).filter(|time| !time.is_zero()).ok_or(ErrorKind::TimedOut.into())
+}
+
+fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
+}
+
+fn reported_by(host: &Host, error: Error) -> Error {
+    Error::new(error.code, format!("host {}: {}", host.name, error.message))
+}
+
+fn unreachable(host: &Host, error: &io::Error) -> Error {
+    let cause = match error.kind() {
+        _ if is_closed(error) => "connection closed".to_owned(),
+        kind if error.raw_os_error().is_some() => kind.to_string(),
+        _ => error.to_string(),
+    };
+    let hint = format!("check that Trunkline is running there and that TCP port {CLUSTER_PORT} is open");
+    let (name, address) = (&host.name, SocketAddr::new(host.vtep, CLUSTER_PORT));
+    Error::new(
+        ErrorCode::ClusterUnreachable,
+        format!("failed to query host {name} at {address}: {cause}; hint: {hint}"),
+    )
+}
+
+fn wrong_certificate(host: &Host) -> Error {
+    let (name, address) = (&host.name, SocketAddr::new(host.vtep, CLUSTER_PORT));
+    let hint = format!("check whether another daemon uses that address or TCP port {CLUSTER_PORT}");
+    let message = format!("the certificate at {address} is not that of host {name}; hint: {hint}");
+    Error::new(ErrorCode::ClusterUnreachable, message)
+}
+
+fn too_old(host: &Host) -> Error {
+    let message =
+        format!("host {} does not support queries from other hosts; hint: upgrade Trunkline there", host.name);
+    Error::new(ErrorCode::Unsupported, message)
+}

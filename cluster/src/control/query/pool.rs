@@ -1,0 +1,69 @@
+//! Keeps connections open between queries, so that polling does not repeat the TLS handshake.
+
+use crate::control::query::Peer;
+use crate::control::stream::Timed;
+use parking_lot::Mutex;
+use rustls::{ClientConnection, StreamOwned};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long an unused connection is kept.
+pub(super) const IDLE_TIME: Duration = Duration::from_secs(20);
+const MAX_IDLE_PER_HOST: usize = 4;
+
+/// An authenticated connection to another host.
+pub(super) struct Connection {
+    pub(super) stream: StreamOwned<ClientConnection, Timed>,
+    pub(super) peer: Peer,
+}
+
+#[derive(Default)]
+pub(super) struct Pool(Mutex<Idle>);
+
+#[derive(Default)]
+struct Idle {
+    connections: BTreeMap<IpAddr, Vec<(Instant, Connection)>>,
+    /// Whether a thread is closing expired connections. It exits when there are none left.
+    has_thread: bool,
+}
+
+impl Pool {
+    /// Returns the most recently used connection to `address`.
+    pub(super) fn take(&self, address: IpAddr) -> Option<Connection> {
+        self.0.lock().connections.get_mut(&address)?.pop().map(|(_, connection)| connection)
+    }
+
+    pub(super) fn put(self: &Arc<Self>, address: IpAddr, connection: Connection) {
+        let mut idle = self.0.lock();
+        if !idle.has_thread {
+            let pool = Arc::clone(self);
+            idle.has_thread = thread::Builder::new().name("query-pool".into()).spawn(move || pool.expire()).is_ok();
+        }
+        let connections = idle.connections.entry(address).or_default();
+        if connections.len() < MAX_IDLE_PER_HOST {
+            connections.push((Instant::now(), connection));
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().connections.clear();
+    }
+
+    fn expire(&self) {
+        loop {
+            thread::sleep(IDLE_TIME / 4);
+            let mut idle = self.0.lock();
+            idle.connections.retain(|_, connections| {
+                connections.retain(|(since, _)| since.elapsed() < IDLE_TIME);
+                !connections.is_empty()
+            });
+            if idle.connections.is_empty() {
+                idle.has_thread = false;
+                return;
+            }
+        }
+    }
+}

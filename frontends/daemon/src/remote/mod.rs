@@ -1,0 +1,127 @@
+//! Typed queries to the hosts of the cluster.
+//!
+//! To add one, implement [`Query`] and list it in `handlers`. A query to this host runs directly, so callers need no
+//! special case for it or for a standalone daemon. All functions block. `cluster::Queries` provides the transport.
+
+mod handlers;
+
+pub(crate) use handlers::Service;
+
+use crate::app::App;
+use crate::response::ApiError;
+use axum::http::StatusCode;
+use cluster::Sink;
+use model::view::{HostState, HostView};
+use model::{ErrorCode, HostId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use std::{io, thread};
+
+/// A request that any host of the cluster can send. Its handler must validate it, and may run twice.
+pub(crate) trait Query: Serialize + DeserializeOwned + Sync {
+    /// The name on the wire. An incompatible change needs a new name.
+    const NAME: &'static str;
+    type Response: Serialize + DeserializeOwned + Send;
+
+    /// Handles the query on the target host.
+    fn handle(self, app: &App, incoming: &mut Incoming<'_>) -> Result<Self::Response, ApiError>;
+}
+
+/// The caller of a query.
+#[allow(dead_code, reason = "not every kind of call has a user yet")]
+pub(crate) struct Incoming<'a> {
+    host: Option<&'a str>,
+    sink: Sink<'a>,
+}
+
+#[allow(dead_code, reason = "not every kind of call has a user yet")]
+impl Incoming<'_> {
+    /// Returns the name of the authenticated host that sent the query, or `None` if it is this host.
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.host
+    }
+
+    /// Sends a chunk to the caller of [`stream`]. Fails once the caller has disconnected or lost its access.
+    pub(crate) fn send(&mut self, chunk: &[u8]) -> io::Result<()> {
+        (self.sink)(chunk)
+    }
+}
+
+/// A host and its response.
+pub(crate) type HostResult<Q> = (HostView, Result<<Q as Query>::Response, ApiError>);
+
+/// Sends a query to one host. `timeout` does not apply to this host, whose handler runs to completion.
+#[allow(dead_code, reason = "not every kind of call has a user yet")]
+pub(crate) fn call<Q: Query>(app: &App, host: &HostId, query: &Q, timeout: Duration) -> Result<Q::Response, ApiError> {
+    send(app, &find(app, host)?, query, timeout, None)
+}
+
+/// Sends a query to one host, and passes the chunks that it streams to `sink`. Fails if the host is silent for
+/// `idle_timeout`, so a handler with nothing to send must send empty chunks.
+#[allow(dead_code, reason = "not every kind of call has a user yet")]
+pub(crate) fn stream<Q: Query>(
+    app: &App,
+    host: &HostId,
+    query: &Q,
+    idle_timeout: Duration,
+    sink: Sink<'_>,
+) -> Result<Q::Response, ApiError> {
+    send(app, &find(app, host)?, query, idle_timeout, Some(sink))
+}
+
+/// Sends a query to all hosts concurrently, including this one. Returns their results, sorted by host name.
+#[allow(dead_code, reason = "not every kind of call has a user yet")]
+pub(crate) fn call_all<Q: Query>(app: &App, query: &Q, timeout: Duration) -> Vec<HostResult<Q>> {
+    call_each(app, app.engine.cached_hosts(), query, timeout)
+}
+
+/// Sends a query to `hosts` concurrently, and returns their results in the same order.
+pub(crate) fn call_each<Q: Query>(app: &App, hosts: Vec<HostView>, query: &Q, timeout: Duration) -> Vec<HostResult<Q>> {
+    let call = |host: &HostView| match host.status {
+        // Otherwise, every poll would wait for the timeout until the host is removed.
+        HostState::Failed if !host.this => {
+            let message = format!("host {} has failed; hint: check `trunkline host ls`", host.name);
+            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_code(ErrorCode::ClusterUnreachable))
+        }
+        _ => send(app, host, query, timeout, None),
+    };
+    let results: Vec<_> = thread::scope(|scope| {
+        let start = |host| thread::Builder::new().name("query".into()).spawn_scoped(scope, move || call(host));
+        let threads: Vec<_> = hosts.iter().map(start).collect();
+        let failed = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to run a query's thread");
+        threads.into_iter().map(|thread| thread.map_err(|_| failed())?.join().map_err(|_| failed())?).collect()
+    });
+    hosts.into_iter().zip(results).collect()
+}
+
+fn find(app: &App, id: &HostId) -> Result<HostView, ApiError> {
+    app.engine.cached_hosts().into_iter().find(|host| host.id == *id).ok_or_else(|| not_found(id))
+}
+
+fn not_found(id: &HostId) -> ApiError {
+    let message = format!("host {} not found; hint: list hosts with `trunkline host ls`", id.short());
+    ApiError::new(StatusCode::NOT_FOUND, message).with_code(ErrorCode::HostNotFound)
+}
+
+fn send<Q: Query>(
+    app: &App,
+    host: &HostView,
+    query: &Q,
+    timeout: Duration,
+    sink: Option<Sink<'_>>,
+) -> Result<Q::Response, ApiError> {
+    let body = handlers::encode(query)?;
+    if host.this {
+        let mut forward = sink;
+        let mut sink = |chunk: &[u8]| forward.as_mut().map_or(Err(io::ErrorKind::Unsupported.into()), |to| to(chunk));
+        return handlers::run::<Q>(app, &body, &mut Incoming { host: None, sink: &mut sink });
+    }
+    let queries = app.managed.as_ref().and_then(|managed| managed.cluster.queries());
+    let response = queries.ok_or_else(|| not_found(&host.id))?.call(&host.id, Q::NAME, &body, timeout, sink)?;
+    serde_json::from_slice(&response).map_err(|_| {
+        let hint = "run the same version of Trunkline on both hosts";
+        let message = format!("host {} sent an invalid response to a {} query; hint: {hint}", host.name, Q::NAME);
+        ApiError::new(StatusCode::BAD_GATEWAY, message).with_code(ErrorCode::InvalidResponse)
+    })
+}
