@@ -1,0 +1,179 @@
+//! Receives nftables trace events (net/netfilter/nf_tables_trace.c), and finds the packets that were dropped.
+
+use crate::{Direction, marker::Role};
+use netlink_packet_core::{NetlinkBuffer, NlasIterator};
+use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
+use rustix::{io::Errno, net::sockopt::set_socket_recv_buffer_size_force};
+use std::{collections::HashMap, io, net::IpAddr};
+
+/// `NFNLGRP_NFTRACE` of linux/netfilter/nfnetlink.h.
+const GROUP: u32 = 9;
+
+/// `NFT_MSG_TRACE` in `NFNL_SUBSYS_NFTABLES`.
+const TRACE_MESSAGE: u16 = (10 << 8) | 17;
+
+/// Events wait in the socket until the trace ends. The kernel allocates this memory only as they arrive.
+const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
+
+/// Ends the read loop if the namespace's owner produces events faster than they can be read.
+const MAX_EVENTS: usize = 100_000;
+
+// `nft_trace_attributes` of linux/netfilter/nf_tables.h.
+const TABLE: u16 = 1;
+const CHAIN: u16 = 2;
+const RULE_HANDLE: u16 = 3;
+const VERDICT: u16 = 5;
+const ID: u16 = 6;
+const NETWORK_HEADER: u16 = 8;
+const TRANSPORT_HEADER: u16 = 9;
+const POLICY: u16 = 16;
+const VERDICT_CODE: u16 = 1;
+
+// Verdicts of linux/netfilter.h. The upper bits hold a queue number or an errno.
+const VERDICT_MASK: u32 = 0xff;
+const NF_DROP: u32 = 0;
+const NF_QUEUE: u32 = 3;
+
+/// A subscription to the trace events of one namespace.
+pub(crate) struct Events(Socket);
+
+/// A packet of a traced flow that a rule or policy dropped, or passed to a userspace queue.
+#[derive(Debug)]
+pub(crate) struct Dropped {
+    pub(crate) flow: usize,
+    pub(crate) direction: Direction,
+    pub(crate) place: Place,
+    pub(crate) is_queued: bool,
+    pub(crate) hook: Option<String>,
+    pub(crate) headers: Option<Headers>,
+}
+
+/// The identity of a rule, or of a chain's policy if there is no handle.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) family: &'static str,
+    pub(crate) table: String,
+    pub(crate) chain: String,
+    pub(crate) handle: Option<u64>,
+}
+
+/// A packet's addresses and ports as a rule saw them, after any translation.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Headers {
+    pub(crate) source: IpAddr,
+    pub(crate) destination: IpAddr,
+    /// The source and destination ports. They are meaningful only for TCP and UDP.
+    pub(crate) ports: Option<(u16, u16)>,
+}
+
+/// What the earlier events have shown about a packet.
+#[derive(Default)]
+struct Packet {
+    flow: Option<(usize, Direction)>,
+    hook: Option<String>,
+    headers: Option<Headers>,
+}
+
+impl Events {
+    /// Subscribes in the calling thread's namespace.
+    pub(crate) fn subscribe() -> io::Result<Self> {
+        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        socket.bind_auto()?;
+        // This fails in a user namespace. The default size still holds a probe's events.
+        let _ = set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES);
+        socket.set_non_blocking(true)?;
+        socket.add_membership(GROUP)?;
+        Ok(Self(socket))
+    }
+
+    /// Returns the distinct drops of the packets that `marker_table` marked, and whether all events were received.
+    pub(crate) fn drops(self, marker_table: &str) -> io::Result<(Vec<Dropped>, bool)> {
+        let (mut packets, mut drops, mut complete) = (HashMap::new(), Vec::<Dropped>::new(), true);
+        let mut datagram = Vec::with_capacity(8192);
+        for _ in 0..MAX_EVENTS {
+            datagram.clear();
+            match self.0.recv(&mut datagram, 0) {
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok((drops, complete)),
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => complete = false,
+                Err(error) => return Err(error),
+            }
+            let Some(new) = follow(&datagram, marker_table, &mut packets) else { continue };
+            if !drops.iter().any(|old| (old.flow, old.direction, &old.place) == (new.flow, new.direction, &new.place)) {
+                drops.push(new);
+            }
+        }
+        Ok((drops, false))
+    }
+}
+
+/// Records one event in `packets`, and returns the drop that it reports, if any.
+fn follow(datagram: &[u8], marker_table: &str, packets: &mut HashMap<u32, Packet>) -> Option<Dropped> {
+    let message =
+        NetlinkBuffer::new_checked(datagram).ok().filter(|message| message.message_type() == TRACE_MESSAGE)?;
+    let [family, _, _, _, attributes @ ..] = message.payload() else { return None };
+    let (table, chain) = (text(attributes, TABLE)?, text(attributes, CHAIN)?);
+    let packet = packets.entry(number(attributes, ID)?).or_default();
+    // Only the first event of each base chain includes the headers.
+    packet.headers = headers(attributes).or(packet.headers);
+    if table == marker_table {
+        match Role::of(&chain)? {
+            Role::Flow(index, direction) => packet.flow = Some((index, direction)),
+            Role::Hook(hook) => packet.hook = Some(hook.to_owned()),
+        }
+        return None;
+    }
+    let (flow, direction) = packet.flow?;
+    let (verdict, handle) = match number(attributes, POLICY) {
+        Some(policy) => (policy, None),
+        None => {
+            let handle = u64::from_be_bytes(find(attributes, RULE_HANDLE)?.try_into().ok()?);
+            (number(find(attributes, VERDICT)?, VERDICT_CODE)?, Some(handle))
+        }
+    };
+    let place = Place { family: family_name(*family)?, table, chain, handle };
+    let (hook, headers, is_queued) = (packet.hook.clone(), packet.headers, verdict & VERDICT_MASK == NF_QUEUE);
+    (is_queued || verdict & VERDICT_MASK == NF_DROP).then_some(Dropped {
+        flow,
+        direction,
+        place,
+        is_queued,
+        hook,
+        headers,
+    })
+}
+
+/// Returns the nftables name of an `NFPROTO_*` constant.
+fn family_name(family: u8) -> Option<&'static str> {
+    let names = [(1, "inet"), (2, "ip"), (3, "arp"), (5, "netdev"), (7, "bridge"), (10, "ip6")];
+    names.into_iter().find_map(|(number, name)| (number == family).then_some(name))
+}
+
+fn headers(attributes: &[u8]) -> Option<Headers> {
+    fn address<const N: usize>(header: &[u8], offset: usize) -> Option<[u8; N]> {
+        header.get(offset..)?.first_chunk().copied()
+    }
+    let header = find(attributes, NETWORK_HEADER)?;
+    let (source, destination) = match header.first()? >> 4 {
+        4 => (address::<4>(header, 12)?.into(), address::<4>(header, 16)?.into()),
+        6 => (address::<16>(header, 8)?.into(), address::<16>(header, 24)?.into()),
+        _ => return None,
+    };
+    let ports = find(attributes, TRANSPORT_HEADER).and_then(<[u8]>::first_chunk::<4>);
+    let ports = ports.map(|&[a, b, c, d]| (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d])));
+    Some(Headers { source, destination, ports })
+}
+
+fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let attribute = NlasIterator::new(attributes).map_while(Result::ok).find(|attribute| attribute.kind() == kind)?;
+    let length = usize::from(attribute.length());
+    attribute.into_inner().get(4..length)
+}
+
+fn number(attributes: &[u8], kind: u16) -> Option<u32> {
+    Some(u32::from_be_bytes(find(attributes, kind)?.try_into().ok()?))
+}
+
+fn text(attributes: &[u8], kind: u16) -> Option<String> {
+    Some(String::from_utf8_lossy(find(attributes, kind)?.strip_suffix(&[0])?).into_owned())
+}

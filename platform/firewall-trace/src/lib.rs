@@ -1,0 +1,102 @@
+//! Finds the firewall rule that drops a packet.
+//!
+//! Call [`Trace::start`] in a network namespace, send a probe, and call [`Trace::finish`]. The crate does not interpret
+//! rules. It reports what the kernel did, from two sources:
+//!
+//! - **nftables**, which includes iptables-nft, Docker and firewalld. A temporary table sets `nftrace` on the packets
+//!   of the given flows, and the kernel then reports each rule that they match (nft(8), "Ruleset debug/tracing").
+//! - **Drop counters** of iptables-legacy and of queueing disciplines, which cannot be traced for a single flow.
+
+#![forbid(unsafe_code)]
+
+mod counters;
+mod events;
+mod fix;
+mod flow;
+mod marker;
+mod program;
+mod report;
+mod ruleset;
+
+pub use flow::{Direction, Flow, Protocol};
+pub use report::{Action, Block, Owner, Report};
+
+use counters::Counters;
+use events::Events;
+use marker::Marker;
+use ruleset::Ruleset;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use std::{fs::File, io, os::fd::AsFd, thread};
+
+/// A trace in progress. It keeps its namespace alive, and removes its table when it is dropped or the process exits.
+pub struct Trace {
+    flows: Vec<Flow>,
+    namespace: io::Result<File>,
+    /// `None` if the namespace has no nftables base chains, or if tracing failed to start.
+    nftables: Option<Nftables>,
+    counters: Counters,
+    gaps: Vec<String>,
+}
+
+struct Nftables {
+    ruleset: Ruleset,
+    events: Events,
+    marker: Marker,
+}
+
+impl Trace {
+    /// Starts tracing `flows` in the calling thread's network namespace. Needs `CAP_NET_ADMIN`.
+    ///
+    /// Anything that cannot be traced, for example because `nft` is not installed, is listed in [`Report::gaps`].
+    pub fn start(flows: &[Flow]) -> Self {
+        let mut gaps = Vec::new();
+        let nftables = Nftables::start(flows).unwrap_or_else(|error| {
+            gaps.push(format!("nftables rules were not traced: {error}"));
+            None
+        });
+        let counters = Counters::read(&mut gaps);
+        Self { flows: flows.to_vec(), namespace: File::open("/proc/thread-self/ns/net"), nftables, counters, gaps }
+    }
+
+    /// Stops tracing and returns the rules that blocked packets. The calling thread may be in any namespace.
+    pub fn finish(self) -> Report {
+        // Use a new thread, so that the caller stays in its own namespace.
+        let result = thread::Builder::new().name("firewall-trace".into()).spawn(|| self.collect());
+        result
+            .and_then(|thread| thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread panicked"))))
+            .unwrap_or_else(|error| Report {
+                blocks: Vec::new(),
+                gaps: vec![format!("failed to read the firewall trace: {error}")],
+            })
+    }
+
+    fn collect(self) -> io::Result<Report> {
+        let Self { flows, namespace, nftables, counters, mut gaps } = self;
+        move_into_link_name_space(namespace?.as_fd(), Some(LinkNameSpaceType::Network))?;
+        let mut blocks = Vec::new();
+        if let Some(Nftables { ruleset, events, marker }) = nftables {
+            let (drops, complete) = events.drops(marker.table())?;
+            drop(marker);
+            if !complete {
+                gaps.push("some nftables trace events were lost".to_owned());
+            }
+            blocks.extend(drops.iter().filter_map(|drop| ruleset.describe(drop, flows.get(drop.flow)?)));
+        }
+        blocks.extend(Counters::read(&mut gaps).increased_since(&counters, &flows));
+        gaps.sort();
+        gaps.dedup();
+        Ok(Report { blocks, gaps })
+    }
+}
+
+impl Nftables {
+    fn start(flows: &[Flow]) -> io::Result<Option<Self>> {
+        let ruleset = Ruleset::read()?;
+        if ruleset.base_chains.is_empty() {
+            return Ok(None);
+        }
+        let events = Events::subscribe()?;
+        let marker = Marker::install(&ruleset, flows)?;
+        Ok(Some(Self { ruleset, events, marker }))
+    }
+}

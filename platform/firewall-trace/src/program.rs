@@ -1,0 +1,60 @@
+//! Runs commands, and validates the text that they print.
+//!
+//! A container with `CAP_NET_ADMIN` chooses the names and comments in its own ruleset, so all of it is untrusted.
+
+use std::{
+    io,
+    process::{Command, Stdio},
+};
+
+/// The maximum length of untrusted text in a report, in characters.
+const MAX_TEXT_CHARS: usize = 300;
+
+/// Runs `program` in the calling thread's namespace and returns its standard output.
+pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
+    let output = Command::new(program).args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).output();
+    let output = output.map_err(|error| spawn_error(program, &error))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let reason = stderr.lines().next().map_or_else(|| output.status.to_string(), printable);
+    Err(io::Error::other(format!("{program}: {reason}")))
+}
+
+pub(crate) fn spawn_error(program: &str, error: &io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::NotFound => io::Error::new(error.kind(), format!("{program}: command not found")),
+        kind => io::Error::new(kind, format!("{program}: {error}")),
+    }
+}
+
+/// Returns whether `name` is safe to use without quotes in an nftables script and in a shell command.
+pub(crate) fn is_plain(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
+}
+
+/// Shortens `text` and removes its control characters.
+pub(crate) fn printable(text: &str) -> String {
+    text.trim().chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_the_program_and_the_cause() {
+        assert_eq!(run("trunkline-nosuch", &[]).unwrap_err().to_string(), "trunkline-nosuch: command not found");
+        assert_eq!(run("sh", &["-c", "echo denied >&2; exit 1"]).unwrap_err().to_string(), "sh: denied");
+    }
+
+    #[test]
+    fn names_with_script_or_shell_syntax_are_not_plain() {
+        assert!(is_plain("DOCKER-ISOLATION-STAGE-1") && is_plain("eth0.100"));
+        for name in ["", "-f", "a b", "a;include", "$(id)", "a\"", "a\n"] {
+            assert!(!is_plain(name), "{name}");
+        }
+    }
+}
